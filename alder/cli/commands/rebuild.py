@@ -2,6 +2,7 @@
 
 import time
 from collections.abc import Iterator
+from itertools import groupby
 from typing import Final
 
 import click
@@ -40,27 +41,46 @@ def rebuild(
             click.echo(f"what was being built of {name} is given up")
             return
         sql = "" if no_transform else None if transform is None else text_or_file(transform)
-        said = ""
-        for line in building(connection, name, sql):
-            if line != said:
-                click.echo(line, err=True)
-                said = line
+        finish_rebuild(connection, name, _begin(connection, name, sql))
     click.echo(f"{name} is built anew")
+
+
+def finish_rebuild(connection: Connection, name: str, collection_id: int) -> None:
+    """Waits for the new copy with this id, with progress on stderr, and puts it in place."""
+    for line, _ in groupby(_finishing(connection, name, collection_id)):
+        click.echo(line, err=True)
 
 
 def building(connection: Connection, name: str, transform_sql: str | None) -> Iterator[str]:
     """Runs a rebuild to its end, and yields messages about its progress."""
+    yield from _finishing(connection, name, _begin(connection, name, transform_sql))
+
+
+def _begin(connection: Connection, name: str, transform_sql: str | None) -> int:
     step = catalog_pb2.REBUILD_STEP_BEGIN
-    number = connection.rebuild(name, step, transform_sql=transform_sql).collection_id
+    return connection.rebuild(name, step, transform_sql=transform_sql).collection_id
+
+
+def _finishing(connection: Connection, name: str, collection_id: int) -> Iterator[str]:
     while True:
         # Read the positions of the old copy first: they only grow, so the new copy can reach them.
-        target = _cut(connection.status(), name)
-        at = _cut(connection.status(), next_name(name))
-        if target is not None and at is not None and at.reaches(target):
-            break
-        yield f"{_records(at)} of {_records(target)} records"
+        state = connection.status()
+        if silent := _silent_leaves(state, name):
+            yield f"waiting for {', '.join(silent)}: no answer; see `alder status`"
+        else:
+            target, at = _cut(state, name), _cut(connection.status(), next_name(name))
+            if target is not None and at is not None and at.reaches(target):
+                break
+            yield f"{_records(at)} of {_records(target)} records"
         time.sleep(POLL_S)
-    connection.rebuild(name, catalog_pb2.REBUILD_STEP_FINISH, collection_id=number)
+    connection.rebuild(name, catalog_pb2.REBUILD_STEP_FINISH, collection_id=collection_id)
+
+
+def _silent_leaves(state: ClusterStatus, name: str) -> list[str]:
+    """The leaves that have shards of the old or the new copy, and did not answer."""
+    copies = map(state.catalog.collections.get, (name, next_name(name)))
+    needed = {shard.leaf for copy in copies if copy is not None for shard in copy.shards}
+    return sorted(needed - {leaf.node_id for leaf in state.leaves})
 
 
 def _cut(state: ClusterStatus, name: str) -> PositionVector | None:
