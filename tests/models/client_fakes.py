@@ -107,10 +107,8 @@ class FakeLog:
             token=common_pb2.PositionVector(positions=[position]), records=count
         )
 
-    async def create_topic(self, request: object, timeout_s: float | None = None) -> None:
-        raise NotImplementedError
-
-    delete_topic = read = create_topic
+    def __getattr__(self, name: str) -> None:
+        """The server asks for every method of the service, also those that no test calls."""
 
     async def offsets(
         self, request: log_pb2.OffsetsRequest, timeout_s: float | None = None
