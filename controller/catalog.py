@@ -65,6 +65,11 @@ class Catalog:
         self._publish(await self._blocking(lambda: self._store.commit(state, begun)))
         self.is_open = self._takes_requests = True
 
+    async def checkpoint(self, target: Path) -> Snapshot:
+        """Makes a new file a copy of the catalog; returns what it has."""
+        self.check_open()
+        return (await self._blocking(lambda: self._store.checkpoint(target))).snapshot
+
     def drain(self) -> None:
         """Ends every watch, and refuses further requests of users."""
         self._takes_requests = False
@@ -80,7 +85,7 @@ class Catalog:
     def check_open(self) -> None:
         """Raises AlderError(UNAVAILABLE) before :meth:`begin` and after :meth:`drain`."""
         if not self._takes_requests:
-            raise AlderError(Reason.UNAVAILABLE, "the controller is closed; start the server")
+            raise AlderError(Reason.UNAVAILABLE, "the controller is closed, because its server stops; try again")
 
     async def changed(self) -> None:
         """Returns at the next change, or when the catalog is drained."""

@@ -8,7 +8,7 @@ the old collection by the new one, so every snapshot has the one or the other, n
 from collections.abc import Sequence
 from dataclasses import replace
 
-from alder.catalog.model import RULES_NEWEST, Collection, CollectionSettings, next_name
+from alder.catalog.model import LOG_SOURCE, SkippedRange, SourcePartition, RULES_NEWEST, Collection, CollectionSettings, next_name
 from alder.errors import AlderError, Reason
 from alder.v1 import log_pb2
 from controller.changes import CatalogState, Change, PutCollection, RemoveCollection
@@ -16,19 +16,29 @@ from controller.placement import place_shards, shards_per_leaf
 from controller.requests import check_transformed
 
 
-def check_reaches_back(name: str, offsets: log_pb2.OffsetsResponse) -> None:
-    """Raises AlderError(OUT_OF_RANGE) if the log no longer has its first records."""
-    for bounds in offsets.partitions:
-        if bounds.begin_offset > 0:
-            raise AlderError(
-                Reason.OUT_OF_RANGE,
-                f"{name} can't be built anew without loss: its log begins at offset "
-                f"{bounds.begin_offset} in partition {bounds.partition} by now",
-            )
+def without_lost(collection: Collection, offsets: log_pb2.OffsetsResponse) -> Collection:
+    """The collection that skips what its log has lost, so that it is a function of the log (I1)."""
+    lost = {one.partition: one.lost for one in offsets.partitions}
+
+    def skipping(entry: SourcePartition) -> SourcePartition:
+        ranges = [(one.begin, one.end) for one in entry.skipped]
+        ranges += [(one.begin, one.end) for one in lost.get(entry.partition, ())]
+        joined: list[SkippedRange] = []
+        for begin, end in sorted(ranges):
+            if joined and joined[-1].end >= begin:
+                joined[-1] = SkippedRange(joined[-1].begin, max(joined[-1].end, end))
+            else:
+                joined.append(SkippedRange(begin, end))
+        return replace(entry, skipped=tuple(joined))
+
+    log = collection.source(LOG_SOURCE)
+    changed = replace(log, partitions=tuple(map(skipping, log.partitions)))
+    sources = tuple(changed if one is log else one for one in collection.sources)
+    return replace(collection, sources=sources)
 
 
 def check_sources(name: str, missing: str) -> None:
-    """Raises AlderError(OUT_OF_RANGE) if topics or files lack records that were read from them.
+    """Raises AlderError(OUT_OF_RANGE) if sources lack records that were read from them.
 
     ``missing`` says what they lack; empty: nothing.
     """

@@ -19,14 +19,18 @@ from alder.catalog.model import (
     Snapshot,
     next_name,
 )
-from alder.contract.interfaces import LogClient, SourceReach
+from alder.contract.interfaces import LogClient, PushDirectory, SourceReach
+from alder.contract.log_reach import missing_in_log
 from alder.errors import AlderError, Reason
 from alder.sql.transformation import ordinal_bits_of
 from alder.v1 import catalog_pb2, log_pb2
 from controller import definitions, rebuild, requests, sources
 from controller.catalog import Catalog, Decision
 from controller.changes import CatalogState, Change, PutCollection, PutNode, RemoveCollection
+from controller.creation import created, live_leaves
 from controller.liveness import Liveness
+from controller.log import EmbeddedLog
+from controller.log_guard import LogGuard
 from controller.partitions import registered
 from controller.placement import place_shards, shards_per_leaf
 from controller.settings import ControllerSettings
@@ -53,6 +57,13 @@ class Controller:
         self._catalog = Catalog(path, self._settings.snapshot_bytes_max, self._liveness.holds)
         self._defining = asyncio.Lock()
         self._reach: SourceReach | None = None
+        self._guard: LogGuard | None = None
+        self.checkpoint = self._catalog.checkpoint
+
+    async def guard_log(self, log: EmbeddedLog, directory: PushDirectory) -> None:
+        """Begins to compare the log with the shards. Call it before the log is served."""
+        self._guard = LogGuard(log, lambda: self.snapshot, directory)
+        await self._guard.start()
 
     def ask_about_sources(self, reach: SourceReach) -> None:
         """Sets whom to ask whether topics and files still have all records that were read.
@@ -91,6 +102,8 @@ class Controller:
         if not self._catalog.is_open:
             return
         self._catalog.drain()
+        if self._guard is not None:
+            await self._guard.close()
         self._sweeping.cancel()
         await asyncio.gather(self._sweeping, return_exceptions=True)
         await self._catalog.close()
@@ -195,6 +208,19 @@ class Controller:
         return catalog_pb2.RebuildResponse(
             collection=self._collection(state, name).to_proto(), revision=state.snapshot.revision
         )
+
+    async def new_generation(
+        self, request: catalog_pb2.NewGenerationRequest, timeout_s: float | None = None
+    ) -> catalog_pb2.NewGenerationResponse:
+        """Lets a log that went back go on. Raises as :meth:`LogGuard.new_generation`."""
+        self._catalog.check_open()
+        if self._guard is None:
+            raise AlderError(Reason.UNSUPPORTED, "this controller does not keep the log")
+        async with self._defining:
+            collection = self._collection(self._catalog.state, request.collection)
+            rebuild.check_serves(collection)
+            await self._guard.new_generation(collection)
+        return catalog_pb2.NewGenerationResponse(revision=self.snapshot.revision)
 
     async def register_partitions(
         self, request: catalog_pb2.RegisterPartitionsRequest, timeout_s: float | None = None
@@ -301,42 +327,8 @@ class Controller:
                 ),
                 timeout_s,
             )
-            state = await self._catalog.change(lambda state: self._placed(state, request, topic))
+            state = await self._catalog.change(lambda state: created(state, request, topic, self._settings))
         return state.snapshot.collections[request.name], state.snapshot.revision
-
-    def _placed(
-        self,
-        state: CatalogState,
-        request: catalog_pb2.CreateCollectionRequest,
-        topic: log_pb2.CreateTopicResponse,
-    ) -> Sequence[Change]:
-        collections = state.snapshot.collections
-        if request.name in collections:
-            raise requests.already_exists(request.name)
-        if len(collections) >= self._settings.collections_max:
-            raise AlderError(
-                Reason.LIMIT,
-                f"there are {len(collections)} collections, the limit; drop some first",
-            )
-        leaves = [node.node_id for node in _live_leaves(state.snapshot)]
-        if not leaves:
-            raise _no_leaf()
-        collection = Collection(
-            name=request.name,
-            collection_id=state.next_collection_id,
-            key_path=request.key_path,
-            time_path=request.time_path,
-            shard_by_path=request.shard_by_path,
-            settings=CollectionSettings.from_proto(request.settings),
-            sources=requests.sources(request.source_urls, topic.topic_id, topic.partitions),
-            shards=place_shards(
-                request.shards or self._settings.shards_default,
-                leaves,
-                shards_per_leaf(collections.values()),
-            ),
-            rules=RULES_NEWEST,
-        )
-        return (PutCollection(collection),)
 
     async def _drop(self, name: str, timeout_s: float | None) -> int:
         async with self._defining:
@@ -360,20 +352,20 @@ class Controller:
             transform_sql = request.transform_sql
         ordinal_bits = await asyncio.to_thread(ordinal_bits_of, transform_sql)
         asked = log_pb2.OffsetsRequest(topic=request.name)
-        rebuild.check_reaches_back(request.name, await self._log.offsets(asked, timeout_s))
+        offsets = await self._log.offsets(asked, timeout_s)
+        if not request.accept_loss:
+            rebuild.check_sources(request.name, missing_in_log(serving, offsets))
         if self._reach is not None and any(one.url != LOG_SOURCE for one in serving.sources):
             missing = await self._reach.missing(serving, timeout_s)
             rebuild.check_sources(request.name, missing)
         await self._wait_for_leaf(timeout_s)
 
         def decide(state: CatalogState) -> Sequence[Change]:
-            leaves = [node.node_id for node in _live_leaves(state.snapshot)]
-            if not leaves:
-                raise _no_leaf()
+            leaves = live_leaves(state.snapshot)
             now = self._collection(state, request.name)
             sources.check_none_paused(now)
             settings = replace(now.settings, transform_sql=transform_sql, ordinal_bits=ordinal_bits)
-            return rebuild.begun(state, now, settings, leaves)
+            return rebuild.begun(state, rebuild.without_lost(now, offsets), settings, leaves)
 
         return decide
 
@@ -396,18 +388,10 @@ class Controller:
             wait_s = timeout_s - _ANSWER_MARGIN_S
         try:
             async with asyncio.timeout(max(wait_s, 0)):
-                while not _live_leaves(self.snapshot):
+                while not self.snapshot.live_nodes(catalog_pb2.NODE_ROLE_LEAF):
                     self._catalog.check_open()
                     await self._catalog.changed()
-        except TimeoutError as error:
-            raise _no_leaf() from error
+        except TimeoutError:
+            live_leaves(self.snapshot)  # raises
 
 
-def _live_leaves(snapshot: Snapshot) -> list[Node]:
-    return snapshot.live_nodes(catalog_pb2.NODE_ROLE_LEAF)
-
-
-def _no_leaf() -> AlderError:
-    return AlderError(
-        Reason.UNAVAILABLE, "no leaf is live to take the shards; start a leaf and try again"
-    )

@@ -4,21 +4,26 @@ A commit is one transaction. It succeeds only if the store still has the revisio
 were made for, so if two writers begin with the same revision, the second one has to try again. The
 revision never goes back, not even after a restart. Whether a node is live is not stored: after a
 start, the controller waits for its heartbeat.
+
+SQLite has no checksums of its own, so each commit stores one of all rows. It uses a rollback
+journal: a write-ahead log that is damaged would take commits back without a word.
 """
 
 import sqlite3
 from collections.abc import Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import closing, contextmanager
 from dataclasses import replace
 from pathlib import Path
 from typing import Final
 
+import xxhash
 from google.protobuf.message import DecodeError
 
 from alder.catalog.definitions import Definition
 from alder.catalog.model import Collection, Node, Snapshot
 from alder.catalog.origins import Origins
 from alder.errors import AlderError, Reason
+from alder.runtime.store_failures import gone
 from alder.v1 import catalog_pb2
 from controller.changes import (
     CatalogState,
@@ -31,10 +36,14 @@ from controller.changes import (
     RemoveDefinition,
 )
 
+CATALOG_FORMAT: Final = 2
+"""SQLite's ``user_version``. The first format has 0 there; opening gives it a checksum."""
 FIRST_REVISION: Final = 1
 """Not 0, because a new watcher asks for snapshots newer than revision 0."""
+_PAGE_BYTES_MIN: Final = 512
 _BUSY_TIMEOUT_S: Final = 5.0
 _SCHEMA: Final = f"""
+BEGIN IMMEDIATE;
 CREATE TABLE IF NOT EXISTS catalog (
     one INTEGER PRIMARY KEY CHECK (one = 1),
     revision INTEGER NOT NULL,
@@ -46,8 +55,30 @@ CREATE TABLE IF NOT EXISTS definitions (name TEXT PRIMARY KEY, message BLOB NOT 
 CREATE TABLE IF NOT EXISTS origins (
     first_collection_id INTEGER PRIMARY KEY, origin INTEGER NOT NULL
 ) STRICT;
+CREATE TABLE IF NOT EXISTS checksum (
+    one INTEGER PRIMARY KEY CHECK (one = 1), revision INTEGER NOT NULL, rows BLOB NOT NULL
+) STRICT;
 INSERT OR IGNORE INTO catalog VALUES (1, {FIRST_REVISION}, 1);
+COMMIT;
 """
+_KEYS: Final = {
+    "catalog": "one",
+    "collections": "name",
+    "nodes": "node_id",
+    "definitions": "name",
+    "origins": "first_collection_id",
+}
+"""The tables that the checksum covers, with their first column."""
+_NOT_NOW: Final = (
+    sqlite3.SQLITE_BUSY,
+    sqlite3.SQLITE_CANTOPEN,
+    sqlite3.SQLITE_FULL,
+    sqlite3.SQLITE_IOERR,
+    sqlite3.SQLITE_LOCKED,
+    sqlite3.SQLITE_PERM,
+    sqlite3.SQLITE_READONLY,
+)
+_Values = tuple[bytes | str | int, ...]
 
 
 class CatalogStore:
@@ -55,18 +86,26 @@ class CatalogStore:
 
     def __init__(self, path: Path) -> None:
         """Opens or creates the file. Raises AlderError(UNAVAILABLE, CORRUPT)."""
-        path.parent.mkdir(parents=True, exist_ok=True)
-        with _translated():
+        self._path = path
+        with self._translated():
+            path.parent.mkdir(parents=True, exist_ok=True)
+            # SQLite would take a file of one byte for an empty one.
+            if path.exists() and 0 < path.stat().st_size < _PAGE_BYTES_MIN:
+                raise sqlite3.DatabaseError("it is cut off")
             self._connection = sqlite3.connect(
                 path, timeout=_BUSY_TIMEOUT_S, isolation_level=None, check_same_thread=False
             )
-            self._connection.execute("PRAGMA journal_mode = WAL")
-            self._connection.execute("PRAGMA synchronous = FULL")
-            self._connection.executescript(_SCHEMA)
+            try:
+                self._prepare()
+            except BaseException:
+                self._connection.close()
+                raise
+            self._inode = path.stat().st_ino
 
     def load(self) -> CatalogState:
         """The newest state; every node counts as not live."""
-        with _translated(), self._transaction("DEFERRED"):
+        with self._translated(), self._transaction("DEFERRED"):
+            self._check_sound()
             revision, next_collection_id = self._numbers()
             collections = {
                 name: Collection.from_proto(catalog_pb2.Collection.FromString(message))
@@ -96,16 +135,26 @@ class CatalogStore:
         Raises AlderError(CONFLICT) if the catalog does not have the revision of ``expected``.
         """
         following = expected.applied(changes)
-        with _translated(), self._transaction("IMMEDIATE"):
+        with self._translated(), self._transaction("IMMEDIATE"):
             if self._numbers()[0] != expected.snapshot.revision:
                 raise AlderError(Reason.CONFLICT, "the catalog changed meanwhile; try again")
-            for change in changes:
-                self._write(change, following.snapshot)
-            self._connection.execute(
-                "UPDATE catalog SET revision = ?, next_collection_id = ?",
-                (following.snapshot.revision, following.next_collection_id),
-            )
+            if not self._path.exists() or self._path.stat().st_ino != self._inode:
+                raise gone(self._path)
+            _, checksum = self._stored_checksum()
+            numbers = "catalog", 1, (following.snapshot.revision, following.next_collection_id)
+            for row in [*(row for one in changes for row in _rows(one, following)), numbers]:
+                checksum ^= self._put(*row)
+            self._put_checksum(checksum)
         return following
+
+    def checkpoint(self, target: Path) -> CatalogState:
+        """Makes a new file a copy of the catalog; returns what it has."""
+        state = self.load()
+        with self._translated():
+            target.parent.mkdir(parents=True, exist_ok=True)
+            with closing(sqlite3.connect(target)) as copy:
+                self._connection.backup(copy)
+        return state
 
     def close(self) -> None:
         """Closes the file."""
@@ -117,33 +166,61 @@ class CatalogStore:
         ).fetchone()
         return int(revision), int(next_collection_id)
 
-    def _write(self, change: Change, following: Snapshot) -> None:
-        match change:
-            case PutCollection(collection):
-                self._connection.execute(
-                    "INSERT OR REPLACE INTO collections VALUES (?, ?)",
-                    (collection.name, collection.to_proto().SerializeToString()),
-                )
-            case RemoveCollection(name):
-                self._connection.execute("DELETE FROM collections WHERE name = ?", (name,))
-            case PutNode(node):
-                known = replace(node, live=False).to_proto()
-                self._connection.execute(
-                    "INSERT OR REPLACE INTO nodes VALUES (?, ?)",
-                    (node.node_id, known.SerializeToString()),
-                )
-            case PutDefinition(definition):
-                self._connection.execute(
-                    "INSERT OR REPLACE INTO definitions VALUES (?, ?)",
-                    (definition.name, definition.to_proto().SerializeToString()),
-                )
-            case RemoveDefinition(name):
-                self._connection.execute("DELETE FROM definitions WHERE name = ?", (name,))
-            case NewOrigin():
-                self._connection.executemany(
-                    "INSERT OR REPLACE INTO origins VALUES (?, ?)",
-                    following.origins.by_first_id.items(),
-                )
+    def _prepare(self) -> None:
+        execute = self._connection.execute
+        (version,) = execute("PRAGMA user_version").fetchone()
+        if version not in (0, CATALOG_FORMAT):
+            raise AlderError(
+                Reason.UNSUPPORTED,
+                f"{self._path} is stored in format {version}, this program knows formats up to "
+                f"{CATALOG_FORMAT}; run the version that wrote it, or else {self._cure}",
+            )
+        execute("PRAGMA journal_mode = PERSIST")
+        execute("PRAGMA synchronous = FULL")
+        if not version:
+            self._connection.executescript(_SCHEMA)
+        with self._transaction("IMMEDIATE"):
+            # An earlier release commits without the checksum.
+            if not version or self._stored_checksum()[0] < self._numbers()[0]:
+                self._put_checksum(self._checksum())
+                execute(f"PRAGMA user_version = {CATALOG_FORMAT}")
+
+    def _check_sound(self) -> None:
+        (verdict,) = self._connection.execute("PRAGMA integrity_check(1)").fetchone()
+        if verdict != "ok":
+            raise sqlite3.DatabaseError(verdict)
+        if self._stored_checksum()[1] != self._checksum():
+            raise sqlite3.DatabaseError("its checksum does not match")
+
+    def _checksum(self) -> int:
+        """It is the XOR of those of the rows, so a commit needs only the rows that it changes."""
+        checksum = 0
+        for table, key in _KEYS.items():
+            for row in self._connection.execute(f"SELECT * FROM {table} ORDER BY {key}"):
+                checksum ^= _row_checksum(table, row)
+        return checksum
+
+    def _stored_checksum(self) -> tuple[int, int]:
+        revision, rows = self._connection.execute("SELECT revision, rows FROM checksum").fetchone()
+        return revision, int.from_bytes(rows)
+
+    def _put_checksum(self, checksum: int) -> None:
+        self._connection.execute(
+            "INSERT OR REPLACE INTO checksum SELECT 1, revision, ? FROM catalog",
+            (checksum.to_bytes(8),),
+        )
+
+    def _put(self, table: str, key: str | int, values: _Values | None) -> int:
+        """Replaces or removes a row. Returns by what that changes the checksum."""
+        where = f"FROM {table} WHERE {_KEYS[table]} = ?"
+        before = self._connection.execute(f"SELECT * {where}", (key,)).fetchone()
+        change = 0 if before is None else _row_checksum(table, before)
+        if values is None:
+            self._connection.execute(f"DELETE {where}", (key,))
+            return change
+        row, places = (key, *values), ", ?" * len(values)
+        self._connection.execute(f"INSERT OR REPLACE INTO {table} VALUES (?{places})", row)
+        return change ^ _row_checksum(table, row)
 
     @contextmanager
     def _transaction(self, kind: str) -> Iterator[None]:
@@ -155,17 +232,48 @@ class CatalogStore:
             if self._connection.in_transaction:
                 self._connection.execute("ROLLBACK")
 
+    @property
+    def _cure(self) -> str:
+        return (
+            "move it away, and restore it with `alder backup restore STORE --data "
+            f"{self._path.parent} --only catalog`; see 'Damaged disk' in the manual"
+        )
 
-@contextmanager
-def _translated() -> Iterator[None]:
-    try:
-        yield
-    except sqlite3.OperationalError as error:
-        raise AlderError(
-            Reason.UNAVAILABLE,
-            f"the catalog's file can't be used ({error}); check its directory and the disk's space",
-        ) from error
-    except (sqlite3.Error, DecodeError) as error:
-        raise AlderError(
-            Reason.CORRUPT, f"the catalog's file is damaged ({error}); restore it from a copy"
-        ) from error
+    @contextmanager
+    def _translated(self) -> Iterator[None]:
+        try:
+            yield
+        # Damaged rows have values of any type, and texts that are not UTF-8.
+        except (OSError, sqlite3.Error, DecodeError, TypeError, UnicodeError) as error:
+            if isinstance(error, OSError) or getattr(error, "sqlite_errorcode", 0) & 255 in _NOT_NOW:
+                raise AlderError(
+                    Reason.UNAVAILABLE,
+                    f"the catalog {self._path} can't be used for now ({error}); check its "
+                    "directory, the disk's space and the limit of open files",
+                ) from error
+            message = f"the catalog {self._path} is damaged; {self._cure} ({error})"
+            raise AlderError(Reason.CORRUPT, message) from error
+
+
+def _rows(change: Change, following: CatalogState) -> list[tuple[str, str | int, _Values | None]]:
+    """Table, key and further values of the rows that a change writes; None removes a row."""
+    match change:
+        case PutCollection(one):
+            return [("collections", one.name, (one.to_proto().SerializeToString(),))]
+        case RemoveCollection(name):
+            return [("collections", name, None)]
+        case PutNode(node):
+            known = replace(node, live=False).to_proto()
+            return [("nodes", node.node_id, (known.SerializeToString(),))]
+        case PutDefinition(definition):
+            return [("definitions", definition.name, (definition.to_proto().SerializeToString(),))]
+        case RemoveDefinition(name):
+            return [("definitions", name, None)]
+        case NewOrigin():
+            origins = following.snapshot.origins.by_first_id
+            return [("origins", first, (origin,)) for first, origin in origins.items()]
+
+
+def _row_checksum(table: str, row: _Values) -> int:
+    parts = (one if isinstance(one, bytes) else str(one).encode() for one in (table, *row))
+    return xxhash.xxh3_64_intdigest(b"\0".join(parts))

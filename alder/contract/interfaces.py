@@ -96,6 +96,10 @@ class CatalogClient(Protocol):
         self, request: catalog_pb2.RebuildRequest, timeout_s: float | None = None
     ) -> catalog_pb2.RebuildResponse: ...
 
+    async def new_generation(
+        self, request: catalog_pb2.NewGenerationRequest, timeout_s: float | None = None
+    ) -> catalog_pb2.NewGenerationResponse: ...
+
     async def register_partitions(
         self, request: catalog_pb2.RegisterPartitionsRequest, timeout_s: float | None = None
     ) -> catalog_pb2.RegisterPartitionsResponse: ...
@@ -139,6 +143,10 @@ class LogClient(LogReader, Protocol):
     async def offsets(
         self, request: log_pb2.OffsetsRequest, timeout_s: float | None = None
     ) -> log_pb2.OffsetsResponse: ...
+
+    async def producer(
+        self, request: log_pb2.ProducerRequest, timeout_s: float | None = None
+    ) -> log_pb2.ProducerResponse: ...
 
 
 class PushClient(Protocol):

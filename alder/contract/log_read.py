@@ -23,6 +23,8 @@ class ReadFields(Protocol):
     def end_offset(self) -> int: ...
     @property
     def waited_us(self) -> int: ...
+    @property
+    def generation(self) -> int: ...
 
 
 @dataclass(frozen=True, slots=True)
@@ -33,6 +35,7 @@ class Read:
     records: bytes | memoryview
     end_offset: int
     waited_us: int = 0
+    generation: int = 0
 
 
 def message_of(read: ReadFields) -> log_pb2.ReadResponse:
@@ -42,4 +45,5 @@ def message_of(read: ReadFields) -> log_pb2.ReadResponse:
         records=bytes(read.records),
         end_offset=read.end_offset,
         waited_us=read.waited_us,
+        generation=read.generation,
     )

@@ -12,7 +12,7 @@ No other module imports rocksdict. These rules avoid the pitfalls:
 
 import stat
 from collections.abc import Generator, Iterator, Mapping, Sequence
-from contextlib import AbstractContextManager, ExitStack, contextmanager
+from contextlib import AbstractContextManager, ExitStack, contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final, Protocol, cast
@@ -21,6 +21,7 @@ from rocksdict import (
     AccessType,
     BlockBasedOptions,
     Cache,
+    Checkpoint,
     ColumnFamily,
     DBCompressionType,
     DBRecoveryMode,
@@ -35,7 +36,8 @@ from rocksdict import (
 
 from alder.errors import AlderError, Reason
 from alder.runtime.store_failures import store_failure
-from alder.runtime.store_opening import unchanged_on_failure
+from alder.runtime.store_mark import StoreMark
+from alder.runtime.store_opening import LOCK_FILE, unchanged_on_failure
 
 
 @dataclass(frozen=True, slots=True)
@@ -137,9 +139,9 @@ class Store:
     ) -> None:
         """Opens or creates the store. Without ``memory`` it gets its own caches and buffers.
 
-        If the write-ahead log is damaged, the writes before the damage are restored and the rest is
-        lost. With ``strict_wal`` damage is an error, unless only the last write is incomplete; use
-        it for data that exists nowhere else.
+        A store that lacks a write that was synced is damaged (:mod:`alder.runtime.store_mark`).
+        Later writes are restored up to the first that is damaged. With ``strict_wal`` only the last
+        one may be incomplete; use it for data that exists nowhere else.
 
         ``read_only`` is for files that nobody changes (:mod:`alder.runtime.store_links`). Such a
         store may have more families than are named, and it closes when nothing refers to it.
@@ -158,6 +160,7 @@ class Store:
         database.set_max_file_opening_threads(1)
         with self._failing("opened"):
             path.mkdir(parents=True, exist_ok=True)
+            self._mark = StoreMark(path, kept_open=strict_wal)
             with unchanged_on_failure(path):
                 self._db = Rdict(str(path), database, {**options, _DEFAULT: default}, access)
         self._families: dict[str, Rdict] = {
@@ -167,6 +170,10 @@ class Store:
             name: self._db.get_column_family_handle(name) for name in families
         }
         self._unlogged = _unlogged_options()
+        self._logged = 0
+        """At most RocksDB's number of the last write that went to the write-ahead log."""
+        if not read_only:
+            self._check_whole()
 
     def handle(self, family: str) -> ColumnFamily:
         """The binding's handle of a column family."""
@@ -185,7 +192,10 @@ class Store:
         after which it accepts no writes.
         """
         with self._writing():
+            # Afterwards the number may be that of another thread's write, which is not logged.
+            number = 0 if batch.raw.is_empty() else self._db.latest_sequence_number() + 1
             self._db.write(batch.raw)
+            self._logged = max(self._logged, number)
         if sync:
             self.sync()
 
@@ -198,6 +208,7 @@ class Store:
         """Writes a column family's buffers to its files. Does not hold the interpreter's lock."""
         with self._writing():
             self._families[family].flush()
+            self._mark.note(0)
 
     def compact(self, family: str, begin: bytes, end: bytes) -> None:
         """Frees the disk space of deleted keys in ``[begin, end)``."""
@@ -207,7 +218,33 @@ class Store:
     def sync(self) -> None:
         """Brings every earlier write to disk. Does not hold the interpreter's lock."""
         with self._writing():
+            logged = self._logged
             self._db.flush_wal(sync=True)
+            self._mark.note(logged)
+
+    def flush_all(self) -> None:
+        """Writes all buffers to files. Does not hold the interpreter's lock."""
+        for family in self._families:
+            self.flush(family)
+
+    def checkpoint(self, target: Path) -> None:
+        """Makes a new directory a store with all writes so far; data files are hard links."""
+        # RocksDB would do it, too, but with the interpreter's lock held.
+        self.flush_all()
+        with self._failing("copied"):
+            target.parent.mkdir(parents=True, exist_ok=True)
+            Checkpoint(self._db).create_checkpoint(str(target))
+
+    def fingerprint(self) -> bytes:
+        """Stays the same from one opening to the next, and is another for a copy of the files."""
+        # This file is never written, and no program can copy the time of a file's last change.
+        with self._reading():
+            return b"%d" % (self._path / LOCK_FILE).stat().st_ctime_ns
+
+    def check_in_place(self) -> None:
+        """Raises AlderError(UNAVAILABLE) if the store's directory is gone or was replaced."""
+        with self._reading():
+            self._mark.check_in_place()
 
     def get(self, family: str, key: bytes) -> bytes | None:
         """The value of a key.
@@ -280,14 +317,27 @@ class Store:
         """
         try:
             self.sync()
+            self.flush_all()
         finally:
-            self._handles.clear()
-            families, self._families = list(self._families.values()), {}
-            # Close all families even if one can't write its last rows. Otherwise the store would
-            # stay locked.
-            with self._failing("written"), ExitStack() as closing:
-                for opened in (self._db, *families):
-                    closing.callback(opened.close)
+            self._release()
+
+    def _check_whole(self) -> None:
+        try:
+            with self._failing("opened"):
+                self._mark.check(self._db.latest_sequence_number())
+        except AlderError:
+            with suppress(AlderError):
+                self._release()
+            raise
+
+    def _release(self) -> None:
+        self._handles.clear()
+        families, self._families = list(self._families.values()), {}
+        # Close all families even if one can't write its last rows. Otherwise the store would stay
+        # locked.
+        with self._failing("written"), ExitStack() as closing:
+            for opened in (self._mark, self._db, *families):
+                closing.callback(opened.close)
 
     def _check_open(self) -> None:
         if not self._handles:

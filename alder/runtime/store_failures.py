@@ -45,14 +45,28 @@ def store_failure(path: Path, done: str, error: Exception) -> AlderError:
     text = str(error) or type(error).__name__
     if is_locked(error):
         return AlderError(
-            Reason.UNAVAILABLE, f"the store {path.name} is open in another process; stop that first"
+            Reason.UNAVAILABLE, f"the store {path} is open in another process; stop that first"
         )
     if _is_damage(path, text):
-        return AlderError(Reason.CORRUPT, f"the store {path.name} can't be {done}: {text}")
+        return damaged(path, text, done)
     advice = next((told for cause, told in _ADVICE.items() if cause in text), "check its disk")
     return AlderError(
         Reason.UNAVAILABLE,
-        f"the store {path.name} can't be {done} for now, and is kept as it is; {advice} ({text})",
+        f"the store {path} can't be {done} for now, and is kept as it is; {advice} ({text})",
+    )
+
+
+def damaged(path: Path, why: str, done: str = "opened") -> AlderError:
+    """The error for a store that is known to be damaged."""
+    return AlderError(Reason.CORRUPT, f"the store {path} can't be {done}: {why}")
+
+
+def gone(path: Path) -> AlderError:
+    """The error for what was deleted, moved, unmounted or replaced while it was in use."""
+    return AlderError(
+        Reason.UNAVAILABLE,
+        f"{path} is gone, or is not the one that was opened; mount or move it back, or stop the "
+        "server and then restore a backup",
     )
 
 

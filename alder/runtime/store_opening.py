@@ -13,10 +13,10 @@ from pathlib import Path
 from typing import Final
 
 from alder.errors import AlderError, Reason
-from alder.runtime.store_failures import FIRST_FILE, is_locked
+from alder.runtime.store_failures import FIRST_FILE, damaged, is_locked
 
 _DATA: Final = (".sst", ".blob", ".log")
-_LOCK: Final = "LOCK"
+LOCK_FILE: Final = "LOCK"
 _MESSAGES: Final = "LOG"
 _OLD_MESSAGES: Final = "LOG.old."
 
@@ -31,9 +31,7 @@ def unchanged_on_failure(path: Path) -> Iterator[None]:
     files = frozenset(os.listdir(path))
     named = _named(path, files)
     if named is None and any(name.endswith(_DATA) for name in files):
-        raise AlderError(
-            Reason.CORRUPT, f"the store {path.name} can't be opened: its file {FIRST_FILE} is lost"
-        )
+        raise damaged(path, f"its file {FIRST_FILE} is lost")
     try:
         yield
     except Exception as error:
@@ -46,13 +44,13 @@ def unchanged_on_failure(path: Path) -> Iterator[None]:
 
 
 def _restore(path: Path, files: frozenset[str], named: tuple[bytes, int] | None) -> None:
-    with (path / _LOCK).open("r+b") as lock:
+    with (path / LOCK_FILE).open("r+b") as lock:
         fcntl.lockf(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
         found = frozenset(os.listdir(path))
         # If the first file or the manifest changed, the new files already belong to the store.
         if _named(path, found) != named:
             return
-        for name in sorted(found - files - {_LOCK}):
+        for name in sorted(found - files - {LOCK_FILE}):
             if name.startswith(_OLD_MESSAGES):
                 (path / name).replace(path / _MESSAGES)
             else:

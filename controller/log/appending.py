@@ -1,6 +1,6 @@
 """One append call: splits its messages into payloads, and follows them until they are on disk."""
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
 from typing import Final
 
@@ -51,10 +51,10 @@ class AppendCall:
         self._records = 0
         self._next_offsets: dict[int, int] = {}
 
-    def committed(self, partition: int, next_offset: int, records: int) -> None:
-        """Notes that a payload is on disk; ``next_offset`` comes after its last record."""
+    def committed(self, ends: Mapping[int, int], records: int) -> None:
+        """Notes that a payload is on disk, before these offsets by partition."""
         self._records += records
-        self._next_offsets[partition] = next_offset
+        self._next_offsets.update(ends)
 
     def failed(self, error: AlderError) -> None:
         """Notes that a payload is not on disk, or may not be. Only the first error is reported."""
@@ -63,16 +63,20 @@ class AppendCall:
     def check(self) -> None:
         """Raises the error of a payload that failed."""
         if self.error is not None:
-            raise self.error
+            raise self.error.with_traceback(None)
 
     def response(self) -> log_pb2.AppendResponse:
         """The answer to the call, once all of its payloads are on disk."""
-        positions = [
-            common_pb2.Position(source=LOG_SOURCE, partition=partition, next_offset=offset)
-            for partition, offset in sorted(self._next_offsets.items())
-        ]
-        token = common_pb2.PositionVector(positions=positions)
-        return log_pb2.AppendResponse(token=token, records=self._records)
+        return log_pb2.AppendResponse(token=token_of(self._next_offsets), records=self._records)
+
+
+def token_of(ends: Mapping[int, int]) -> common_pb2.PositionVector:
+    """Offsets by partition as positions of a collection."""
+    positions = [
+        common_pb2.Position(source=LOG_SOURCE, partition=partition, next_offset=offset)
+        for partition, offset in sorted(ends.items())
+    ]
+    return common_pb2.PositionVector(positions=positions)
 
 
 @dataclass(slots=True)
@@ -82,6 +86,9 @@ class Submission:
     call: AppendCall = field(repr=False)
     partition: Partition = field(repr=False)
     payload: Payload = field(repr=False)
+    producer: bytes = b""
+    sequence: int = 0
+    """The producer's number of the first record."""
 
 
 def payloads(request: log_pb2.AppendRequest, settings: LogSettings) -> list[Payload]:

@@ -99,8 +99,8 @@ def corrupt(topic: str, partition: int, offset: int, why: str) -> AlderError:
     """The error for damage at an offset."""
     return AlderError(
         Reason.CORRUPT,
-        f"the log is damaged: the block of topic {topic}, partition {partition} at offset {offset} "
-        f"can't be served, {why}; restore the log's directory from a copy",
+        f"the block of topic {topic}, partition {partition} at offset {offset} can't be served, "
+        f"{why}",
         **_place(topic, partition, offset),
     )
 

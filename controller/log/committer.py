@@ -3,26 +3,15 @@
 Payloads wait in one queue. A group takes payloads from its head, gives them offsets and timestamps
 in this order, and writes them in one batch with one fsync. Groups grow with load. Records become
 visible to readers, and are acknowledged, only after the fsync, so a crash can't take them back.
-
-After a failed write nobody knows what is on disk, so no offset can be given out safely: the log
-refuses appends until it is opened again.
 """
 
 import asyncio
-import logging
 from collections import deque
-from collections.abc import Awaitable, Callable, Sequence
-from typing import Final
+from collections.abc import Awaitable, Callable
 
 from alder.errors import AlderError, Reason
-from alder.runtime.latency import LATENCIES, Timed
-from controller.log.appending import Payload, Submission
-from controller.log.storage import PlacedBlock
-from controller.log.topics import Bounds, Partition
-
-logger = logging.getLogger(__name__)
-Writer = Callable[[Sequence[PlacedBlock]], Awaitable[None]]
-_JOINED_BYTES_MAX: Final = 1 << 20
+from controller.log.appending import Submission
+from controller.log.group import Group
 
 
 class Timestamps:
@@ -54,16 +43,15 @@ class GroupCommitter:
 
     def __init__(
         self,
-        write: Writer,
+        new_group: Callable[[], Group],
+        write: Callable[[Group], Awaitable[None]],
         exclusive: asyncio.Lock,
-        timestamps: Timestamps,
         group_bytes_max: int,
         release: Callable[[int], None],
     ) -> None:
-        self.error: AlderError | None = None
+        self._new_group = new_group
         self._write = write
         self._exclusive = exclusive
-        self._timestamps = timestamps
         self._group_bytes_max = group_bytes_max
         self._release = release
         self._queue: deque[Submission] = deque()
@@ -101,75 +89,27 @@ class GroupCommitter:
             room -= group[-1].payload.size_bytes
         return group
 
-    async def _commit(self, group: list[Submission]) -> None:
-        alive = []
-        for entry in group:
-            if self.error is not None:
-                self._fail(entry, self.error)
-            elif entry.partition.topic.deleted:
-                self._fail(entry, _deleted(entry))
-            else:
-                alive.append(entry)
-        if not alive:
-            return
-        ends, blocks = self._place(alive)
+    async def _commit(self, entries: list[Submission]) -> None:
+        group, placed = self._new_group(), []
+        for entry in entries:
+            try:
+                # What the log has of a call is its beginning, without a gap.
+                entry.call.check()
+                if entry.partition.topic.deleted:
+                    raise _deleted(entry)
+                placed.append((entry, group.add(entry)))
+            except AlderError as error:
+                self._fail(entry, error)
         try:
-            with LATENCIES.timing(Timed.APPEND_WRITE):
-                await self._write(blocks)
-        except Exception as error:
-            logger.exception("the log can't be written")
-            self.error = AlderError(
-                Reason.UNAVAILABLE,
-                f"the log takes no more records until it is restarted, a write failed: {error}",
-            )
-            for entry in alive:
-                self._fail(entry, self.error)
+            await self._write(group)
+        except AlderError as error:
+            for entry, _ in placed:
+                self._fail(entry, error)
             return
-        for entry, end in zip(alive, ends, strict=True):
-            self._acknowledge(entry, end)
-
-    def _place(self, group: list[Submission]) -> tuple[list[int], list[PlacedBlock]]:
-        """Gives out offsets and timestamps. Returns each entry's end offset, and the blocks."""
-        next_offsets: dict[Partition, int] = {}
-        by_partition: dict[Partition, list[Submission]] = {}
-        ends = []
-        for entry in group:
-            begin = next_offsets.get(entry.partition, entry.partition.bounds.end)
-            next_offsets[entry.partition] = begin + entry.payload.records
-            by_partition.setdefault(entry.partition, []).append(entry)
-            ends.append(next_offsets[entry.partition])
-        blocks = [
-            block
-            for partition, entries in by_partition.items()
-            for block in self._joined(partition, [entry.payload for entry in entries])
-        ]
-        return ends, blocks
-
-    def _joined(self, partition: Partition, payloads: list[Payload]) -> list[PlacedBlock]:
-        """Blocks of consecutive payloads; small ones share a block."""
-        spec, number, first_offset = partition.topic.spec, partition.number, partition.bounds.end
-        joined: list[PlacedBlock] = []
-        parts: list[Payload] = []
-        size_bytes = 0
-        for index, payload in enumerate(payloads):
-            parts.append(payload)
-            size_bytes += payload.size_bytes
-            last = index == len(payloads) - 1
-            if last or size_bytes + payloads[index + 1].size_bytes > _JOINED_BYTES_MAX:
-                records = sum(part.records for part in parts)
-                first_us = self._timestamps.take(records)
-                joined.append(
-                    PlacedBlock(spec, number, first_offset, records, first_us, tuple(parts))
-                )
-                first_offset += records
-                parts, size_bytes = [], 0
-        return joined
-
-    def _acknowledge(self, entry: Submission, end: int) -> None:
-        partition = entry.partition
-        partition.move(Bounds(partition.bounds.begin, end))
-        entry.call.committed(partition.number, end, entry.payload.records)
-        self._settle(entry)
+        group.publish()
+        for entry, ends in placed:
+            entry.call.committed(ends, entry.payload.records)
+            self._settle(entry)
 
     def _fail(self, entry: Submission, error: AlderError) -> None:
         entry.call.failed(error)

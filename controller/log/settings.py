@@ -18,3 +18,7 @@ class LogSettings:
     pending_bytes_max: int = 64 << 20
     """How much of all append calls together may wait for the disk."""
     partitions_max: int = 1024
+    disk_free_bytes_min: int = 64 << 20
+    """With less room on its disk the log takes no records."""
+    retry_s: float = 1.0
+    """Time between two looks at the disk's room, and two tries to go on after a failed write."""

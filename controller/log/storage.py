@@ -4,13 +4,14 @@ Only one thread writes; any may read. A write returns once it is on disk. Blocks
 that describe topics, change in one batch where they belong together.
 """
 
+import os
 import struct
-from collections.abc import Generator, Sequence
+from collections.abc import Generator, Mapping, Sequence
 from contextlib import closing
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import cached_property
 from pathlib import Path
-from typing import Final
+from typing import Final, NamedTuple
 
 import numpy as np
 import pyarrow as pa
@@ -21,7 +22,9 @@ from alder.runtime.rocksdb import FamilyOptions, Store, prefix_end
 from controller.log import block as blocks
 from controller.log.appending import Payload
 from controller.log.block import Block, block_key, corrupt, partition_prefix
-from controller.log.topics import Bounds, TopicSpec
+from controller.log.history import Bounds, History
+from controller.log.topics import TopicSpec
+from alder.runtime.store_failures import FIRST_FILE, gone
 
 _META: Final = "meta"
 _BLOCKS: Final = "blocks"
@@ -31,6 +34,9 @@ _FAMILIES: Final = {
 }
 _TOPIC: Final = b"topic/"
 _BEGIN: Final = b"begin/"
+_HISTORY: Final = b"history/"
+_PRODUCER: Final = b"producer/"
+_CONFIRMED: Final = b"confirmed"
 _TIMESTAMP: Final = b"timestamp"
 _INT64: Final = struct.Struct(">q")
 _COMPRESSION: Final = "lz4"
@@ -55,12 +61,25 @@ class PlacedBlock:
         return _joined([payload.table for payload in self.payloads])
 
 
+class StoredTopic(NamedTuple):
+    """A topic, with the bounds and the history of each partition."""
+
+    spec: TopicSpec
+    bounds: Sequence[Bounds]
+    histories: Sequence[History]
+
+
 @dataclass(frozen=True, slots=True)
 class Recovered:
-    """The topics of a log, the bounds of their partitions, and the lowest timestamp still free."""
+    """What a log has. ``next_timestamp_us`` is the lowest that is still free.
 
-    topics: Sequence[tuple[TopicSpec, list[Bounds]]]
+    ``is_copy``: the files are not those of the last :meth:`LogStorage.confirm`.
+    """
+
+    topics: Sequence[StoredTopic]
+    producers: Mapping[bytes, bytes]
     next_timestamp_us: int
+    is_copy: bool
 
 
 class LogStorage:
@@ -72,6 +91,14 @@ class LogStorage:
         A damaged write-ahead log is an error, because it may hold acknowledged records.
         """
         self._store = Store(path, _FAMILIES, strict_wal=True)
+        self.checkpoint = self._store.checkpoint
+        self.check_in_place = self._store.check_in_place
+
+    @staticmethod
+    def check_exists(path: Path) -> None:
+        """Raises AlderError(UNAVAILABLE) where opening would create an empty log."""
+        if not os.path.exists(path / FIRST_FILE):
+            raise gone(path)
 
     def recover(self) -> Recovered:
         """Reads the topics, and the bounds of each partition from its last block.
@@ -82,23 +109,45 @@ class LogStorage:
         stored = self._store.get(_META, _TIMESTAMP)
         next_timestamp_us = _INT64.unpack(stored)[0] if stored is not None else 0
         topics = []
-        for _, value in self._store.scan(_META, _TOPIC, prefix_end(_TOPIC)):
-            spec = TopicSpec.from_json(value)
-            bounds = []
+        known = self._entries(_HISTORY)
+        for spec in map(TopicSpec.from_json, self._entries(_TOPIC).values()):
+            bounds, histories = [], []
             for partition in range(spec.partitions):
-                begin = end = self._begin(spec, partition)
+                stored = known.get(partition_prefix(spec.key, partition))
+                histories.append(History() if stored is None else History.decode(stored))
+                begin = self._begin(spec, partition)
+                end = max([begin, *(lost.end for lost in histories[-1].lost)])
                 last = self._store.last(_BLOCKS, partition_prefix(spec.key, partition))
                 if last is not None:
                     block = blocks.decode(spec.name, *last)
                     end = max(end, block.end_offset)
                     next_timestamp_us = max(next_timestamp_us, block.end_timestamp_us)
                 bounds.append(Bounds(begin, end))
-            topics.append((spec, bounds))
-        return Recovered(topics, next_timestamp_us)
+            topics.append(StoredTopic(spec, bounds, histories))
+        is_copy = self._store.get(_META, _CONFIRMED) != self._store.fingerprint()
+        return Recovered(topics, self._entries(_PRODUCER), next_timestamp_us, is_copy)
 
-    def write(self, group: Sequence[PlacedBlock]) -> None:
-        """Writes blocks together. They are on disk when this returns."""
+    def confirm(self) -> None:
+        """Notes that these very files are known to be the newest of this log."""
         batch = self._store.batch()
+        batch.put(_META, _CONFIRMED, self._store.fingerprint())
+        self._store.write(batch, sync=True)
+
+    def write(
+        self,
+        group: Sequence[PlacedBlock],
+        histories: Mapping[bytes, History],
+        producers: Mapping[bytes, bytes | None],
+    ) -> None:
+        """Writes all together; None removes a producer. It is on disk when this returns."""
+        batch = self._store.batch()
+        for key, history in histories.items():
+            batch.put(_META, _HISTORY + key, history.encode())
+        for key, entry in producers.items():
+            if entry is None:
+                batch.delete(_META, _PRODUCER + key)
+            else:
+                batch.put(_META, _PRODUCER + key, entry)
         for placed in group:
             block = Block(
                 placed.first_offset,
@@ -158,29 +207,22 @@ class LogStorage:
     def first_after(self, topic: TopicSpec, partition: int, bounds: Bounds, moment_us: int) -> int:
         """The first offset of a record later than a moment; ``bounds.end`` if there is none.
 
-        Raises AlderError: OUT_OF_RANGE if truncated records may be later than the moment, so that
-        the answer is unknown; CORRUPT if a block that the search reads is damaged.
+        Raises AlderError(CORRUPT) if a block that the search reads is damaged or missing.
         """
         prefix = partition_prefix(topic.key, partition)
         begin, end = bounds.begin, bounds.end
         while begin < end:
             middle = (begin + end) // 2
             found = self._store.floor(_BLOCKS, block_key(topic.key, partition, middle), prefix)
-            if found is None:
+            block = None if found is None else blocks.decode(topic.name, *found)
+            if block is None or block.end_offset <= middle:
                 raise corrupt(topic.name, partition, middle, "it is missing")
-            block = blocks.decode(topic.name, *found)
             if block.first_timestamp_us > moment_us:
                 end = block.first_offset
             elif block.end_timestamp_us <= moment_us + 1:
                 begin = block.end_offset
             else:
                 return block.first_offset + moment_us + 1 - block.first_timestamp_us
-        if end == bounds.begin > 0:
-            raise AlderError(
-                Reason.OUT_OF_RANGE,
-                f"the log of {topic.name} begins at offset {bounds.begin} of partition "
-                f"{partition}, which is later than the time asked for; ask for a later one",
-            )
         return begin
 
     def expired_until(
@@ -207,6 +249,20 @@ class LogStorage:
         batch.delete_range(_BLOCKS, prefix, block_key(topic.key, partition, begin))
         self._store.write(batch, sync=True)
 
+    def cut(self, topic: TopicSpec, partition: int, end: int) -> None:
+        """Removes the records from ``end`` on."""
+        batch = self._store.batch()
+        first = block_key(topic.key, partition, end)
+        batch.delete_range(_BLOCKS, first, partition_prefix(topic.key, partition + 1))
+        if found := self._store.floor(_BLOCKS, first, partition_prefix(topic.key, partition)):
+            block = blocks.decode(topic.name, *found)
+            if block.first_offset < end < block.end_offset:
+                kept = arrow_ipc.from_bytes(block.payload).slice(0, end - block.first_offset)
+                payload = arrow_ipc.to_bytes(kept, _COMPRESSION)
+                block = replace(block, records=kept.num_rows, payload=payload)
+                batch.put(_BLOCKS, found[0], blocks.encode(found[0], block))
+        self._store.write(batch, sync=True)
+
     def put_topic(self, topic: TopicSpec) -> None:
         """Adds a topic."""
         batch = self._store.batch()
@@ -218,15 +274,22 @@ class LogStorage:
         batch = self._store.batch()
         batch.put(_META, _TIMESTAMP, _INT64.pack(next_timestamp_us))
         batch.delete(_META, _TOPIC + topic.key)
+        # Names are UTF-8, which never has this byte.
+        batch.delete_range(_META, _PRODUCER + topic.key, _PRODUCER + topic.key + b"\xff")
         for partition in range(topic.partitions):
             prefix = partition_prefix(topic.key, partition)
             batch.delete(_META, _BEGIN + prefix)
+            batch.delete(_META, _HISTORY + prefix)
             batch.delete_range(_BLOCKS, prefix, partition_prefix(topic.key, partition + 1))
         self._store.write(batch, sync=True)
 
     def close(self) -> None:
         """Closes the store. Nothing may be running on it."""
         self._store.close()
+
+    def _entries(self, prefix: bytes) -> dict[bytes, bytes]:
+        found = self._store.scan(_META, prefix, prefix_end(prefix))
+        return {key.removeprefix(prefix): value for key, value in found}
 
     def _begin(self, topic: TopicSpec, partition: int) -> int:
         stored = self._store.get(_META, _BEGIN + partition_prefix(topic.key, partition))

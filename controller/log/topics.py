@@ -10,6 +10,8 @@ from typing import Final
 
 from alder.errors import AlderError, Reason
 from alder.runtime.signal import Signal
+from controller.log.block import partition_prefix
+from controller.log.history import Bounds, History
 
 TURN_BYTES: Final = 256 << 10
 """How much goes to one partition before it is the turn of the next one."""
@@ -48,29 +50,24 @@ class TopicSpec:
             topic_id = uuid.UUID(fields["topic_id"])
             return cls(fields["name"], topic_id, fields["partitions"], fields["retention_ms"])
         except (ValueError, KeyError) as error:
-            raise AlderError(
-                Reason.CORRUPT,
-                f"the log is damaged: the entry of a topic can't be read ({error}); restore the "
-                "log's directory from a copy",
-            ) from error
-
-
-@dataclass(frozen=True, slots=True)
-class Bounds:
-    """Records ``[begin, end)`` of a partition can be read."""
-
-    begin: int = 0
-    end: int = 0
+            message = f"the entry of a topic can't be read: {error}"
+            raise AlderError(Reason.CORRUPT, message) from error
 
 
 class Partition:
     """A partition's bounds. It wakes waiting readers when the bounds or the topic change."""
 
-    def __init__(self, topic: "Topic", number: int, bounds: Bounds) -> None:
+    def __init__(self, topic: "Topic", number: int) -> None:
         self.topic = topic
         self.number = number
-        self.bounds = bounds
+        self.bounds = Bounds()
+        self.history = History()
         self._changed = Signal()
+
+    @property
+    def key(self) -> bytes:
+        """What stands for it in the keys of the store."""
+        return partition_prefix(self.topic.spec.key, self.number)
 
     def move(self, bounds: Bounds) -> None:
         """Sets the bounds and wakes the waiting readers."""
@@ -89,10 +86,12 @@ class Partition:
 class Topic:
     """A topic and its partitions. A topic that is deleted and created again is a new object."""
 
-    def __init__(self, spec: TopicSpec, bounds: list[Bounds]) -> None:
+    def __init__(self, spec: TopicSpec) -> None:
         self.spec = spec
         self.deleted = False
-        self.partitions = [Partition(self, number, entry) for number, entry in enumerate(bounds)]
+        self.damage: AlderError | None = None
+        """What a read has found."""
+        self.partitions = [Partition(self, number) for number in range(spec.partitions)]
         self._turn = 0
         self._turn_bytes = 0
 

@@ -9,18 +9,18 @@ from typing import Final, Protocol
 from alder.catalog.model import LOG_SOURCE, Collection
 from alder.catalog.positions import PositionVector
 from alder.contract.interfaces import LogClient, SourceReach
+from alder.contract.log_reach import BEGINNING, missing_in_log
 from alder.v1 import log_pb2
 
 ASK_TIMEOUT_S: Final = 10.0
 REACH_TIMEOUT_S: Final = 60.0
 """Each of a collection's files may have to be looked at."""
-_BEGINNING: Final = PositionVector()
 
 
 class History(Protocol):
     """Tells what the sources of a collection still have."""
 
-    async def missing(self, collection: Collection, since: PositionVector = _BEGINNING) -> str:
+    async def missing(self, collection: Collection, since: PositionVector = BEGINNING) -> str:
         """What a replica that stands at ``since`` can't read any more; empty if it can read all.
 
         Raises AlderError where the sources can't be asked.
@@ -38,13 +38,13 @@ class History(Protocol):
 class WholeHistory:
     """For sources that never lose their beginning."""
 
-    async def missing(self, collection: Collection, since: PositionVector = _BEGINNING) -> str:
+    async def missing(self, collection: Collection, since: PositionVector = BEGINNING) -> str:
         """Nothing."""
         return ""
 
     async def ends(self, collection: Collection) -> PositionVector:
         """None is known."""
-        return _BEGINNING
+        return BEGINNING
 
 
 class SourceHistory:
@@ -54,31 +54,17 @@ class SourceHistory:
         self._log = log
         self._reach = reach
 
-    async def missing(self, collection: Collection, since: PositionVector = _BEGINNING) -> str:
+    async def missing(self, collection: Collection, since: PositionVector = BEGINNING) -> str:
         """What a replica that stands at ``since`` can't read any more; empty if it can read all.
 
         Of topics and files only the beginning is checked. If one ends before the position of a
         replica, its tailer stops and reports that.
         """
-        for source in collection.sources:
-            if source.url != LOG_SOURCE:
-                continue
+        if any(source.url == LOG_SOURCE for source in collection.sources):
             request = log_pb2.OffsetsRequest(topic=collection.log_topic)
             offsets = await self._log.offsets(request, ASK_TIMEOUT_S)
-            if offsets.topic_id != source.topic_id:
-                return f"the log of {collection.name} is another one by now"
-            for bounds in offsets.partitions:
-                position = since[LOG_SOURCE, bounds.partition]
-                if bounds.end_offset < position:
-                    return (
-                        f"the log of {collection.name} ends at offset {bounds.end_offset} in "
-                        f"partition {bounds.partition}, and had been read up to {position}"
-                    )
-                if bounds.begin_offset > position:
-                    return (
-                        f"the log of {collection.name} begins at offset {bounds.begin_offset} in "
-                        f"partition {bounds.partition}"
-                    )
+            if missing := missing_in_log(collection, offsets, since):
+                return missing
         if since.offsets or all(source.url == LOG_SOURCE for source in collection.sources):
             return ""
         return await self._reach.missing(collection, REACH_TIMEOUT_S)

@@ -312,6 +312,15 @@ class Shard:
         self.sync()
         return dropped
 
+    def checkpoint(self, target: Path) -> None:
+        """Makes a new directory a replica with all that was applied. Raises as :meth:`sync`."""
+        self.sync()
+        # Most of the work is done before pushes have to wait.
+        self._replica.store.flush_all()
+        with self._replica.lock:
+            self._writer.write_all()
+            self._replica.store.checkpoint(target)
+
     def size_bytes(self) -> int:
         """Bytes on disk."""
         return self._replica.store.size_bytes()

@@ -1,7 +1,8 @@
 """The embedded log as a source.
 
 Offsets are the log's own. If the log's retention removed records before they were read, the gap
-becomes one entry in quarantine, so that no loss is silent.
+becomes one entry in quarantine, so that no loss is silent. The log's generations take the place of
+Kafka's leader epochs: shards keep that of their last record, and the log compares it at each read.
 """
 
 from collections.abc import Callable
@@ -11,6 +12,7 @@ import numpy as np
 import pyarrow as pa
 
 from alder.contract.arrow_ipc import from_bytes
+from alder.contract.health import State, state_of
 from alder.contract.interfaces import LogReader
 from alder.contract.log_read import Read, ReadFields
 from alder.contract.log_records import KEY, ORIGINAL_SIZE_BYTES, TIMESTAMP_US, TYPES, VALUE
@@ -50,9 +52,13 @@ class LogSource:
         self._partition = partition
         self._limits = limits
         self._size_bytes_max = size_bytes_max
+        self._last = 0, -1
+        """Where the last batch ended, and its generation."""
 
     async def read(self, offset: int, wait_ms: int, leader_epoch: int = -1) -> RawBatch:
         """The next records from ``offset`` on; the log answers as soon as there is one."""
+        if leader_epoch <= 0:
+            leader_epoch = self._last[1] if self._last[0] == offset else -1
         request = log_pb2.ReadRequest(
             topic=self._topic,
             partition=self._partition,
@@ -61,19 +67,26 @@ class LogSource:
             wait_ms=wait_ms,
             topic_id=self._topic_id,
             types=True,
+            generation=leader_epoch,
         )
         try:
             response = await self._log.read(request, wait_ms / 1_000 + READ_TIMEOUT_S)
         except AlderError as error:
             begin = int(error.metadata.get("begin_offset", -1))
             if error.reason is Reason.OUT_OF_RANGE and begin > offset:
-                return _truncated(offset, begin)
+                is_lost = "lost" in error.metadata
+                return gap(offset, begin, error.message) if is_lost else _truncated(offset, begin)
+            if state_of(error) == State.WENT_BACK:
+                # Unlike a topic that was replaced, this can be mended: the read is to be repeated.
+                raise AlderError(Reason.CONFLICT, error.message) from error
             raise
         # Read the field only once: a message copies its records at each access.
-        read = Read(response.offset, response.records, response.end_offset, response.waited_us)
+        read = Read(response.offset, response.records, response.end_offset, response.waited_us, response.generation)
         if not read.records:
             return empty_batch(offset, read.end_offset)
-        return to_batch(offset, read, self._limits)
+        batch = to_batch(offset, read, self._limits)
+        self._last = batch.end, batch.leader_epoch
+        return batch
 
     def close(self) -> None:
         """Nothing to release."""
@@ -114,6 +127,7 @@ def to_batch(offset: int, response: ReadFields, limits: ReadLimits) -> RawBatch:
         types=types,
         quarantined=refused,
         source_end=response.end_offset,
+        leader_epoch=response.generation or -1,
         waited_s=response.waited_us / 1e6,
     )
 

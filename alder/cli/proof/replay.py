@@ -146,6 +146,8 @@ class LogRanges:
             return Read(request.offset, b"", end)
         inner = log_pb2.ReadRequest()
         inner.CopyFrom(request)
+        # It would belong to the end of the range before.
+        inner.ClearField("generation")
         inner.offset = max(one.begin, request.offset)
         try:
             response = await self._log.read(inner, timeout_s)

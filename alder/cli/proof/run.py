@@ -17,6 +17,8 @@ from alder.cli.proof.model import Coverage, Finding, Kind, Report, ShardProof
 from alder.cli.proof.replay import TAILER_SETTINGS, replayed, scratch_directory
 from alder.client import connect
 from alder.contract.interfaces import CatalogClient, LogClient, ProofClient
+from alder.contract.health import State
+from alder.contract.log_reach import unaccepted_losses
 from alder.errors import AlderError, Reason
 from alder.rpc.clients import catalog_client, log_client, open_channel, proof_client
 from alder.v1 import catalog_pb2, log_pb2, proof_pb2
@@ -156,9 +158,12 @@ class _Proof:
                 continue
             request = log_pb2.OffsetsRequest(topic=collection.name)
             bounds = await self._log.offsets(request, ASK_S_MAX)
+            if bounds.problem.state == State.WENT_BACK:
+                raise AlderError(Reason.IDENTITY_CHANGED, bounds.problem.message)
             for bound in bounds.partitions:
                 key = (source.name, bound.partition)
-                begins[key] = bound.begin_offset
+                lost = unaccepted_losses(collection, bound)
+                begins[key] = max([bound.begin_offset, *(one.end for one in lost)])
                 if bounds.topic_id != source.topic_id:
                     unreadable[key] = f"the log of {collection.name} is another one by now"
         return begins, unreadable

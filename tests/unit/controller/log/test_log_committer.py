@@ -27,12 +27,12 @@ class GatedStorage(LogStorage):
         self.failure: Exception | None = None
         self.groups: list[int] = []
 
-    def write(self, group: Sequence[PlacedBlock]) -> None:
+    def write(self, group: Sequence[PlacedBlock], *entries) -> None:
         self.groups.append(sum(placed.records for placed in group))
         assert self.gate.wait(WAIT_S_MAX)
         if self.failure is not None:
             raise self.failure
-        super().write(group)
+        super().write(group, *entries)
 
 
 PAYLOAD_BYTES = len(appended(Record(b"x" * 100)))
@@ -47,7 +47,7 @@ def use(path: Path, scenario: Scenario, **limits: int) -> None:
 
         def open_storage(store: Path) -> GatedStorage:
             opened.append(GatedStorage(store))
-            return opened[0]
+            return opened[-1]
 
         settings = LogSettings(**limits)
         log = EmbeddedLog(path / "log", lambda: 1, settings, open_storage=open_storage)
@@ -205,7 +205,7 @@ def test_all_calls_together_are_bounded(tmp_path: Path) -> None:
     use(tmp_path, scenario, pending_bytes_max=10 * PAYLOAD_BYTES)
 
 
-def test_after_a_failed_write_the_log_takes_no_more(tmp_path: Path) -> None:
+def test_after_a_failed_write_the_log_takes_no_more_until_it_is_opened_again(tmp_path: Path) -> None:
     async def scenario(log: EmbeddedLog, storage: GatedStorage) -> None:
         await log.append(stream("a"))
         storage.failure = AlderError(Reason.UNAVAILABLE, "no space left on device")
@@ -213,7 +213,7 @@ def test_after_a_failed_write_the_log_takes_no_more(tmp_path: Path) -> None:
             await log.append(stream("b", "c"))
         assert caught.value.reason is Reason.UNAVAILABLE
         storage.failure = None
-        with pytest.raises(AlderError, match="restarted"):
+        with pytest.raises(AlderError, match="takes no records for now"):
             await log.append(stream("d"))
         assert await values(log) == ["a"]
 
@@ -221,7 +221,7 @@ def test_after_a_failed_write_the_log_takes_no_more(tmp_path: Path) -> None:
         assert await values(log) == ["a"]
         assert (await log.append(stream("e"))).token.positions[0].next_offset == 2
 
-    use(tmp_path, scenario)
+    use(tmp_path, scenario, retry_s=3_600)
     use(tmp_path, reopened)
 
 

@@ -1,0 +1,43 @@
+"""The states in which a replica or a log is not well, for queries, status and metrics alike.
+
+Whoever keeps the data has one error that says what is wrong, and refuses calls with it. Status and
+metrics are made of the same error, so they can't tell anything else.
+"""
+
+import enum
+from typing import Final
+
+from alder.errors import AlderError, Reason
+from alder.v1 import common_pb2
+
+LOG_PART: Final = "log"
+
+
+class State(enum.StrEnum):
+    """An error names it as ``state`` in its metadata, where its reason does not tell it."""
+
+    UNAVAILABLE = "unavailable"
+    """Not now: nothing is lost, and it goes on by itself once the cause is gone."""
+    REFILLING = "refilling"
+    """A replica reads again what it had."""
+    DAMAGED = "damaged"
+    """A checksum says so. Only this is ever thrown away (I9)."""
+    FOREIGN = "foreign"
+    """Not ours: of another catalog or a newer program. It is left as it is."""
+    WENT_BACK = "went_back"
+    """The log lacks records that shards have."""
+
+
+_STATES: Final = {Reason.CORRUPT: State.DAMAGED, Reason.UNSUPPORTED: State.FOREIGN}
+
+
+def state_of(error: AlderError) -> str:
+    """The state of what refuses with this error."""
+    return error.metadata.get("state") or _STATES.get(error.reason, State.UNAVAILABLE)
+
+
+def problem_of(collection: str, part: str, error: AlderError) -> common_pb2.Problem:
+    """The error as an entry of a status."""
+    return common_pb2.Problem(
+        collection=collection, part=part, state=state_of(error), message=error.message
+    )

@@ -1,0 +1,53 @@
+"""Whether the embedded log still has what a collection is made of.
+
+Whoever is about to throw rows away and read them again asks this first.
+"""
+
+from typing import Final
+
+from alder.catalog.model import LOG_SOURCE, Collection
+from alder.catalog.positions import PositionVector
+from alder.contract.health import State
+from alder.v1 import log_pb2
+
+BEGINNING: Final = PositionVector()
+
+
+def missing_in_log(
+    collection: Collection, offsets: log_pb2.OffsetsResponse, since: PositionVector = BEGINNING
+) -> str:
+    """What a replica that stands at ``since`` can't read any more; empty if it can read all."""
+    name = collection.log_topic
+    if offsets.problem.state in (State.WENT_BACK, State.DAMAGED):
+        return offsets.problem.message
+    if offsets.topic_id != collection.source(LOG_SOURCE).topic_id:
+        return f"the log of {name} is another one by now"
+    for bounds in offsets.partitions:
+        number, position = bounds.partition, since[LOG_SOURCE, bounds.partition]
+        if bounds.end_offset < position:
+            return (
+                f"the log of {name} ends at offset {bounds.end_offset} in partition {number}, and "
+                f"had been read up to {position}"
+            )
+        if bounds.begin_offset > position:
+            return f"the log of {name} begins at offset {bounds.begin_offset} in partition {number}"
+        for lost in unaccepted_losses(collection, bounds):
+            if lost.end > position:
+                return (
+                    f"the log of {name} has lost offsets {lost.begin} to {lost.end - 1} in "
+                    f"partition {number} (`alder log accept-loss {name}` does without them)"
+                )
+    return ""
+
+
+def unaccepted_losses(
+    collection: Collection, bounds: log_pb2.PartitionOffsets
+) -> list[log_pb2.LostRange]:
+    """The lost ranges of a partition whose rows the collection is meant to have."""
+    entries = collection.source(LOG_SOURCE).partitions
+    skipped = [s for one in entries if one.partition == bounds.partition for s in one.skipped]
+    return [
+        lost
+        for lost in bounds.lost
+        if not any(one.begin <= lost.begin and lost.end <= one.end for one in skipped)
+    ]

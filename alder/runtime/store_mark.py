@@ -1,0 +1,112 @@
+"""A small file beside a store that says how much the store had on disk at least.
+
+RocksDB takes a write-ahead log or a manifest that was cut short for the trace of a crash, and opens
+with less than it had, without a word. It also writes on into files that were deleted. The mark
+tells both. It is written after each sync and is not synced itself: a crash may leave an older one,
+which is still true. A store without a readable mark is taken as it is.
+"""
+
+import os
+import struct
+import threading
+import zlib
+from contextlib import suppress
+from pathlib import Path
+from typing import Final
+
+from alder.runtime.store_failures import FIRST_FILE, damaged, gone
+
+MARK_FILE: Final = "SYNCED"
+_VERSION: Final = 1
+_MARK: Final = struct.Struct("<BQQ32s")
+"""Version, RocksDB's number of a write, size and name of the manifest. A CRC-32 follows."""
+
+
+class StoreMark:
+    """The mark of one store. Thread-safe. Methods raise OSError where files can't be read."""
+
+    def __init__(self, store: Path, kept_open: bool) -> None:
+        """For a store that is about to be opened; ``kept_open`` suits one that syncs often.
+
+        Raises AlderError(CORRUPT) if the manifest was cut: RocksDB would delete the files that it
+        no longer names.
+        """
+        self._store = store
+        self._kept_open = kept_open
+        self._descriptor: int | None = None
+        self._lock = threading.Lock()
+        self._write, self._size_bytes, name = _read(store / MARK_FILE)
+        self._manifest = store / name
+        self._inode = 0
+        with suppress(FileNotFoundError):
+            if name and (found := self._manifest.stat().st_size) < self._size_bytes:
+                raise damaged(store, f"{name} has {found} bytes, and had {self._size_bytes}")
+
+    def check(self, last_write: int) -> None:
+        """Raises AlderError(CORRUPT) if the store, now open, ends before a write that it synced."""
+        if last_write < self._write:
+            raise damaged(self._store, "its write-ahead log lacks writes that were on disk")
+        self._inode = self._store.stat().st_ino
+        self._follow_manifest()
+        self.note(last_write)
+
+    def note(self, write: int) -> None:
+        """Notes that a write is on disk. Raises AlderError(UNAVAILABLE) if the store is gone."""
+        with self._lock:
+            if not self._is_manifest_unchanged():
+                self.check_in_place()
+                self._follow_manifest()
+            self._write = max(self._write, write)
+            mark = _MARK.pack(_VERSION, self._write, self._size_bytes, self._manifest.name.encode())
+            with suppress(OSError):  # the older mark stays
+                self._put(mark + _checksum(mark))
+
+    def check_in_place(self) -> None:
+        """Raises AlderError(UNAVAILABLE) if the directory is not the one that was opened."""
+        if not (self._store / FIRST_FILE).exists() or self._store.stat().st_ino != self._inode:
+            raise gone(self._store)
+
+    def close(self) -> None:
+        """Closes the file."""
+        descriptor, self._descriptor = self._descriptor, None
+        if descriptor is not None:
+            os.close(descriptor)
+
+    def _is_manifest_unchanged(self) -> bool:
+        try:
+            found = self._manifest.stat()
+        except FileNotFoundError:
+            return False
+        return (found.st_ino, found.st_size) == (self._manifest_inode, self._size_bytes)
+
+    def _follow_manifest(self) -> None:
+        manifest = self._store / (self._store / FIRST_FILE).read_text().strip()
+        with manifest.open("rb") as file:
+            found = os.fstat(file.fileno())
+            # RocksDB may be between its write and its own sync.
+            os.fsync(file.fileno())
+        self._manifest, self._manifest_inode = manifest, found.st_ino
+        self._size_bytes = found.st_size
+
+    def _put(self, data: bytes) -> None:
+        if self._descriptor is None:
+            self._descriptor = os.open(self._store / MARK_FILE, os.O_WRONLY | os.O_CREAT, 0o644)
+        try:
+            os.pwrite(self._descriptor, data, 0)
+        finally:
+            if not self._kept_open:
+                self.close()
+
+
+def _read(path: Path) -> tuple[int, int, str]:
+    with suppress(FileNotFoundError):
+        data = path.read_bytes()
+        mark = data[: _MARK.size]
+        if data[_MARK.size :] == _checksum(mark) and mark[0] == _VERSION:
+            _, write, size_bytes, name = _MARK.unpack(mark)
+            return write, size_bytes, name.rstrip(b"\0").decode()
+    return 0, 0, ""
+
+
+def _checksum(mark: bytes) -> bytes:
+    return zlib.crc32(mark).to_bytes(4, "little")

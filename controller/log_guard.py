@@ -1,0 +1,164 @@
+"""Compares the log with the shards after a start, and lets a log that went back go on.
+
+Only while it is closed can a log be replaced by an older copy, so each collection is compared once.
+If the log's files are a copy, a topic takes no records until all its shards have been heard.
+Otherwise it takes them at once: a leaf that is away must not stop producers.
+"""
+
+import asyncio
+import uuid
+from collections.abc import Callable
+from contextlib import suppress
+from typing import Final, NamedTuple
+
+from alder.catalog.model import LOG_SOURCE, Collection, Shard, Snapshot
+from alder.contract.interfaces import PushDirectory
+from alder.errors import AlderError, Reason, Unreachable
+from alder.v1 import leaf_pb2
+from controller.log import EmbeddedLog
+from controller.log.history import UNKNOWN
+from controller.log.topics import TopicSpec
+
+ASK_TIMEOUT_S: Final = 10.0
+RETRY_S: Final = 0.25
+START_WAIT_S: Final = 2.0
+"""So long a start waits for the first comparison, so that a sound log refuses nobody."""
+
+
+class _Position(NamedTuple):
+    partition: int
+    offset: int
+    generation: int
+
+
+class LogGuard:
+    """Use between :meth:`start` and :meth:`close`, on the event loop of the log."""
+
+    def __init__(
+        self, log: EmbeddedLog, snapshot: Callable[[], Snapshot], directory: PushDirectory
+    ) -> None:
+        self._log = log
+        self._topics = log.topics
+        self._snapshot = snapshot
+        self._directory = directory
+        self._waiting: set[str] = set()
+        self._tried = asyncio.Event()
+
+    async def start(self) -> None:
+        """Begins to compare. Call it before the log is served."""
+        self._waiting = {one.log_topic for one in self._snapshot().collections.values()}
+        for name in self._waiting:
+            self._hold(name, "its leaves are being asked")
+        self._task = asyncio.create_task(self._compare_all())
+        with suppress(TimeoutError):
+            await asyncio.wait_for(self._tried.wait(), START_WAIT_S)
+
+    async def close(self) -> None:
+        """Stops comparing."""
+        self._task.cancel()
+        await asyncio.gather(self._task, return_exceptions=True)
+
+    async def new_generation(self, collection: Collection) -> None:
+        """Lets each partition go on after the last record that a shard has; the gap is lost.
+
+        Raises AlderError: UNAVAILABLE if a shard can't be asked, IDENTITY_CHANGED if the log has
+        given offsets of the shards to other records already.
+        """
+        positions = await self._positions(collection, {})
+        source = collection.source(LOG_SOURCE)
+        spec = TopicSpec(collection.name, uuid.UUID(source.topic_id), len(source.partitions))
+        await self._log.skip_to(spec, {one.partition: one.offset for one in sorted(positions)})
+        self._topics.release(collection.name)
+        self._compare(collection, positions)
+
+    async def _compare_all(self) -> None:
+        while True:
+            silent: dict[str, AlderError] = {}
+            for name in sorted(self._waiting):
+                await self._try(name, silent)
+            self._tried.set()
+            if not self._waiting and not self._topics.gone_back:
+                with suppress(AlderError):
+                    return await self._log.confirm()
+            await asyncio.sleep(RETRY_S)
+
+    async def _try(self, name: str, silent: dict[str, AlderError]) -> None:
+        if collection := self._snapshot().collections.get(name):
+            try:
+                self._compare(collection, [])
+                positions = await self._positions(collection, silent)
+                if self._snapshot().collections.get(name) != collection:
+                    return
+                self._compare(collection, positions)
+            except AlderError as error:
+                if error.reason is not Reason.IDENTITY_CHANGED:
+                    return self._hold(name, error.message)
+        self._topics.held.pop(name, None)
+        self._waiting.discard(name)
+
+    def _hold(self, name: str, why: str) -> None:
+        if self._log.is_copy:
+            self._topics.held[name] = AlderError(
+                Reason.UNAVAILABLE,
+                f"the log may be an older copy, so {name} takes records only after it has been "
+                f"compared with all shards; {why}",
+                RETRY_S,
+            )
+
+    def _compare(self, collection: Collection, positions: list[_Position]) -> None:
+        topic = self._topics.by_name.get(collection.name)
+        if topic is None or str(topic.spec.topic_id) != collection.source(LOG_SOURCE).topic_id:
+            how = "it has nothing of this collection (if that was being dropped, drop it again)"
+            raise self._topics.went_back(collection.name, how)
+        for partition, offset, generation in positions:
+            self._topics.compare(topic.partition(partition), offset, generation)
+
+    async def _positions(
+        self, collection: Collection, silent: dict[str, AlderError]
+    ) -> list[_Position]:
+        """Of all shards. ``silent`` collects leaves that hang, so that each is waited for once."""
+        found: list[_Position] = []
+        for shard in collection.shards:
+            try:
+                if shard.leaf in silent:
+                    raise silent[shard.leaf].with_traceback(None)
+                found += _read_up_to(collection, await self._ask(collection, shard))
+            except AlderError as error:
+                # A damaged shard has no rows to compare with.
+                if error.reason is Reason.CORRUPT:
+                    continue
+                if error.reason is Reason.DEADLINE or isinstance(error, Unreachable):
+                    silent[shard.leaf] = error
+                raise AlderError(
+                    Reason.UNAVAILABLE,
+                    f"{shard.leaf} does not tell how far shard {shard.shard} is: {error.message}",
+                ) from error
+        return found
+
+    async def _ask(self, collection: Collection, shard: Shard) -> leaf_pb2.ShardPositions:
+        request = leaf_pb2.PositionsRequest(
+            collection=collection.name,
+            collection_id=collection.collection_id,
+            shards=[shard.shard],
+            omit_schema=True,
+        )
+        return (await self._directory.leaf(shard.leaf).positions(request, ASK_TIMEOUT_S)).shards[0]
+
+
+def _read_up_to(collection: Collection, shard: leaf_pb2.ShardPositions) -> list[_Position]:
+    generations = {(one.source, one.partition): one.leader_epoch for one in shard.leader_epochs}
+    # A seek takes a shard to an offset that the log need not have.
+    sought = {
+        (entry.partition, skipped.end): skipped.begin
+        for entry in collection.source(LOG_SOURCE).partitions
+        for skipped in entry.skipped
+    }
+    return [
+        _Position(
+            one.partition,
+            sought.get((one.partition, one.next_offset), one.next_offset),
+            generations.get((LOG_SOURCE, one.partition), UNKNOWN),
+        )
+        for one in shard.positions.positions
+        if one.source == LOG_SOURCE
+    ]
