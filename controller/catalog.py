@@ -85,7 +85,9 @@ class Catalog:
     def check_open(self) -> None:
         """Raises AlderError(UNAVAILABLE) before :meth:`begin` and after :meth:`drain`."""
         if not self._takes_requests:
-            raise AlderError(Reason.UNAVAILABLE, "the controller is closed, because its server stops; try again")
+            raise AlderError(
+                Reason.UNAVAILABLE, "the controller is closed, because its server stops; try again"
+            )
 
     async def changed(self) -> None:
         """Returns at the next change, or when the catalog is drained."""

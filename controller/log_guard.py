@@ -92,7 +92,8 @@ class LogGuard:
                 self._compare(collection, positions)
             except AlderError as error:
                 if error.reason is not Reason.IDENTITY_CHANGED:
-                    return self._hold(name, error.message)
+                    self._hold(name, error.message)
+                    return
         self._topics.held.pop(name, None)
         self._waiting.discard(name)
 

@@ -12,7 +12,6 @@ from typing import Final
 
 from alder.catalog.model import (
     LOG_SOURCE,
-    RULES_NEWEST,
     Collection,
     CollectionSettings,
     Node,
@@ -32,7 +31,6 @@ from controller.liveness import Liveness
 from controller.log import EmbeddedLog
 from controller.log_guard import LogGuard
 from controller.partitions import registered
-from controller.placement import place_shards, shards_per_leaf
 from controller.settings import ControllerSettings
 
 _ANSWER_MARGIN_S: Final = 0.1
@@ -327,7 +325,9 @@ class Controller:
                 ),
                 timeout_s,
             )
-            state = await self._catalog.change(lambda state: created(state, request, topic, self._settings))
+            state = await self._catalog.change(
+                lambda state: created(state, request, topic, self._settings)
+            )
         return state.snapshot.collections[request.name], state.snapshot.revision
 
     async def _drop(self, name: str, timeout_s: float | None) -> int:
@@ -393,5 +393,3 @@ class Controller:
                     await self._catalog.changed()
         except TimeoutError:
             live_leaves(self.snapshot)  # raises
-
-

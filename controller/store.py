@@ -245,7 +245,10 @@ class CatalogStore:
             yield
         # Damaged rows have values of any type, and texts that are not UTF-8.
         except (OSError, sqlite3.Error, DecodeError, TypeError, UnicodeError) as error:
-            if isinstance(error, OSError) or getattr(error, "sqlite_errorcode", 0) & 255 in _NOT_NOW:
+            if (
+                isinstance(error, OSError)
+                or getattr(error, "sqlite_errorcode", 0) & 255 in _NOT_NOW
+            ):
                 raise AlderError(
                     Reason.UNAVAILABLE,
                     f"the catalog {self._path} can't be used for now ({error}); check its "

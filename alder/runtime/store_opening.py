@@ -12,7 +12,6 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Final
 
-from alder.errors import AlderError, Reason
 from alder.runtime.store_failures import FIRST_FILE, damaged, is_locked
 
 _DATA: Final = (".sst", ".blob", ".log")

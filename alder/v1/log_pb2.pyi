@@ -36,14 +36,18 @@ class DeleteTopicResponse(_message.Message):
     def __init__(self) -> None: ...
 
 class AppendRequest(_message.Message):
-    __slots__ = ("topic", "partition", "records")
+    __slots__ = ("topic", "partition", "records", "producer", "sequence")
     TOPIC_FIELD_NUMBER: _ClassVar[int]
     PARTITION_FIELD_NUMBER: _ClassVar[int]
     RECORDS_FIELD_NUMBER: _ClassVar[int]
+    PRODUCER_FIELD_NUMBER: _ClassVar[int]
+    SEQUENCE_FIELD_NUMBER: _ClassVar[int]
     topic: str
     partition: int
     records: bytes
-    def __init__(self, topic: _Optional[str] = ..., partition: _Optional[int] = ..., records: _Optional[bytes] = ...) -> None: ...
+    producer: str
+    sequence: int
+    def __init__(self, topic: _Optional[str] = ..., partition: _Optional[int] = ..., records: _Optional[bytes] = ..., producer: _Optional[str] = ..., sequence: _Optional[int] = ...) -> None: ...
 
 class AppendResponse(_message.Message):
     __slots__ = ("token", "records")
@@ -54,7 +58,7 @@ class AppendResponse(_message.Message):
     def __init__(self, token: _Optional[_Union[_common_pb2.PositionVector, _Mapping]] = ..., records: _Optional[int] = ...) -> None: ...
 
 class ReadRequest(_message.Message):
-    __slots__ = ("topic", "partition", "offset", "size_bytes_max", "wait_ms", "topic_id", "types")
+    __slots__ = ("topic", "partition", "offset", "size_bytes_max", "wait_ms", "topic_id", "types", "generation")
     TOPIC_FIELD_NUMBER: _ClassVar[int]
     PARTITION_FIELD_NUMBER: _ClassVar[int]
     OFFSET_FIELD_NUMBER: _ClassVar[int]
@@ -62,6 +66,7 @@ class ReadRequest(_message.Message):
     WAIT_MS_FIELD_NUMBER: _ClassVar[int]
     TOPIC_ID_FIELD_NUMBER: _ClassVar[int]
     TYPES_FIELD_NUMBER: _ClassVar[int]
+    GENERATION_FIELD_NUMBER: _ClassVar[int]
     topic: str
     partition: int
     offset: int
@@ -69,19 +74,22 @@ class ReadRequest(_message.Message):
     wait_ms: int
     topic_id: str
     types: bool
-    def __init__(self, topic: _Optional[str] = ..., partition: _Optional[int] = ..., offset: _Optional[int] = ..., size_bytes_max: _Optional[int] = ..., wait_ms: _Optional[int] = ..., topic_id: _Optional[str] = ..., types: _Optional[bool] = ...) -> None: ...
+    generation: int
+    def __init__(self, topic: _Optional[str] = ..., partition: _Optional[int] = ..., offset: _Optional[int] = ..., size_bytes_max: _Optional[int] = ..., wait_ms: _Optional[int] = ..., topic_id: _Optional[str] = ..., types: _Optional[bool] = ..., generation: _Optional[int] = ...) -> None: ...
 
 class ReadResponse(_message.Message):
-    __slots__ = ("offset", "records", "end_offset", "waited_us")
+    __slots__ = ("offset", "records", "end_offset", "waited_us", "generation")
     OFFSET_FIELD_NUMBER: _ClassVar[int]
     RECORDS_FIELD_NUMBER: _ClassVar[int]
     END_OFFSET_FIELD_NUMBER: _ClassVar[int]
     WAITED_US_FIELD_NUMBER: _ClassVar[int]
+    GENERATION_FIELD_NUMBER: _ClassVar[int]
     offset: int
     records: bytes
     end_offset: int
     waited_us: int
-    def __init__(self, offset: _Optional[int] = ..., records: _Optional[bytes] = ..., end_offset: _Optional[int] = ..., waited_us: _Optional[int] = ...) -> None: ...
+    generation: int
+    def __init__(self, offset: _Optional[int] = ..., records: _Optional[bytes] = ..., end_offset: _Optional[int] = ..., waited_us: _Optional[int] = ..., generation: _Optional[int] = ...) -> None: ...
 
 class OffsetsRequest(_message.Message):
     __slots__ = ("topic", "at_timestamp_us")
@@ -92,23 +100,57 @@ class OffsetsRequest(_message.Message):
     def __init__(self, topic: _Optional[str] = ..., at_timestamp_us: _Optional[int] = ...) -> None: ...
 
 class PartitionOffsets(_message.Message):
-    __slots__ = ("partition", "begin_offset", "end_offset", "at_offset")
+    __slots__ = ("partition", "begin_offset", "end_offset", "at_offset", "lost", "generation")
     PARTITION_FIELD_NUMBER: _ClassVar[int]
     BEGIN_OFFSET_FIELD_NUMBER: _ClassVar[int]
     END_OFFSET_FIELD_NUMBER: _ClassVar[int]
     AT_OFFSET_FIELD_NUMBER: _ClassVar[int]
+    LOST_FIELD_NUMBER: _ClassVar[int]
+    GENERATION_FIELD_NUMBER: _ClassVar[int]
     partition: int
     begin_offset: int
     end_offset: int
     at_offset: int
-    def __init__(self, partition: _Optional[int] = ..., begin_offset: _Optional[int] = ..., end_offset: _Optional[int] = ..., at_offset: _Optional[int] = ...) -> None: ...
+    lost: _containers.RepeatedCompositeFieldContainer[LostRange]
+    generation: int
+    def __init__(self, partition: _Optional[int] = ..., begin_offset: _Optional[int] = ..., end_offset: _Optional[int] = ..., at_offset: _Optional[int] = ..., lost: _Optional[_Iterable[_Union[LostRange, _Mapping]]] = ..., generation: _Optional[int] = ...) -> None: ...
+
+class LostRange(_message.Message):
+    __slots__ = ("begin", "end")
+    BEGIN_FIELD_NUMBER: _ClassVar[int]
+    END_FIELD_NUMBER: _ClassVar[int]
+    begin: int
+    end: int
+    def __init__(self, begin: _Optional[int] = ..., end: _Optional[int] = ...) -> None: ...
 
 class OffsetsResponse(_message.Message):
-    __slots__ = ("topic_id", "partitions", "ahead_us")
+    __slots__ = ("topic_id", "partitions", "ahead_us", "problem")
     TOPIC_ID_FIELD_NUMBER: _ClassVar[int]
     PARTITIONS_FIELD_NUMBER: _ClassVar[int]
     AHEAD_US_FIELD_NUMBER: _ClassVar[int]
+    PROBLEM_FIELD_NUMBER: _ClassVar[int]
     topic_id: str
     partitions: _containers.RepeatedCompositeFieldContainer[PartitionOffsets]
     ahead_us: int
-    def __init__(self, topic_id: _Optional[str] = ..., partitions: _Optional[_Iterable[_Union[PartitionOffsets, _Mapping]]] = ..., ahead_us: _Optional[int] = ...) -> None: ...
+    problem: _common_pb2.Problem
+    def __init__(self, topic_id: _Optional[str] = ..., partitions: _Optional[_Iterable[_Union[PartitionOffsets, _Mapping]]] = ..., ahead_us: _Optional[int] = ..., problem: _Optional[_Union[_common_pb2.Problem, _Mapping]] = ...) -> None: ...
+
+class ProducerRequest(_message.Message):
+    __slots__ = ("topic", "producer", "forget")
+    TOPIC_FIELD_NUMBER: _ClassVar[int]
+    PRODUCER_FIELD_NUMBER: _ClassVar[int]
+    FORGET_FIELD_NUMBER: _ClassVar[int]
+    topic: str
+    producer: str
+    forget: bool
+    def __init__(self, topic: _Optional[str] = ..., producer: _Optional[str] = ..., forget: _Optional[bool] = ...) -> None: ...
+
+class ProducerResponse(_message.Message):
+    __slots__ = ("next_sequence", "token", "topic_id")
+    NEXT_SEQUENCE_FIELD_NUMBER: _ClassVar[int]
+    TOKEN_FIELD_NUMBER: _ClassVar[int]
+    TOPIC_ID_FIELD_NUMBER: _ClassVar[int]
+    next_sequence: int
+    token: _common_pb2.PositionVector
+    topic_id: str
+    def __init__(self, next_sequence: _Optional[int] = ..., token: _Optional[_Union[_common_pb2.PositionVector, _Mapping]] = ..., topic_id: _Optional[str] = ...) -> None: ...

@@ -99,8 +99,7 @@ def corrupt(topic: str, partition: int, offset: int, why: str) -> AlderError:
     """The error for damage at an offset."""
     return AlderError(
         Reason.CORRUPT,
-        f"the block of topic {topic}, partition {partition} at offset {offset} can't be served, "
-        f"{why}",
+        f"the block of topic {topic}, partition {partition} at offset {offset} is damaged: {why}",
         **_place(topic, partition, offset),
     )
 

@@ -8,8 +8,7 @@ import asyncio
 import logging
 import time
 import uuid
-from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
-from dataclasses import replace
+from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
 from pathlib import Path
 from typing import Final, TypeVar, TypeVarTuple
 
@@ -176,7 +175,9 @@ class EmbeddedLog:
         CORRUPT.
         """
         topic = self.topics.get(request.topic)
-        response = log_pb2.OffsetsResponse(topic_id=str(topic.spec.topic_id), problem=self._problem(request.topic))
+        response = log_pb2.OffsetsResponse(
+            topic_id=str(topic.spec.topic_id), problem=self._problem(request.topic)
+        )
         moment_us = request.at_timestamp_us if request.HasField("at_timestamp_us") else None
         if moment_us is not None:
             # Records that have a timestamp but are not on disk yet must be visible to the search.

@@ -17,14 +17,14 @@ import numpy as np
 import pyarrow as pa
 
 from alder.contract import arrow_ipc, log_records
-from alder.errors import AlderError, Reason
+from alder.errors import AlderError
 from alder.runtime.rocksdb import FamilyOptions, Store, prefix_end
+from alder.runtime.store_failures import FIRST_FILE, gone
 from controller.log import block as blocks
 from controller.log.appending import Payload
 from controller.log.block import Block, block_key, corrupt, partition_prefix
 from controller.log.history import Bounds, History
 from controller.log.topics import TopicSpec
-from alder.runtime.store_failures import FIRST_FILE, gone
 
 _META: Final = "meta"
 _BLOCKS: Final = "blocks"

@@ -312,14 +312,15 @@ class Shard:
         self.sync()
         return dropped
 
-    def checkpoint(self, target: Path) -> None:
-        """Makes a new directory a replica with all that was applied. Raises as :meth:`sync`."""
+    def checkpoint(self, target: Path) -> PositionVector:
+        """Makes a new directory a replica with all that was applied; returns where it stands."""
         self.sync()
         # Most of the work is done before pushes have to wait.
         self._replica.store.flush_all()
         with self._replica.lock:
             self._writer.write_all()
             self._replica.store.checkpoint(target)
+            return self.view.positions
 
     def size_bytes(self) -> int:
         """Bytes on disk."""

@@ -81,7 +81,13 @@ class LogSource:
                 raise AlderError(Reason.CONFLICT, error.message) from error
             raise
         # Read the field only once: a message copies its records at each access.
-        read = Read(response.offset, response.records, response.end_offset, response.waited_us, response.generation)
+        read = Read(
+            response.offset,
+            response.records,
+            response.end_offset,
+            response.waited_us,
+            response.generation,
+        )
         if not read.records:
             return empty_batch(offset, read.end_offset)
         batch = to_batch(offset, read, self._limits)

@@ -16,8 +16,8 @@ from alder.cli.proof.coverage import Wanted, coverage_of
 from alder.cli.proof.model import Coverage, Finding, Kind, Report, ShardProof
 from alder.cli.proof.replay import TAILER_SETTINGS, replayed, scratch_directory
 from alder.client import connect
-from alder.contract.interfaces import CatalogClient, LogClient, ProofClient
 from alder.contract.health import State
+from alder.contract.interfaces import CatalogClient, LogClient, ProofClient
 from alder.contract.log_reach import unaccepted_losses
 from alder.errors import AlderError, Reason
 from alder.rpc.clients import catalog_client, log_client, open_channel, proof_client

@@ -12,7 +12,7 @@ from alder.catalog.model import RULES_NEWEST, Collection, Snapshot, next_name
 from alder.errors import AlderError, Reason
 from alder.v1 import catalog_pb2, log_pb2
 from controller.log import EmbeddedLog
-from controller.rebuild import check_reaches_back
+from controller.log.history import Bounds
 from controller.service import Controller
 from controller.settings import ControllerSettings
 
@@ -442,11 +442,17 @@ def test_a_rebuild_is_beside_what_serves_until_one_change_swaps_it(tmp_path: Pat
     use(tmp_path, scenario)
 
 
-def test_a_rebuild_says_first_what_the_log_does_not_have_any_more() -> None:
-    bounds = log_pb2.PartitionOffsets(partition=1, begin_offset=7, end_offset=9)
-    with pytest.raises(AlderError, match="offset 7 in partition 1") as failure:
-        check_reaches_back("x", log_pb2.OffsetsResponse(partitions=[bounds]))
-    assert failure.value.reason is Reason.OUT_OF_RANGE
+def test_a_rebuild_says_first_what_the_log_does_not_have_any_more(tmp_path: Path) -> None:
+    async def scenario(controller: Controller, log: EmbeddedLog) -> None:
+        await join(controller, "leaf-0")
+        await create(controller, "x", log_partitions=2)
+        log.topics.get("x").partition(1).move(Bounds(7, 9))
+        request = catalog_pb2.RebuildRequest(name="x", step=catalog_pb2.REBUILD_STEP_BEGIN)
+        with pytest.raises(AlderError, match="offset 7 in partition 1") as failure:
+            await controller.rebuild(request)
+        assert failure.value.reason is Reason.OUT_OF_RANGE
+
+    use(tmp_path, scenario)
 
 
 def test_a_rebuild_says_first_what_topics_and_files_do_not_have_any_more(tmp_path: Path) -> None:

@@ -205,7 +205,9 @@ def test_all_calls_together_are_bounded(tmp_path: Path) -> None:
     use(tmp_path, scenario, pending_bytes_max=10 * PAYLOAD_BYTES)
 
 
-def test_after_a_failed_write_the_log_takes_no_more_until_it_is_opened_again(tmp_path: Path) -> None:
+def test_after_a_failed_write_the_log_takes_no_more_until_it_is_opened_again(
+    tmp_path: Path,
+) -> None:
     async def scenario(log: EmbeddedLog, storage: GatedStorage) -> None:
         await log.append(stream("a"))
         storage.failure = AlderError(Reason.UNAVAILABLE, "no space left on device")
