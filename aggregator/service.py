@@ -2,10 +2,12 @@
 
 import asyncio
 import itertools
+import re
 import time
 import uuid
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Sequence
 from pathlib import Path
+from typing import Final
 
 from aggregator import status
 from aggregator.acceleration import Accelerator
@@ -13,6 +15,7 @@ from aggregator.commands.model import Answer, Command, Server
 from aggregator.commands.registry import command_of
 from aggregator.commands.saved_queries import Execute, execute_request
 from aggregator.execution.model import AggregatorSettings, Run
+from aggregator.execution.outcome import log_missing_shards, logged
 from aggregator.execution.queries import Queries
 from aggregator.protection.admission import Gate, Place
 from aggregator.protection.running import Running, Stage
@@ -28,6 +31,10 @@ from alder.runtime.latency import LATENCIES, Timed
 from alder.v1 import common_pb2, quarantine_pb2, query_pb2
 
 __all__ = ["Aggregator", "AggregatorSettings"]
+LEAVES_SHARE: Final = 0.95
+"""How much of a query's time may pass while it waits for leaves. gRPC rounds a client's timeout up
+by a few percent on the way, so a later error that names the leaf would find the client gone."""
+_QUERY_ID: Final = re.compile(r"[A-Za-z0-9_-]{0,64}")
 
 
 class Aggregator:
@@ -91,11 +98,15 @@ class Aggregator:
         check_size(request.sql)
         limit_s = self._limit(timeout_s)
         client = CALLER.get()
-        command = self._command(request)
-        free = self._needs_no_place(request.sql, command)
-        place = None if free else self._gate.place(client, limit_s)
-        run = Run(self._new_query_id(), request, request.sql, time.monotonic() + limit_s)
-        with self._running.listed(run.query_id, run.sql, client, run.progress) as query:
+        leaves_until_s = time.monotonic() + limit_s * LEAVES_SHARE
+        run = Run(self._query_id(request), request, request.sql, leaves_until_s)
+        with (
+            logged(run, client),
+            self._running.listed(run.query_id, run.sql, client, run.progress) as query,
+        ):
+            command = self._command(request)
+            free = self._needs_no_place(request.sql, command)
+            place = None if free else self._gate.place(client, limit_s)
             try:
                 async with asyncio.timeout(limit_s) as deadline:
                     query.runs_until(deadline)
@@ -109,6 +120,7 @@ class Aggregator:
                 ) from error
             run.progress.stage = Stage.SENDING
             trailer = _trailer(run, answer)
+            log_missing_shards(trailer)
             if answer.rows.nbytes <= SMALL_BYTES:
                 yield query_pb2.ExecuteResponse(arrow=to_bytes(answer.rows), trailer=trailer)
                 return
@@ -183,6 +195,14 @@ class Aggregator:
             self._directory,
             self._limit(timeout_s),
         )
+
+    def _query_id(self, request: query_pb2.ExecuteRequest) -> str:
+        given = request.query_id
+        if not _QUERY_ID.fullmatch(given):
+            raise AlderError(
+                Reason.INVALID_ARGUMENT, "a query_id has up to 64 letters, digits, '-' and '_'"
+            )
+        return given if given and given not in self._running else self._new_query_id()
 
     def _command(self, request: query_pb2.ExecuteRequest) -> Command | None:
         if request.HasField("saved_query"):

@@ -204,7 +204,7 @@ class Queries:
                         self.poison_statements.check(run.sql, time.monotonic())
                         continue
                     raise
-                logger.info("query %s is planned again: %s", run.query_id, error)
+                logger.info("a query is planned again: %s", error)
                 self.scatter.schemas.keep([])
                 self._plans.forget()
                 await self._metadata.newer(0.02 * attempt)

@@ -14,6 +14,8 @@ from alder.catalog.model import Collection
 from alder.errors import AlderError, Reason, Unreachable
 
 T = TypeVar("T")
+HANGS_S: Final = 0.5
+"""A sound leaf answers a call that needs no work well within this time."""
 _OF_THE_LEAF: Final = frozenset(
     {Reason.UNAVAILABLE, Reason.INTERNAL, Reason.CORRUPT, Reason.DEADLINE, Reason.NOT_OWNER}
 )
@@ -56,10 +58,11 @@ class LeafCall:
         self._shards = shards
         self._runs = runs
         self._died = died
+        self._begun_s = time.monotonic()
 
     async def __aenter__(self) -> None:
         try:
-            self._circuits.check(self._leaf, time.monotonic())
+            self._circuits.check(self._leaf, self._begun_s)
         except Unreachable as error:
             raise LeafError(error, self._collection, self._leaf, self._shards, False) from error
 
@@ -74,9 +77,21 @@ class LeafCall:
             self._circuits.answered(self._leaf)
         if isinstance(error, AlderError) and error.reason in _OF_THE_LEAF:
             raise LeafError(
-                error,
+                self._too_late() if late else error,
                 self._collection,
                 self._leaf,
                 self._shards,
                 answered=not (late or broken),
             ) from error
+
+    def _too_late(self) -> AlderError:
+        waited_s = time.monotonic() - self._begun_s
+        advice = (
+            "ask with a longer timeout, unless `alder status` says that the leaf does not answer"
+            if self._runs or waited_s < HANGS_S
+            else "it hangs or is overloaded: see `alder status` and the leaf's output"
+        )
+        return AlderError(
+            Reason.DEADLINE,
+            f"the deadline passed after {waited_s:.1f} s without its answer; {advice}",
+        )

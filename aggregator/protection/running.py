@@ -99,6 +99,9 @@ class Running:
         finally:
             self._queries.pop(query_id, None)
 
+    def __contains__(self, query_id: str) -> bool:
+        return query_id in self._queries
+
     def all(self) -> list[RunningQuery]:
         """The queries, the oldest first."""
         return list(self._queries.values())

@@ -14,6 +14,7 @@ from typing import IO, Any, Final
 import click
 
 from alder.errors import AlderError
+from alder.runtime.logs.queries import level_of
 
 logger = logging.getLogger(__name__)
 EXIT_INTERRUPTED: Final = 130
@@ -46,7 +47,7 @@ def one_sentence_errors() -> Iterator[None]:
     except KeyboardInterrupt as error:
         raise click.exceptions.Exit(EXIT_INTERRUPTED) from error
     except AlderError as error:
-        raise CommandError(error.message) from error
+        raise CommandError(_with_query_id(error)) from error
     except OSError as error:
         if error.errno == errno.EPIPE:
             raise
@@ -58,6 +59,13 @@ def one_sentence_errors() -> Iterator[None]:
         raise CommandError(
             f"internal error, please report it: {type(error).__name__}: {error}"
         ) from error
+
+
+def _with_query_id(error: AlderError) -> str:
+    """Names the query if the server's output has a line about it."""
+    query_id = error.metadata.get("query_id")
+    is_logged = query_id and level_of(error) > logging.DEBUG and query_id not in error.message
+    return f"{error.message} (query {query_id})" if is_logged else error.message
 
 
 def _os_error(error: OSError) -> str:

@@ -8,6 +8,8 @@ import sys
 from collections.abc import Mapping
 from dataclasses import dataclass
 from importlib import import_module
+from importlib.util import find_spec
+from pathlib import Path
 from typing import Final
 
 import click
@@ -88,8 +90,22 @@ def cli() -> None:
     """
 
 
+def _prefer_own_tiers() -> None:
+    """Puts Alder's folder first on the path if a module of the user has the name of a tier.
+
+    Worker processes inherit the path. Without such a module the user's order stays as it is.
+    """
+    root = Path(__file__).parents[2]
+    for tier in ("aggregator", "controller", "leaf", "tailer"):
+        found = find_spec(tier)
+        if found is None or found.origin != str(root / tier / "__init__.py"):
+            sys.path.insert(0, str(root))
+            return
+
+
 def main() -> None:
     """Runs the command line; the entry point of the script ``alder``."""
+    _prefer_own_tiers()
     leave_out_pandas()
     try:
         cli.main(prog_name="alder")

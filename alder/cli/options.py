@@ -14,6 +14,7 @@ from rich.text import Text
 
 from alder.catalog.positions import PositionVector
 from alder.config import DEFAULT_ADDRESS, SERVER_VARIABLE
+from alder.runtime.logs.lines import printable
 
 Function = TypeVar("Function", bound=Callable[..., Any])
 WIDTH_WITHOUT_TERMINAL: Final = 200
@@ -25,7 +26,8 @@ def server_option(function: Function) -> Function:
         "--server",
         metavar="HOST:PORT",
         envvar=SERVER_VARIABLE,
-        help=f"Server to talk to [env: {SERVER_VARIABLE}; default: {DEFAULT_ADDRESS}].",
+        help="Server to talk to, or several aggregators with commas between them "
+        f"[env: {SERVER_VARIABLE}; default: {DEFAULT_ADDRESS}].",
     )(function)
 
 
@@ -36,6 +38,25 @@ def metrics_port_option(function: Function) -> Function:
         type=click.IntRange(1, 65535),
         help="Port on which Prometheus may ask how this process is (default: none).",
     )(function)
+
+
+def log_options(function: Function) -> Function:
+    """Adds ``--log-format`` and ``--log-level``."""
+    form = click.option(
+        "--log-format",
+        type=click.Choice(["text", "json"]),
+        default="text",
+        show_default=True,
+        help="How lines on stderr are written; json is one object per line.",
+    )
+    level = click.option(
+        "--log-level",
+        type=click.Choice(["debug", "info", "warning", "error"], case_sensitive=False),
+        default="info",
+        show_default=True,
+        help="The least that is written; debug has every query and every repeated line.",
+    )
+    return form(level(function))
 
 
 def text_or_file(value: str) -> str:
@@ -64,16 +85,6 @@ def console() -> Console:
     """A console on stdout, wide where it is no terminal."""
     width = None if sys.stdout.isatty() else WIDTH_WITHOUT_TERMINAL
     return Console(file=sys.stdout, width=width, highlight=False, soft_wrap=False)
-
-
-def printable(text: str) -> str:
-    """The text with control characters spelled out, so that data can't steer a terminal."""
-    if text.isprintable():
-        return text
-    return "".join(
-        character if character.isprintable() else character.encode("unicode_escape").decode()
-        for character in text
-    )
 
 
 def print_json(value: object) -> None:

@@ -19,7 +19,7 @@ from rich.table import Table
 from rich.text import Text
 
 from alder.cli.errors import CommandError
-from alder.cli.options import console, printable
+from alder.cli.options import console
 from alder.client.conversion.json_rows import (
     column_names,
     is_json,
@@ -29,6 +29,7 @@ from alder.client.conversion.json_rows import (
 )
 from alder.client.values import plain_type
 from alder.runtime import duckdb_engine
+from alder.runtime.logs.lines import printable
 
 FORMATS: Final = ("table", "csv", "jsonl", "json", "arrow", "parquet")
 BINARY_FORMATS: Final = ("arrow", "parquet")

@@ -10,7 +10,8 @@ import pyarrow as pa
 from alder.catalog.field_types import split_column_name, sql_type
 from alder.cli.document_input import DocumentInput
 from alder.cli.errors import CommandError
-from alder.cli.options import print_table, printable
+from alder.cli.options import print_table
+from alder.runtime.logs.lines import printable
 from tailer.decode.json.decoder import JsonDecoder
 from tailer.decode.model import Decoded
 from tailer.decode.typed.tables import TableDecoder

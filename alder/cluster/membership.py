@@ -7,6 +7,7 @@ working with the snapshot that it has.
 
 import asyncio
 import logging
+import time
 from collections.abc import Callable
 from typing import Any, Final, TypeVar
 
@@ -16,8 +17,9 @@ from alder.catalog.model import Collection, Node, Snapshot
 from alder.catalog.snapshot_messages import SnapshotDecoder
 from alder.cluster.lease import Lease
 from alder.contract.interfaces import CatalogClient, LeafClient, ProofClient, TailerClient
-from alder.errors import AlderError, Reason
+from alder.errors import AlderError, Reason, Unreachable
 from alder.rpc.clients import leaf_client, open_channel, proof_client, tailer_client
+from alder.runtime.logs.repeats import ALWAYS
 from alder.runtime.signal import Signal
 from alder.v1 import catalog_pb2
 
@@ -25,6 +27,26 @@ logger = logging.getLogger(__name__)
 T = TypeVar("T")
 RECONNECT_DELAY_S: Final = 0.2
 OBSERVATIONS_PER_LEASE: Final = 10
+
+
+class _Outage:
+    """One line when something begins to fail, and one when it works again."""
+
+    def __init__(self, what: str) -> None:
+        self._what = what
+        self.since_s: float | None = None
+
+    def failed(self, error: AlderError) -> None:
+        """Notes a failure."""
+        if self.since_s is None:
+            self.since_s = time.monotonic()
+            logger.warning("%s fails and is retried: %s", self._what, error, extra=ALWAYS)
+
+    def worked(self) -> None:
+        """Notes a success."""
+        if self.since_s is not None:
+            lasted_s, self.since_s = time.monotonic() - self.since_s, None
+            logger.info("%s works again after %.0f s", self._what, lasted_s, extra=ALWAYS)
 
 
 class CatalogFollower:
@@ -59,7 +81,7 @@ class CatalogFollower:
             try:
                 await self._catalog.heartbeat(leaving, timeout_s=1)
             except AlderError as error:
-                logger.info("left without saying so: %s", error)
+                logger.info("the controller was not told that this node stops: %s", error)
 
     async def wait_until(self, condition: Callable[[Snapshot], bool], timeout_s: float) -> bool:
         """Waits until a snapshot meets the condition. Returns False if the time is over."""
@@ -89,13 +111,18 @@ class CatalogFollower:
 
     async def _follow(self) -> None:
         decoder = SnapshotDecoder()
+        outage = _Outage("following the catalog")
         while True:
             try:
-                request = catalog_pb2.WatchRequest(revision=self.snapshot.revision)
+                # After a failure, ask for any snapshot: it shows that the controller is back.
+                known = self.snapshot.revision if outage.since_s is None else 0
+                request = catalog_pb2.WatchRequest(revision=known)
                 async for message in self._catalog.watch(request):
                     self._take(decoder.decode(message))
+                    outage.worked()
             except AlderError as error:
-                logger.warning("the catalog does not answer, trying again: %s", error)
+                if self._node is None:  # Each process has one such follower, which speaks for all.
+                    outage.failed(error)
             await asyncio.sleep(RECONNECT_DELAY_S)
 
     def _take(self, snapshot: Snapshot) -> None:
@@ -106,6 +133,7 @@ class CatalogFollower:
 
     async def _keep_lease(self, node: Node) -> None:
         request = catalog_pb2.HeartbeatRequest(node=node.to_proto())
+        outage = _Outage(f"renewing the lease of {node.node_id}")
         while True:
             delay_s = RECONNECT_DELAY_S
             asked_s = self._lease.observe()
@@ -113,8 +141,11 @@ class CatalogFollower:
                 response = await self._catalog.heartbeat(request, timeout_s=2)
                 self._lease.renewed(asked_s, response.lease_ms / 1_000)
                 delay_s = self._lease.lease_s / 3
+                outage.worked()
+            except Unreachable:
+                pass  # Following the catalog fails as well, and says so.
             except AlderError as error:
-                logger.warning("the lease was not renewed, trying again: %s", error)
+                outage.failed(error)
             await asyncio.sleep(delay_s)
 
     async def _observe_lease(self) -> None:

@@ -6,9 +6,10 @@ here.
 """
 
 import asyncio
+import re
 from collections.abc import AsyncIterator, Callable, Mapping
 from types import MappingProxyType, SimpleNamespace
-from typing import Any, cast
+from typing import Any, Final, cast
 
 import grpc.aio
 from google.protobuf.descriptor import ServiceDescriptor
@@ -23,11 +24,23 @@ from alder.contract.interfaces import (
     TailerClient,
 )
 from alder.contract.push import serialized
-from alder.errors import AlderError, from_rpc_error
+from alder.errors import DETAILS_KEY, AlderError, Reason, Unreachable, from_rpc_error
 from alder.rpc.methods import CHANNEL_OPTIONS, methods
 from alder.v1 import catalog_pb2, leaf_pb2, log_pb2, proof_pb2, query_pb2, tailer_pb2
 
 Calls = dict[str, Callable[..., Any]]
+_PEERS: Final = {
+    "Catalog": "the controller",
+    "Log": "the controller",
+    "Leaf": "the leaf",
+    "Tailer": "the tailer",
+}
+"""Who answers the calls of a service."""
+_PREAMBLES: Final = re.compile(
+    r"failed to connect to all addresses; last error: \w+: (ipv[46]:)?"
+    r"|Failed to connect to remote host: "
+)
+"""What gRPC writes around the address and the cause."""
 
 
 def open_channel(address: str) -> grpc.aio.Channel:
@@ -94,35 +107,51 @@ def _calls(
     """
     return {
         method.name: (_stream if method.server_streaming else _unary)(
-            method.on(channel, serializers.get(method.name))
+            method.on(channel, serializers.get(method.name)),
+            _PEERS.get(service.name, "the node"),
         )
         for method in methods(service)
     }
 
 
-def _unary(call: Callable[..., Any]) -> Callable[..., Any]:
+def _unary(call: Callable[..., Any], peer: str) -> Callable[..., Any]:
     async def unary(request: Any, timeout_s: float | None = None) -> Any:
         try:
             return await call(request, timeout=timeout_s)
         except grpc.aio.AioRpcError as error:
-            raise from_rpc_error(error) from error
+            raise _error(error, peer) from error
 
     return unary
 
 
-def _stream(call: Callable[..., Any]) -> Callable[..., Any]:
+def _stream(call: Callable[..., Any], peer: str) -> Callable[..., Any]:
     async def stream(request: Any, timeout_s: float | None = None) -> AsyncIterator[Any]:
         running = call(request, timeout=timeout_s)
         try:
             async for response in running:
                 yield response
         except grpc.aio.AioRpcError as error:
-            raise from_rpc_error(error) from error
+            raise _error(error, peer) from error
         finally:
             # Who stops reading half-way wants no more: without this the server would work on.
             running.cancel()
 
     return stream
+
+
+def _error(failure: grpc.aio.AioRpcError, peer: str) -> AlderError:
+    """What the peer sent. If it sent nothing, the advice is for an operator, not for a client."""
+    error = from_rpc_error(failure)
+    if any(key == DETAILS_KEY for key, _ in failure.trailing_metadata() or ()):
+        return error
+    if isinstance(error, Unreachable):
+        why = _PREAMBLES.sub("", failure.details() or "")
+        return Unreachable(error.reason, f"{peer} can't be reached ({why}); check that it runs")
+    if error.reason is Reason.DEADLINE:
+        return AlderError(
+            error.reason, f"{peer} did not answer before the deadline; it may hang or be overloaded"
+        )
+    return error
 
 
 def _raising_errors_of_requests(append: Callable[..., Any]) -> Callable[..., Any]:

@@ -19,6 +19,7 @@ from grpc_health.v1.health import aio as health_aio
 from alder.errors import DETAILS_KEY, AlderError, Reason
 from alder.rpc.caller import CALLER
 from alder.rpc.methods import CHANNEL_OPTIONS, Method, methods
+from alder.runtime.logs.queries import QUERY_ID
 
 logger = logging.getLogger(__name__)
 Context = grpc.aio.ServicerContext[Any, Any]
@@ -136,6 +137,8 @@ async def _abort(context: Context, method: Method, error: Exception) -> None:
         error = AlderError(
             Reason.INTERNAL, f"{method.path} failed inside the server; its log says why"
         )
+        if query_id := QUERY_ID.get():
+            error.metadata["query_id"] = query_id
     await context.abort(error.code, error.message, _details(error))
 
 

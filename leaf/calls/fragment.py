@@ -6,8 +6,11 @@ the call fails, because an answer without its rows would be wrong (I5). If one t
 damaged, the repair is told.
 """
 
+import asyncio
+import logging
 import time
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import contextmanager, nullcontext
 from dataclasses import dataclass
 from typing import TypeVar
 
@@ -16,6 +19,7 @@ from alder.catalog.positions import PositionVector
 from alder.contract.fragment_answer import FragmentAnswer, Take
 from alder.errors import AlderError
 from alder.runtime.lanes import Workers
+from alder.runtime.logs.queries import QUERY_ID, level_of
 from alder.v1 import leaf_pb2
 from leaf.calls.readiness import Readiness
 from leaf.calls.responses import fragment_answer, positions_response
@@ -31,6 +35,7 @@ from leaf.query.model import FragmentMode, FragmentResult, FragmentTools, Joined
 from leaf.settings import LeafSettings
 from leaf.snapshot.partial_cache import PartialCache
 
+logger = logging.getLogger(__name__)
 T = TypeVar("T")
 
 
@@ -108,6 +113,17 @@ class FragmentCalls:
 
         Raises AlderError: NOT_OWNER, UNAVAILABLE, DEADLINE, and what :func:`run_fragment` raises.
         """
+        # An aggregator in this process has set the id, and logs the query itself.
+        with nullcontext() if QUERY_ID.get() == request.query_id else _logged(request):
+            return await self._run_when_ready(request, timeout_s, unfinished, respond)
+
+    async def _run_when_ready(
+        self,
+        request: leaf_pb2.FragmentRequest,
+        timeout_s: float | None,
+        unfinished: bool,
+        respond: Callable[[FragmentResult, float], T],
+    ) -> T:
         self._readiness.check_open()
         started_s = time.monotonic()
         has_except = request.HasField("except_at")
@@ -198,6 +214,27 @@ class FragmentCalls:
             return respond(result)
 
         return await in_turn(self._workers, answer, timeout_s)
+
+
+@contextmanager
+def _logged(request: leaf_pb2.FragmentRequest) -> Iterator[None]:
+    """Logs how a fragment ends. All lines of its task get the id of its query."""
+    QUERY_ID.set(request.query_id)
+    begun_s = time.monotonic()
+
+    def log(level: int, how: str) -> None:
+        took_s = time.monotonic() - begun_s
+        logger.log(level, "after %.3f s a fragment over %s %s", took_s, request.collection, how)
+
+    try:
+        yield
+    except AlderError as error:
+        log(level_of(error), f"failed: {error}")
+        raise
+    except asyncio.CancelledError:
+        log(logging.INFO, "ended: its aggregator no longer waits for it")
+        raise
+    log(logging.DEBUG, "was answered")
 
 
 def fragment_tools(settings: LeafSettings) -> FragmentTools:

@@ -11,9 +11,10 @@ from pathlib import Path
 
 import click
 
-from alder.cli.options import metrics_port_option
-from alder.cli.server.process import run_until_signal
+from alder.cli.options import log_options, metrics_port_option
+from alder.cli.server.process import run_until_signal, server_process
 from alder.config import NodeConfig, load_node
+from alder.rpc.ports import check_ports
 
 Start = Callable[[AsyncExitStack, NodeConfig], Awaitable[str]]
 
@@ -27,12 +28,15 @@ def _command(name: str, summary: str) -> click.Command:
         help="TOML file: node_id, listen, advertise, controller, data, and a table settings.",
     )
     @metrics_port_option
-    def command(config: Path, metrics_port: int | None) -> None:
+    @log_options
+    def command(config: Path, metrics_port: int | None, log_format: str, log_level: str) -> None:
         node = load_node(config)
         if metrics_port is not None:
             node = replace(node, metrics_port=metrics_port)
-        start: Start = getattr(import_module(f"alder.cli.server.{name}"), f"{name}_node")
-        run_until_signal(lambda stack: start(stack, node))
+        with server_process(log_format, log_level, node.node_id):
+            check_ports(node.listen, node.metrics_port)
+            start: Start = getattr(import_module(f"alder.cli.server.{name}"), f"{name}_node")
+            run_until_signal(lambda stack: start(stack, node))
 
     return command
 

@@ -6,8 +6,9 @@ import click
 import orjson
 
 from alder.cli.connecting import connect
-from alder.cli.options import print_table, printable, server_option
+from alder.cli.options import print_table, server_option
 from alder.client import QuarantinedRecord, RecordPosition
+from alder.runtime.logs.lines import printable
 
 VALUE_LENGTH_MAX = 80
 

@@ -6,12 +6,13 @@ from pathlib import Path
 
 import click
 
-from alder.cli.options import metrics_port_option
-from alder.cli.server.process import configure_process, run_until_signal
+from alder.cli.options import log_options, metrics_port_option
+from alder.cli.server.process import run_until_signal, server_process
 from alder.cli.server.separated import run_separated
 from alder.cli.server.shares import query_processes_for, usable_cores
 from alder.cli.server.standalone import Standalone, StandaloneSettings, standalone
 from alder.config import DEFAULT_ADDRESS, check_listen, load_table, settings_from
+from alder.rpc.ports import check_ports
 from alder.runtime.latency import PROCESSES_MAX
 
 
@@ -42,6 +43,7 @@ from alder.runtime.latency import PROCESSES_MAX
     "both.  [default: 0 below four cores, then more with the cores, up to 4]",
 )
 @metrics_port_option
+@log_options
 def serve(
     data: Path,
     listen: str,
@@ -50,22 +52,27 @@ def serve(
     config: Path | None,
     query_processes: int | None,
     metrics_port: int | None,
+    log_format: str,
+    log_level: str,
 ) -> None:
     """Run everything on this machine.
 
     Prints one line when it is ready. SIGTERM drains it; what it has acknowledged is on disk, and
     the next start goes on from there.
     """
-    check_listen(listen)
-    table = load_table(config) if config else {}
-    configure_process()  # Before the settings are read, which may log warnings.
-    settings = settings_from(StandaloneSettings, table, str(config))
-    if shards is not None:
-        settings = replace(settings, controller=replace(settings.controller, shards_default=shards))
-    server = Standalone(data, listen, leaves, settings, metrics_port or 0)
-    if query_processes is None:
-        query_processes = query_processes_for(usable_cores())
-    if query_processes:
-        run_separated(server, query_processes)
-    else:
-        run_until_signal(partial(standalone, server))
+    with server_process(log_format, log_level, "serve"):
+        check_listen(listen)
+        table = load_table(config) if config else {}
+        settings = settings_from(StandaloneSettings, table, str(config))
+        if shards is not None:
+            settings = replace(
+                settings, controller=replace(settings.controller, shards_default=shards)
+            )
+        server = Standalone(data, listen, leaves, settings, metrics_port or 0)
+        check_ports(listen, server.metrics_port)
+        if query_processes is None:
+            query_processes = query_processes_for(usable_cores())
+        if query_processes:
+            run_separated(server, query_processes)
+        else:
+            run_until_signal(partial(standalone, server))

@@ -6,15 +6,19 @@ import logging
 import resource
 import signal
 import sys
-from collections.abc import Awaitable, Callable, Sequence
-from contextlib import AsyncExitStack
+from collections.abc import Awaitable, Callable, Iterator, Sequence
+from contextlib import AsyncExitStack, contextmanager
 from functools import partial
 from typing import Final
 
 import uvloop
 
+from alder import __version__
+from alder.runtime.logs.lines import is_defect
+from alder.runtime.logs.setup import configure_logs, log_lost_exception, summarize_repeats
 from alder.runtime.memory_allocator import share_memory
 
+logger = logging.getLogger(__name__)
 Build = Callable[[AsyncExitStack], Awaitable[str]]
 """Starts all parts, puts their clean-up on the stack, and returns the text of the ready line."""
 
@@ -27,20 +31,26 @@ def run_until_signal(build: Build) -> None:
 
     Standard output gets only the ready line; everything else goes to standard error.
     """
-    configure_process()
     run_parts(build, partial(print, flush=True), [signal.SIGTERM, signal.SIGINT])
 
 
-def configure_process() -> None:
-    """Sets what holds for a whole process, and for those that it forks."""
-    logging.basicConfig(
-        level=logging.INFO,
-        stream=sys.stderr,
-        format="%(asctime)s %(levelname)s %(name)s: %(message)s",
-    )
+@contextmanager
+def server_process(log_format: str, log_level: str, node: str) -> Iterator[None]:
+    """Sets what holds for a whole process, and for those that it forks.
+
+    Where lines are JSON, so is the error that ends the server.
+    """
+    configure_logs(log_format, log_level, node)
     _allow_open_files()
     share_memory()
     sys.setswitchinterval(SWITCH_INTERVAL_S)
+    try:
+        yield
+    except Exception as error:
+        if log_format != "json" and not is_defect(error):
+            raise
+        logger.critical("the server can't run", exc_info=error)
+        sys.exit(1)
 
 
 def run_parts(build: Build, ready: Callable[[str], None], signals: Sequence[int]) -> None:
@@ -61,12 +71,18 @@ async def _run(build: Build, ready: Callable[[str], None], signals: Sequence[int
     loop = asyncio.get_running_loop()
     for number in signals:
         loop.add_signal_handler(number, stop.set)
+    loop.set_exception_handler(log_lost_exception)
+    summaries = asyncio.create_task(summarize_repeats())
     async with AsyncExitStack() as stack:
         line = await build(stack)
         # Exclude modules and services from garbage collection, because they live as long as the
         # process. Searching them would stop all threads for some ten milliseconds each time.
         gc.collect()
         gc.freeze()
+        logger.info("started, version %s: %s", __version__, line)
         ready(line)
         await stop.wait()
-        logging.getLogger(__name__).info("draining")
+        logger.info("draining")
+    summaries.cancel()
+    await asyncio.wait([summaries])
+    logger.info("stopped")

@@ -20,6 +20,7 @@ from alder.cli.server.process import Build, run_parts
 from alder.errors import AlderError, Reason
 from alder.runtime.child_process import end_with_parent
 from alder.runtime.latency import LATENCIES
+from alder.runtime.logs.repeats import ALWAYS
 
 logger = logging.getLogger(__name__)
 RESTART_S: Final = 1.0
@@ -46,7 +47,7 @@ class Child:
         signal.pthread_sigmask(signal.SIG_UNBLOCK, _SIGNALS)
         self.started_s = time.monotonic()
         reporting.close()
-        logger.info("%s is process %d", self.name, self.process.pid)
+        logger.info("%s is process %d", self.name, self.process.pid, extra=ALWAYS)
 
     def wait_until_ready(self) -> None:
         """Raises what kept it from starting."""
@@ -76,6 +77,9 @@ class Child:
             run_parts(self._build, reporting.send, [signal.SIGTERM])
         except (AlderError, OSError) as error:
             reporting.send(error)
+            sys.exit(1)
+        except Exception:
+            logger.exception("%s failed", self.name)
             sys.exit(1)
 
 
@@ -111,7 +115,7 @@ class Supervisor:
                 (one for one in children if one.process.sentinel in ended),
                 key=lambda one: one.started_s,
             )
-            logger.error("%s; it is started again", child.ending())
+            logger.error("%s; it is started again", child.ending(), extra=ALWAYS)
             if wait([self._signalled], child.started_s + RESTART_S - time.monotonic()):
                 return
             child.start()

@@ -227,7 +227,7 @@ def test_a_second_server_is_refused_and_harms_nothing(server, both, taken, tmp_p
     command += ["--listen", listen, "--data", str(data)]
     done = subprocess.run(command, capture_output=True, text=True, timeout=WAIT_S_MAX, check=False)
     assert done.returncode == 1
-    assert ("is it taken?" if taken == "port" else "another process") in done.stderr
+    assert ("the port is taken" if taken == "port" else "another process") in done.stderr
     assert list(server.root.glob("data/leaf-0/links/query-1/*"))
     assert total(both[1], taken) == TOTAL
 

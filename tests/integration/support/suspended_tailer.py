@@ -7,7 +7,7 @@ It can't notice that it was stopped for longer than its lease, so only the leave
 import sys
 from pathlib import Path
 
-from alder.cli.server.process import run_until_signal
+from alder.cli.server.process import run_until_signal, server_process
 from alder.cli.server.tailer import tailer_node
 from alder.cluster.lease import Lease
 from alder.config import load_node
@@ -16,7 +16,8 @@ from alder.config import load_node
 def main() -> None:
     """Runs until a signal, as ``alder tailer`` does."""
     config = load_node(Path(sys.argv[-1]))
-    run_until_signal(lambda stack: tailer_node(stack, config, Lease(lambda: 0.0)))
+    with server_process("text", "info", config.node_id):
+        run_until_signal(lambda stack: tailer_node(stack, config, Lease(lambda: 0.0)))
 
 
 if __name__ == "__main__":

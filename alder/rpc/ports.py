@@ -1,0 +1,50 @@
+"""Finds out whether a server can listen on an address, before it opens or creates its data."""
+
+import errno
+import socket
+from typing import Final
+
+from alder.errors import AlderError, Reason
+
+_ADVICE: Final[dict[int | None, str]] = {
+    errno.EADDRINUSE: "the port is taken; stop the program that has it, or choose another port",
+    errno.EADDRNOTAVAIL: "this machine has no such address; name one of its own, or 0.0.0.0",
+    errno.EACCES: "this user may not use that port; choose one from 1024 on",
+}
+
+
+def check_ports(listen: str, metrics_port: int) -> None:
+    """Raises AlderError(UNAVAILABLE) with the cause. A ``metrics_port`` of 0 is none."""
+    host, _, port = listen.rpartition(":")
+    for number in (int(port), metrics_port):
+        try:
+            _bind_any(host.strip("[]"), number)
+        except (OSError, UnicodeError) as error:
+            raise AlderError(
+                Reason.UNAVAILABLE, f"can't listen on {host}:{number}: {_why(error)}"
+            ) from error
+
+
+def _why(error: OSError | UnicodeError) -> str:
+    if isinstance(error, socket.gaierror | UnicodeError):
+        return "the name of the host is not known; check its spelling"
+    return _ADVICE.get(error.errno, str(error))
+
+
+def _bind_any(host: str, port: int) -> None:
+    """Like gRPC it is content with one of the host's addresses, and with IPv4 for ``::``.
+
+    It does not listen, or a command that waits for the server would go ahead too early.
+    """
+    failures = []
+    for family, *_, address in socket.getaddrinfo(
+        None if host == "::" else host, port, type=socket.SOCK_STREAM, flags=socket.AI_PASSIVE
+    ):
+        try:
+            with socket.socket(family) as probe:
+                probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+                probe.bind(address)
+                return
+        except OSError as error:
+            failures.append(error)
+    raise next((one for one in failures if one.errno == errno.EADDRINUSE), failures[0])
