@@ -16,9 +16,16 @@ import grpc.aio
 from alder.catalog.model import Collection, Node, Snapshot
 from alder.catalog.snapshot_messages import SnapshotDecoder
 from alder.cluster.lease import Lease
+from alder.contract.checkpoints import CheckpointClient
 from alder.contract.interfaces import CatalogClient, LeafClient, ProofClient, TailerClient
 from alder.errors import AlderError, Reason, Unreachable
-from alder.rpc.clients import leaf_client, open_channel, proof_client, tailer_client
+from alder.rpc.clients import (
+    checkpoint_client,
+    leaf_client,
+    open_channel,
+    proof_client,
+    tailer_client,
+)
 from alder.runtime.logs.repeats import ALWAYS
 from alder.runtime.signal import Signal
 from alder.v1 import catalog_pb2
@@ -186,6 +193,10 @@ class Directory:
         """Raises AlderError(UNAVAILABLE) if the catalog knows no such leaf."""
         local = self._provers.get(node_id)
         return local if local is not None else self._remote(node_id, proof_client)
+
+    def checkpoints(self, node_id: str) -> CheckpointClient:
+        """Of a leaf in another process. Raises AlderError(UNAVAILABLE) if there is no such leaf."""
+        return self._remote(node_id, checkpoint_client)
 
     def tailer(self, node_id: str) -> TailerClient:
         """Raises AlderError(UNAVAILABLE) if the catalog knows no such tailer."""

@@ -14,6 +14,7 @@ from typing import Any, Final, cast
 import grpc.aio
 from google.protobuf.descriptor import ServiceDescriptor
 
+from alder.contract.checkpoints import CheckpointClient
 from alder.contract.fragment_answer import FragmentAnswer, Take, joined
 from alder.contract.interfaces import (
     CatalogClient,
@@ -26,7 +27,7 @@ from alder.contract.interfaces import (
 from alder.contract.push import serialized
 from alder.errors import DETAILS_KEY, AlderError, Reason, Unreachable, from_rpc_error
 from alder.rpc.methods import CHANNEL_OPTIONS, methods
-from alder.v1 import catalog_pb2, leaf_pb2, log_pb2, proof_pb2, query_pb2, tailer_pb2
+from alder.v1 import backup_pb2, catalog_pb2, leaf_pb2, log_pb2, proof_pb2, query_pb2, tailer_pb2
 
 Calls = dict[str, Callable[..., Any]]
 _PEERS: Final = {
@@ -82,6 +83,12 @@ def proof_client(channel: grpc.aio.Channel) -> ProofClient:
     """The service for comparing shards, of the leaf or aggregator at the other end."""
     calls = _calls(channel, proof_pb2.DESCRIPTOR.services_by_name["Proof"])
     return cast(ProofClient, SimpleNamespace(**calls))
+
+
+def checkpoint_client(channel: grpc.aio.Channel) -> CheckpointClient:
+    """The checkpoints of the node at the other end, or of those that it passes calls on to."""
+    calls = _calls(channel, backup_pb2.DESCRIPTOR.services_by_name["Checkpoints"])
+    return cast(CheckpointClient, SimpleNamespace(**calls))
 
 
 def tailer_client(channel: grpc.aio.Channel) -> TailerClient:
