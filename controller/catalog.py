@@ -15,6 +15,7 @@ from typing import Final, TypeVar
 
 from alder.catalog.model import Snapshot
 from alder.catalog.snapshot_messages import SnapshotEncoder
+from alder.cluster.catalog_events import log_changes
 from alder.errors import AlderError, Reason
 from alder.runtime.signal import Signal
 from alder.v1 import catalog_pb2
@@ -85,9 +86,7 @@ class Catalog:
     def check_open(self) -> None:
         """Raises AlderError(UNAVAILABLE) before :meth:`begin` and after :meth:`drain`."""
         if not self._takes_requests:
-            raise AlderError(
-                Reason.UNAVAILABLE, "the controller is closed, because its server stops; try again"
-            )
+            raise AlderError(Reason.UNAVAILABLE, "the controller is stopping; try again later")
 
     async def changed(self) -> None:
         """Returns at the next change, or when the catalog is drained."""
@@ -163,6 +162,7 @@ class Catalog:
     def _publish(self, state: CatalogState) -> None:
         if state.snapshot.revision <= self._state.snapshot.revision:
             return
+        log_changes(self._state.snapshot, state.snapshot)
         self._state = state
         self._message = self._encoder.encode(state.snapshot)
         self._changed.notify()

@@ -10,6 +10,7 @@ from dataclasses import replace
 from typing import Final
 
 from alder.errors import AlderError
+from alder.runtime.logs.repeats import ALWAYS
 from controller.catalog import Catalog
 from controller.changes import CatalogState, Change, PutNode
 from controller.leases import Leases
@@ -37,11 +38,16 @@ class Liveness:
 
     def end(self, node_id: str) -> None:
         """Ends the lease of a node that left."""
+        logger.info("node %s has left", node_id, extra=ALWAYS)
         self._leases = self._leases.ended(node_id)
 
     async def expire(self, catalog: Catalog) -> None:
         """Removes leases that have run out, and notes in the catalog which nodes are live."""
-        self._leases = self._leases.swept(self._monotonic_s())
+        before, self._leases = self._leases, self._leases.swept(self._monotonic_s())
+        for node_id in sorted(before.ends_s.keys() - self._leases.ends_s.keys()):
+            logger.warning(
+                "node %s is down: no heartbeat for %g s", node_id, self._lease_s, extra=ALWAYS
+            )
 
         def decide(state: CatalogState) -> Sequence[Change]:
             return [

@@ -65,9 +65,8 @@ class LogGuard:
         given offsets of the shards to other records already.
         """
         positions = await self._positions(collection, {})
-        source = collection.source(LOG_SOURCE)
-        spec = TopicSpec(collection.name, uuid.UUID(source.topic_id), len(source.partitions))
-        await self._log.skip_to(spec, {one.partition: one.offset for one in sorted(positions)})
+        furthest = {one.partition: one.offset for one in sorted(positions)}
+        await self._log.skip_to(topic_of(collection), furthest)
         self._topics.release(collection.name)
         self._compare(collection, positions)
 
@@ -144,6 +143,12 @@ class LogGuard:
             omit_schema=True,
         )
         return (await self._directory.leaf(shard.leaf).positions(request, ASK_TIMEOUT_S)).shards[0]
+
+
+def topic_of(collection: Collection) -> TopicSpec:
+    """The topic that the catalog expects in the log."""
+    source = collection.source(LOG_SOURCE)
+    return TopicSpec(collection.log_topic, uuid.UUID(source.topic_id), len(source.partitions))
 
 
 def _read_up_to(collection: Collection, shard: leaf_pb2.ShardPositions) -> list[_Position]:

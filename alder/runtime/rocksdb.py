@@ -150,6 +150,8 @@ class Store:
         for example because another process uses it or the disk is full.
         """
         self._path = path
+        self.has_failed = False
+        """True once a write has failed. RocksDB may then refuse all until it is opened again."""
         options = {name: _options(family, memory) for name, family in families.items()}
         database = _options(FamilyOptions(), memory)
         if strict_wal:
@@ -358,7 +360,16 @@ class Store:
         except AlderError:
             raise
         except Exception as error:
+            self.has_failed |= done == "written"
             raise store_failure(self._path, done, error) from error
+
+
+def repair_files(path: Path) -> None:
+    """Lets RocksDB make a manifest for the data files in a directory. Raises as :class:`Store`."""
+    try:
+        Rdict.repair(str(path), _options(FamilyOptions(), None))
+    except Exception as error:
+        raise store_failure(path, "repaired", error) from error
 
 
 def file_bytes(path: Path) -> int:

@@ -44,9 +44,7 @@ def store_failure(path: Path, done: str, error: Exception) -> AlderError:
     """
     text = str(error) or type(error).__name__
     if is_locked(error):
-        return AlderError(
-            Reason.UNAVAILABLE, f"the store {path} is open in another process; stop that first"
-        )
+        return in_use(path)
     if _is_damage(path, text):
         return damaged(path, text, done)
     advice = next((told for cause, told in _ADVICE.items() if cause in text), "check its disk")
@@ -59,6 +57,12 @@ def store_failure(path: Path, done: str, error: Exception) -> AlderError:
 def damaged(path: Path, why: str, done: str = "opened") -> AlderError:
     """The error for a store that is known to be damaged."""
     return AlderError(Reason.CORRUPT, f"the store {path} can't be {done}: {why}")
+
+
+def in_use(path: Path) -> AlderError:
+    """The error for a store that is locked."""
+    message = f"the store {path} is open in another process; stop that first"
+    return AlderError(Reason.UNAVAILABLE, message)
 
 
 def gone(path: Path) -> AlderError:

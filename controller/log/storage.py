@@ -27,10 +27,10 @@ from controller.log.history import Bounds, History
 from controller.log.topics import TopicSpec
 
 _META: Final = "meta"
-_BLOCKS: Final = "blocks"
-_FAMILIES: Final = {
+BLOCKS: Final = "blocks"
+FAMILIES: Final = {
     _META: FamilyOptions(),
-    _BLOCKS: FamilyOptions(blobs=True, write_buffer_bytes=32 << 20),
+    BLOCKS: FamilyOptions(blobs=True, write_buffer_bytes=32 << 20),
 }
 _TOPIC: Final = b"topic/"
 _BEGIN: Final = b"begin/"
@@ -90,7 +90,7 @@ class LogStorage:
 
         A damaged write-ahead log is an error, because it may hold acknowledged records.
         """
-        self._store = Store(path, _FAMILIES, strict_wal=True)
+        self._store = Store(path, FAMILIES, strict_wal=True)
         self.checkpoint = self._store.checkpoint
         self.check_in_place = self._store.check_in_place
 
@@ -109,15 +109,15 @@ class LogStorage:
         stored = self._store.get(_META, _TIMESTAMP)
         next_timestamp_us = _INT64.unpack(stored)[0] if stored is not None else 0
         topics = []
-        known = self._entries(_HISTORY)
-        for spec in map(TopicSpec.from_json, self._entries(_TOPIC).values()):
+        known = _entries(self._store, _HISTORY)
+        for spec in map(TopicSpec.from_json, _entries(self._store, _TOPIC).values()):
             bounds, histories = [], []
             for partition in range(spec.partitions):
                 stored = known.get(partition_prefix(spec.key, partition))
                 histories.append(History() if stored is None else History.decode(stored))
                 begin = self._begin(spec, partition)
                 end = max([begin, *(lost.end for lost in histories[-1].lost)])
-                last = self._store.last(_BLOCKS, partition_prefix(spec.key, partition))
+                last = self._store.last(BLOCKS, partition_prefix(spec.key, partition))
                 if last is not None:
                     block = blocks.decode(spec.name, *last)
                     end = max(end, block.end_offset)
@@ -125,7 +125,7 @@ class LogStorage:
                 bounds.append(Bounds(begin, end))
             topics.append(StoredTopic(spec, bounds, histories))
         is_copy = self._store.get(_META, _CONFIRMED) != self._store.fingerprint()
-        return Recovered(topics, self._entries(_PRODUCER), next_timestamp_us, is_copy)
+        return Recovered(topics, producers_in(self._store), next_timestamp_us, is_copy)
 
     def confirm(self) -> None:
         """Notes that these very files are known to be the newest of this log."""
@@ -157,7 +157,7 @@ class LogStorage:
                 any(payload.has_types for payload in placed.payloads),
             )
             key = block_key(placed.topic.key, placed.partition, placed.first_offset)
-            batch.put(_BLOCKS, key, blocks.encode(key, block))
+            batch.put(BLOCKS, key, blocks.encode(key, block))
         self._store.write(batch, sync=True)
 
     def read(
@@ -213,7 +213,7 @@ class LogStorage:
         begin, end = bounds.begin, bounds.end
         while begin < end:
             middle = (begin + end) // 2
-            found = self._store.floor(_BLOCKS, block_key(topic.key, partition, middle), prefix)
+            found = self._store.floor(BLOCKS, block_key(topic.key, partition, middle), prefix)
             block = None if found is None else blocks.decode(topic.name, *found)
             if block is None or block.end_offset <= middle:
                 raise corrupt(topic.name, partition, middle, "it is missing")
@@ -246,22 +246,28 @@ class LogStorage:
         prefix = partition_prefix(topic.key, partition)
         batch.put(_META, _BEGIN + prefix, _INT64.pack(begin))
         batch.put(_META, _TIMESTAMP, _INT64.pack(next_timestamp_us))
-        batch.delete_range(_BLOCKS, prefix, block_key(topic.key, partition, begin))
+        batch.delete_range(BLOCKS, prefix, block_key(topic.key, partition, begin))
         self._store.write(batch, sync=True)
 
     def cut(self, topic: TopicSpec, partition: int, end: int) -> None:
         """Removes the records from ``end`` on."""
         batch = self._store.batch()
         first = block_key(topic.key, partition, end)
-        batch.delete_range(_BLOCKS, first, partition_prefix(topic.key, partition + 1))
-        if found := self._store.floor(_BLOCKS, first, partition_prefix(topic.key, partition)):
+        batch.delete_range(BLOCKS, first, partition_prefix(topic.key, partition + 1))
+        if found := self._store.floor(BLOCKS, first, partition_prefix(topic.key, partition)):
             block = blocks.decode(topic.name, *found)
             if block.first_offset < end < block.end_offset:
                 kept = arrow_ipc.from_bytes(block.payload).slice(0, end - block.first_offset)
                 payload = arrow_ipc.to_bytes(kept, _COMPRESSION)
                 block = replace(block, records=kept.num_rows, payload=payload)
-                batch.put(_BLOCKS, found[0], blocks.encode(found[0], block))
+                batch.put(BLOCKS, found[0], blocks.encode(found[0], block))
         self._store.write(batch, sync=True)
+
+    def put_block(self, key: bytes, value: bytes) -> None:
+        """Copies a block of another store. It is on disk after the next write."""
+        batch = self._store.batch()
+        batch.put(BLOCKS, key, value)
+        self._store.write(batch)
 
     def put_topic(self, topic: TopicSpec) -> None:
         """Adds a topic."""
@@ -280,16 +286,12 @@ class LogStorage:
             prefix = partition_prefix(topic.key, partition)
             batch.delete(_META, _BEGIN + prefix)
             batch.delete(_META, _HISTORY + prefix)
-            batch.delete_range(_BLOCKS, prefix, partition_prefix(topic.key, partition + 1))
+            batch.delete_range(BLOCKS, prefix, partition_prefix(topic.key, partition + 1))
         self._store.write(batch, sync=True)
 
     def close(self) -> None:
         """Closes the store. Nothing may be running on it."""
         self._store.close()
-
-    def _entries(self, prefix: bytes) -> dict[bytes, bytes]:
-        found = self._store.scan(_META, prefix, prefix_end(prefix))
-        return {key.removeprefix(prefix): value for key, value in found}
 
     def _begin(self, topic: TopicSpec, partition: int) -> int:
         stored = self._store.get(_META, _BEGIN + partition_prefix(topic.key, partition))
@@ -302,11 +304,21 @@ class LogStorage:
         """The blocks that hold ``[offset, end)``, as stored."""
         prefix = partition_prefix(topic.key, partition)
         begin = block_key(topic.key, partition, offset)
-        first = self._store.floor(_BLOCKS, begin, prefix)
+        first = self._store.floor(BLOCKS, begin, prefix)
         if first is not None:
             yield first
             begin = first[0] + b"\0"
-        yield from self._store.scan(_BLOCKS, begin, block_key(topic.key, partition, end))
+        yield from self._store.scan(BLOCKS, begin, block_key(topic.key, partition, end))
+
+
+def producers_in(store: Store) -> dict[bytes, bytes]:
+    """The entries of the producers in the store of a log."""
+    return _entries(store, _PRODUCER)
+
+
+def _entries(store: Store, prefix: bytes) -> dict[bytes, bytes]:
+    found = store.scan(_META, prefix, prefix_end(prefix))
+    return {key.removeprefix(prefix): value for key, value in found}
 
 
 def _records(

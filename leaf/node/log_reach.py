@@ -4,6 +4,7 @@ A damaged replica is emptied and read again from its sources. That is only allow
 have all of its rows.
 """
 
+from pathlib import Path
 from typing import Final, Protocol
 
 from alder.catalog.model import LOG_SOURCE, Collection
@@ -80,3 +81,11 @@ class SourceHistory:
         offsets = await self._log.offsets(request, ASK_TIMEOUT_S)
         of_log = {(LOG_SOURCE, one.partition): one.end_offset for one in offsets.partitions}
         return PositionVector({**ends.offsets, **of_log})
+
+
+def beyond_repair(replica: Path, missing: str) -> str:
+    """What to tell of a replica that lacks rows which its sources don't have any more."""
+    return (
+        f"the replica can't be built again, because {missing}; drop the collection, or put a sound "
+        f"copy of the replica in the place of {replica}: see 'Lost leaf' in the manual"
+    )

@@ -56,7 +56,7 @@ class Maintenance:
         self._changed = changed
         self._suspect = suspect
         self._clock = clock
-        self._disk_is_full = False
+        self._disk_problem = ""
         self._seals: dict[ShardKey, asyncio.Task[None]] = {}
         self._merge: asyncio.Task[None] | None = None
         self._merge_from_s: dict[ShardKey, float] = {}
@@ -86,23 +86,28 @@ class Maintenance:
 
     async def measure_free_disk(self) -> None:
         """Measures whether the disk has room for pushes."""
-        free = await asyncio.get_running_loop().run_in_executor(
-            self._threads, self._disk_free_bytes
-        )
-        full = free < self._settings.disk_free_bytes_min
-        if full is not self._disk_is_full:
-            logger.warning("%d MiB are free on the disk: %s", free >> 20, _DISK_MESSAGES[full])
-        self._disk_is_full = full
+        loop = asyncio.get_running_loop()
+        problem = await loop.run_in_executor(self._threads, self._look_at_disk)
+        if problem != self._disk_problem:
+            logger.warning("%s", problem or "the leaf's disk has room: rows are taken again")
+        self._disk_problem = problem
 
     def check_disk_room(self) -> None:
         """Raises AlderError(UNAVAILABLE) while the disk has too little room for pushes."""
-        if self._disk_is_full:
-            raise AlderError(
-                Reason.UNAVAILABLE,
-                f"less than {self._settings.disk_free_bytes_min >> 20} MiB are free on the leaf's "
-                "disk, so it takes no rows, and answers queries from those that it has; make room, "
-                "and it goes on by itself",
-            )
+        if self._disk_problem:
+            raise AlderError(Reason.UNAVAILABLE, self._disk_problem)
+
+    def _look_at_disk(self) -> str:
+        try:
+            if self._disk_free_bytes() >= self._settings.disk_free_bytes_min:
+                return ""
+        except OSError as error:
+            return f"the leaf takes no rows, its directory can't be used ({error}); is it mounted?"
+        return (
+            f"less than {self._settings.disk_free_bytes_min >> 20} MiB are free on the leaf's "
+            "disk, so it takes no rows, and answers queries from those that it has; make room, "
+            "and it goes on by itself"
+        )
 
     def has_tail_room(self, keys: Iterable[ShardKey]) -> bool:
         """False while a push to these shards must wait until live tails are sealed.
@@ -128,7 +133,7 @@ class Maintenance:
             self._seal_if_due(key, shard)
 
     def _seal_if_due(self, key: ShardKey, shard: Shard) -> None:
-        if key in self._seals or self._disk_is_full:
+        if key in self._seals or self._disk_problem:
             return
         if self._is_crowded(key, self._settings.tail_bytes_max // 2) or shard.seal_due:
             task = asyncio.create_task(self._seal(key), name=f"leaf-seal-{key}")
@@ -191,7 +196,7 @@ class Maintenance:
         self._changed()
 
     def _merge_if_due(self, key: ShardKey, shard: Shard) -> None:
-        if self._merge is not None or self._disk_is_full:
+        if self._merge is not None or self._disk_problem:
             return
         if shard.compaction.due and self._clock() >= self._merge_from_s.get(key, 0.0):
             self._merge = asyncio.create_task(self._merge_segments(key), name=f"leaf-merge-{key}")
@@ -241,10 +246,11 @@ class Maintenance:
 
         RocksDB refuses all writes after one that failed, until it is opened again.
         """
-        if self._disk_is_full:
+        await self.measure_free_disk()
+        if self._disk_problem:
             return
         for key, shard in self._shards.all().items():
-            if shard.failing:
+            if shard.needs_reopening:
                 logger.info("opening shard %s again, because it can't be written", key)
                 await self._shards.reopen(key)
         await self._shards.open_missing()
@@ -269,9 +275,6 @@ class Maintenance:
                         self._suspect(key)
                 finally:
                     shard.end_seal(plan)
-
-
-_DISK_MESSAGES = {True: "no more rows are taken", False: "rows are taken again"}
 
 
 def _log_defect(what: str, task: asyncio.Task[None]) -> None:

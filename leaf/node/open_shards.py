@@ -23,11 +23,13 @@ from typing import Protocol
 
 from alder.catalog.model import Collection, Snapshot
 from alder.catalog.origins import Origins
+from alder.catalog.positions import PositionVector
 from alder.contract.interfaces import MakeDocumentColumns
 from alder.errors import AlderError, Reason
 from alder.runtime.rocksdb import StoreMemory
+from alder.runtime.store_failures import store_failure
 from leaf.node import replica_directory
-from leaf.node.log_reach import History, WholeHistory
+from leaf.node.log_reach import History, WholeHistory, beyond_repair
 from leaf.segment.page_cache import CacheUsage, PageCache
 from leaf.settings import LeafSettings
 from leaf.shard.recovery import past_of
@@ -92,6 +94,8 @@ class Shards:
         """Grows with each start of the leaf; known once the catalog is followed."""
         self._answered_in: dict[ShardKey, int] = {}
         """The newest generation in which each shard may have answered; none for one that is new."""
+        self._reached: dict[Path, PositionVector] = {}
+        """Where shards stood that were closed after a failed write, and may come back with less."""
 
     def cache_usage(self) -> CacheUsage:
         """Usage of the cache of decoded pages, which all shards share."""
@@ -128,6 +132,10 @@ class Shards:
         """The collection of a shard; None if the catalog does not place it here."""
         return self._owned.get(key)
 
+    def owned(self) -> Mapping[ShardKey, Collection]:
+        """The shards that the catalog places here, open or not."""
+        return self._owned
+
     def refusal(self, keys: Iterable[ShardKey]) -> AlderError | None:
         """Why one of these shards could not be opened; None if all could."""
         found = next((self._refusals[key] for key in keys if key in self._refusals), None)
@@ -157,9 +165,11 @@ class Shards:
                     await self._close(key)
                     look = True
             if look:
-                await asyncio.get_running_loop().run_in_executor(
-                    self._executor, self._remove_unowned, self._owned
-                )
+                loop = asyncio.get_running_loop()
+                try:
+                    await loop.run_in_executor(self._executor, self._remove_unowned, self._owned)
+                except OSError as error:
+                    logger.warning("dropped replicas can't be looked for now: %s", error)
             await self._add_missing()
 
     async def open_missing(self) -> None:
@@ -170,8 +180,9 @@ class Shards:
     async def reopen(self, key: ShardKey) -> None:
         """Closes a shard once it is unused, and opens it again."""
         async with self._changing:
-            if key in self._open:
+            if entry := self._open.get(key):
                 await self._close(key)
+                self._reached[entry.path] = entry.shard.view.positions
                 await self._add(key, self._open_shard)
 
     async def rebuild(self, key: ShardKey) -> None:
@@ -216,8 +227,9 @@ class Shards:
         except (AlderError, OSError) as error:
             if key not in self._refusals:
                 logger.error("shard %d of %s does not open: %s", key[1], collection.name, error)
-            if isinstance(error, AlderError):
-                self._refusals[key] = error
+            self._refusals[key] = (
+                error if isinstance(error, AlderError) else store_failure(path, "opened", error)
+            )
             return
         self._refusals.pop(key, None)
         self._answered_in[key] = self.generation
@@ -228,9 +240,8 @@ class Shards:
         if missing:
             raise AlderError(
                 Reason.CORRUPT,
-                f"a shard of {collection.name} is damaged ({error.message}), and can't be built "
-                f"again, because {missing}; drop the collection, or put a sound copy of the "
-                "replica in its place",
+                f"a shard of {collection.name} is damaged ({error.message}); "
+                f"{beyond_repair(path, missing)}",
             ) from error
         logger.error("the replica %s is built again from the log: %s", path, error)
 
@@ -259,6 +270,9 @@ class Shards:
                     "sources, and does not answer until then",
                     path,
                 )
+            if path in self._reached:
+                shard.completeness.reach_again(self._reached[path])
+                del self._reached[path]
         except AlderError:
             shard.close()
             raise

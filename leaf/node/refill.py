@@ -12,7 +12,7 @@ from concurrent.futures import Executor
 from alder.catalog.model import Collection
 from alder.catalog.positions import PositionVector
 from alder.errors import AlderError
-from leaf.node.log_reach import History
+from leaf.node.log_reach import History, beyond_repair
 from leaf.node.open_shards import ShardKey, Shards
 from leaf.node.threads import uninterrupted
 from leaf.shard.shard import Shard
@@ -47,10 +47,7 @@ class Refills:
         try:
             missing = await self._history.missing(collection, complete.refill_since)
             if missing:
-                complete.refill_problem = (
-                    f"that can't be completed, because {missing}; put a sound copy of the replica "
-                    "in its place, or drop the collection"
-                )
+                complete.refill_problem = beyond_repair(shard.path, missing)
                 return
             target, unknown = target_of(collection, await self._history.ends(collection))
             if unknown:

@@ -10,20 +10,28 @@ import logging
 import time
 from collections.abc import Callable, Mapping, Sequence
 from concurrent.futures import Executor
+from typing import Final
 
+from alder.contract.health import State, problem_of
 from alder.errors import AlderError, Reason
-from leaf.node.log_reach import History
+from alder.v1 import common_pb2
+from leaf.node.log_reach import History, beyond_repair
 from leaf.node.open_shards import ShardKey, Shards
 from leaf.node.served import ServedShard
 
 logger = logging.getLogger(__name__)
+FAILED_RETRY_S: Final = 5.0
 
 
 def check_complete(shards: Mapping[ShardKey, ServedShard]) -> None:
     """Raises AlderError(UNAVAILABLE) if a shard may lack rows with which it once answered (I8)."""
     for (_, number), shard in shards.items():
-        if missing := shard.missing:
-            raise AlderError(Reason.UNAVAILABLE, f"shard {number} {missing}")
+        if shard.missing:
+            raise _refilling(number, shard)
+
+
+def _refilling(number: int, shard: ServedShard) -> AlderError:
+    return AlderError(Reason.UNAVAILABLE, f"shard {number} {shard.missing}", state=State.REFILLING)
 
 
 class Repair:
@@ -69,16 +77,34 @@ class Repair:
         message = "; ".join([error.message, *reasons[:1]])
         return AlderError(error.reason, message, **error.metadata)
 
+    def problems(self, node_id: str) -> list[common_pb2.Problem]:
+        """What is wrong with the shards that belong here, as queries are told."""
+        return [
+            problem_of(collection.name, f"shard {key[1]} on {node_id}", error)
+            for key, collection in self._shards.owned().items()
+            if (error := self._problem(key))
+        ]
+
     async def drain(self) -> None:
         """Waits until nothing is being repaired."""
         while self._tasks:
             await asyncio.wait(self._tasks.values())
+
+    def _problem(self, key: ShardKey) -> AlderError | None:
+        shard = self._shards.get(key)
+        if shard is None:
+            return self._shards.refusal([key])
+        if key in self._unrepairable:
+            return AlderError(Reason.CORRUPT, self._unrepairable[key])
+        return _refilling(key[1], shard) if shard.missing else None
 
     def _ended(self, key: ShardKey, task: asyncio.Task[None]) -> None:
         del self._tasks[key]
         self._again_from_s[key] = self._clock() + self._retry_s
         if not task.cancelled() and (error := task.exception()) is not None:
             logger.error("shard %s could not be repaired: %s", key, error)
+            # Nothing was found out, so the next query that meets the damage may begin again.
+            self._again_from_s[key] = self._clock() + min(self._retry_s, FAILED_RETRY_S)
         self._changed()
 
     async def _repair(self, key: ShardKey) -> None:
@@ -93,10 +119,7 @@ class Repair:
             return
         missing = await self._history.missing(collection)
         if missing:
-            self._unrepairable[key] = (
-                f"the replica can't be built again, because {missing}; drop the collection, or put "
-                "a sound copy of the replica in its place"
-            )
+            self._unrepairable[key] = beyond_repair(shard.path, missing)
             logger.error("shard %s is damaged (%s): %s", key, damage, self._unrepairable[key])
             return
         self._unrepairable.pop(key, None)

@@ -11,9 +11,11 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
+from alder.contract.health import State
 from alder.errors import AlderError, Reason
 
 _ORIGIN_FILE: Final = "ORIGIN"
+_DIGITS_MIN: Final = 12
 _DELETED: Final = ".deleted"
 _SUCCESSOR: Final = ".new"
 
@@ -40,12 +42,20 @@ def check_origin(path: Path, origin: int) -> None:
 
     An ``origin`` of 0 comes from a controller that knows of none.
     """
-    if origin and noted_origin(path) not in ("", str(origin)):
+    if origin and not _is_rest_of(noted_origin(path), str(origin)):
         raise AlderError(
             Reason.UNAVAILABLE,
             f"{path} has the rows of a collection of another catalog, and is kept as it is; put "
             "the catalog.sqlite back that was in use with it, or delete this directory",
+            state=State.FOREIGN,
         )
+
+
+def _is_rest_of(noted: str, origin: str) -> bool:
+    """True also if a long origin was cut or lost a digit: two random ones are never so alike."""
+    differences = sum(one != other for one, other in zip(noted, origin, strict=False))
+    is_long = len(origin) >= _DIGITS_MIN
+    return noted in ("", origin) or (is_long and len(noted) <= len(origin) and differences <= 1)
 
 
 def note_origin(path: Path, origin: int) -> None:
@@ -54,7 +64,7 @@ def note_origin(path: Path, origin: int) -> None:
     Where the disk refuses, the next opening does it: until then the replica is only kept longer.
     """
     with suppress(AlderError, OSError):
-        if origin and not noted_origin(path):
+        if origin and noted_origin(path) != str(origin):
             new = path / f"{_ORIGIN_FILE}.new"
             with new.open("w") as file:
                 file.write(str(origin))

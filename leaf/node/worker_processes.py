@@ -29,6 +29,7 @@ from alder.catalog.index_settings import IndexSetting
 from alder.errors import AlderError, Reason
 from alder.runtime.child_process import end_with_parent
 from alder.runtime.import_blocker import leave_out_pandas
+from alder.runtime.logs.setup import log_like_parent
 from alder.runtime.memory_allocator import share_memory
 from leaf.segment.builder import SealedSegment, seal
 from leaf.segment.merge_job import Compute
@@ -191,6 +192,7 @@ def _begin_merge_worker() -> None:
 
 
 def _begin_worker() -> None:
+    log_like_parent()
     leave_out_pandas()
     share_memory()
     end_with_parent()

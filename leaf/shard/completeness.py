@@ -100,6 +100,11 @@ class Completeness:
             self._replica.commit(batch)
             self._rebuild_to, self.refill_since = target, None
 
+    def reach_again(self, reached: PositionVector) -> None:
+        """Makes the replica incomplete if it is behind. Raises as :meth:`rebuild_to`."""
+        if self.refill_since is None and not self._replica.view.positions.reaches(reached):
+            self.rebuild_to(self._rebuild_to.merged(reached))
+
     def maintain(self) -> None:
         """Forgets what has been reached. Raises AlderError(UNAVAILABLE) as :meth:`rebuild_to`."""
         if self._rebuild_to.offsets and self.complete:

@@ -132,6 +132,11 @@ class Shard:
         """True from a write that failed on to the next one that does not."""
         return self._replica.failing
 
+    @property
+    def needs_reopening(self) -> bool:
+        """True if its store may refuse writes until it is opened again."""
+        return self.failing or self._replica.store.has_failed
+
     def apply(
         self,
         push: PushHeader,

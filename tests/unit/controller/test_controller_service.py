@@ -444,7 +444,6 @@ def test_a_rebuild_is_beside_what_serves_until_one_change_swaps_it(tmp_path: Pat
 
 def test_a_rebuild_says_first_what_the_log_does_not_have_any_more(tmp_path: Path) -> None:
     async def scenario(controller: Controller, log: EmbeddedLog) -> None:
-        await join(controller, "leaf-0")
         await create(controller, "x", log_partitions=2)
         log.topics.get("x").partition(1).move(Bounds(7, 9))
         request = catalog_pb2.RebuildRequest(name="x", step=catalog_pb2.REBUILD_STEP_BEGIN)
@@ -485,12 +484,12 @@ def test_nodes_leave_while_the_controller_is_drained(tmp_path: Path) -> None:
         await controller.drain()
         watched = controller.watch(catalog_pb2.WatchRequest(), timeout_s=WAIT_S_MAX)
         assert [message async for message in watched] == []
-        with pytest.raises(AlderError, match="closed"):
+        with pytest.raises(AlderError, match="stopping"):
             await create(controller, "events")
         await beat(controller, "leaf1", leaving=True)
         assert not controller.snapshot.nodes["leaf1"].live
         await controller.close()
-        with pytest.raises(AlderError, match="closed"):
+        with pytest.raises(AlderError, match="stopping"):
             await beat(controller, "leaf1")
 
     use(tmp_path, scenario)

@@ -11,7 +11,10 @@ from hypothesis import strategies as st
 
 from alder.errors import AlderError, Reason
 from alder.runtime.rocksdb import FamilyOptions, Store, file_bytes, prefix_end
+from alder.runtime.store_mark import MARK_FILE
 
+NOT_SYNCED = shutil.ignore_patterns(MARK_FILE)
+"""A crash can tear only writes that were not synced; test_store_mark.py has the others."""
 FAMILIES = {
     "a": FamilyOptions(),
     "b": FamilyOptions(blobs=True, blob_size_bytes_min=100, blobs_compressed=True),
@@ -178,7 +181,7 @@ def test_a_damaged_write_ahead_log(tmp_path: Path, strict: bool) -> None:
     store = Store(tmp_path / "s", FAMILIES)
     for number in range(10):
         put(store, "a", {b"%d" % number: b"v" * 1_000})
-    crashed = shutil.copytree(tmp_path / "s", tmp_path / "crashed")
+    crashed = shutil.copytree(tmp_path / "s", tmp_path / "crashed", ignore=NOT_SYNCED)
     store.close()
     wal = max(crashed.glob("*.log"), key=lambda file: file.stat().st_size)
     data = bytearray(wal.read_bytes())
@@ -200,7 +203,7 @@ def test_an_incomplete_last_write_is_no_damage(tmp_path: Path) -> None:
     store = Store(tmp_path / "s", FAMILIES)
     for number in range(10):
         put(store, "a", {b"%d" % number: b"v" * 1_000})
-    crashed = shutil.copytree(tmp_path / "s", tmp_path / "crashed")
+    crashed = shutil.copytree(tmp_path / "s", tmp_path / "crashed", ignore=NOT_SYNCED)
     store.close()
     wal = max(crashed.glob("*.log"), key=lambda file: file.stat().st_size)
     wal.write_bytes(wal.read_bytes().rstrip(b"\x00")[:-500])

@@ -1,0 +1,63 @@
+"""Opens what can be opened of a damaged store, without changing it."""
+
+import fcntl
+from collections.abc import Iterator, Mapping
+from contextlib import ExitStack, closing, contextmanager
+from pathlib import Path
+from tempfile import TemporaryDirectory
+
+from alder.errors import AlderError, Reason
+from alder.runtime.rocksdb import FamilyOptions, Store, repair_files
+from alder.runtime.store_failures import FIRST_FILE, in_use
+from alder.runtime.store_opening import LOCK_FILE
+
+
+@contextmanager
+def readable_copies(path: Path, families: Mapping[str, FamilyOptions]) -> Iterator[list[Store]]:
+    """Up to two stores, each with a part of the data. Raises AlderError(UNAVAILABLE), OSError.
+
+    The first is what the manifest names, without the write-ahead log. The second is what RocksDB's
+    repair makes of the files; that leaves out a damaged file as a whole, and all blob files.
+    """
+    with (
+        _locked(path),
+        TemporaryDirectory(prefix="salvage-", dir=path.parent) as scratch,
+        ExitStack() as opened,
+    ):
+        stores = []
+        named = _linked(path, Path(scratch, "named"), FIRST_FILE, "MANIFEST-*", "*.sst", "*.blob")
+        with unless_damaged():
+            stores.append(Store(named, families, read_only=True))
+        repaired = _linked(path, Path(scratch, "repaired"), "*.sst", "*.log")
+        with unless_damaged():
+            repair_files(repaired)
+            stores.append(opened.enter_context(closing(Store(repaired, families))))
+        yield stores
+
+
+@contextmanager
+def unless_damaged() -> Iterator[None]:
+    """Goes on after damage. Any other error is raised: what it hides may be read later."""
+    try:
+        yield
+    except AlderError as error:
+        if error.reason is not Reason.CORRUPT:
+            raise
+
+
+def _linked(source: Path, target: Path, *patterns: str) -> Path:
+    target.mkdir()
+    for pattern in patterns:
+        for file in source.glob(pattern):
+            (target / file.name).symlink_to(file.absolute())
+    return target
+
+
+@contextmanager
+def _locked(path: Path) -> Iterator[None]:
+    with (path / LOCK_FILE).open("ab") as lock:
+        try:
+            fcntl.lockf(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        except BlockingIOError as error:
+            raise in_use(path) from error
+        yield
