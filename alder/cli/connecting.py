@@ -21,30 +21,39 @@ _PROBE_S: Final = 1.0
 
 def connect(server: str | None) -> Connection:
     """Like :func:`alder.client.connect`, but first waits for a server that is still starting."""
-    wait_until_heard(resolve_target(server))
+    wait_until_heard(server)
     return client.connect(server)
 
 
-def wait_until_heard(address: str) -> None:
-    """Waits until ``host:port`` no longer refuses connections, at most :data:`WAIT_S_MAX`.
+def wait_until_heard(server: str | None) -> str:
+    """Waits while all addresses refuse connections, at most :data:`WAIT_S_MAX`.
 
-    It does not report any other problem of the connection; the first call will do that.
+    Returns the first address that accepts one, else the first of all. It does not report any other
+    problem of the connection; the first call will do that.
     """
+    target = resolve_target(server)
+    addresses = target.split(",")
     begin = time.monotonic()
     told = False
-    while _refuses(address) and time.monotonic() - begin < WAIT_S_MAX:
+    while True:
+        refusals = 0
+        for address in addresses:
+            failure = _failure_of(address)
+            if failure is None:
+                return address
+            refusals += isinstance(failure, ConnectionRefusedError)
+        if refusals < len(addresses) or time.monotonic() - begin >= WAIT_S_MAX:
+            return addresses[0]
         if not told and time.monotonic() - begin >= SILENT_S:
             told = True
-            click.echo(f"waiting for a server to start at {address} ...", err=True)
+            click.echo(f"waiting for a server to start at {target} ...", err=True)
         time.sleep(_PAUSE_S)
 
 
-def _refuses(address: str) -> bool:
+def _failure_of(address: str) -> Exception | None:
     host, _, port = address.rpartition(":")
     try:
         socket.create_connection((host.strip("[]"), int(port)), timeout=_PROBE_S).close()
-    except ConnectionRefusedError:
-        return True
-    except (OSError, ValueError):
-        return False
-    return False
+    except (OSError, ValueError) as error:
+        return error
+    return None

@@ -6,9 +6,9 @@ next one. An append that is alone waits for nothing.
 """
 
 import math
+import os
 import threading
-import time
-from collections import deque
+from collections import defaultdict, deque
 from collections.abc import Iterable
 from concurrent.futures import Future
 from dataclasses import dataclass, field
@@ -17,10 +17,11 @@ from typing import Final
 
 from alder.catalog.positions import PositionVector
 from alder.client import documents
-from alder.client.channel import Channel
+from alder.client.channel import Channel, deadline_of, left_s
 from alder.client.conversion.tables import Table
 from alder.client.documents import Batch, Document, Target
 from alder.client.errors import Error, OperationalError
+from alder.client.producers import InDoubt, Limit, Producer
 from alder.client.token import Token
 from alder.errors import Reason
 
@@ -40,13 +41,16 @@ class _Waiting:
 
 
 class Appends:
-    """The appends of one connection. Thread-safe."""
+    """The appends of one connection in one process. Thread-safe."""
 
     def __init__(self, channel: Channel) -> None:
+        self.pid = os.getpid()
         self._channel = channel
         self._lock = threading.Lock()
         self._queues: dict[Target, deque[_Waiting]] = {}
         """A target has a queue while a call with small appends is under way."""
+        self._idle: defaultdict[str, list[tuple[Producer, int]]] = defaultdict(list)
+        """For each collection the producers without a call, and how many records each has sent."""
 
     def append(
         self, target: Target, docs: Iterable[Document] | Table, timeout_s: float | None
@@ -56,10 +60,15 @@ class Appends:
         head = list(islice(batches, 2))
         if not head:
             return Token()
-        deadline_s = math.inf if timeout_s is None else time.monotonic() + timeout_s
-        if len(head) > 1 or head[0].size_bytes > SMALL_BYTES_MAX:
-            return self._send(target, chain(head, batches), deadline_s)
-        waiting = _Waiting(head[0], deadline_s)
+        limit = Limit(deadline_of(timeout_s))
+        if len(head) > 1:
+            # A new producer: the log can't have forgotten it, so no stream has to begin again.
+            producer = Producer(self._channel, target.collection)
+            return producer.send(chain(head, batches), 0, target.partition, limit)
+        [batch] = head
+        if batch.size_bytes > SMALL_BYTES_MAX:
+            return self._send(target, batch, limit)
+        waiting = _Waiting(batch, limit.deadline_s)
         with self._lock:
             queue = self._queues.get(target)
             if queue is not None:
@@ -67,9 +76,9 @@ class Appends:
             else:
                 self._queues[target] = deque()
         if queue is not None:
-            return _awaited(waiting) or self._send(target, head, deadline_s)
+            return _awaited(waiting) or self._send(target, batch, limit)
         try:
-            return self._send(target, head, deadline_s)
+            return self._send(target, batch, limit)
         finally:
             self._hand_over(target)
 
@@ -114,13 +123,17 @@ class Appends:
     def _send_joined(self, target: Target, group: list[_Waiting]) -> list[Token | None]:
         """The token of each, which ends with its own last document."""
         batch = documents.joined([waiting.batch for waiting in group])
+        deadlines_s = [waiting.deadline_s for waiting in group]
+        limit = Limit(max(deadlines_s), max(filter(math.isfinite, deadlines_s), default=0.0))
         try:
-            token = self._send(target, [batch], max(waiting.deadline_s for waiting in group))
+            token = self._send(target, batch, limit)
         except Error as error:
-            if error.reason not in _REFUSALS:
+            if error.reason not in _REFUSALS or isinstance(error, InDoubt):
                 raise
             return [None] * len(group)
-        [(partition, end)] = token.positions[target.collection].offsets.items()
+        (partition, end), *others = token.positions[target.collection].offsets.items()
+        if others:  # the answer to a repeat need not say which partition has the records
+            return [token] * len(group)
         counts = (len(waiting.batch.values) for waiting in group)
         begin = end - len(batch.values)
         return [
@@ -128,15 +141,30 @@ class Appends:
             for count in accumulate(counts)
         ]
 
-    def _send(self, target: Target, batches: Iterable[Batch], deadline_s: float) -> Token:
-        requests = (documents.message(target, batch) for batch in batches)
-        response = self._channel.upload("Log.append", requests, _left_s(deadline_s))
-        return Token({target.collection: PositionVector.from_proto(response.token)})
+    def _send(self, target: Target, batch: Batch, limit: Limit) -> Token:
+        """Sends one message by an idle producer.
+
+        One that fails is not used again: if its records reach the log after all, the next ones
+        would have the same numbers and be skipped.
+        """
+        with self._lock:
+            idle = self._idle[target.collection]
+            producer, sent = idle.pop() if idle else (Producer(self._channel, target.collection), 0)
+        try:
+            token = producer.send([batch], sent, target.partition, limit)
+        except Error as error:
+            if error.reason is not Reason.CONFLICT or isinstance(error, InDoubt):
+                raise
+            # The log has forgotten the producer, and has stored nothing of this message.
+            producer, sent = Producer(self._channel, target.collection), 0
+            token = producer.send([batch], sent, target.partition, limit)
+        idle.append((producer, sent + len(batch.values)))
+        return token
 
 
 def _awaited(waiting: _Waiting) -> Token | None:
     try:
-        return waiting.token.result(_left_s(waiting.deadline_s))
+        return waiting.token.result(left_s(waiting.deadline_s))
     except TimeoutError:
         raise OperationalError(
             Reason.DEADLINE,
@@ -145,7 +173,3 @@ def _awaited(waiting: _Waiting) -> Token | None:
     finally:
         # What was given up before it was sent must not reach the log later.
         waiting.token.cancel()
-
-
-def _left_s(deadline_s: float) -> float | None:
-    return None if math.isinf(deadline_s) else max(deadline_s - time.monotonic(), 0.0)

@@ -1,198 +1,130 @@
-"""Finds the address of the server and makes blocking gRPC calls to it.
+"""Finds the addresses of the servers, and makes each call at one that answers.
 
-A ``grpc.RpcError`` never reaches the caller. An error that the server sent becomes the matching
-exception of the client; if the connection itself fails, the message names the address.
+Calls stay with one address until it fails. A call goes on to the next address if that can do no
+harm: it was not sent, or it changes nothing.
 """
 
+import math
 import os
 import threading
-from collections import deque
-from collections.abc import Iterator
-from dataclasses import replace
-from itertools import chain, islice
-from typing import Any, Final, cast
+import time
+from collections.abc import Callable
+from typing import Any, Final, TypeVar
 
-import grpc
-from google.protobuf.descriptor import ServiceDescriptor
 from google.protobuf.message import Message
-from grpc.experimental import ChannelOptions
 
-from alder.client.errors import Error, OperationalError, ProgrammingError, as_client_error
+from alder.client.endpoint import Endpoint, NoAnswer, NotSent, ResponseStream, nobody_at
+from alder.client.errors import ProgrammingError
 from alder.config import DEFAULT_ADDRESS, SERVER_VARIABLE, is_address
-from alder.errors import DETAILS_KEY, Reason, from_rpc_error
-from alder.rpc.methods import CHANNEL_OPTIONS, methods
-from alder.v1 import catalog_pb2, log_pb2, query_pb2
+from alder.errors import Reason
+from alder.sql.tokens import tokens
+from alder.v1 import query_pb2
 
+_Result = TypeVar("_Result")
 _SCHEME: Final = "alder://"
-# Measured: a small query answers in half the time without gRPC's thread per response stream.
-_OPTIONS: Final = (*CHANNEL_OPTIONS, (ChannelOptions.SingleThreadedUnaryStream, 1))
+_READING_METHODS: Final = frozenset(
+    {
+        "Catalog.watch",
+        "Log.offsets",
+        "Query.describe_collection",
+        "Query.list_quarantine",
+        "Query.list_queries",
+        "Query.status",
+    }
+)
+_CHANGING_VERBS: Final = frozenset({"ALTER", "CANCEL", "CREATE", "DROP"})
 
 
 def resolve_target(target: str | None) -> str:
-    """Returns ``host:port`` for ``host:port`` or ``alder://host:port``.
+    """Returns ``host:port`` for ``host:port`` or ``alder://host:port``; commas separate several.
 
-    For None, the address comes from the environment variable, else it is the default one. Raises
+    For None, the addresses come from the environment variable, else it is the default one. Raises
     ProgrammingError for a malformed address.
     """
     given = target or os.environ.get(SERVER_VARIABLE) or DEFAULT_ADDRESS
-    address = given.removeprefix(_SCHEME).removesuffix("/")
-    if not is_address(address):
+    addresses = [part.strip().removeprefix(_SCHEME).removesuffix("/") for part in given.split(",")]
+    if not all(map(is_address, addresses)):
         raise ProgrammingError(
             Reason.INVALID_ARGUMENT,
-            f"{given!r} is not a server's address; write host:port, for example {DEFAULT_ADDRESS}",
+            f"{given!r} is not a server's address; write host:port, for example {DEFAULT_ADDRESS}, "
+            "or several with commas between them",
         )
-    return address
+    return ",".join(dict.fromkeys(addresses))
+
+
+def deadline_of(timeout_s: float | None) -> float:
+    """When a timeout ends, by the monotonic clock; infinite for None."""
+    return math.inf if timeout_s is None else time.monotonic() + timeout_s
+
+
+def left_s(deadline_s: float) -> float | None:
+    """The timeout that is left until a deadline."""
+    return None if math.isinf(deadline_s) else max(deadline_s - time.monotonic(), 0.0)
 
 
 class Channel:
-    """A gRPC channel to one server, with the methods that a client calls. Thread-safe."""
+    """The way to a server, or to several of one cluster. Thread-safe."""
 
     def __init__(self, address: str) -> None:
+        """``address``: as :func:`resolve_target` returns it."""
         self.address = address
-        self._closed = False
-        self._channel = grpc.insecure_channel(address, options=_OPTIONS)
-        self._calls: dict[str, Any] = {}
-        self._uploads: dict[str, Any] = {}
-        for module, name in ((query_pb2, "Query"), (log_pb2, "Log"), (catalog_pb2, "Catalog")):
-            self._add(module.DESCRIPTOR.services_by_name[name])
+        self.closed = threading.Event()
+        addresses = address.split(",")
+        self._endpoints = [Endpoint(one, has_spare=len(addresses) > 1) for one in addresses]
+        self._current = 0
+
+    @property
+    def was_reached(self) -> bool:
+        """False as long as no call has got through to any address."""
+        return any(endpoint.was_reached for endpoint in self._endpoints)
 
     def unary(self, method: str, request: Message, timeout_s: float | None) -> Any:
         """Calls a method such as ``Query.status`` and returns its response."""
-        try:
-            return self._calls[method](request, timeout=timeout_s)
-        except grpc.RpcError as error:
-            raise self._error(error) from error
+        deadline_s = deadline_of(timeout_s)
+        return self.at_any(
+            lambda endpoint: endpoint.unary(method, request, left_s(deadline_s)),
+            lambda: _only_reads(method, request),
+        )
 
-    def stream(self, method: str, request: Message, timeout_s: float | None) -> "ResponseStream":
-        """Calls a method and returns the stream of its responses; closing it cancels the call."""
-        return ResponseStream(self, self._calls[method](request, timeout=timeout_s))
+    def stream(self, method: str, request: Message, timeout_s: float | None) -> ResponseStream:
+        """Calls a method and waits for its first response; the others come from the same server."""
+        deadline_s = deadline_of(timeout_s)
+        return self.at_any(
+            lambda endpoint: endpoint.stream(method, request, left_s(deadline_s)),
+            lambda: _only_reads(method, request),
+        )
 
-    def upload(self, method: str, requests: Iterator[Message], timeout_s: float | None) -> Any:
-        """Streams at least one request, and returns the response.
+    def at_any(
+        self, call: Callable[[Endpoint], _Result], may_repeat: Callable[[], bool]
+    ) -> _Result:
+        """Tries each address at most once; ``may_repeat`` decides after an answer was lost."""
+        first = self._current
+        lost: NoAnswer | None = None
+        for endpoint in self._endpoints[first:] + self._endpoints[:first]:
+            try:
+                return call(endpoint)
+            except NotSent:
+                self.leave(endpoint)
+            except NoAnswer as error:
+                self.leave(endpoint)
+                if not may_repeat():
+                    raise
+                lost = error
+        raise lost or nobody_at(self.address)
 
-        The caller's thread reads from ``requests``. So an exception raised there reaches the
-        caller, and the call is cancelled. At most :data:`_Feed.PENDING_MAX` requests wait to be
-        sent.
-        """
-        if self._closed:
-            raise _closed()
-        head = list(islice(requests, 2))
-        if len(head) < 2:
-            return self.unary(method, head[0], timeout_s)
-        feed = _Feed()
-        call = self._uploads[method].future(feed, timeout=timeout_s)
-        call.add_done_callback(lambda _: feed.abandon())
-        try:
-            for request in chain(head, requests):
-                if not feed.put(request):
-                    break
-            feed.end()
-            return call.result()
-        except grpc.RpcError as error:
-            raise self._error(error) from error
-        except grpc.FutureCancelledError as error:
-            raise _closed() from error
-        finally:
-            # Cancel first: otherwise the server would take an incomplete stream for a complete one.
-            call.cancel()
-            feed.abandon()
+    def leave(self, endpoint: Endpoint) -> None:
+        """Lets later calls begin at the address after this one."""
+        self._current = (self._endpoints.index(endpoint) + 1) % len(self._endpoints)
 
     def close(self) -> None:
         """Cancels running calls and closes the channel."""
-        self._closed = True
-        self._channel.close()
-
-    def _add(self, service: ServiceDescriptor) -> None:
-        for method in methods(service):
-            name = f"{service.name}.{method.name}"
-            # A stream of one request is on the wire like a plain call, which needs no thread.
-            self._calls[name] = replace(method, client_streaming=False).on(self._channel)
-            if method.client_streaming:
-                self._uploads[name] = method.on(self._channel)
-
-    def _error(self, error: grpc.RpcError) -> Error:
-        call = cast(grpc.Call, error)
-        sent_by_server = any(key == DETAILS_KEY for key, _ in call.trailing_metadata() or ())
-        if self._closed and not sent_by_server:
-            return _closed()
-        if call.code() is grpc.StatusCode.UNAVAILABLE and not sent_by_server:
-            return OperationalError(
-                Reason.UNAVAILABLE,
-                f"no server answers at {self.address}; start one with `alder serve`, or name "
-                f"another one ({SERVER_VARIABLE}, or the option --server)",
-            )
-        return as_client_error(from_rpc_error(error))
+        self.closed.set()
+        for endpoint in self._endpoints:
+            endpoint.close()
 
 
-class ResponseStream:
-    """Iterator over the responses of one call."""
-
-    def __init__(self, channel: Channel, call: Any) -> None:
-        self._channel = channel
-        self._call = call
-
-    def __iter__(self) -> "ResponseStream":
-        return self
-
-    def __next__(self) -> Any:
-        try:
-            return next(self._call)
-        except grpc.RpcError as error:
-            raise self._channel._error(error) from error
-
-    def close(self) -> None:
-        """Cancels the call if it is still running."""
-        self._call.cancel()
-
-
-def _closed() -> OperationalError:
-    return OperationalError(Reason.UNAVAILABLE, "the connection was closed; connect again")
-
-
-class _Feed:
-    """A bounded queue between the thread that makes requests and gRPC's thread that sends them."""
-
-    PENDING_MAX: Final = 4
-
-    def __init__(self) -> None:
-        self._changed = threading.Condition()
-        self._pending: deque[Message] = deque()
-        self._ended = False
-        self._abandoned = False
-
-    def put(self, request: Message) -> bool:
-        """Adds a request, after waiting for room. False if the call has already ended."""
-        with self._changed:
-            self._changed.wait_for(self._has_room)
-            if self._abandoned:
-                return False
-            self._pending.append(request)
-            self._changed.notify_all()
-            return True
-
-    def end(self) -> None:
-        """Says that no request follows."""
-        with self._changed:
-            self._ended = True
-            self._changed.notify_all()
-
-    def abandon(self) -> None:
-        """Says that the call has ended and no request will be sent any more."""
-        with self._changed:
-            self._abandoned = True
-            self._changed.notify_all()
-
-    def _has_room(self) -> bool:
-        return self._abandoned or len(self._pending) < self.PENDING_MAX
-
-    def __iter__(self) -> "_Feed":
-        return self
-
-    def __next__(self) -> Message:
-        with self._changed:
-            self._changed.wait_for(lambda: self._abandoned or self._ended or self._pending)
-            if self._abandoned or not self._pending:
-                raise StopIteration
-            request = self._pending.popleft()
-            self._changed.notify_all()
-            return request
+def _only_reads(method: str, request: Message) -> bool:
+    if isinstance(request, query_pb2.ExecuteRequest):
+        verb = next((token.word for token in tokens(request.sql) if token.text != ";"), "")
+        return verb not in _CHANGING_VERBS
+    return method in _READING_METHODS

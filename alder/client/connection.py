@@ -1,9 +1,11 @@
-"""Connections: run queries, append documents and manage collections on one server.
+"""Connections: run queries, append documents and manage collections.
 
-A connection holds only its gRPC channel and its settings (``SET name = value``). So several threads
-may share it, and it still works after the server has restarted.
+No server keeps a session for a connection. So several threads may share it, and it still works
+after the server has restarted, or at another address.
 """
 
+import os
+import secrets
 import threading
 from collections.abc import Iterable, Sequence
 from types import TracebackType
@@ -27,6 +29,7 @@ from alder.client.model import (
     RunningQuery,
 )
 from alder.client.parameters import Parameters
+from alder.client.producers import Producer
 from alder.client.quarantine import QuarantineCalls
 from alder.client.results import ResultStream
 from alder.client.settings import Change, Settings
@@ -43,6 +46,8 @@ CATALOG_TIMEOUT_S: Final = 30.0
 
 def connect(target: str | None = None, *, timeout_s: float = QUERY_TIMEOUT_S) -> "Connection":
     """Returns a connection to ``host:port`` or ``alder://host:port``.
+
+    ``a:7700,b:7700`` names several aggregators of one cluster; calls go to one that answers.
 
     Without a target, the address is taken from the environment variable ALDER_SERVER; if that is
     not set, it is 127.0.0.1:7700. Nothing is sent to the server before the first call.
@@ -122,6 +127,7 @@ class Connection(QuarantineCalls):
     def run(self, request: query_pb2.ExecuteRequest, timeout_s: float | None) -> ResultStream:
         """Starts a query. Cursors call this; programs use :meth:`execute`."""
         deadline_s = self._timeout_s if timeout_s is None else timeout_s
+        request.query_id = request.query_id or secrets.token_hex(16)
         return ResultStream(self._open_channel().stream("Query.execute", request, deadline_s))
 
     def append(
@@ -143,12 +149,26 @@ class Connection(QuarantineCalls):
 
         Documents with the same ``partition`` keep their order; without one, the server chooses the
         partitions. To make a query include all these documents, pass it the returned token as
-        ``min_positions``. If this method raises an error, some documents may have been appended.
+        ``min_positions``.
+
+        If the connection breaks or the log is away, the documents are sent again, and stored once:
+        until ``timeout_s`` is over, without one for 30 seconds. If this method raises an error,
+        some documents may have been appended.
 
         Small appends that threads make at the same time on this connection are sent together.
         """
-        self._open_channel()
+        channel = self._open_channel()
+        if self._appends.pid != os.getpid():
+            # After a fork: with the parent's numbers, the log would skip the child's documents.
+            self._appends = Appends(channel)
         return self._appends.append(Target(collection, partition), docs, timeout_s)
+
+    def producer(self, collection: str, name: str | None = None) -> Producer:
+        """For a program that numbers its documents itself, to go on after its own restart.
+
+        ``name`` has up to 128 characters; None makes a new one.
+        """
+        return Producer(self._open_channel(), collection, name)
 
     def log_end(self, collection: str, timeout_s: float = CATALOG_TIMEOUT_S) -> Token:
         """Returns a token for everything appended to a collection so far.

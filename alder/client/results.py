@@ -14,7 +14,7 @@ from typing import Final
 import pyarrow as pa
 
 from alder.catalog.positions import PositionVector
-from alder.client.channel import ResponseStream
+from alder.client.endpoint import ResponseStream
 from alder.client.errors import Error, InternalError
 from alder.client.token import Token
 from alder.client.values import Row, rows

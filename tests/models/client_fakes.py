@@ -6,18 +6,20 @@ line's tests check answers; what went over the wire is kept for them to look at.
 
 import asyncio
 import threading
-from collections.abc import AsyncIterator, Iterator
+import uuid
+from collections.abc import AsyncIterator, Callable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass, field
 
 import duckdb
+import grpc
 import orjson
 import pyarrow as pa
 from log_records import Record, records_of
 from waiting import WAIT_S_MAX
 
 from alder.contract import arrow_ipc
-from alder.errors import AlderError, Reason
+from alder.errors import AlderError, Reason, from_code
 from alder.rpc.server import Server
 from alder.v1 import (
     catalog_pb2,
@@ -48,6 +50,14 @@ class Model:
     break_answer: bool = False
     append_error_after: int | None = None
     append_goes_on: threading.Event = field(default_factory=threading.Event)
+    sequences: dict[tuple[str, str], int] = field(default_factory=dict)
+    """The next number of each topic and producer."""
+    counts_producers: bool = True
+    """False: like a server of version 0.1.0."""
+    producer_calls: int = 0
+    after_message: Callable[[], object] = lambda: None
+    """Runs when a message of an append is stored, or a query has arrived; may raise."""
+    topic_id: str = field(default_factory=lambda: str(uuid.uuid4()))
     invisible_answers: int = 0
     quarantined: list[common_pb2.QuarantinedRecord] = field(default_factory=list)
     refuses: bytes | None = None
@@ -99,13 +109,37 @@ class FakeLog:
             if limit is not None and len(self.model.appends) > limit:
                 raise AlderError(Reason.LIMIT, "the disk is full; make room")
             found = records_of(request)
-            self.model.append(topic, found)
+            self.model.append(topic, self._new(request, found))
             count += len(found)
+            self.model.after_message()
+        return log_pb2.AppendResponse(token=self._end(topic), records=count)
+
+    def _new(self, request: log_pb2.AppendRequest, found: list[Record]) -> list[Record]:
+        if not (self.model.counts_producers and request.producer):
+            return found
+        key = request.topic, request.producer
+        known = self.model.sequences.get(key, 0)
+        if request.sequence > known:
+            raise AlderError(Reason.CONFLICT, "records are missing", next_sequence=str(known))
+        self.model.sequences[key] = max(known, request.sequence + len(found))
+        return found[known - request.sequence :]
+
+    def _end(self, topic: str) -> common_pb2.PositionVector:
         end = len(self.model.records.get(topic, []))
         position = common_pb2.Position(source="log", partition=0, next_offset=end)
-        return log_pb2.AppendResponse(
-            token=common_pb2.PositionVector(positions=[position]), records=count
-        )
+        return common_pb2.PositionVector(positions=[position])
+
+    async def producer(
+        self, request: log_pb2.ProducerRequest, timeout_s: float | None = None
+    ) -> log_pb2.ProducerResponse:
+        model = self.model
+        model.producer_calls += 1
+        if not model.counts_producers:
+            raise from_code(grpc.StatusCode.UNIMPLEMENTED, "Method not found!")
+        take = model.sequences.pop if request.forget else model.sequences.get
+        known = take((request.topic, request.producer), 0)
+        token = self._end(request.topic) if known else None
+        return log_pb2.ProducerResponse(next_sequence=known, token=token, topic_id=model.topic_id)
 
     def __getattr__(self, name: str) -> None:
         """The server asks for every method of the service, also those that no test calls."""
@@ -127,6 +161,7 @@ class FakeQuery:
         model = self.model
         model.queries.append(request)
         model.timeouts_s.append(timeout_s)
+        model.after_message()
         if model.query_error is not None:
             raise model.query_error
         if request.min_positions and model.invisible_answers:
@@ -353,7 +388,7 @@ class FakeCatalog:
     async def register_partitions(self, request: object, timeout_s: float | None = None) -> None:
         raise NotImplementedError
 
-    heartbeat = define = undefine = accelerate = register_partitions
+    new_generation = heartbeat = define = undefine = accelerate = register_partitions
 
     async def watch(
         self, request: catalog_pb2.WatchRequest, timeout_s: float | None = None

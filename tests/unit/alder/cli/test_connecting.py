@@ -44,6 +44,16 @@ def test_a_command_waits_until_somebody_listens(
     )
 
 
+def test_one_of_several_addresses_is_enough(
+    starting: socket.socket, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(connecting, "_PROBE_S", 60.0)
+    monkeypatch.setattr(connecting.time, "sleep", lambda _: pytest.fail("it waits"))
+    with socket.create_server(("127.0.0.1", 0)) as ready:
+        both = f"{address_of(starting)},{address_of(ready)}"
+        assert connecting.wait_until_heard(both) == address_of(ready)
+
+
 def test_it_does_not_wait_for_ever(
     starting: socket.socket, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -9,7 +9,7 @@ import pytest
 from waiting import WAIT_S_MAX, eventually
 
 from alder.catalog.positions import PositionVector
-from alder.client import OperationalError, Token, TruncatedDocument
+from alder.client import InternalError, OperationalError, Token, TruncatedDocument
 from alder.client.appends import SMALL_BYTES_MAX, Appends
 from alder.client.documents import MESSAGE_BYTES_MAX, Target, TypedDocument
 from alder.contract import log_records
@@ -26,10 +26,21 @@ class Scene:
         self.calls: list[pa.Table] = []
         self.timeouts_s: list[float | None] = []
         self.answers = threading.Semaphore(0)
+        self.closed = threading.Event()
+        self.was_reached = True
         self.appends = Appends(self)
         self._threads = threads
         threads.submit(self.appends.append, TARGET, [b"held"], None)
         eventually(lambda: self.calls, "the first call")
+
+    def at_any(self, call, may_repeat) -> object:
+        return call(self)
+
+    def leave(self, endpoint) -> None:
+        pass
+
+    def unary(self, method, request, timeout_s) -> None:
+        raise InternalError(Reason.INTERNAL, "Method not found!")
 
     def upload(self, method, requests, timeout_s) -> log_pb2.AppendResponse:
         [request] = requests
@@ -85,7 +96,7 @@ def test_a_document_that_the_log_refuses_fails_its_own_append_only(scene: Scene)
     assert bad.exception().reason is Reason.LIMIT
 
 
-def test_what_may_be_in_the_log_is_not_sent_again(scene: Scene) -> None:
+def test_what_may_be_in_the_log_is_not_sent_again_to_an_older_server(scene: Scene) -> None:
     both = scene.queued([b"a"]), scene.queued([b"lost"])
     assert scene.sent() == [[b"a", b"lost"]]
     assert [one.exception().reason for one in both] == [Reason.UNAVAILABLE] * 2

@@ -101,6 +101,7 @@ def test_deadline(connection: Connection, model: Model) -> None:
     with pytest.raises(dbapi.OperationalError) as caught:
         connection.execute("SELECT 1", timeout_s=0.3).fetchall()
     assert caught.value.reason is Reason.DEADLINE
+    assert len(caught.value.metadata["query_id"]) == 32
 
 
 def test_closing_the_cursor_cancels_the_query(connection: Connection, model: Model) -> None:

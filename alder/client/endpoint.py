@@ -1,0 +1,243 @@
+"""Makes blocking gRPC calls to one address.
+
+A ``grpc.RpcError`` never reaches the caller. An error that the server sent becomes the matching
+exception of the client; if the connection itself fails, the message names the address.
+"""
+
+import threading
+from collections import deque
+from collections.abc import Callable, Iterator
+from dataclasses import replace
+from itertools import chain, islice
+from typing import Any, Final, cast
+
+import grpc
+from google.protobuf.descriptor import ServiceDescriptor
+from google.protobuf.message import Message
+from grpc.experimental import ChannelOptions
+
+from alder.client.errors import Error, OperationalError, as_client_error
+from alder.config import SERVER_VARIABLE
+from alder.errors import DETAILS_KEY, Reason, from_rpc_error
+from alder.rpc.methods import CHANNEL_OPTIONS, methods
+from alder.v1 import catalog_pb2, log_pb2, query_pb2
+
+# Measured: a small query answers in half the time without gRPC's thread per response stream.
+_OPTIONS: Final = (*CHANNEL_OPTIONS, (ChannelOptions.SingleThreadedUnaryStream, 1))
+# With another address at hand, a server that hangs is given up after 25 s. Servers allow a ping
+# every 10 s, and answer it however busy their interpreter is.
+_IMPATIENT: Final = {
+    "grpc.keepalive_time_ms": 15_000,
+    "grpc.keepalive_timeout_ms": 10_000,
+    "grpc.http2.ping_timeout_ms": 10_000,
+    "grpc.http2.max_pings_without_data": 0,
+}
+_NOT_CONNECTED: Final = ("failed to connect to all", "errors resolving", "DNS resolution failed")
+"""Only by these words does gRPC tell that a call never left. Any other call may have arrived."""
+
+
+class NotSent(OperationalError):
+    """There was no connection, so the call has changed nothing."""
+
+
+class NoAnswer(OperationalError):
+    """The call broke off; the server may have carried it out."""
+
+
+def nobody_at(address: str) -> NotSent:
+    """The error for addresses to which no connection can be made."""
+    return NotSent(
+        Reason.UNAVAILABLE,
+        f"no server answers at {address}; start one with `alder serve`, or name "
+        f"another one ({SERVER_VARIABLE}, or the option --server)",
+    )
+
+
+class Endpoint:
+    """A gRPC channel to one server, with the methods that a client calls. Thread-safe."""
+
+    def __init__(self, address: str, has_spare: bool) -> None:
+        self.was_reached = False
+        self._address = address
+        self._closed = False
+        options = dict(_OPTIONS) | (_IMPATIENT if has_spare else {})
+        self._channel = grpc.insecure_channel(address, options=list(options.items()))
+        self._calls: dict[str, Any] = {}
+        self._uploads: dict[str, Any] = {}
+        for module, name in ((query_pb2, "Query"), (log_pb2, "Log"), (catalog_pb2, "Catalog")):
+            self._add(module.DESCRIPTOR.services_by_name[name])
+
+    def unary(self, method: str, request: Message, timeout_s: float | None) -> Any:
+        """Calls a method such as ``Query.status`` and returns its response."""
+        return self._outcome(self._calls[method], request, timeout=timeout_s)
+
+    def stream(self, method: str, request: Message, timeout_s: float | None) -> "ResponseStream":
+        """Calls a method and returns its responses once the first is there."""
+        if self._closed:
+            raise _closed()
+        query_id = request.query_id if isinstance(request, query_pb2.ExecuteRequest) else ""
+        return ResponseStream(self, self._calls[method](request, timeout=timeout_s), query_id)
+
+    def upload(self, method: str, requests: Iterator[Message], timeout_s: float | None) -> Any:
+        """Streams at least one request, and returns the response.
+
+        The caller's thread reads from ``requests``. So an exception raised there reaches the
+        caller, and the call is cancelled. At most :data:`_Feed.PENDING_MAX` requests wait to be
+        sent.
+        """
+        if self._closed:
+            raise _closed()
+        head = list(islice(requests, 2))
+        if len(head) < 2:
+            return self.unary(method, head[0], timeout_s)
+        feed = _Feed()
+        call = self._uploads[method].future(feed, timeout=timeout_s)
+        call.add_done_callback(lambda _: feed.abandon())
+        try:
+            for request in chain(head, requests):
+                if not feed.put(request):
+                    break
+            feed.end()
+            return self._outcome(call.result)
+        finally:
+            # Cancel first: otherwise the server would take an incomplete stream for a complete one.
+            call.cancel()
+            feed.abandon()
+
+    def close(self) -> None:
+        """Cancels running calls and closes the channel."""
+        self._closed = True
+        self._channel.close()
+
+    def _add(self, service: ServiceDescriptor) -> None:
+        for method in methods(service):
+            name = f"{service.name}.{method.name}"
+            # A stream of one request is on the wire like a plain call, which needs no thread.
+            self._calls[name] = replace(method, client_streaming=False).on(self._channel)
+            if method.client_streaming:
+                self._uploads[name] = method.on(self._channel)
+
+    def _outcome(self, wait: Callable[..., Any], *arguments: object, **options: object) -> Any:
+        """What a blocking function of gRPC returns, with its errors as those of the client."""
+        try:
+            response = wait(*arguments, **options)
+        except grpc.RpcError as error:
+            failure = self._error(error)
+            self.was_reached |= not isinstance(failure, NotSent)
+            raise failure from error
+        except (grpc.FutureCancelledError, ValueError) as error:
+            if self._closed:
+                raise _closed() from error
+            raise
+        self.was_reached = True
+        return response
+
+    def _error(self, error: grpc.RpcError) -> Error:
+        call = cast(grpc.Call, error)
+        found = as_client_error(from_rpc_error(error))
+        if _is_from_server(error):
+            return found
+        if self._closed:
+            return _closed()
+        if call.code() is grpc.StatusCode.CANCELLED:
+            return NoAnswer(found.reason, found.message, found.retry_s)
+        if call.code() is not grpc.StatusCode.UNAVAILABLE:
+            return found
+        if (call.details() or "").startswith(_NOT_CONNECTED):
+            return nobody_at(self._address)
+        return NoAnswer(
+            Reason.UNAVAILABLE,
+            f"the connection to {self._address} broke before the answer was complete; check that "
+            "the server runs",
+        )
+
+
+class ResponseStream:
+    """Iterator over the responses of one call. The constructor waits for the first."""
+
+    def __init__(self, endpoint: Endpoint, call: Any, query_id: str) -> None:
+        self._endpoint = endpoint
+        self._call = call
+        self._query_id = query_id
+        self._ahead: list[Any] = []
+        try:
+            self._ahead = list(islice(self, 1))
+        except BaseException:
+            call.cancel()
+            raise
+
+    def __iter__(self) -> "ResponseStream":
+        return self
+
+    def __next__(self) -> Any:
+        if self._ahead:
+            return self._ahead.pop()
+        try:
+            return self._endpoint._outcome(next, self._call)
+        except Error as error:
+            # An error that the server did not send must lead to the query's lines in its log too.
+            if self._query_id and not _is_from_server(error.__cause__):
+                error.metadata.setdefault("query_id", self._query_id)
+            raise
+
+    def close(self) -> None:
+        """Cancels the call if it is still running."""
+        self._call.cancel()
+
+
+def _is_from_server(error: object) -> bool:
+    trailing = error.trailing_metadata() if isinstance(error, grpc.Call) else None
+    return any(key == DETAILS_KEY for key, _ in trailing or ())
+
+
+def _closed() -> OperationalError:
+    return OperationalError(Reason.UNAVAILABLE, "the connection was closed; connect again")
+
+
+class _Feed:
+    """A bounded queue between the thread that makes requests and gRPC's thread that sends them."""
+
+    PENDING_MAX: Final = 4
+
+    def __init__(self) -> None:
+        self._changed = threading.Condition()
+        self._pending: deque[Message] = deque()
+        self._ended = False
+        self._abandoned = False
+
+    def put(self, request: Message) -> bool:
+        """Adds a request, after waiting for room. False if the call has already ended."""
+        with self._changed:
+            self._changed.wait_for(self._has_room)
+            if self._abandoned:
+                return False
+            self._pending.append(request)
+            self._changed.notify_all()
+            return True
+
+    def end(self) -> None:
+        """Says that no request follows."""
+        with self._changed:
+            self._ended = True
+            self._changed.notify_all()
+
+    def abandon(self) -> None:
+        """Says that the call has ended and no request will be sent any more."""
+        with self._changed:
+            self._abandoned = True
+            self._changed.notify_all()
+
+    def _has_room(self) -> bool:
+        return self._abandoned or len(self._pending) < self.PENDING_MAX
+
+    def __iter__(self) -> "_Feed":
+        return self
+
+    def __next__(self) -> Message:
+        with self._changed:
+            self._changed.wait_for(lambda: self._abandoned or self._ended or self._pending)
+            if self._abandoned or not self._pending:
+                raise StopIteration
+            request = self._pending.popleft()
+            self._changed.notify_all()
+            return request

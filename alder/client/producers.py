@@ -1,0 +1,230 @@
+"""Numbers the documents of appends, and sends them again until the log has them.
+
+The log remembers how many records it has from each producer, and skips those that come again. So an
+append whose answer was lost can be repeated, at any address.
+"""
+
+import logging
+import math
+import random
+import time
+import uuid
+from collections.abc import Callable, Iterable, Iterator
+from typing import Final, NamedTuple, TypeVar
+
+from alder.catalog.positions import PositionVector
+from alder.client import documents
+from alder.client.channel import Channel, deadline_of, left_s
+from alder.client.conversion.tables import Table
+from alder.client.documents import Batch, Document, Target
+from alder.client.endpoint import Endpoint, NotSent
+from alder.client.errors import Error, NotSupportedError, OperationalError
+from alder.client.token import Token
+from alder.errors import Reason
+from alder.v1 import log_pb2
+
+logger = logging.getLogger(__name__)
+_Result = TypeVar("_Result")
+
+RETRY_S: Final = 30.0
+"""For how long after a failure an append without a timeout is tried again."""
+WINDOW_BYTES: Final = 32 << 20
+"""After so much a call ends: only its answer frees the messages that are kept for a retry."""
+_PAUSE_S_MIN: Final = 0.05
+_PAUSE_S_MAX: Final = 1.0
+_TRANSIENT: Final = (Reason.UNAVAILABLE, Reason.OVERLOADED)
+
+
+class InDoubt(OperationalError):
+    """An append was given up, and some of its documents may be in the log."""
+
+
+class Limit(NamedTuple):
+    """Times of the monotonic clock: when a call must end, and until when it may be repeated.
+
+    ``retry_until_s`` counts where there is no deadline, and if it allows more than :data:`RETRY_S`.
+    """
+
+    deadline_s: float
+    retry_until_s: float = 0.0
+
+
+class Progress(NamedTuple):
+    """How many documents the log has from a producer, and a token for them."""
+
+    documents: int
+    token: Token
+    topic_id: str
+
+
+class Producer:
+    """A name under which numbered documents go to one collection, one call at a time."""
+
+    def __init__(self, channel: Channel, collection: str, name: str | None = None) -> None:
+        self._channel = channel
+        self._collection = collection
+        self._name = name or uuid.uuid4().hex
+
+    def progress(self, timeout_s: float | None = None) -> Progress:
+        """How far it has come. Raises NotSupportedError if the server keeps no count."""
+        limit = Limit(deadline_of(timeout_s))
+        return _retried(self._channel, limit, lambda endpoint: self._ask(endpoint, limit))
+
+    def forget(self, timeout_s: float | None = None) -> None:
+        """Makes the log count from 0 again. The documents stay."""
+        limit = Limit(deadline_of(timeout_s))
+        _retried(self._channel, limit, lambda endpoint: self._ask(endpoint, limit, forget=True))
+
+    def append(
+        self, docs: Iterable[Document] | Table, first: int, timeout_s: float | None = None
+    ) -> Token:
+        """Appends documents with numbers from ``first``; the log skips the numbers that it has.
+
+        Raises OperationalError(CONFLICT) if the log has fewer than ``first``.
+        """
+        return self.send(documents.batches(docs), first, None, Limit(deadline_of(timeout_s)))
+
+    def send(
+        self, batches: Iterable[Batch], first: int, partition: int | None, limit: Limit
+    ) -> Token:
+        """Like :meth:`append`, for documents that are packed already."""
+        messages = self._numbered(batches, first, Target(self._collection, partition))
+        ends: PositionVector | None = None
+        for message in messages:
+            window = _Window(message, messages)
+            response = self._deliver(window, limit)
+            if window.failure is not None:
+                raise window.failure
+            reached = PositionVector.from_proto(response.token)
+            ends = reached if ends is None else ends.merged(reached)
+        return Token() if ends is None else Token({self._collection: ends})
+
+    def _numbered(
+        self, batches: Iterable[Batch], sequence: int, target: Target
+    ) -> Iterator[log_pb2.AppendRequest]:
+        for batch in batches:
+            message = documents.message(target, batch)
+            message.producer, message.sequence = self._name, sequence
+            sequence += len(batch.values)
+            yield message
+
+    def _deliver(self, window: "_Window", limit: Limit) -> log_pb2.AppendResponse:
+        doubt: Error | None = None
+
+        def attempt(endpoint: Endpoint) -> log_pb2.AppendResponse:
+            nonlocal doubt
+            if doubt is not None and not self._has_counted(endpoint, window.first, limit):
+                raise _in_doubt(doubt)
+            try:
+                response: log_pb2.AppendResponse = endpoint.upload(
+                    "Log.append", window.messages(), left_s(limit.deadline_s)
+                )
+            except Error as error:
+                if error.reason in _TRANSIENT and not isinstance(error, NotSent):
+                    doubt = error
+                raise
+            return response
+
+        try:
+            return _retried(self._channel, limit, attempt)
+        except Error as error:
+            if doubt is None or isinstance(error, InDoubt):
+                raise
+            # The failure that used up the time says more than that the time is up.
+            raise _in_doubt(doubt if error.reason is Reason.DEADLINE else error) from error
+
+    def _has_counted(self, endpoint: Endpoint, records: int, limit: Limit) -> bool:
+        """False for a log that ignores or has lost the numbers: it would store a repeat again."""
+        try:
+            return self._ask(endpoint, limit).documents >= records
+        except NotSupportedError:
+            return False
+
+    def _ask(self, endpoint: Endpoint, limit: Limit, forget: bool = False) -> Progress:
+        request = log_pb2.ProducerRequest(
+            topic=self._collection, producer=self._name, forget=forget
+        )
+        try:
+            response = endpoint.unary("Log.producer", request, left_s(limit.deadline_s))
+        except Error as error:
+            # gRPC's words, also where an aggregator passes them on from an older controller.
+            if "Method not found" not in error.message:
+                raise
+            raise NotSupportedError(
+                Reason.UNSUPPORTED, "this server keeps no count of what producers sent; upgrade it"
+            ) from error
+        token = Token({self._collection: PositionVector.from_proto(response.token)})
+        return Progress(response.next_sequence, token, response.topic_id)
+
+
+class _Window:
+    """The messages of one call: the first try draws and keeps them, later tries repeat those.
+
+    ``failure``: an error of the documents' source, such as a cursor. It is kept apart from those of
+    the call, or a retry would succeed and hide that documents are missing.
+    """
+
+    def __init__(self, head: log_pb2.AppendRequest, rest: Iterator[log_pb2.AppendRequest]) -> None:
+        self.first = head.sequence
+        self.failure: Error | None = None
+        self._kept = [head]
+        self._rest = rest
+
+    def messages(self) -> Iterator[log_pb2.AppendRequest]:
+        """The messages for the next try."""
+        rest, self._rest = self._rest, iter(())
+        yield from self._kept
+        size_bytes = 0
+        try:
+            for message in rest:
+                self._kept.append(message)
+                yield message
+                size_bytes += len(message.records)
+                if size_bytes >= WINDOW_BYTES:
+                    return
+        except Error as error:
+            self.failure = error
+
+
+def _retried(channel: Channel, limit: Limit, call: Callable[[Endpoint], _Result]) -> _Result:
+    """Makes a call that may be repeated, until it succeeds, fails for good, or the time is up."""
+
+    def attempt(endpoint: Endpoint) -> _Result:
+        try:
+            return call(endpoint)
+        except Error as error:
+            if error.reason in _TRANSIENT:
+                # Another aggregator may reach the log although this one does not.
+                channel.leave(endpoint)
+            raise
+
+    until_s: float | None = None
+    pause_s = _PAUSE_S_MIN
+    while True:
+        try:
+            return channel.at_any(attempt, may_repeat=lambda: True)
+        except Error as error:
+            is_final = error.reason not in _TRANSIENT or isinstance(error, InDoubt)
+            if is_final or channel.closed.is_set():
+                raise
+            is_first, now_s = until_s is None, time.monotonic()
+            until_s = until_s or _retry_until_s(limit, now_s, channel.was_reached)
+            wait_s = max(error.retry_s or 0.0, random.uniform(pause_s / 2, pause_s))
+            if now_s + wait_s >= until_s:
+                raise
+            if is_first:
+                logger.warning("trying again for up to %.0f s: %s", until_s - now_s, error.message)
+        channel.closed.wait(wait_s)
+        pause_s = min(2 * pause_s, _PAUSE_S_MAX)
+
+
+def _retry_until_s(limit: Limit, failed_s: float, was_reached: bool) -> float:
+    if math.isfinite(limit.deadline_s):
+        return limit.deadline_s
+    # An address that has never answered is probably wrong, and nobody wants to wait for that news.
+    return max(limit.retry_until_s, failed_s + (RETRY_S if was_reached else 0.0))
+
+
+def _in_doubt(error: Error) -> InDoubt:
+    message = f"{error.message}; the last documents may be in the log"
+    return InDoubt(error.reason, message, error.retry_s, **error.metadata)
