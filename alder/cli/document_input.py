@@ -10,11 +10,12 @@ import shutil
 import sys
 import tempfile
 from collections.abc import Iterator
-from dataclasses import dataclass
+from dataclasses import astuple, dataclass, replace
 from pathlib import Path
 from typing import Final, cast
 
 import pyarrow as pa
+import xxhash
 
 from alder.cli.errors import CommandError
 from alder.client.documents import (
@@ -42,6 +43,8 @@ _LIMITS: Final = ReadLimits(
 )
 _FIRST_BYTES: Final = 1 << 20
 _DAMAGES_NAMED: Final = 3
+_SAMPLES: Final = 64
+_SAMPLE_BYTES: Final = 1 << 20
 
 
 class DamagedInputError(CommandError):
@@ -79,6 +82,29 @@ class DocumentInput:
     def notes(self) -> tuple[str, ...]:
         """What was read by a default and may be meant otherwise, a line each."""
         return () if self._format is None else self._format.notes
+
+    def fingerprint(self) -> str | None:
+        """Differs if the file or the way to read it does; None for what can't be read again.
+
+        Size and time can stay the same when a file is replaced, so content counts too: all of it up
+        to 64 MiB, evenly spread samples of a larger file.
+        """
+        path = Path(self._path).resolve()
+        if self._path == STDIN or not path.is_file():
+            return None
+        options = replace(self._options, types=dict(sorted(self._options.types.items())))
+        try:
+            with path.open("rb") as file:
+                status = os.fstat(file.fileno())
+                # The name as given counts, because its suffix may decide the format.
+                known = (str(path), Path(self._path).name, identity_of(status), astuple(options))
+                digest = xxhash.xxh3_128(ascii(known).encode())
+                step = max(_SAMPLE_BYTES, status.st_size // _SAMPLES)
+                for position in range(0, status.st_size, step):
+                    digest.update(os.pread(file.fileno(), _SAMPLE_BYTES, position))
+        except OSError:
+            return None  # the reader says what is wrong
+        return digest.hexdigest()
 
     def batches(self) -> Iterator[Batch]:
         """All documents. Raises DamagedInputError after the last batch that could be read."""

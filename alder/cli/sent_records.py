@@ -27,9 +27,11 @@ class SentFile:
 
     ``refused``: how many of its records are or will be in quarantine. ``no_objects``: how many are
     not JSON objects. ``reason``: why the first one was refused, if the reader of the file knows.
+    ``earlier``: how many an interrupted run has sent; the other counts are without them.
     """
 
     name: str
+    earlier: int = 0
     records: int = 0
     refused: int = 0
     no_objects: int = 0
@@ -47,7 +49,7 @@ class SentFile:
     @property
     def failed(self) -> bool:
         """True if no record became a document."""
-        return 0 < self.records == self.refused
+        return 0 < self.records == self.refused and not self.earlier
 
     def report(self, collection: str) -> str:
         """Says how many of its records are in quarantine, and what to do if it failed."""

@@ -1,13 +1,17 @@
 """``alder ingest``: appends documents from files or stdin to a collection.
 
 Each batch is acknowledged before the next one is sent. So all documents that the summary counts are
-on the server's disk, and the log has them in the order of the file.
+on the server's disk, and the log has them in the order of the file. A run that did not come to its
+end is continued by the next one (:mod:`alder.cli.resuming`).
 """
 
 import difflib
+import signal
 import sys
+import threading
 import time
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
+from contextlib import closing, contextmanager
 from types import TracebackType
 from typing import Final
 
@@ -18,12 +22,14 @@ from rich.progress import BarColumn, Progress, TextColumn, TimeElapsedColumn
 from alder.catalog.field_types import quote
 from alder.cli import preview
 from alder.cli.connecting import connect
-from alder.cli.document_input import Batch, DamagedInputError, DocumentInput
+from alder.cli.document_input import DamagedInputError, DocumentInput
 from alder.cli.errors import CommandError, one_line
 from alder.cli.file_options import file_options
 from alder.cli.options import server_option
+from alder.cli.resuming import Uploads
 from alder.cli.sent_records import Before, SentFile, count_refused
 from alder.client import Connection, Token
+from alder.client.producers import InDoubt
 from alder.errors import AlderError, Reason
 from tailer.sources.files.options import ReadOptions
 
@@ -45,6 +51,9 @@ WAIT_STEP_S: Final = 1.0
     help="How long --wait waits.",
 )
 @click.option("--dry-run", is_flag=True, help="Show how each FILE is read, and send nothing.")
+@click.option(
+    "--start-over", is_flag=True, help="Send everything, also what an interrupted run has stored."
+)
 @file_options
 @server_option
 def ingest(
@@ -54,6 +63,7 @@ def ingest(
     create: bool,
     timeout_s: float,
     dry_run: bool,
+    start_over: bool,
     options: ReadOptions,
     server: str | None,
 ) -> None:
@@ -62,6 +72,9 @@ def ingest(
     A file holds JSON documents, or is a table whose rows become documents: CSV, a spreadsheet,
     Parquet, Arrow, ORC or Avro. It may be compressed (gzip, zstd). Documents that can't be decoded
     go to quarantine, the others are kept.
+
+    If a run is interrupted, run it again: it goes on where it ended, in each FILE that has not
+    changed. After a run that came to its end, the next one appends everything again.
 
     The exit code is 1 if a FILE can't be read to its end, or if all that it holds went to
     quarantine: what is no JSON object is noticed at once, any other reason with --wait. An empty
@@ -76,13 +89,17 @@ def ingest(
     with connect(server) as connection:
         _ensure_collection(connection, name, create)
         before = Before.of(connection, name) if wait else None
-        with _Display(sum(source.size_bytes for source in inputs)) as display:
-            token, sent, failures = _append_all(connection, name, inputs, display)
-            if before is not None:
-                _wait_until_visible(connection, name, token, timeout_s, display)
-                count_refused(connection, name, before, sent)
-        refused = sum(file.refused for file in sent)
-        click.echo(display.summary(name, refused), err=True)
+        with closing(Uploads(connection, name)) as uploads:
+            if start_over:
+                uploads.start_over(inputs)
+            display = _Display(sum(source.size_bytes for source in inputs))
+            with _saying_how_far(uploads), display:
+                token, sent, failures = _append_all(uploads, name, inputs, display)
+                if before is not None:
+                    _wait_until_visible(connection, name, token, timeout_s, display)
+                    count_refused(connection, name, before, sent)
+            click.echo(display.summary(name, sum(file.refused for file in sent)), err=True)
+            uploads.finish()
     for source in inputs:
         _print_notes(source)
     for file in sent:
@@ -111,20 +128,25 @@ def _ensure_collection(connection: Connection, name: str, create: bool) -> None:
 
 
 def _append_all(
-    connection: Connection, name: str, inputs: Sequence[DocumentInput], display: "_Display"
+    uploads: Uploads, name: str, inputs: Sequence[DocumentInput], display: "_Display"
 ) -> tuple[Token, list[SentFile], list[str]]:
     """Sends all files. Returns the token, the counts for each file, and messages about damage."""
     token = Token()
     sent, damages = [], []
     before_bytes = 0
     for source in inputs:
-        sent.append(SentFile(source.name))
+        upload = uploads.begin(source)
+        if upload.notice:
+            display.say(f"{source.name}: {upload.notice}")
+        token |= upload.earlier
+        sent.append(SentFile(source.name, earlier=upload.stored))
         try:
             for batch in source.batches():
-                appended = _append(connection, name, batch, display)
-                sent[-1].add(batch.documents, appended.positions[name])
-                token |= appended
-                display.advance(len(batch.documents), before_bytes + batch.position_bytes)
+                if documents := upload.missing(batch.documents):
+                    appended = upload.append(documents)
+                    sent[-1].add(documents, appended.positions[name])
+                    token |= appended
+                display.advance(len(documents), before_bytes + batch.position_bytes)
         except DamagedInputError as error:
             damages.append(one_line(error.message))
         sent[-1].reason = source.refused
@@ -137,15 +159,24 @@ def _print_notes(source: DocumentInput) -> None:
         click.echo(f"{source.name}: {one_line(note)}", err=True)
 
 
-def _append(connection: Connection, name: str, batch: Batch, display: "_Display") -> Token:
+@contextmanager
+def _saying_how_far(uploads: Uploads) -> Iterator[None]:
+    """After an error, Ctrl-C or SIGTERM, says what is stored and how to go on."""
+    gets_signals = threading.current_thread() is threading.main_thread()
+    if gets_signals:
+        handler = signal.signal(signal.SIGTERM, lambda number, _: sys.exit(128 + number))
     try:
-        return connection.append(name, batch.documents)
-    except AlderError as error:
-        if display.events == 0:
+        yield
+    except (KeyboardInterrupt, SystemExit):
+        click.echo(f"alder: interrupted ({uploads.how_far()})", err=True)
+        raise
+    except (AlderError, OSError) as error:
+        if not uploads.stored and not isinstance(error, InDoubt):
             raise
-        raise CommandError(
-            f"{error.message} ({display.events:,} events were stored before)"
-        ) from error
+        raise CommandError(f"{error} ({uploads.how_far()})") from error
+    finally:
+        if gets_signals:
+            signal.signal(signal.SIGTERM, handler)
 
 
 def _wait_until_visible(
@@ -211,6 +242,10 @@ class _Display:
         trace: TracebackType | None,
     ) -> None:
         self._progress.stop()
+
+    def say(self, line: str) -> None:
+        """Prints a line above the bar."""
+        self._progress.console.out(one_line(line), highlight=False)
 
     def advance(self, events: int, position_bytes: int) -> None:
         """Counts acknowledged documents; ``position_bytes``: how far the files have been read."""

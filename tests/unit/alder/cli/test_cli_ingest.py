@@ -273,8 +273,8 @@ def test_an_error_says_how_much_was_stored(
     model.append_error_after = 15
     result = run(server, "gh", str(path))
     assert result.exit_code == 1
-    stored, _, rest = result.stderr.rpartition("(")[2].partition(" events were stored before)")
-    assert rest == "\n"
+    stored, _, rest = result.stderr.rpartition("(")[2].partition(" events were stored before")
+    assert rest.endswith(f"of {path}; run the same command again to go on from there)\n")
     assert 0 < int(stored.replace(",", "")) <= len(model.documents("gh"))
     assert result.stderr.startswith("alder: the disk is full; make room (")
 

@@ -1,0 +1,133 @@
+"""`alder ingest` goes on where an interrupted run ended, and only there."""
+
+import os
+import signal
+import subprocess
+import sys
+from collections.abc import Callable
+from pathlib import Path
+
+import pytest
+from click.testing import CliRunner, Result
+from client_fakes import Model
+from waiting import WAIT_S_MAX, eventually
+
+from alder.cli.main import cli
+from alder.errors import AlderError, Reason
+
+A, B, C = (
+    [b'{"%s":%d}' % (key, n) for n in range(count)]
+    for key, count in ((b"a", 5), (b"b", 15_000), (b"c", 3))
+)
+Run = Callable[..., Result]
+
+
+@pytest.fixture
+def run(server: tuple[str, Model], tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Run:
+    """Runs the command among the files a, b and c; the server fails after so many ``messages``."""
+    address, model = server
+    monkeypatch.chdir(tmp_path)
+    for name, lines in zip("abc", (A, B, C), strict=True):
+        Path(name).write_bytes(b"\n".join(lines) + b"\n")
+
+    def run(*arguments: str, messages: int | None = None, stdin: bytes | None = None) -> Result:
+        model.append_error_after = None if messages is None else len(model.appends) + messages
+        result = CliRunner().invoke(cli, ["ingest", "--server", address, "gh", *arguments], stdin)
+        assert result.exit_code == (messages is not None), result.output
+        return result
+
+    return run
+
+
+def test_it_goes_on_amid_several_files_and_then_appends_again(run: Run, model: Model) -> None:
+    said = run("a", "b", "c", messages=2).stderr
+    assert "(5 events were stored before, and perhaps the next batch of b; run the same" in said
+    first, second, summary = run("a", "b", "c").stderr.splitlines()
+    assert first.startswith("a: resuming after 5 events")
+    assert second.startswith("b: resuming after 10,000 events")
+    assert summary.startswith("5,003 events into gh")
+    assert (model.documents("gh"), model.sequences) == (A + B + C, {})
+    assert run("a", "b", "c").stderr.startswith("15,008 events")
+    assert model.documents("gh") == (A + B + C) * 2
+
+
+def test_it_goes_on_inside_a_batch_of_a_table(
+    run: Run, model: Model, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("alder.client.documents.MESSAGE_RECORDS_MAX", 2)
+    Path("t.csv").write_text("a\n0\n1\n2\n3\n4\n")
+    run("t.csv", messages=1)
+    assert "resuming after 2 events" in run("t.csv").stderr
+    assert model.documents("gh") == A
+
+
+def test_a_changed_file_is_sent_whole_even_with_its_old_size_and_time(
+    run: Run, model: Model
+) -> None:
+    run("a", "c", "b", messages=2)
+    before = os.stat("a")
+    Path("a").write_bytes(Path("a").read_bytes().replace(b"a", b"z"))
+    os.utime("a", ns=(before.st_atime_ns, before.st_mtime_ns))
+    run("a", "c")
+    assert model.documents("gh") == A + C + [line.replace(b"a", b"z") for line in A]
+
+
+@pytest.mark.parametrize("option", ["--start-over", "--encoding=latin-1"])
+def test_options_that_send_everything(run: Run, model: Model, option: str) -> None:
+    run("a", "c", messages=1)
+    assert "resuming" not in run("a", "c", option).stderr
+    assert model.documents("gh") == A + A + C
+
+
+def test_starting_over_holds_for_files_that_it_did_not_reach(run: Run, model: Model) -> None:
+    run("a", "c", "b", messages=2)
+    run("a", "c", "--start-over", messages=0)
+    run("a", "c")
+    assert model.documents("gh") == (A + C) * 2
+
+
+def test_a_file_that_is_named_twice_is_stored_twice(run: Run, model: Model) -> None:
+    run("a", "./a", messages=1)
+    run("a", "./a")
+    assert model.documents("gh") == A + A
+
+
+def test_after_a_failed_wait_it_only_waits(run: Run, model: Model) -> None:
+    model.query_error = AlderError(Reason.UNAVAILABLE, "a leaf is away")
+    run("a", "--wait", messages=9)
+    model.query_error = None
+    run("a", "--wait")
+    assert model.documents("gh") == A
+    assert model.queries[-1].min_positions[0].positions.positions[0].next_offset == len(A)
+
+
+def test_stdin_and_older_servers_promise_nothing(run: Run, model: Model) -> None:
+    lines = Path("a").read_bytes()
+    assert "sends all of stdin again" in run("-", "c", messages=1, stdin=lines).stderr
+    run("-", stdin=lines)
+    model.counts_producers = False
+    assert "sends all of a and 1 more again" in run("a", "c", messages=1).stderr
+    assert model.documents("gh") == A * 3
+
+
+@pytest.mark.parametrize("ending", [signal.SIGINT, signal.SIGTERM])
+def test_a_run_is_resumed_only_once_it_has_ended(
+    run: Run, server: tuple[str, Model], model: Model, ending: int
+) -> None:
+    # A test run in the background of a shell inherits that SIGINT is ignored.
+    program = (
+        "import signal as s, alder.cli.main as m; s.signal(2, s.default_int_handler); m.main()"
+    )
+    command = [sys.executable, "-c", program, "ingest", "gh", "a", "--wait", "--server", server[0]]
+    model.invisible_answers = 10**9
+    with subprocess.Popen(command, stderr=subprocess.PIPE, text=True) as process:
+        try:
+            eventually(lambda: model.queries, "the wait of the first run")
+            assert "another run is sending this file too" in run("a").stderr
+        finally:
+            process.send_signal(ending)
+        said = process.communicate(timeout=WAIT_S_MAX)[1]
+    assert process.returncode == 128 + ending
+    assert said.startswith("alder: interrupted (5 events were stored before; run the same")
+    assert "resuming after 5 events" in run("a").stderr
+    assert model.documents("gh") == A + A
