@@ -9,8 +9,9 @@ from aggregator.execution.staleness import lag_of
 from aggregator.statement.names import Names
 from alder.catalog.model import LOG_SOURCE, Collection, Snapshot
 from alder.catalog.positions import PartitionKey, PositionVector, cut
+from alder.contract.health import LOG_PART, problem_of
 from alder.contract.interfaces import LogClient, NodeDirectory
-from alder.errors import AlderError
+from alder.errors import AlderError, Reason
 from alder.v1 import catalog_pb2, leaf_pb2, log_pb2, query_pb2, tailer_pb2
 
 T = TypeVar("T")
@@ -57,15 +58,11 @@ async def status(
         request = tailer_pb2.DescribeTailerRequest(look=True)
         return await client.describe(request, timeout_s=timeout_s)
 
-    async def offsets(collection: Collection) -> log_pb2.OffsetsResponse:
-        request = log_pb2.OffsetsRequest(topic=collection.log_topic)
-        return await log.offsets(request, timeout_s=timeout_s)
-
     collections = list(snapshot.collections.values())
     leaves, tailers, ends = await asyncio.gather(
         asyncio.gather(*(_attempt(leaf(one), timeout_s) for one in leaf_ids)),
         asyncio.gather(*(_attempt(tailer(one), timeout_s) for one in tailer_ids)),
-        asyncio.gather(*(_attempt(offsets(one), timeout_s) for one in collections)),
+        asyncio.gather(*(_offsets(log, one, timeout_s) for one in collections)),
     )
     silent = [
         node_id
@@ -78,12 +75,19 @@ async def status(
     lags = []
     for collection, end in zip(collections, ends, strict=True):
         lags += _lags(collection, described, working, end, now_us)
+    # A copy that is being built has the log of the collection that serves.
+    of_logs = {
+        one.log_topic: end.problem
+        for one, end in zip(collections, ends, strict=True)
+        if end.HasField("problem")
+    }
     return query_pb2.StatusResponse(
         catalog=snapshot.to_proto(),
         leaves=described,
         tailers=working,
         lags=lags,
         unreachable=sorted({*silent, *down}),
+        problems=[*of_logs.values(), *(one for leaf in described for one in leaf.problems)],
     )
 
 
@@ -91,17 +95,32 @@ async def log_ends(
     log: LogClient, collection: Collection, timeout_s: float
 ) -> dict[PartitionKey, int]:
     """The next offset of each log partition; empty if the log does not answer."""
-    request = log_pb2.OffsetsRequest(topic=collection.log_topic)
-    ends = await _attempt(log.offsets(request, timeout_s=timeout_s), timeout_s)
-    bounds = ends.partitions if ends is not None else ()
+    bounds = (await _offsets(log, collection, timeout_s)).partitions
     return {(LOG_SOURCE, entry.partition): entry.end_offset for entry in bounds}
+
+
+async def _offsets(
+    log: LogClient, collection: Collection, timeout_s: float
+) -> log_pb2.OffsetsResponse:
+    """What the log answers; if it does not, an answer that has only the problem."""
+    topic = collection.log_topic
+    try:
+        async with asyncio.timeout(timeout_s):
+            return await log.offsets(log_pb2.OffsetsRequest(topic=topic), timeout_s=timeout_s)
+    except TimeoutError:
+        failure = AlderError(Reason.DEADLINE, "the controller did not answer in time")
+    except AlderError as error:
+        if error.reason is Reason.UNKNOWN_COLLECTION:
+            return log_pb2.OffsetsResponse()  # It is being dropped.
+        failure = error
+    return log_pb2.OffsetsResponse(problem=problem_of(topic, LOG_PART, failure))
 
 
 def _lags(
     collection: Collection,
     leaves: list[leaf_pb2.DescribeLeafResponse],
     tailers: list[tailer_pb2.DescribeTailerResponse],
-    log_ends: log_pb2.OffsetsResponse | None,
+    log_ends: log_pb2.OffsetsResponse,
     now_us: int,
 ) -> list[query_pb2.SourceLag]:
     vectors = [
@@ -118,7 +137,7 @@ def _lags(
         if entry.collection == collection.name
     }
     ends = {key: entry.end_offset for key, entry in reports.items()}
-    for bounds in log_ends.partitions if log_ends is not None else ():
+    for bounds in log_ends.partitions:
         ends[LOG_SOURCE, bounds.partition] = bounds.end_offset
     known = {
         (source.name, entry.partition)
@@ -129,7 +148,12 @@ def _lags(
     for source, partition in sorted({*known, *ends, *at}):
         report = reports.get((source, partition), tailer_pb2.PartitionProgress())
         position, end = at[source, partition], ends.get((source, partition), -1)
-        is_at_end = source == LOG_SOURCE and 0 <= end <= position
+        lag_us = lag_of(position, report, now_us)
+        # The end of the log was read just now, while reports of tailers may be older. Shards may
+        # have been asked a moment later, so only the log can tell that it is really behind them.
+        if source == LOG_SOURCE and 0 <= end <= position:
+            went_back = end < position and log_ends.HasField("problem")
+            end, lag_us = (-1, None) if went_back else (end, 0)
         lags.append(
             query_pb2.SourceLag(
                 collection=collection.name,
@@ -137,8 +161,7 @@ def _lags(
                 partition=partition,
                 next_offset=position,
                 end_offset=end,
-                # The end of the log was read just now, while reports of tailers may be older.
-                lag_us=0 if is_at_end else lag_of(position, report, now_us),
+                lag_us=lag_us,
                 applied_log_time_us=report.applied_log_time_us,
             )
         )

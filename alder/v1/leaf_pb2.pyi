@@ -509,14 +509,16 @@ class CacheDescription(_message.Message):
     def __init__(self, name: _Optional[str] = ..., size_bytes: _Optional[int] = ..., size_bytes_max: _Optional[int] = ..., hits: _Optional[int] = ..., misses: _Optional[int] = ..., evictions: _Optional[int] = ...) -> None: ...
 
 class DescribeLeafResponse(_message.Message):
-    __slots__ = ("node_id", "shards", "caches")
+    __slots__ = ("node_id", "shards", "caches", "problems")
     NODE_ID_FIELD_NUMBER: _ClassVar[int]
     SHARDS_FIELD_NUMBER: _ClassVar[int]
     CACHES_FIELD_NUMBER: _ClassVar[int]
+    PROBLEMS_FIELD_NUMBER: _ClassVar[int]
     node_id: str
     shards: _containers.RepeatedCompositeFieldContainer[ShardDescription]
     caches: _containers.RepeatedCompositeFieldContainer[CacheDescription]
-    def __init__(self, node_id: _Optional[str] = ..., shards: _Optional[_Iterable[_Union[ShardDescription, _Mapping]]] = ..., caches: _Optional[_Iterable[_Union[CacheDescription, _Mapping]]] = ...) -> None: ...
+    problems: _containers.RepeatedCompositeFieldContainer[_common_pb2.Problem]
+    def __init__(self, node_id: _Optional[str] = ..., shards: _Optional[_Iterable[_Union[ShardDescription, _Mapping]]] = ..., caches: _Optional[_Iterable[_Union[CacheDescription, _Mapping]]] = ..., problems: _Optional[_Iterable[_Union[_common_pb2.Problem, _Mapping]]] = ...) -> None: ...
 
 class CheckIndexRequest(_message.Message):
     __slots__ = ("collection", "collection_id", "shards", "seed")

@@ -280,15 +280,17 @@ class SourceLag(_message.Message):
     def __init__(self, collection: _Optional[str] = ..., source: _Optional[str] = ..., partition: _Optional[int] = ..., next_offset: _Optional[int] = ..., end_offset: _Optional[int] = ..., lag_us: _Optional[int] = ..., applied_log_time_us: _Optional[int] = ...) -> None: ...
 
 class StatusResponse(_message.Message):
-    __slots__ = ("catalog", "leaves", "tailers", "lags", "unreachable")
+    __slots__ = ("catalog", "leaves", "tailers", "lags", "unreachable", "problems")
     CATALOG_FIELD_NUMBER: _ClassVar[int]
     LEAVES_FIELD_NUMBER: _ClassVar[int]
     TAILERS_FIELD_NUMBER: _ClassVar[int]
     LAGS_FIELD_NUMBER: _ClassVar[int]
     UNREACHABLE_FIELD_NUMBER: _ClassVar[int]
+    PROBLEMS_FIELD_NUMBER: _ClassVar[int]
     catalog: _catalog_pb2.CatalogSnapshot
     leaves: _containers.RepeatedCompositeFieldContainer[_leaf_pb2.DescribeLeafResponse]
     tailers: _containers.RepeatedCompositeFieldContainer[_tailer_pb2.DescribeTailerResponse]
     lags: _containers.RepeatedCompositeFieldContainer[SourceLag]
     unreachable: _containers.RepeatedScalarFieldContainer[str]
-    def __init__(self, catalog: _Optional[_Union[_catalog_pb2.CatalogSnapshot, _Mapping]] = ..., leaves: _Optional[_Iterable[_Union[_leaf_pb2.DescribeLeafResponse, _Mapping]]] = ..., tailers: _Optional[_Iterable[_Union[_tailer_pb2.DescribeTailerResponse, _Mapping]]] = ..., lags: _Optional[_Iterable[_Union[SourceLag, _Mapping]]] = ..., unreachable: _Optional[_Iterable[str]] = ...) -> None: ...
+    problems: _containers.RepeatedCompositeFieldContainer[_common_pb2.Problem]
+    def __init__(self, catalog: _Optional[_Union[_catalog_pb2.CatalogSnapshot, _Mapping]] = ..., leaves: _Optional[_Iterable[_Union[_leaf_pb2.DescribeLeafResponse, _Mapping]]] = ..., tailers: _Optional[_Iterable[_Union[_tailer_pb2.DescribeTailerResponse, _Mapping]]] = ..., lags: _Optional[_Iterable[_Union[SourceLag, _Mapping]]] = ..., unreachable: _Optional[_Iterable[str]] = ..., problems: _Optional[_Iterable[_Union[_common_pb2.Problem, _Mapping]]] = ...) -> None: ...

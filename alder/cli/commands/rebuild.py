@@ -62,6 +62,7 @@ def _begin(connection: Connection, name: str, transform_sql: str | None) -> int:
 
 
 def _finishing(connection: Connection, name: str, collection_id: int) -> Iterator[str]:
+    ends = None
     while True:
         # Read the positions of the old copy first: they only grow, so the new copy can reach them.
         state = connection.status()
@@ -69,6 +70,9 @@ def _finishing(connection: Connection, name: str, collection_id: int) -> Iterato
             yield f"waiting for {', '.join(silent)}: no answer; see `alder status`"
         else:
             target, at = _cut(state, name), _cut(connection.status(), next_name(name))
+            if target is None:
+                # The old copy can't tell what it had, so the new one must have all there is now.
+                target = ends = _ends(state, next_name(name)) if ends is None else ends
             if target is not None and at is not None and at.reaches(target):
                 break
             yield f"{_records(at)} of {_records(target)} records"
@@ -84,12 +88,21 @@ def _silent_leaves(state: ClusterStatus, name: str) -> list[str]:
 
 
 def _cut(state: ClusterStatus, name: str) -> PositionVector | None:
-    """The positions that all shards have reached; None if some shards don't answer."""
+    """The positions that all shards have reached; None if some shards are closed or damaged."""
     collection = state.catalog.collections.get(name)
-    shards = state.shards(name)
+    shards = [shard for shard in state.shards(name) if not shard.damage]
     if collection is None or len(shards) < len(collection.shards):
         return None
     return cut([shard.positions for shard in shards])
+
+
+def _ends(state: ClusterStatus, name: str) -> PositionVector | None:
+    """Where all partitions end; None until that is known of each."""
+    lags = [lag for lag in state.lags if lag.collection == name]
+    ends = {
+        (lag.source, lag.partition): lag.end_offset for lag in lags if lag.end_offset is not None
+    }
+    return PositionVector(ends) if lags and len(ends) == len(lags) else None
 
 
 def _records(at: PositionVector | None) -> str:

@@ -19,7 +19,7 @@ from alder.catalog.model import LOG_SOURCE, Snapshot
 from alder.catalog.positions import PositionVector
 from alder.contract.arrow_ipc import join_chunks
 from alder.errors import AlderError, Reason
-from alder.v1 import common_pb2, quarantine_pb2, query_pb2
+from alder.v1 import common_pb2, log_pb2, quarantine_pb2, query_pb2
 
 DOCUMENTS = [{"n": n, "type": "ab"[n % 2]} for n in range(30)]
 
@@ -282,6 +282,22 @@ def test_status_gives_lag_and_names_who_is_silent(cluster: Cluster) -> None:
     del cluster.directory.leaves["pe-leaf-0"]
     answer = cluster.run(cluster.aggregator.status(query_pb2.StatusRequest()))
     assert list(answer.unreachable) == ["pe-leaf-0"]
+
+
+def test_status_tells_what_is_wrong_with_logs(
+    cluster: Cluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def offsets(_, request, timeout_s):
+        if request.topic == "pe":
+            raise AlderError(Reason.CORRUPT, "a wrong checksum")
+        problem = {"collection": "ev", "state": "went_back"}
+        return log_pb2.OffsetsResponse(partitions=[{"end_offset": 3}], problem=problem)
+
+    monkeypatch.setattr("aggregator_model.LogModel.offsets", offsets)
+    answer = cluster.run(cluster.aggregator.status(query_pb2.StatusRequest()))
+    states = {one.collection: one.state for one in answer.problems}
+    assert states == {"ev": "went_back", "pe": "damaged"}
+    assert [(lag.end_offset, lag.HasField("lag_us")) for lag in answer.lags] == [(-1, False)] * 2
 
 
 VECTORS = st.dictionaries(

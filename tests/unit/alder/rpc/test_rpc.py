@@ -85,6 +85,8 @@ class FakeLog:
     ) -> log_pb2.OffsetsResponse:
         raise self.error
 
+    producer = offsets
+
 
 class FakeCatalog:
     """Has a watch that ends as the revision asks for."""
@@ -114,7 +116,7 @@ class FakeCatalog:
         raise NotImplementedError
 
     create_collection = drop_collection = register_partitions = heartbeat = unused
-    define = undefine = accelerate = rebuild = change_sources = unused
+    define = undefine = accelerate = rebuild = change_sources = new_generation = unused
 
 
 Scenario = Callable[[grpc.aio.Channel, FakeLog, FakeCatalog], Awaitable[None]]
@@ -152,7 +154,7 @@ async def requests(*topics: str) -> AsyncIterator[log_pb2.AppendRequest]:
 
 def test_methods_follow_the_contract() -> None:
     found = {method.name: method for method in methods(LOG)}
-    assert set(found) == {"create_topic", "delete_topic", "append", "read", "offsets"}
+    assert set(found) == {"create_topic", "delete_topic", "append", "read", "offsets", "producer"}
     assert found["append"].client_streaming
     assert not found["append"].server_streaming
     assert found["create_topic"].path == "/alder.v1.Log/CreateTopic"

@@ -1,0 +1,34 @@
+"""How far a new copy has to come before it replaces one that can't say where it stands."""
+
+from unittest.mock import Mock
+
+import pytest
+
+from alder.catalog.model import Collection, Shard, Snapshot, next_name
+from alder.catalog.positions import PositionVector
+from alder.cli.commands import rebuild
+from alder.client import ClusterStatus
+from alder.v1 import catalog_pb2, query_pb2
+
+
+def status(at: int, end: int, damage: str) -> ClusterStatus:
+    new = next_name("c")
+    copies = {name: Collection(name, 1, shards=(Shard(0, 0, 4096, "a"),)) for name in ("c", new)}
+    message = query_pb2.StatusResponse(catalog=Snapshot(1, copies).to_proto())
+    shards = message.leaves.add(node_id="a").shards
+    shards.add(collection=new, positions=PositionVector({("log", 0): at}).to_proto())
+    if damage:
+        shards.add(collection="c", damage=damage)
+    message.lags.add(collection=new, source="log", end_offset=end)
+    return ClusterStatus.from_proto(message)
+
+
+@pytest.mark.parametrize("damage", ["", "a wrong checksum"])
+def test_the_first_known_end_is_the_target(damage: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(rebuild, "POLL_S", 0)
+    connection = Mock()
+    lines = rebuild.building(connection, "c", None)
+    for at, end, line in [(1, -1, "1 of ? records"), (2, 5, "2 of 5 records"), (5, 9, None)]:
+        connection.status.return_value = status(at, end, damage)
+        assert next(lines, None) == line
+    assert connection.rebuild.call_args.args == ("c", catalog_pb2.REBUILD_STEP_FINISH)
