@@ -22,6 +22,11 @@ SCALA_VERSION: Final = "2.13"
 LOGGER_VERSION: Final = "1.7.36"
 _OPTIONS: Final = ("-Dorg.slf4j.simpleLogger.defaultLogLevel=warn",)
 USER: Final = "alder"
+GUEST: Final = "guest"
+_ACLS: Final = {
+    "authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
+    "super.users": f"User:ANONYMOUS;User:{USER}",
+}
 CLUSTER_ID: Final = "YWxkZXItZGV2LWNsdXN0ZQ"
 STOP_S_MAX: Final = 120.0
 _ARTIFACTS: Final = (
@@ -33,9 +38,10 @@ _ARTIFACTS: Final = (
 class Broker:
     """One broker with its storage in ``directory``, which outlives kills and restarts.
 
-    With a ``password`` it also listens where SASL (PLAIN) lets :data:`USER` in. With a
-    ``key_store``, a PEM file with a key (PKCS #8) and its certificates, it also listens with TLS,
-    and where there is a password too, with both.
+    With a ``password`` it also listens where SASL (PLAIN) lets :data:`USER` in, and
+    :data:`GUEST`, who may do only what ACLs allow. With a ``key_store``, a PEM file with a key
+    (PKCS #8) and its certificates, it also listens with TLS, and where there is a password too,
+    with both.
     """
 
     def __init__(
@@ -149,7 +155,7 @@ class Broker:
         listeners = [f"{name}://127.0.0.1:{port}" for name, (port, _) in wanted.items()]
         protocols = [f"{name}:{protocol}" for name, (_, protocol) in wanted.items()]
         module = "org.apache.kafka.common.security.plain.PlainLoginModule"
-        entry = f'{module} required user_{USER}="{self._password}";'
+        entry = f'{module} required user_{USER}="{self._password}" user_{GUEST}="{self._password}";'
         logins = {
             f"listener.name.{name.lower()}.plain.sasl.jaas.config": entry
             for name, (_, protocol) in wanted.items()
@@ -168,6 +174,7 @@ class Broker:
             "ssl.keystore.type": "PEM",
             "ssl.keystore.location": str(self._key_store or ""),
             **logins,
+            **_ACLS,
         }
 
     def _end(self, number: signal.Signals) -> None:
