@@ -10,10 +10,11 @@ owner asks the leaves.
 
 import asyncio
 import logging
-from collections.abc import Callable, Container, Coroutine, Hashable
+import time
+from collections.abc import Callable, Coroutine, Hashable, Iterable
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
-from typing import Protocol
+from typing import Final, Protocol
 
 from alder.catalog.model import LOG_SOURCE, Collection, Snapshot, Source, SourcePartition
 from alder.cluster.rendezvous import owner
@@ -23,12 +24,12 @@ from alder.contract.interfaces import (
     LogReader,
     PushDirectory,
 )
+from alder.contract.source_state import problems
 from alder.errors import AlderError, Reason
 from alder.v1 import catalog_pb2, quarantine_pb2, tailer_pb2
+from tailer.discovery.discoveries import Discoveries, DiscoveryId
 from tailer.discovery.end_offsets import EndOffsets, FollowedPartition
-from tailer.discovery.files import Discovery
 from tailer.discovery.reach import missing_of
-from tailer.discovery.topics import TopicDiscovery
 from tailer.partition.audit import Audit
 from tailer.partition.driver import PartitionDriver
 from tailer.partition.fence import Fence
@@ -36,6 +37,7 @@ from tailer.partition.lanes import PartitionLanes
 from tailer.partition.leaf_calls import ask_positions
 from tailer.partition.ownership import CatalogChanges, partitions_of
 from tailer.partition.paused import PausedPartition
+from tailer.partition.problem_log import ProblemLog
 from tailer.partition.redrive import RedrivenPartition, Redriver
 from tailer.partition.workload import Workload
 from tailer.rows.factory import builder_of
@@ -46,7 +48,7 @@ from tailer.sources.open import open_partition
 
 logger = logging.getLogger(__name__)
 PartitionId = tuple[int, str, int]
-DiscoveryId = tuple[int, str]
+_DEFECT: Final = "an unexpected failure, tried again; the tailer's log says why"
 
 
 class Follower(Protocol):
@@ -77,7 +79,6 @@ class Tailer:
         ``open_source`` opens partitions, as ``open_partition`` does.
         """
         self._node_id = node_id
-        self._catalog = catalog
         self._follower = follower
         self._directory = directory
         self._log = log
@@ -93,9 +94,8 @@ class Tailer:
         self._followed: set[PartitionId] = set()
         self._partitions: dict[PartitionId, tuple[PartitionLanes, asyncio.Task[None]]] = {}
         self._paused: dict[PartitionId, PausedPartition] = {}
-        self._discoveries: dict[
-            DiscoveryId, tuple[Discovery | TopicDiscovery, asyncio.Task[None]]
-        ] = {}
+        self._unopened: dict[PartitionId, tailer_pb2.PartitionProgress] = {}
+        self._discoveries = Discoveries(catalog, self._kafka, self._settings, self._start)
         self._background: list[asyncio.Task[None]] = []
 
     async def start(self) -> None:
@@ -103,22 +103,19 @@ class Tailer:
         self._background = [
             asyncio.create_task(self._follow()),
             asyncio.create_task(self._audit_forever()),
+            asyncio.create_task(self._log_problems_forever()),
             asyncio.create_task(self._ends.run_forever()),
         ]
 
     async def close(self) -> None:
         """Stops every partition where it stands; the leaves know where that is."""
-        running = [
-            *self._background,
-            *(task for _, task in self._partitions.values()),
-            *(task for _, task in self._discoveries.values()),
-        ]
+        running = [*self._background, *(task for _, task in self._partitions.values())]
         for task in running:
             task.cancel()
         await asyncio.gather(*running, return_exceptions=True)
         await self._ends.close()
         self._partitions.clear()
-        self._discoveries.clear()
+        await self._discoveries.close()
         await asyncio.to_thread(self._executor.shutdown)
 
     async def describe(
@@ -139,20 +136,7 @@ class Tailer:
             self._partitions[key][0].progress() for key in asked if key in self._partitions
         ]
         partitions += [work.progress(self._ends.seen(key)) for key, work in self._paused.items()]
-        changed = {
-            (discovery.collection, discovery.source, number): reason
-            for discovery, _ in self._discoveries.values()
-            for number, reason in discovery.errors.items()
-        }
-        for entry in partitions:
-            reason = changed.pop((entry.collection, entry.source, entry.partition), "")
-            entry.error = entry.error or reason
-        partitions += [
-            tailer_pb2.PartitionProgress(
-                collection=collection, source=source, partition=number, end_offset=-1, error=reason
-            )
-            for (collection, source, number), reason in changed.items()
-        ]
+        partitions = self._with_other_errors(partitions)
         if request.collection:
             partitions = [one for one in partitions if one.collection == request.collection]
         partitions.sort(key=lambda entry: (entry.collection, entry.source, entry.partition))
@@ -201,6 +185,16 @@ class Tailer:
         collection = self._known(request.collection, request.collection_id)
         missing = await asyncio.to_thread(missing_of, collection, self._kafka)
         return tailer_pb2.ReachResponse(missing=missing)
+
+    def _with_other_errors(
+        self, reports: Iterable[tailer_pb2.PartitionProgress]
+    ) -> list[tailer_pb2.PartitionProgress]:
+        """Adds the errors of discoveries, and of partitions that can't be opened."""
+        found: dict[Hashable, tailer_pb2.PartitionProgress] = {}
+        for one in (*reports, *self._unopened.values(), *self._discoveries.reports()):
+            known = found.setdefault((one.collection, one.source, one.partition), one)
+            known.error = known.error or one.error
+        return list(found.values())
 
     def _known(self, name: str, collection_id: int) -> Collection:
         collection = self._follower.snapshot.collections.get(name)
@@ -290,7 +284,7 @@ class Tailer:
         self._ends.follow(ends, before)
         self._paused = {key: one for key, one in self._paused.items() if key not in before} | paused
         self._reconcile_partitions(before, wanted, snapshot)
-        self._reconcile_discoveries(changed, listed)
+        self._discoveries.follow(changed, listed)
         running = {key: self._partitions[key][0] for key in wanted if key in self._partitions}
         self._audit.follow(changed, [*running.values(), *paused.values()])
 
@@ -329,11 +323,15 @@ class Tailer:
         collections = {one.collection_id: one for one in snapshot.collections.values()}
         for key in before & self._partitions.keys():
             work, task = self._partitions[key]
-            if _log_defect(work.name, task):
-                defects[key] = "an unexpected failure, tried again; the tailer's log says why"
+            if task.done() and not task.cancelled():
+                defects[key] = _DEFECT
+                if work.error != _DEFECT:
+                    failure = task.exception()
+                    logger.error("%s failed and is started again", work.name, exc_info=failure)
             if key not in wanted or task.done() or not work.is_of(collections[key[0]]):
                 task.cancel()
                 del self._partitions[key]
+        self._unopened = {key: one for key, one in self._unopened.items() if key not in before}
         for key, make in wanted.items():
             if key in self._partitions:
                 work = self._partitions[key][0]
@@ -343,33 +341,17 @@ class Tailer:
             try:
                 work = make()
             except AlderError as error:
-                logger.error("collection %d: %s", key[0], error)
+                self._unopened[key] = tailer_pb2.PartitionProgress(
+                    collection=collections[key[0]].name,
+                    source=key[1],
+                    partition=key[2],
+                    end_offset=-1,
+                    error=error.message,
+                )
                 self._changes.repeat(key[0])
                 continue
             work.note_defect(defects.get(key, ""))
             self._partitions[key] = (work, self._start(key[0], work.run()))
-
-    def _reconcile_discoveries(
-        self, changed: Container[int], listed: dict[DiscoveryId, tuple[Collection, Source]]
-    ) -> None:
-        for key in [key for key in self._discoveries if key[0] in changed]:
-            discovery, task = self._discoveries[key]
-            _log_defect(f"the listing of {discovery.collection}/{discovery.source}", task)
-            renamed = key in listed and listed[key][0].name != discovery.collection
-            if key not in listed or renamed or task.done():
-                task.cancel()
-                del self._discoveries[key]
-        for key, (collection, source) in listed.items():
-            if key in self._discoveries:
-                self._discoveries[key][0].follow(source)
-                continue
-            catalog, name, settings = self._catalog, collection.name, self._settings
-            discovery = (
-                TopicDiscovery(catalog, name, source, settings, self._kafka)
-                if source.is_topic
-                else Discovery(catalog, name, source, settings)
-            )
-            self._discoveries[key] = (discovery, self._start(key[0], discovery.run()))
 
     def _start(self, collection_id: int, work: Coroutine[None, None, None]) -> asyncio.Task[None]:
         task = asyncio.create_task(work)
@@ -381,10 +363,16 @@ class Tailer:
             await asyncio.sleep(self._settings.audit_interval_s)
             await self._audit.run_round()
 
+    async def _log_problems_forever(self) -> None:
+        log = ProblemLog(self._settings.slow_leaf_s, self._is_read)
+        while True:
+            await asyncio.sleep(self._settings.audit_interval_s)
+            # Without a lease nothing is read, so nothing is known of the sources.
+            if self._holds_lease():
+                stalled = [work.progress() for work, _ in self._partitions.values() if work.error]
+                log.update(problems(self._with_other_errors(stalled)), time.monotonic())
 
-def _log_defect(name: str, task: asyncio.Task[None]) -> bool:
-    """True if the task ended by a defect, which is logged."""
-    if not task.done() or task.cancelled() or task.exception() is None:
-        return False
-    logger.error("%s failed and is started again", name, exc_info=task.exception())
-    return True
+    def _is_read(self, name: str, source: str) -> bool:
+        collection = self._follower.snapshot.collections.get(name)
+        sources = collection.sources if collection is not None else ()
+        return any(one.name == source and not one.paused for one in sources)

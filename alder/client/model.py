@@ -6,6 +6,7 @@ from alder.catalog.model import Collection, Snapshot
 from alder.catalog.positions import PositionVector
 from alder.client.errors import ProgrammingError
 from alder.contract.lag import US_PER_S
+from alder.contract.source_state import State, state_of
 from alder.errors import Reason
 from alder.v1 import common_pb2, leaf_pb2, quarantine_pb2, query_pb2, tailer_pb2
 
@@ -289,7 +290,8 @@ class PartitionProgress:
     """How far a tailer has read one partition.
 
     ``error``: why it can't go on, "" if it can. ``held_bytes``: the size of rows in the tailer's
-    memory that no leaf has confirmed yet.
+    memory that no leaf has confirmed yet. ``at_open_transaction``: the next record of a topic is
+    not committed yet. ``begin_offset``: the first offset that a paused topic still has.
     """
 
     collection: str
@@ -300,6 +302,10 @@ class PartitionProgress:
     quarantined: int
     error: str
     held_bytes: int
+    paused: bool = False
+    at_open_transaction: bool = False
+    begin_offset: int | None = None
+    state: State = State.READING
 
     @classmethod
     def from_proto(cls, message: tailer_pb2.PartitionProgress) -> "PartitionProgress":
@@ -313,6 +319,10 @@ class PartitionProgress:
             quarantined=message.quarantined,
             error=message.error,
             held_bytes=message.held_bytes,
+            paused=message.paused,
+            at_open_transaction=message.at_open_transaction,
+            begin_offset=message.begin_offset if message.HasField("begin_offset") else None,
+            state=state_of(message),
         )
 
 
@@ -361,6 +371,10 @@ class ClusterStatus:
         """The shards of a collection on the leaves that answered."""
         known = (shard for leaf in self.leaves for shard in leaf.shards)
         return [shard for shard in known if shard.collection == collection]
+
+    def progress(self) -> list[PartitionProgress]:
+        """What the tailers that answered say about their partitions."""
+        return [one for tailer in self.tailers for one in tailer.partitions]
 
     def rows(self, collection: str) -> int:
         """The number of rows of a collection, on the leaves that answered."""

@@ -35,6 +35,10 @@ class EndsSeen:
         self._is_final = False
         self.reads = 0
         """Reads that are under way; each tells where the partition ends when it returns."""
+        self.stable_offset: int | None = None
+        """Of a topic: where its first open transaction begins, or else its end."""
+        self.begin_offset: int | None = None
+        """Of a paused topic: the first offset that it still has."""
 
     def saw(self, end_offset: int, at_s: float) -> None:
         """Notes where the partition ends; ``at_s``: the monotonic time when the look began."""
@@ -57,6 +61,11 @@ class EndsSeen:
     def ended(self, end_offset: int) -> None:
         """Notes that the partition will never grow beyond this offset."""
         self._looks, self._is_final = [(end_offset, 0.0)], True
+
+    def is_at_open_transaction(self, position: int) -> bool:
+        """True if there are records from this position on, but none that may be read yet."""
+        stable = self.stable_offset
+        return stable is not None and stable <= position < self._looks[-1][0]
 
     def seen_at_s(self) -> float:
         """When the newest look began; minus infinity if there was none."""

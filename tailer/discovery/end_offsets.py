@@ -89,13 +89,13 @@ class EndOffsets:
             await asyncio.gather(self._looking, return_exceptions=True)
 
     async def _look(self) -> None:
-        topics: dict[str, list[tuple[int, EndsSeen]]] = {}
+        topics: dict[str, list[tuple[FollowedPartition, EndsSeen]]] = {}
         # Reads of topics don't tell the end, and are not counted.
         unread = [entry for entry in self._partitions.values() if not entry[1].reads]
         for one, ends in unread:
             if one.source.is_topic:
-                topics.setdefault(one.source.url, []).append((one.partition, ends))
-        calls = [self._look_at_topic(url, partitions) for url, partitions in topics.items()]
+                topics.setdefault(one.source.url, []).append((one, ends))
+        calls = [self._look_at_topic(TopicUrl.parse(url), some) for url, some in topics.items()]
         await asyncio.gather(self._look_at_old(unread), *calls)
 
     async def _look_at_old(self, partitions: Iterable[tuple[FollowedPartition, EndsSeen]]) -> None:
@@ -119,13 +119,23 @@ class EndOffsets:
         usual_s = self._settings.read_wait_ms / 1_000 + self._settings.look_interval_s
         return self._monotonic_s() - ends.seen_at_s() > usual_s
 
-    async def _look_at_topic(self, url: str, partitions: list[tuple[int, EndsSeen]]) -> None:
-        numbers = tuple(sorted({number for number, _ in partitions}))
+    async def _look_at_topic(
+        self, url: TopicUrl, partitions: list[tuple[FollowedPartition, EndsSeen]]
+    ) -> None:
+        kafka = self._kafka
+        numbers = tuple(sorted({one.partition for one, _ in partitions}))
         begun_s = self._monotonic_s()
         with suppress(AlderError):
-            found = await asyncio.to_thread(self._kafka.end_offsets, TopicUrl.parse(url), numbers)
-            for number, ends in partitions:
-                ends.saw(found[number], begun_s)
+            stable = found = await kafka.in_thread(kafka.end_offsets, url, numbers)
+            if any(ends.stable_offset != found[one.partition] for one, ends in partitions):
+                stable = await kafka.in_thread(kafka.stable_offsets, url, numbers)
+            begins: Mapping[int, int] = {}
+            if any(one.source.paused for one, _ in partitions):
+                begins = await kafka.in_thread(kafka.first_offsets, url, numbers)
+            for one, ends in partitions:
+                ends.saw(found[one.partition], begun_s)
+                ends.stable_offset = stable[one.partition]
+                ends.begin_offset = begins.get(one.partition)
 
     async def _look_at_log(self, one: FollowedPartition, ends: EndsSeen) -> None:
         request = log_pb2.ReadRequest(

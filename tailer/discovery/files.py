@@ -6,21 +6,15 @@ generation. What is read under a number never changes.
 """
 
 import asyncio
-import logging
-from typing import Final
 
 from alder.catalog.model import Source
 from alder.contract.interfaces import CatalogClient
+from alder.contract.source_state import WHOLE_SOURCE
 from alder.errors import AlderError
 from alder.v1 import catalog_pb2
 from tailer.settings import TailerSettings
 from tailer.sources.files.formats import RULES
 from tailer.sources.files.listing import Listing, list_files
-
-LISTING: Final = -1
-"""The number under which the listing itself has an error; no file has it."""
-
-logger = logging.getLogger(__name__)
 
 
 class Discovery:
@@ -32,19 +26,9 @@ class Discovery:
         self.collection = collection
         self.errors: dict[int, str] = {}
         self._catalog = catalog
-        self._source = source
+        self.source = source
         self._settings = settings
-        self._is_full = False
         self._rereads = settings.changed_files == "reread"
-
-    @property
-    def source(self) -> str:
-        """Name of the source."""
-        return self._source.name
-
-    def follow(self, source: Source) -> None:
-        """Takes the source's partitions as the catalog has them now."""
-        self._source = source
 
     async def run(self) -> None:
         """Lists until cancelled. Raises only for a defect."""
@@ -74,37 +58,29 @@ class Discovery:
         """None where the files can't be listed now."""
         looked_at_max = self._settings.files_listed_max
         try:
-            listing = await asyncio.to_thread(list_files, self._source.url, looked_at_max)
+            listing = await asyncio.to_thread(list_files, self.source.url, looked_at_max)
         except OSError as error:
-            self._report(
-                LISTING, f"{self._source.url} can't be listed now: {error.strerror or error}"
-            )
+            why = error.strerror or error
+            self.errors[WHOLE_SOURCE] = f"{self.source.url} can't be listed now: {why}"
             return None
         if listing.is_cut:
-            self._report(
-                LISTING,
-                f"{self._source.url} has more than {looked_at_max} files to look at; those beyond "
-                "are not read: name a narrower folder",
+            self.errors[WHOLE_SOURCE] = (
+                f"{self.source.url} has more than {looked_at_max} files to look at; those beyond "
+                "are not read: name a narrower folder"
             )
-        elif not listing.files and not self._source.partitions:
-            self._report(
-                LISTING,
-                f"no file that can be looked at matches {self._source.url} yet; new ones are "
-                "looked for all the time",
+        elif not listing.files and not self.source.partitions:
+            self.errors[WHOLE_SOURCE] = (
+                f"no file that can be looked at matches {self.source.url} yet; new ones are "
+                "looked for all the time"
             )
         else:
-            self.errors.pop(LISTING, None)
+            self.errors.pop(WHOLE_SOURCE, None)
         return listing
-
-    def _report(self, number: int, reason: str) -> None:
-        if self.errors.get(number) != reason:
-            logger.error("%s/%s: %s", self.collection, self.source, reason)
-            self.errors[number] = reason
 
     def _new(self, found: dict[str, str]) -> dict[str, str]:
         """Files that are not registered, and, by setting, those that changed."""
-        names = {entry.name for entry in self._source.partitions}
-        generations = {(entry.name, entry.identity) for entry in self._source.partitions}
+        names = {entry.name for entry in self.source.partitions}
+        generations = {(entry.name, entry.identity) for entry in self.source.partitions}
         return {
             name: identity
             for name, identity in found.items()
@@ -113,28 +89,24 @@ class Discovery:
 
     def _report_changed(self, found: dict[str, str]) -> None:
         new = self._new(found)
-        for entry in self._source.current_partitions:
+        for entry in self.source.current_partitions:
             identity = found.get(entry.name, entry.identity)
             if identity != entry.identity and entry.name not in new:
-                reason = (
+                self.errors[entry.partition] = (
                     f"file {entry.name} changed after it was registered and is not read again; "
                     "write further records to a new file"
                 )
-                self._report(entry.partition, reason)
 
     async def _register(self, files: dict[str, str]) -> None:
-        room = self._settings.files_per_source_max - len(self._source.partitions)
-        if len(files) > room and not self._is_full:
-            self._is_full = True
-            logger.error(
-                "%s/%s has more than %d files; those beyond are not read: use fewer, larger files",
-                self.collection,
-                self.source,
-                self._settings.files_per_source_max,
+        room = self._settings.files_per_source_max - len(self.source.partitions)
+        if len(files) > room:
+            self.errors[WHOLE_SOURCE] = (
+                f"it has more than {self._settings.files_per_source_max} files; those beyond are "
+                "not read: use fewer, larger files"
             )
         request = catalog_pb2.RegisterPartitionsRequest(
             collection=self.collection,
-            source=self.source,
+            source=self.source.name,
             reread=self._rereads,
             found=[
                 catalog_pb2.SourcePartition(name=path, identity=files[path], rules=RULES)
@@ -146,6 +118,6 @@ class Discovery:
         try:
             response = await self._catalog.register_partitions(request, timeout_s=10)
         except AlderError as error:
-            logger.warning("%s/%s: files not registered: %s", self.collection, self.source, error)
+            self.errors[WHOLE_SOURCE] = f"new files can't be registered: {error.message}"
         else:
-            self._source = Source.from_proto(response.source)
+            self.source = Source.from_proto(response.source)

@@ -5,7 +5,7 @@ gone or changed. Nothing is read for it: brokers tell where partitions begin, st
 """
 
 from collections.abc import Iterator
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from typing import Final
 
 from alder.catalog.kafka_url import TopicUrl
@@ -67,14 +67,14 @@ def missing_of(collection: Collection, clients: KafkaClients) -> str:
 def _reach_of_topic(source: Source, clients: KafkaClients) -> Iterator[Reach]:
     if not source.partitions:
         return
-    url = replace(TopicUrl.parse(source.url), start="earliest")
+    url = TopicUrl.parse(source.url)
     topic = clients.topic(url)
     if topic.topic_id != source.topic_id:
         why = f"the topic {url.topic} was deleted and created again"
         yield from (Reach(source.name, one.partition, lost=why) for one in source.partitions)
         return
     listed = tuple(one.partition for one in source.partitions if one.partition in topic.partitions)
-    begins = clients.begin_offsets(url, listed)
+    begins = clients.first_offsets(url, listed)
     for one in source.partitions:
         begin = begins.get(one.partition)
         if begin is None:

@@ -6,17 +6,15 @@ listing with fewer changes nothing: who reads a partition that is not listed rep
 """
 
 import asyncio
-import logging
 
 from alder.catalog.kafka_url import TopicUrl
 from alder.catalog.model import Source
 from alder.contract.interfaces import CatalogClient
+from alder.contract.source_state import WHOLE_SOURCE
 from alder.errors import AlderError
 from alder.v1 import catalog_pb2
 from tailer.settings import TailerSettings
 from tailer.sources.kafka.clients import KafkaClients
-
-logger = logging.getLogger(__name__)
 
 
 class TopicDiscovery:
@@ -33,35 +31,27 @@ class TopicDiscovery:
         self.collection = collection
         self.errors: dict[int, str] = {}
         self._catalog = catalog
-        self._source = source
+        self.source = source
         self._settings = settings
         self._clients = clients
-
-    @property
-    def source(self) -> str:
-        """Name of the source."""
-        return self._source.name
-
-    def follow(self, source: Source) -> None:
-        """Takes the source's partitions as the catalog has them now."""
-        self._source = source
 
     async def run(self) -> None:
         """Looks until cancelled. Raises only for a defect."""
         while True:
             try:
-                request = await asyncio.to_thread(self._news)
+                request = await self._clients.in_thread(self._news)
                 if request is not None:
                     answer = await self._catalog.register_partitions(request, timeout_s=10)
-                    self._source = Source.from_proto(answer.source)
+                    self.source = Source.from_proto(answer.source)
                 self.errors = {}
             except AlderError as error:
-                self._report(error.message)
+                numbers = [entry.partition for entry in self.source.partitions]
+                self.errors = dict.fromkeys(numbers or [WHOLE_SOURCE], error.message)
             await asyncio.sleep(self._settings.discovery_interval_s)
 
     def _news(self) -> catalog_pb2.RegisterPartitionsRequest | None:
         """What is to be registered. Raises AlderError as the clients do."""
-        source = self._source
+        source = self.source
         url = TopicUrl.parse(source.url)
         topic = self._clients.topic(url)
         known = {entry.partition for entry in source.partitions}
@@ -77,9 +67,3 @@ class TopicDiscovery:
             ],
             topic_id=topic.topic_id,
         )
-
-    def _report(self, reason: str) -> None:
-        if reason not in self.errors.values():
-            logger.warning("%s/%s: %s", self.collection, self.source, reason)
-        numbers = [entry.partition for entry in self._source.partitions]
-        self.errors = dict.fromkeys(numbers or [0], reason)

@@ -65,7 +65,7 @@ class Audit:
                     self._directory, partitions[0].collection, self._timeout_s, with_paths=False
                 )
             except AlderError as error:
-                logger.info("positions can't be compared now: %s", error)
+                logger.debug("positions can't be compared now: %s", error)
                 return False
             for one, idle_at in idle:
                 one.observe(idle_at, answers)

@@ -5,11 +5,9 @@ delays, each a task of its own whose outcome becomes an event; events are handle
 """
 
 import asyncio
-import logging
 import time
 from collections.abc import Callable
 from concurrent.futures import Executor
-from typing import Final
 
 from alder.catalog.model import LOG_SOURCE, Collection, Source, SourcePartition
 from alder.contract.interfaces import PushDirectory
@@ -27,11 +25,6 @@ from tailer.rows.factory import builder_of
 from tailer.rows.row_builder import Builder
 from tailer.settings import TailerSettings
 from tailer.sources.model import PartitionSource, Range
-
-logger = logging.getLogger(__name__)
-DROP_FAILURES: Final = 6
-"""So often a missing topic is no news: a dropped collection loses its topic first, and the catalog
-says a moment later that it is gone. With the usual delays this is about a second."""
 
 
 class PartitionDriver:
@@ -54,8 +47,6 @@ class PartitionDriver:
         """Rows go to the shards on ``leaves`` only; ``ends`` collects where the partition ends."""
         self.collection = collection
         self.leaves = leaves
-        self.defect = ""
-        """Why the task before this one ended; empty once this one has read on."""
         self._source = source
         self._partition = partition
         self._directory = directory
@@ -75,7 +66,6 @@ class PartitionDriver:
         self.owed = asyncio.Event()
         """Set while a leaf owes an answer."""
         self._reading: asyncio.Task[None] | None = None
-        self._read_error = ""
         self._records = 0
         self._quarantined = 0
         self._applied_log_time_us = 0
@@ -102,10 +92,7 @@ class PartitionDriver:
                     event, prepared = await self._events.get()
                     if prepared is not None:
                         self._prepared[prepared.range] = prepared
-                    before = self._state.error
                     self._state, effects = state_machine.step(self._state, event)
-                    if self._state.error not in {"", before}:
-                        logger.warning("%s stands still: %s", self.name, self._state.error)
                     self._forget_ranges()
                     self._perform(tasks, effects)
         finally:
@@ -132,6 +119,15 @@ class PartitionDriver:
     def next_offset(self) -> int:
         """The lowest position over the shards, as far as is known."""
         return self._state.next_offset
+
+    @property
+    def error(self) -> str:
+        """What keeps it from going on; empty if nothing does."""
+        return self._state.error or self._reader.error
+
+    def note_defect(self, defect: str) -> None:
+        """Why the task before this one ended; that is its error until it has read on."""
+        self._reader.error = defect
 
     def unanswered_s(self, now_s: float) -> dict[str, float]:
         """For how long leaves have answered nothing; ``now_s`` by the monotonic clock."""
@@ -172,7 +168,8 @@ class PartitionDriver:
             end_offset=max((end for end, _ in ends), default=self._reader.source_end),
             records=self._records,
             quarantined=self._quarantined,
-            error=self._state.error or self._read_error or self.defect,
+            error=self.error,
+            at_open_transaction=self._ends.is_at_open_transaction(self.next_offset),
             ends=[tailer_pb2.EndSeen(end_offset=end, age_us=age_us) for end, age_us in ends],
             applied_log_time_us=self._applied_log_time_us,
             waiting_log_time_us=self._waiting_log_time_us(),
@@ -232,22 +229,17 @@ class PartitionDriver:
                 )
                 break
             except AlderError as error:
-                if error.reason is Reason.IDENTITY_CHANGED:
+                # An operator can put the embedded log right; a topic or file stays another one.
+                if error.reason is Reason.IDENTITY_CHANGED and not self._reads_log:
                     self._tell(state_machine.Refused(error.message))
                     return
                 failures += 1
-                if error.reason is not Reason.UNKNOWN_COLLECTION or failures > DROP_FAILURES:
-                    self._note_read_error(error)
+                self._reader.error = error.message
                 await asyncio.sleep(self._settings.delay_s(failures))
-        self._read_error = self.defect = ""
+        self._reader.error = ""
         self._records += prepared.records
         self._quarantined += prepared.quarantined
         self._tell(state_machine.RangeRead(effect.number, prepared.range), prepared)
-
-    def _note_read_error(self, error: AlderError) -> None:
-        if error.message != self._read_error:
-            logger.warning("%s can't be read, trying again: %s", self.name, error)
-        self._read_error = error.message
 
     def _tell(self, event: state_machine.Event, prepared: PreparedRange | None = None) -> None:
         """Queues an event, with the rows that it speaks of: they are held from its step on."""

@@ -80,9 +80,15 @@ class PartitionLanes:
         """
         return None if self._apart else self._main.idle_at
 
+    @property
+    def error(self) -> str:
+        """What keeps a lane from going on; empty if nothing does."""
+        errors = (one.lane.error for one in self._apart.values())
+        return self._main.error or next(filter(None, errors), "")
+
     def note_defect(self, defect: str) -> None:
         """Why the task before this one ended."""
-        self._main.defect = defect
+        self._main.note_defect(defect)
 
     async def run(self) -> None:
         """Works until cancelled. Raises only for a defect."""
@@ -113,6 +119,7 @@ class PartitionLanes:
     def progress(self) -> tailer_pb2.PartitionProgress:
         """How far the leaf is that is furthest behind, and what keeps it from going on."""
         told = self._main.progress()
+        told.error = self.error
         for one in self._apart.values():
             lane = one.lane.progress()
             at = lane.next_offset if one.lane.knows_positions else one.next_offset
@@ -120,7 +127,6 @@ class PartitionLanes:
                 told.next_offset = at
                 told.waiting_log_time_us = lane.waiting_log_time_us
                 told.applied_log_time_us = lane.applied_log_time_us or one.applied_log_time_us
-            told.error = told.error or lane.error
             told.held_bytes += lane.held_bytes
         return told
 

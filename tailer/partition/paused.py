@@ -41,4 +41,5 @@ class PausedPartition:
             end_offset=max((end for end, _ in ends), default=-1),
             ends=[tailer_pb2.EndSeen(end_offset=end, age_us=age_us) for end, age_us in ends],
             paused=True,
+            begin_offset=seen.begin_offset,
         )

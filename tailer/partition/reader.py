@@ -55,6 +55,10 @@ class PartitionReader:
     ) -> None:
         """``ends`` is told where answers of the source say that it ends at that moment."""
         self.source_end = -1
+        self.error = ""
+        """Why the last attempt failed; empty once the source has answered again."""
+        self._leader_epochs: dict[int, int] = {}
+        """Where the last batch ended, and its leader epoch."""
         self._ends = ends or EndsSeen()
         self._source = source
         self._make_builder = make_builder
@@ -86,7 +90,10 @@ class PartitionReader:
             rows = self._pending.popleft()
             return await loop.run_in_executor(self._executor, prepare, rows, shards, wanted)
         self._pending.clear()
+        if leader_epoch < 0:
+            leader_epoch = self._leader_epochs.get(offset, -1)
         raw = await self._read(offset, leader_epoch)
+        self._leader_epochs = {raw.end: raw.leader_epoch}
         begun_s = time.monotonic()
         prepared, rest = await loop.run_in_executor(
             self._executor, self._build, raw, shards, wanted
@@ -111,6 +118,8 @@ class PartitionReader:
     async def _read(self, offset: int, leader_epoch: int) -> RawBatch:
         if not self._source.finite:
             await asyncio.sleep(self._rests_until_s - time.monotonic())
+        # After a failure, find out at once whether it is over, also if there is no new record.
+        wait_ms = 0 if self.error else self._wait_ms()
         while True:
             if self._source.finite and not self._holds_gate:
                 await self._gate.acquire()
@@ -118,7 +127,7 @@ class PartitionReader:
             asked_s = time.monotonic()
             self._ends.reads += 1
             try:
-                raw = await self._source.read(offset, self._wait_ms(), leader_epoch)
+                raw = await self._source.read(offset, wait_ms, leader_epoch)
             except AlderError:
                 # A file that can't be read now must not keep others from being read.
                 if self._source.finite:
@@ -130,6 +139,9 @@ class PartitionReader:
             self._note_end(raw, asked_s)
             if raw.end > raw.begin:
                 return raw
+            if self._source.finite or raw.source_end >= 0:
+                self.error = ""
+            wait_ms = self._wait_ms()
             if self._source.finite:
                 self._release()
                 await asyncio.Event().wait()

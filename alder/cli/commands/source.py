@@ -94,6 +94,8 @@ def seek(
 ) -> None:
     """Go on with the paused SOURCE at POSITION: an offset, `latest` or `earliest`.
 
+    In a topic, `earliest` skips what retention removed before it was read.
+
     What this does to exactly-once: the records between where the source stands and POSITION are
     never read. They are named here and in `list`, and a rebuild or a verification passes them, too;
     all other records stay there exactly once. With a key, a document whose last change is skipped
@@ -115,6 +117,8 @@ def seek(
         state = _standing_still(connection, collection)
         stands = _positions(state, name)
         seeks = _seeks(chosen, position, partition, stands, _ends(state, name))
+        if position == EARLIEST and chosen.is_topic:
+            seeks = _past_removed(seeks, _first_offsets(connection, name, chosen))
         for one in seeks:
             click.echo(_said(source_name, one))
         if not yes:
@@ -167,6 +171,32 @@ def _seeks(
             catalog_pb2.PartitionSeek(partition=number, position=stands[key], offset=offset)
         )
     return seeks
+
+
+def _past_removed(
+    seeks: list[catalog_pb2.PartitionSeek], firsts: Mapping[int, int]
+) -> list[catalog_pb2.PartitionSeek]:
+    """If retention removed unread records of some partitions, only these move: past the loss."""
+    moved = [
+        catalog_pb2.PartitionSeek(partition=one.partition, position=one.position, offset=first)
+        for one in seeks
+        if (first := firsts.get(one.partition, 0)) > one.position
+    ]
+    return moved or seeks
+
+
+def _first_offsets(connection: Connection, name: str, chosen: Source) -> dict[int, int]:
+    """Where the partitions of a paused topic begin by now, as far as tailers tell it in time."""
+    deadline = time.monotonic() + STAND_STILL_S_MAX
+    while True:
+        firsts = {
+            one.partition: one.begin_offset
+            for one in connection.status().progress()
+            if (one.collection, one.source) == (name, chosen.name)
+        }
+        if None not in firsts.values() or time.monotonic() > deadline:
+            return {number: first or 0 for number, first in firsts.items()}
+        time.sleep(POLL_S)
 
 
 def _standing_still(connection: Connection, collection: Collection) -> ClusterStatus:

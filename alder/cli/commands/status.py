@@ -1,8 +1,6 @@
 """``alder status``: nodes, collections, rows and lag at a glance."""
 
 import sys
-from collections.abc import Container, Iterable
-from datetime import datetime, timedelta
 from typing import Final
 
 import click
@@ -10,11 +8,12 @@ import click
 from alder.catalog.model import Node
 from alder.cli.connecting import connect
 from alder.cli.options import plain, print_json, print_table, server_option
-from alder.client import ClusterStatus, PartitionLag
+from alder.cli.source_table import behind, print_sources, source_rows
+from alder.client import ClusterStatus
+from alder.contract.source_state import problems
 from alder.v1 import catalog_pb2
 
 TIMEOUT_S: Final = 30.0
-EPOCH: Final = datetime(1970, 1, 1)
 
 
 @click.command()
@@ -52,6 +51,7 @@ def _print(state: ClusterStatus, partitions: bool) -> None:
     )
     click.echo()
     names = sorted(state.catalog.collections)
+    sources = source_rows(state, partitions)
     print_table(
         (
             "collection",
@@ -71,7 +71,7 @@ def _print(state: ClusterStatus, partitions: bool) -> None:
                 f"{state.rows(name):,}",
                 f"{sum(shard.rows_stored - shard.rows for shard in state.shards(name)):,}",
                 f"{sum(shard.rows_late for shard in state.shards(name)):,}",
-                f"{state.lag_records(name):,}",
+                behind(sources[name]),
                 f"{state.quarantined(name):,}",
                 sum(shard.segments for shard in state.shards(name)),
                 f"{sum(shard.disk_bytes for shard in state.shards(name)) / 1e6:,.1f}",
@@ -81,7 +81,7 @@ def _print(state: ClusterStatus, partitions: bool) -> None:
         right=("shards", "rows", "dead", "late", "lag", "quarantined", "segments", "disk MB"),
     )
     click.echo()
-    _print_lags(state, partitions)
+    print_sources(sources, partitions)
     click.echo()
     print_table(
         ("leaf", "cache", "MB", "of MB", "hits", "misses", "evictions"),
@@ -102,74 +102,11 @@ def _print(state: ClusterStatus, partitions: bool) -> None:
     )
     for damaged in (s for name in names for s in state.shards(name) if s.damage):
         click.echo(f"{damaged.collection}/{damaged.shard} is damaged: {damaged.damage}")
-    for partition in (entry for tailer in state.tailers for entry in tailer.partitions):
-        if partition.error:
-            click.echo(
-                f"{partition.collection}/{partition.source}/{partition.partition} stands still at "
-                f"{partition.next_offset}: {partition.error}"
-            )
+    for reports in [[one] for one in state.progress()] if partitions else [state.progress()]:
+        for line in problems(reports).values():
+            click.echo(line)
     if state.unreachable:
         print(f"no answer from: {', '.join(state.unreachable)}", file=sys.stderr)
-
-
-def _print_lags(state: ClusterStatus, partitions: bool) -> None:
-    groups: dict[tuple[str, str, int], list[PartitionLag]] = {}
-    for one in state.lags:
-        key = (one.collection, one.source, one.partition if partitions else 0)
-        groups.setdefault(key, []).append(one)
-    print_table(
-        (
-            "collection",
-            "source",
-            "partition" if partitions else "partitions",
-            "behind",
-            "lag",
-            "newest record",
-            "state",
-        ),
-        (
-            (
-                collection,
-                source,
-                number if partitions else len(group),
-                f"{sum(one.lag_records for one in group):,}",
-                _lag(group),
-                _newest(group),
-                _reading(state, collection, source, [one.partition for one in group]),
-            )
-            for (collection, source, number), group in groups.items()
-        ),
-        right=("partition", "partitions", "behind", "lag"),
-    )
-
-
-def _reading(state: ClusterStatus, collection: str, source: str, partitions: Container[int]) -> str:
-    """Whether the source is read or paused, and how many records were skipped."""
-    known = state.catalog.collections.get(collection)
-    for one in known.sources if known is not None else ():
-        if one.name == source:
-            skipped = sum(
-                span.end - span.begin
-                for entry in one.partitions
-                if entry.partition in partitions
-                for span in entry.skipped
-            )
-            words = ["paused"] * one.paused + [f"{skipped:,} skipped"] * bool(skipped)
-            return ", ".join(words)
-    return ""
-
-
-def _lag(group: Iterable[PartitionLag]) -> str:
-    known = [one.lag_s for one in group if one.lag_s is not None]
-    return "?" if any(one.lag_s is None for one in group) else f"{max(known):,.1f} s"
-
-
-def _newest(group: Iterable[PartitionLag]) -> str:
-    times_us = [one.applied_log_time_us for one in group if one.applied_log_time_us is not None]
-    if not times_us:
-        return "?"
-    moment = EPOCH + timedelta(microseconds=max(times_us))
-    return moment.isoformat(" ", "milliseconds")
 
 
 def _state(state: ClusterStatus, node: Node) -> str:

@@ -27,6 +27,7 @@ from prometheus_client.registry import Collector
 
 from alder.contract.interfaces import TailerClient
 from alder.contract.lag import US_PER_S
+from alder.contract.source_state import State, state_of
 from alder.errors import AlderError
 from alder.runtime.latency import BOUNDS_S, LATENCIES, Timed
 from alder.v1 import tailer_pb2
@@ -113,6 +114,11 @@ def families(partitions: Iterable[tailer_pb2.PartitionProgress]) -> list[Metric]
     stalled = GaugeMetricFamily(
         "alder_tailer_stalled", "1 where an error keeps the partition where it is.", labels=_LABELS
     )
+    state = GaugeMetricFamily(
+        "alder_tailer_state",
+        "1 for the state that the partition is in.",
+        labels=[*_LABELS, "state"],
+    )
     held = GaugeMetricFamily(
         "alder_tailer_held_bytes", "Rows that wait for a push or its answer.", labels=_LABELS
     )
@@ -131,8 +137,9 @@ def families(partitions: Iterable[tailer_pb2.PartitionProgress]) -> list[Metric]
             lag.add_metric(labels, min(ages_us) / US_PER_S)
         if one.applied_log_time_us:
             applied.add_metric(labels, one.applied_log_time_us / US_PER_S)
-        stalled.add_metric(labels, float(bool(one.error)))
+        stalled.add_metric(labels, float(state_of(one) is State.STALLED))
+        state.add_metric((*labels, state_of(one)), 1)
         held.add_metric(labels, one.held_bytes)
         records.add_metric(labels, one.records)
         quarantined.add_metric(labels, one.quarantined)
-    return [behind, lag, applied, stalled, held, records, quarantined]
+    return [behind, lag, applied, stalled, state, held, records, quarantined]

@@ -6,16 +6,19 @@ and never join a group or commit an offset, because the leaves store how far a p
 together with the rows (I2).
 """
 
+import asyncio
 import logging
 import threading
 from collections import defaultdict
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
+from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
-from typing import Final
+from typing import Final, TypeVar, TypeVarTuple
 
 from confluent_kafka import (
     Consumer,
     IsolationLevel,
+    KafkaError,
     KafkaException,
     TopicCollection,
     TopicPartition,
@@ -28,14 +31,22 @@ from tailer.settings import KafkaSettings
 from tailer.sources.kafka.client_errors import Complaints
 from tailer.sources.kafka.logins import Login, login_of
 from tailer.sources.kafka.registry import SchemaRegistry
+from tailer.sources.kafka.shared_call import SharedCall
 from tailer.sources.kafka.values import JsonValues, SchemaKeys, ValueFormat, schema_values
 
 logger = logging.getLogger(__name__)
 FETCH_BYTES_MIN: Final = 64 << 10
 Property = str | int | float | bool
+T = TypeVar("T")
+Arguments = TypeVarTuple("Arguments")
+_CALLS_MAX: Final = 128
 _NEVER_MS: Final = 86_400_000
 _LOG_LEVEL: Final = 2
 """librdkafka logs critical errors only, because calls that fail report connection errors."""
+
+
+class TopicMissing(AlderError):
+    """The brokers have answered that there is no such topic."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -47,18 +58,27 @@ class Topic:
 
 
 class KafkaClients:
-    """Makes clients and asks about topics. For use from any thread."""
+    """Makes clients and asks about topics. For use from any thread.
+
+    Questions block, and raise AlderError(UNAVAILABLE) if the brokers don't answer them.
+    """
 
     def __init__(self, settings: KafkaSettings) -> None:
         self._settings = settings
         self._admins: dict[str, AdminClient] = {}
         self._complaints: defaultdict[str, Complaints] = defaultdict(Complaints)
         self._lock = threading.Lock()
+        self._descriptions: dict[tuple[str, str], SharedCall[Topic]] = {}
+        self._threads = ThreadPoolExecutor(_CALLS_MAX, "kafka-admin")
 
     @property
     def settings(self) -> KafkaSettings:
         """Limits and choices."""
         return self._settings
+
+    async def in_thread(self, ask: Callable[[*Arguments], T], *arguments: *Arguments) -> T:
+        """Runs a call to brokers. If they are down, it blocks no thread that other work needs."""
+        return await asyncio.get_running_loop().run_in_executor(self._threads, ask, *arguments)
 
     def consumer(self, url: TopicUrl, queue_bytes_max: int) -> Consumer:
         """A consumer without an assignment, which reads ahead about ``queue_bytes_max`` bytes.
@@ -67,7 +87,6 @@ class KafkaClients:
         """
         fetch_bytes = max(queue_bytes_max // 2, FETCH_BYTES_MIN)
         owned: dict[str, Property] = {
-            "group.id": "alder",
             "enable.auto.commit": False,
             "enable.auto.offset.store": False,
             "auto.offset.reset": "error",
@@ -81,9 +100,12 @@ class KafkaClients:
             "fetch.queue.backoff.ms": 5,
         }
         login = login_of(self._settings.config_file, url.brokers)
+        properties = _properties(url, login, owned)
+        # The library needs the name of a group, and aborts the process if that is empty.
+        properties["group.id"] = properties.get("group.id") or "alder"
         try:
             heard = self._complaints[url.brokers].heard
-            return Consumer(_properties(url, login, owned), logger=logger, error_cb=heard)
+            return Consumer(properties, logger=logger, error_cb=heard)
         except KafkaException as error:
             raise _refused(url, login, error) from error
 
@@ -100,10 +122,11 @@ class KafkaClients:
         return values, SchemaKeys(values) if url.keys == "schema" else None
 
     def topic(self, url: TopicUrl) -> Topic:
-        """The topic as it is at this moment.
+        """The topic as it is at this moment. Raises TopicMissing if there is none."""
+        shared = self._descriptions.setdefault((url.brokers, url.topic), SharedCall())
+        return shared.result(lambda: self._described(url))
 
-        Raises AlderError(UNAVAILABLE) if there is no such topic, or no broker answers in time.
-        """
+    def _described(self, url: TopicUrl) -> Topic:
         asked = TopicCollection([url.topic])
         try:
             answers = self._admin(url).describe_topics(
@@ -112,7 +135,7 @@ class KafkaClients:
             described = answers[url.topic].result()
             self._complaints[url.brokers].answered()
         except KafkaException as error:
-            raise self.unavailable(url, str(error.args[0].str())) from error
+            raise self.failure(url, error.args[0]) from error
         return Topic(
             str(described.topic_id), tuple(sorted(entry.id for entry in described.partitions))
         )
@@ -125,31 +148,37 @@ class KafkaClients:
         spec = OffsetSpec.latest() if url.start == "latest" else OffsetSpec.earliest()
         return self._offsets(url, partitions, spec)
 
-    def end_offsets(self, url: TopicUrl, partitions: tuple[int, ...]) -> dict[int, int]:
-        """Where each partition can be read up to: its end, or its first open transaction.
+    def first_offsets(self, url: TopicUrl, partitions: tuple[int, ...]) -> dict[int, int]:
+        """The first offset that each partition still has."""
+        return self._offsets(url, partitions, OffsetSpec.earliest())
 
-        Raises AlderError(UNAVAILABLE) if the brokers don't know all of them.
-        """
+    def end_offsets(self, url: TopicUrl, partitions: tuple[int, ...]) -> dict[int, int]:
+        """The offset after the last record of each partition (its high watermark)."""
+        return self._offsets(url, partitions, OffsetSpec.latest(), IsolationLevel.READ_UNCOMMITTED)
+
+    def stable_offsets(self, url: TopicUrl, partitions: tuple[int, ...]) -> dict[int, int]:
+        """Where each partition can be read up to: its end, or its first open transaction."""
         return self._offsets(url, partitions, OffsetSpec.latest())
 
     def _offsets(
-        self, url: TopicUrl, partitions: tuple[int, ...], spec: OffsetSpec
+        self,
+        url: TopicUrl,
+        partitions: tuple[int, ...],
+        spec: OffsetSpec,
+        level: IsolationLevel = IsolationLevel.READ_COMMITTED,
     ) -> dict[int, int]:
         try:
             answers = self._admin(url).list_offsets(
                 {TopicPartition(url.topic, number): spec for number in partitions},
-                isolation_level=IsolationLevel.READ_COMMITTED,
+                isolation_level=level,
                 request_timeout=self._settings.timeout_s,
             )
             return {entry.partition: answer.result().offset for entry, answer in answers.items()}
         except KafkaException as error:
-            raise self.unavailable(url, str(error.args[0].str())) from error
+            raise self.failure(url, error.args[0]) from error
 
     def is_compacted(self, url: TopicUrl) -> bool:
-        """Whether the topic is compacted: brokers keep only the newest records of each key.
-
-        Raises AlderError(UNAVAILABLE) if the brokers don't answer.
-        """
+        """Whether the topic is compacted: brokers keep only the newest records of each key."""
         resource = ConfigResource(ConfigResource.Type.TOPIC, url.topic)
         try:
             (answer,) = (
@@ -159,10 +188,21 @@ class KafkaClients:
             )
             return "compact" in str(answer.result()["cleanup.policy"].value)
         except KafkaException as error:
-            raise self.unavailable(url, str(error.args[0].str())) from error
+            raise self.failure(url, error.args[0], "DescribeConfigs") from error
 
-    def unavailable(self, url: TopicUrl, why: str) -> AlderError:
-        """The error for a topic that can't be read at this moment."""
+    def failure(self, url: TopicUrl, error: KafkaError, right: str = "Read") -> AlderError:
+        """What to say about a call that failed; ``right`` is the one that ACLs must give for it."""
+        match error.code():
+            case KafkaError.UNKNOWN_TOPIC_OR_PART:
+                why = "the brokers have no such topic; check its name, or create it"
+                return TopicMissing(Reason.UNAVAILABLE, unreadable(url, why).message)
+            case KafkaError.TOPIC_AUTHORIZATION_FAILED:
+                return unreadable(url, f"the login needs an ACL that allows {right} on this topic")
+            case KafkaError._TIMED_OUT | KafkaError._TRANSPORT | KafkaError._TIMED_OUT_QUEUE:
+                return unreadable(url, self._with_complaint(url, "no broker answers"))
+        return unreadable(url, self._with_complaint(url, error.str()))
+
+    def _with_complaint(self, url: TopicUrl, why: str) -> str:
         complaints = self._complaints[url.brokers]
         with self._lock:
             admin = self._admins.get(url.brokers)
@@ -173,10 +213,7 @@ class KafkaClients:
             with self._lock:
                 self._admins.pop(url.brokers, None)
         login = login_of(self._settings.config_file, url.brokers)
-        told = login.without_secrets(complaints.beside(why))
-        return AlderError(
-            Reason.UNAVAILABLE, f"the topic {url.topic} at {url.brokers} can't be read: {told}"
-        )
+        return login.without_secrets(complaints.beside(why))
 
     def _admin(self, url: TopicUrl) -> AdminClient:
         with self._lock:
@@ -190,6 +227,13 @@ class KafkaClients:
                     raise _refused(url, login, error) from error
                 self._admins[url.brokers] = known
         return known
+
+
+def unreadable(url: TopicUrl, why: str) -> AlderError:
+    """The error for a topic that can't be read at this moment."""
+    return AlderError(
+        Reason.UNAVAILABLE, f"the topic {url.topic} at {url.brokers} can't be read: {why}"
+    )
 
 
 def _properties(url: TopicUrl, login: Login, owned: Mapping[str, Property]) -> dict[str, Property]:

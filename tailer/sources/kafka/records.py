@@ -58,11 +58,26 @@ def columns_of(messages: Sequence[Message], keys: pa.Array | None) -> pa.Table |
         columns["string:_key"] = texts
         if texts.null_count > keys.null_count:
             columns["binary:_key"] = pc.if_else(pc.is_null(texts), keys, None)
-    headers = list(map(Message.headers, messages))
+    headers = _headers_of(messages)
     if any(headers):
         texts = [None if not one else _header_text(one) for one in headers]
         columns["json:_headers"] = pa.array(texts, pa.string())
     return pa.table(columns) if columns else None
+
+
+def _headers_of(messages: Sequence[Message]) -> list[Headers | None]:
+    """The library fails on a name that is not UTF-8, and gives no header of that record.
+
+    Such a message must not be asked twice: the second answer is a half-made list.
+    """
+    found: list[Headers | None] = []
+    remaining = map(Message.headers, messages)
+    while len(found) < len(messages):
+        try:
+            found.extend(remaining)
+        except (SystemError, UnicodeDecodeError):
+            found.append([("_error", "the name of a header is not UTF-8")])
+    return found
 
 
 def _texts(keys: pa.Array) -> pa.Array:

@@ -22,7 +22,7 @@ from confluent_kafka import Consumer, KafkaError, KafkaException, Message, Topic
 from alder.catalog.kafka_url import TopicUrl
 from alder.catalog.model import SourcePartition
 from alder.errors import AlderError, Reason
-from tailer.sources.kafka.clients import KafkaClients
+from tailer.sources.kafka.clients import KafkaClients, unreadable
 from tailer.sources.kafka.lost_offsets import Expired, judged
 from tailer.sources.kafka.records import (
     binary_array,
@@ -42,6 +42,8 @@ from tailer.sources.model import (
 )
 
 _UNKNOWN: Final = -1
+_HARMLESS: Final = frozenset({KafkaError._PARTITION_EOF, KafkaError.GROUP_AUTHORIZATION_FAILED})
+"""The library looks for the coordinator of its group though it joins none, and reads on without."""
 
 
 class KafkaSource(PartitionSource):
@@ -71,6 +73,8 @@ class KafkaSource(PartitionSource):
         # Where the last batch ended, and whether the consumer goes on there.
         self._end, self._leader_epoch = _UNKNOWN, _UNKNOWN
         self._goes_on = False
+        self._was_served = False
+        """True once the brokers have given this consumer a record, or said that there is none."""
 
     async def read(self, offset: int, wait_ms: int, leader_epoch: int = -1) -> RawBatch:
         """The next records from ``offset`` on; waits up to ``wait_ms`` for one."""
@@ -88,7 +92,10 @@ class KafkaSource(PartitionSource):
         try:
             return self._fetched(offset, wait_ms, leader_epoch)
         except KafkaException as error:
-            raise self._clients.unavailable(self._url, str(error.args[0].str())) from error
+            raise self._clients.failure(self._url, error.args[0]) from error
+        finally:
+            if not self._goes_on:
+                self._close()
 
     def _fetched(self, offset: int, wait_ms: int, leader_epoch: int) -> RawBatch:
         consumer = self._placed(offset, leader_epoch)
@@ -101,6 +108,7 @@ class KafkaSource(PartitionSource):
         records, trouble = _split(messages)
         if trouble is not None and not records:
             return self._explained(consumer, offset, trouble)
+        self._was_served |= any(one.offset() is not None for one in messages)
         end, epoch = offset, self._leader_epoch
         if trouble is None:
             (position,) = consumer.position([self._place()])
@@ -126,6 +134,9 @@ class KafkaSource(PartitionSource):
         if leader_epoch == _UNKNOWN and self._end == offset:
             leader_epoch = self._leader_epoch
         self._close()
+        # Consumers of brokers that are down would try to connect all the time, each for itself.
+        self._check_topic()
+        self._was_served = False
         self._consumer = self._clients.consumer(self._url, self._queue_bytes_max)
         place = TopicPartition(self._url.topic, self._partition, offset, leader_epoch=leader_epoch)
         self._consumer.assign([place])
@@ -144,7 +155,7 @@ class KafkaSource(PartitionSource):
                 "again; to read the new one, drop the collection and create it again",
             )
         if self._partition not in topic.partitions:
-            raise self._clients.unavailable(
+            raise unreadable(
                 self._url,
                 f"the brokers list {len(topic.partitions)} partitions, without partition "
                 f"{self._partition}; it goes on when they list it again",
@@ -152,7 +163,7 @@ class KafkaSource(PartitionSource):
 
     def _batch(self, consumer: Consumer, offset: int, records: Sequence[Message]) -> RawBatch:
         _, high = consumer.get_watermark_offsets(self._place(), cached=True)
-        batch = empty_batch(offset, source_end=max(high, -1))
+        batch = empty_batch(offset, source_end=max(high, -1) if self._was_served else -1)
         if not records:
             return batch
         values, keys = values_of(records), keys_of(records)
@@ -191,7 +202,7 @@ class KafkaSource(PartitionSource):
         quarantined record instead.
         """
         if trouble.code() != KafkaError._AUTO_OFFSET_RESET:
-            raise self._clients.unavailable(self._url, trouble.str())
+            raise self._clients.failure(self._url, trouble)
         timeout_s = self._clients.settings.timeout_s
         begin, end = consumer.get_watermark_offsets(self._place(), timeout_s, cached=False)
         what = f"partition {self._partition} of the topic {self._url.topic}"
@@ -212,8 +223,8 @@ class KafkaSource(PartitionSource):
         raise AlderError(
             Reason.OUT_OF_RANGE,
             f"{reason}; to go on without them, set kafka.lost_records to quarantine for the "
-            "tailers and start them again; lengthen the retention to keep records until they are "
-            "read",
+            "tailers and start them again, or pause the source and seek to earliest; lengthen the "
+            "retention to keep records until they are read",
         )
 
     def _close(self) -> None:
@@ -228,7 +239,7 @@ def _split(messages: Sequence[Message]) -> tuple[Sequence[Message], KafkaError |
     for message, error in zip(messages, map(Message.error, messages), strict=True):
         if error is None:
             records.append(message)
-        elif error.code() != KafkaError._PARTITION_EOF:
+        elif error.code() not in _HARMLESS:
             return records, error
     return records, None
 

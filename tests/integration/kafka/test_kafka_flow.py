@@ -57,7 +57,7 @@ def fresh(connection: Connection, sql: str) -> list[tuple[object, ...]]:
 
 
 def test_the_lag_of_a_topic_is_told_and_bounds_queries(
-    kafka: KafkaCluster, connection: Connection
+    kafka: KafkaCluster, deployment: Deployment, connection: Connection
 ) -> None:
     topic = kafka.new_topic(2)
     produced_ms = [time.time_ns() // 1_000_000]
@@ -77,7 +77,10 @@ def test_the_lag_of_a_topic_is_told_and_bounds_queries(
     producer.begin_transaction()
     kafka.send(producer, topic, b'{"n": 5}')
     producer.flush(WAIT_S_MAX)
-    assert ends(connection, "lagging") == [(5, 5), (0, 0)], "nobody may read it yet"
+    eventually(lambda: ends(connection, "lagging") == [(5, 6), (0, 0)], "counting what is held")
+    eventually(lambda: lags(connection, "lagging")[0].lag_s > 2, "a lag that grows")
+    assert "lagging/kafka1/0 waits at 5: an open transaction" in alder(deployment, "status")
+    assert values(connection, "lagging") == [*range(5)], "nobody may read it yet"
     producer.commit_transaction(WAIT_S_MAX)
     eventually(lambda: ends(connection, "lagging") == [(7, 7), (0, 0)], "reading on")
     assert fresh(connection, asked) == [(6,)]
@@ -246,6 +249,7 @@ def test_a_broker_that_is_down_for_long_is_waited_for(
         assert used_s < outage_s / 2, "it waits between its tries"
     finally:
         kafka_broker.start()
+    eventually(lambda: not errors(), "noticing the brokers without a new record")
     kafka.produce(topic, numbered(range(300, 700)))
     kafka.produce(topic, numbered(range(1000, 1100)), partition=1)
     eventually(lambda: ends(connection, "outage") == [(700, 700), (100, 100)], "going on")

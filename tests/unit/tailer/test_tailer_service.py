@@ -25,7 +25,6 @@ from alder.catalog.positions import PositionVector
 from alder.catalog.slots import shard_indexes, slots_of_keys, slots_of_offsets, split_evenly
 from alder.errors import AlderError, Reason
 from alder.v1 import common_pb2, quarantine_pb2, tailer_pb2
-from tailer.partition.driver import DROP_FAILURES
 from tailer.partition.reader import PartitionReader
 from tailer.rows.row_builder import RowBuilder, Rows
 from tailer.service import Tailer
@@ -304,7 +303,7 @@ def test_a_defect_stops_one_partition_only_and_is_visible(
     run(main)
 
 
-def test_a_recreated_topic_is_refused() -> None:
+def test_a_recreated_topic_is_refused_until_the_right_one_is_back() -> None:
     async def main() -> None:
         world = World()
         world.log.topic_id = "topic-2"
@@ -317,9 +316,10 @@ def test_a_recreated_topic_is_refused() -> None:
 
             await until(is_refused)
             reads = world.log.reads
-            await asyncio.sleep(5 * FAST.retry_delay_s_max)
-            assert world.log.reads == reads
-        assert world.rows() == []
+            await until(lambda: world.log.reads > reads + 3)
+            assert world.rows() == []
+            world.log.topic_id = "topic-1"
+            await until(lambda: world.reached("log", 0, 10))
 
     run(main)
 
@@ -413,22 +413,6 @@ def test_a_source_without_any_file_says_so_until_there_is_one(tmp_path: Path) ->
             await until(lambda: equals(errors(), ""))
 
     run(main)
-
-
-@pytest.mark.parametrize("failures", [1, DROP_FAILURES, DROP_FAILURES + 1])
-def test_a_topic_that_is_gone_is_told_only_where_its_collection_stays(
-    failures: int, caplog: pytest.LogCaptureFixture
-) -> None:
-    async def main() -> None:
-        world = World()
-        world.log.gone = failures
-        async with world.running():
-            world.log.add(*documents(0, 10))
-            await until(lambda: world.reached("log", 0, 10))
-
-    run(main)
-    told = [message for message in caplog.messages if "there is no such topic" in message]
-    assert len(told) == (failures > DROP_FAILURES)
 
 
 def test_a_dropped_collection_is_not_read_any_more() -> None:

@@ -193,7 +193,8 @@ def test_sources_are_paused_sought_and_resumed(server: tuple[str, Model], model:
         "kafka1/0: nothing is skipped"
         in run(server, "source", "gh", "seek", "kafka1", "earliest", "--yes").stdout
     )
-    assert "paused, 1,000 skipped" not in run(server, "status").stdout
+    rows = [" ".join(line.split()) for line in run(server, "status").stdout.splitlines()]
+    assert "gh kafka1 ? ? ? ? paused, 1,000 skipped" in rows
     assert run(server, "source", "gh", "resume").stdout == "resumed all sources of gh\n"
     asked = [one for one in model.requests if isinstance(one, catalog_pb2.ChangeSourcesRequest)]
     assert [one.paused for one in asked if one.HasField("paused")] == [True, False]

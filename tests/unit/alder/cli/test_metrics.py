@@ -71,6 +71,8 @@ def test_partitions_are_told_and_what_is_not_known_is_left_out() -> None:
         ("alder_tailer_applied_timestamp_seconds", "kafka1"): 1.5,
         ("alder_tailer_stalled", "kafka1"): 0.0,
         ("alder_tailer_stalled", "file1"): 1.0,
+        ("alder_tailer_state", "kafka1"): 1.0,
+        ("alder_tailer_state", "file1"): 1.0,
         ("alder_tailer_held_bytes", "kafka1"): 40.0,
         ("alder_tailer_held_bytes", "file1"): 0.0,
         ("alder_tailer_records_total", "kafka1"): 8.0,

@@ -1,0 +1,127 @@
+"""The table of sources in ``alder status``: how far behind each is, and in what state."""
+
+from collections import defaultdict
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field
+from datetime import datetime, timedelta
+from typing import Final
+
+from alder.catalog.model import LOG_SOURCE, Source
+from alder.cli.options import print_table
+from alder.client import ClusterStatus, PartitionLag
+from alder.contract.source_state import WHOLE_SOURCE, State
+
+EPOCH: Final = datetime(1970, 1, 1)
+UNKNOWN: Final = "?"
+
+
+@dataclass(slots=True)
+class Row:
+    """A source, or one of its partitions."""
+
+    source: str
+    is_topic: bool = False
+    lags: list[PartitionLag] = field(default_factory=list)
+    states: set[State] = field(default_factory=set)
+    skipped: int = 0
+
+    @property
+    def has_known_end(self) -> bool:
+        """False if there may be more records than are counted."""
+        if self.is_topic and State.STALLED in self.states:
+            return False
+        return bool(self.lags) and all(one.end_offset is not None for one in self.lags)
+
+    @property
+    def is_unused_log(self) -> bool:
+        """True for a log to which nothing was ever appended, and with which all is well."""
+        is_empty = all(one.end_offset == one.next_offset == 0 for one in self.lags)
+        return self.source == LOG_SOURCE and is_empty and self.states <= {State.READING}
+
+
+def source_rows(state: ClusterStatus, by_partition: bool) -> Mapping[str, list[Row]]:
+    """The rows of each collection, also for sources of which no partition is known yet."""
+    rows: dict[tuple[str, str, int], Row] = {}
+
+    def row(collection: str, source: str, partition: int) -> Row:
+        key = (collection, source, partition if by_partition else WHOLE_SOURCE)
+        return rows.setdefault(key, Row(source))
+
+    replaced: set[tuple[str, str, int]] = set()
+    for name, collection in state.catalog.collections.items():
+        for source in collection.sources:
+            current = _skipped(source)
+            numbers = {one.partition for one in source.partitions}
+            replaced.update((name, source.name, number) for number in numbers - current.keys())
+            for number, skipped in current.items():
+                found = row(name, source.name, number)
+                found.is_topic = source.is_topic
+                found.skipped += skipped
+                found.states.update([State.PAUSED] * source.paused)
+    for lag in state.lags:
+        key = (lag.collection, lag.source, lag.partition)
+        if lag.partition != WHOLE_SOURCE and key not in replaced:
+            row(*key).lags.append(lag)
+    for one in state.progress():
+        row(one.collection, one.source, one.partition).states.add(one.state)
+    by_collection = defaultdict(list)
+    for key in sorted(rows):
+        by_collection[key[0]].append(rows[key])
+    return by_collection
+
+
+def behind(rows: Sequence[Row]) -> str:
+    """The records that are known to be missing. It says 0 only where that is certain."""
+    count = sum(lag.lag_records for row in rows for lag in row.lags)
+    return f"{count:,}" if count or all(row.has_known_end for row in rows) else UNKNOWN
+
+
+def print_sources(rows: Mapping[str, list[Row]], by_partition: bool) -> None:
+    """Prints the table."""
+    numbers = ("partition" if by_partition else "partitions", "behind", "lag")
+    print_table(
+        ("collection", "source", *numbers, "newest record", "state"),
+        (
+            (collection, *_cells(row, by_partition))
+            for collection, own in rows.items()
+            for row in _shown(own)
+        ),
+        right=numbers,
+    )
+
+
+def _skipped(source: Source) -> dict[int, int]:
+    """How many offsets are skipped in each partition that is read."""
+    counts = {
+        one.partition: sum(span.end - span.begin for span in one.skipped)
+        for one in source.current_partitions
+    }
+    return counts or {WHOLE_SOURCE: 0}
+
+
+def _shown(rows: list[Row]) -> list[Row]:
+    """Leaves out the log of a collection that reads elsewhere."""
+    used = [row for row in rows if not row.is_unused_log]
+    return used if used and all(row.source != LOG_SOURCE for row in used) else rows
+
+
+def _cells(row: Row, by_partition: bool) -> tuple[object, ...]:
+    number: object = UNKNOWN
+    if row.lags:
+        number = row.lags[0].partition if by_partition else len(row.lags)
+    words = [*sorted(row.states - {State.READING})]
+    state = ", ".join([*words, f"{row.skipped:,} skipped"] if row.skipped else words)
+    return row.source, number, behind([row]), _lag(row.lags), _newest(row.lags), state
+
+
+def _lag(lags: Sequence[PartitionLag]) -> str:
+    known = [one.lag_s for one in lags if one.lag_s is not None]
+    return f"{max(known):,.1f} s" if known and len(known) == len(lags) else UNKNOWN
+
+
+def _newest(lags: Sequence[PartitionLag]) -> str:
+    times_us = [one.applied_log_time_us for one in lags if one.applied_log_time_us is not None]
+    if not times_us:
+        return UNKNOWN
+    moment = EPOCH + timedelta(microseconds=max(times_us))
+    return moment.isoformat(" ", "milliseconds")

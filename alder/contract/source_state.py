@@ -1,0 +1,81 @@
+"""What state a partition of a source is in, by its tailer's report, and how that is put in words.
+
+``alder status``, the metrics and the tailers' logs all take it from here, so they agree.
+"""
+
+import enum
+import re
+from collections.abc import Iterable
+from dataclasses import dataclass
+from typing import Final, Protocol
+
+WHOLE_SOURCE: Final = -1
+"""The partition in a report about a source itself, such as a topic that does not exist."""
+_DETAILS: Final = re.compile(r" ?\(.*\)|(?<![\w./-])\d+", re.DOTALL)
+"""What differs between partitions and attempts: numbers, and what a library says in brackets."""
+_HELD: Final = "an open transaction holds later records back until its producer commits or aborts"
+
+
+class State(enum.StrEnum):
+    """``HELD``: by an open transaction. ``STALLED``: by an error."""
+
+    READING = "reading"
+    PAUSED = "paused"
+    HELD = "held"
+    STALLED = "stalled"
+
+
+class Report(Protocol):
+    """Fields of ``PartitionProgress`` (``tailer.proto``)."""
+
+    @property
+    def collection(self) -> str: ...
+    @property
+    def source(self) -> str: ...
+    @property
+    def partition(self) -> int: ...
+    @property
+    def next_offset(self) -> int: ...
+    @property
+    def error(self) -> str: ...
+    @property
+    def paused(self) -> bool: ...
+    @property
+    def at_open_transaction(self) -> bool: ...
+
+
+def state_of(report: Report) -> State:
+    """The state of a partition."""
+    if report.paused:
+        return State.PAUSED
+    if report.error:
+        return State.STALLED
+    return State.HELD if report.at_open_transaction else State.READING
+
+
+@dataclass(frozen=True, slots=True)
+class Cause:
+    """Why partitions of a source don't go on; equal for all that have the same problem."""
+
+    collection: str
+    source: str
+    text: str
+
+
+def problems(reports: Iterable[Report]) -> dict[Cause, str]:
+    """One line for each source and cause, about all partitions that are held or stalled by it."""
+    groups: dict[Cause, list[Report]] = {}
+    for one in sorted(reports, key=lambda one: (one.collection, one.source, one.partition)):
+        if state_of(one) in {State.HELD, State.STALLED}:
+            cause = Cause(one.collection, one.source, _DETAILS.sub("", one.error))
+            groups.setdefault(cause, []).append(one)
+    return {cause: _line(group[0], len(group) - 1) for cause, group in groups.items()}
+
+
+def _line(first: Report, others: int) -> str:
+    source = f"{first.collection}/{first.source}"
+    if first.partition == WHOLE_SOURCE:
+        return f"{source}: {first.error}"
+    verb = "stands still" if first.error else "waits"
+    more = f", like {others:,} more partition{'s' * (others > 1)}" if others else ""
+    return f"{source}/{first.partition} {verb} at {first.next_offset}{more}: {first.error or _HELD}"

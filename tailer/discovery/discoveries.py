@@ -1,0 +1,79 @@
+"""Runs the discovery of each source for which a tailer is responsible."""
+
+import asyncio
+import logging
+from collections.abc import Callable, Container, Coroutine, Mapping
+
+from alder.catalog.model import Collection, Source
+from alder.contract.interfaces import CatalogClient
+from alder.v1 import tailer_pb2
+from tailer.discovery.files import Discovery
+from tailer.discovery.topics import TopicDiscovery
+from tailer.settings import TailerSettings
+from tailer.sources.kafka.clients import KafkaClients
+
+logger = logging.getLogger(__name__)
+DiscoveryId = tuple[int, str]
+"""The id of a collection, and the name of its source."""
+Start = Callable[[int, Coroutine[None, None, None]], asyncio.Task[None]]
+
+
+class Discoveries:
+    """For one event loop."""
+
+    def __init__(
+        self, catalog: CatalogClient, kafka: KafkaClients, settings: TailerSettings, start: Start
+    ) -> None:
+        """``start`` makes a task of work for the collection with an id."""
+        self._catalog = catalog
+        self._kafka = kafka
+        self._settings = settings
+        self._start = start
+        self._running: dict[DiscoveryId, tuple[Discovery | TopicDiscovery, asyncio.Task[None]]] = {}
+
+    def follow(
+        self, changed: Container[int], wanted: Mapping[DiscoveryId, tuple[Collection, Source]]
+    ) -> None:
+        """Replaces the sources of the collections that have changed."""
+        for key in [key for key in self._running if key[0] in changed]:
+            discovery, task = self._running[key]
+            if task.done() and not task.cancelled():
+                logger.error(
+                    "the listing of %s/%s failed and is started again",
+                    discovery.collection,
+                    key[1],
+                    exc_info=task.exception(),
+                )
+            if key not in wanted or wanted[key][0].name != discovery.collection or task.done():
+                task.cancel()
+                del self._running[key]
+        for key, (collection, source) in wanted.items():
+            if key in self._running:
+                self._running[key][0].source = source
+                continue
+            given = self._catalog, collection.name, source, self._settings
+            made = TopicDiscovery(*given, self._kafka) if source.is_topic else Discovery(*given)
+            self._running[key] = made, self._start(key[0], made.run())
+
+    def reports(self) -> list[tailer_pb2.PartitionProgress]:
+        """The errors that were met."""
+        return [
+            tailer_pb2.PartitionProgress(
+                collection=discovery.collection,
+                source=discovery.source.name,
+                partition=number,
+                end_offset=-1,
+                error=error,
+                paused=discovery.source.paused,
+            )
+            for discovery, _ in self._running.values()
+            for number, error in discovery.errors.items()
+        ]
+
+    async def close(self) -> None:
+        """Stops all."""
+        tasks = [task for _, task in self._running.values()]
+        self._running.clear()
+        for task in tasks:
+            task.cancel()
+        await asyncio.gather(*tasks, return_exceptions=True)
