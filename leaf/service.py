@@ -13,11 +13,13 @@ from concurrent.futures import Executor, ThreadPoolExecutor
 from functools import partial
 from pathlib import Path
 
+from alder.backup.checkpoints import Checkpoints
 from alder.contract.fragment_answer import FragmentAnswer, Take
 from alder.contract.interfaces import MakeDocumentColumns
 from alder.contract.push import PushFields
 from alder.runtime.lanes import Workers
 from alder.v1 import common_pb2, leaf_pb2, quarantine_pb2
+from leaf.calls.checkpoint import CheckpointCalls
 from leaf.calls.fragment import FragmentCalls, fragment_tools
 from leaf.calls.index_check import IndexCheckCalls
 from leaf.calls.proof import ProofCalls
@@ -117,11 +119,14 @@ class Leaf:
         )
         self._index_checks = IndexCheckCalls(shards, readiness, repair, queries, tools, settings)
         self.prover = ProofCalls(shards, readiness, repair, queries, tools)
+        copies = CheckpointCalls(shards, readiness, self._maintenance_threads)
+        self.checkpoints = Checkpoints(self._directory, copies.take)
 
     async def start(self) -> None:
         """Opens the shards that the snapshot places here, and follows it from now on."""
         self._directory.mkdir(parents=True, exist_ok=True)
         self._workers.remove_leftovers()
+        await self.checkpoints.start()
         warm_up_run = self._query_threads.submit(warm_up, self._tools)
         await self._shards.follow(self._follower.snapshot)
         await asyncio.wrap_future(warm_up_run)
@@ -167,6 +172,7 @@ class Leaf:
         await self._view_partials.drain()
         await self._maintenance.drain()
         await self._repair.drain()
+        await self.checkpoints.close()
         await self._shards.close()
         self._workers.close()
         for pool in (self._apply_threads, self._query_threads, self._maintenance_threads):

@@ -5,8 +5,10 @@ from pathlib import Path
 from typing import Final
 
 from aggregator.service import Aggregator, AggregatorSettings
+from alder.backup.checkpoints import CheckpointRouter
 from alder.cli.server.parts import (
     CATALOG,
+    CHECKPOINTS,
     LOG,
     PROOF,
     QUERY,
@@ -19,6 +21,8 @@ from alder.cli.server.parts import (
 )
 from alder.cluster.membership import Directory
 from alder.config import NodeConfig, settings_from
+from alder.contract.checkpoints import CONTROLLER
+from alder.rpc.clients import checkpoint_client, open_channel
 from alder.v1 import catalog_pb2
 
 SPILL: Final = "spill"
@@ -42,7 +46,18 @@ async def aggregator_node(stack: AsyncExitStack, config: NodeConfig) -> str:
     )
     await start(stack, aggregator.start, aggregator.close)
     await metrics(stack, config)
-    services = {QUERY: aggregator, PROOF: aggregator.prover, LOG: log, CATALOG: catalog}
+    # A connection of its own, so that appends do not wait behind the chunks of a backup.
+    control = checkpoint_client(await stack.enter_async_context(open_channel(config.controller)))
+    checkpoints = CheckpointRouter(
+        lambda node_id: control if node_id == CONTROLLER else directory.checkpoints(node_id)
+    )
+    services = {
+        QUERY: aggregator,
+        PROOF: aggregator.prover,
+        LOG: log,
+        CATALOG: catalog,
+        CHECKPOINTS: checkpoints,
+    }
     address = await serve(stack, config.listen, services)
     await announce(stack, catalog, config, catalog_pb2.NODE_ROLE_AGGREGATOR, address)
     return f"alder aggregator {config.node_id} ready on {address}"

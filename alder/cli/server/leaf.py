@@ -3,6 +3,7 @@
 from contextlib import AsyncExitStack
 
 from alder.cli.server.parts import (
+    CHECKPOINTS,
     LEAF,
     PROOF,
     announce,
@@ -44,7 +45,8 @@ async def leaf_node(stack: AsyncExitStack, config: NodeConfig) -> str:
     )
     await start(stack, leaf.start, leaf.close)
     await metrics(stack, config)
-    address = await serve(stack, config.listen, {LEAF: leaf, PROOF: leaf.prover})
+    services = {LEAF: leaf, PROOF: leaf.prover, CHECKPOINTS: leaf.checkpoints}
+    address = await serve(stack, config.listen, services)
     await announce(
         stack, catalog, config, catalog_pb2.NODE_ROLE_LEAF, address, generation=leaf.generation
     )

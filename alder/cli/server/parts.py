@@ -20,7 +20,7 @@ from alder.contract.interfaces import CatalogClient, LogClient, TailerClient
 from alder.errors import AlderError, Reason
 from alder.rpc.clients import catalog_client, log_client, open_channel
 from alder.rpc.server import Server
-from alder.v1 import catalog_pb2, leaf_pb2, log_pb2, proof_pb2, query_pb2, tailer_pb2
+from alder.v1 import backup_pb2, catalog_pb2, leaf_pb2, log_pb2, proof_pb2, query_pb2, tailer_pb2
 
 GRACE_S: Final = 5.0
 SNAPSHOT_S_MAX: Final = 120.0
@@ -31,6 +31,7 @@ CATALOG: Final = catalog_pb2.DESCRIPTOR.services_by_name["Catalog"]
 LEAF: Final = leaf_pb2.DESCRIPTOR.services_by_name["Leaf"]
 TAILER: Final = tailer_pb2.DESCRIPTOR.services_by_name["Tailer"]
 PROOF: Final = proof_pb2.DESCRIPTOR.services_by_name["Proof"]
+CHECKPOINTS: Final = backup_pb2.DESCRIPTOR.services_by_name["Checkpoints"]
 
 
 def controller_clients(

@@ -10,7 +10,7 @@ import grpc.aio
 
 from aggregator.service import Aggregator
 from alder.cli.server.aggregator import SPILL
-from alder.cli.server.parts import CATALOG, LOG, PROOF, QUERY, follow, serve, start
+from alder.cli.server.parts import CATALOG, CHECKPOINTS, LOG, PROOF, QUERY, follow, serve, start
 from alder.cli.server.standalone import TAILER_ID, Standalone, remove_leftovers
 from alder.cluster.membership import CatalogFollower, Directory
 from alder.errors import AlderError, Reason, Unreachable
@@ -76,7 +76,13 @@ async def query_process(
     await start(stack, aggregator.start, aggregator.close)
     await serve(stack, siblings.address(name), {QUERY: aggregator})
     queries = CaughtUp(aggregator, leaves, follower, siblings.watermark, number)
-    services = {QUERY: queries, PROOF: aggregator.prover, LOG: log, CATALOG: catalog}
+    services = {
+        QUERY: queries,
+        PROOF: aggregator.prover,
+        LOG: log,
+        CATALOG: catalog,
+        CHECKPOINTS: clients.checkpoint_client(siblings.channel(stack, APPLYING)),
+    }
     await serve(stack, server.listen, services, shared_port=True)
     return name
 

@@ -12,7 +12,7 @@ from functools import partial
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
-from alder.cli.server.parts import CATALOG, LEAF, LOG, PROOF, TAILER, serve, start
+from alder.cli.server.parts import CATALOG, CHECKPOINTS, LEAF, LOG, PROOF, TAILER, serve, start
 from alder.cli.server.query_process import APPLYING, UPDATES, Siblings, query_process
 from alder.cli.server.shares import share_of
 from alder.cli.server.standalone import Standalone, ingest_parts, remove_leftovers
@@ -66,6 +66,7 @@ async def _applying_process(server: Standalone, siblings: Siblings, stack: Async
         )
     services = {
         LOG: parts.log,
+        CHECKPOINTS: parts.checkpoints,
         CATALOG: wrapped(parts.controller, telling),
         TAILER: wrapped(parts.tailer, telling),
     }

@@ -11,14 +11,16 @@ from pathlib import Path
 from typing import Final
 
 from aggregator.service import Aggregator, AggregatorSettings
+from alder.backup.checkpoints import CheckpointRouter
 from alder.catalog.model import Node
 from alder.cli.server.aggregator import SPILL
-from alder.cli.server.controller import control_plane
+from alder.cli.server.controller import control_checkpoints, control_plane
 from alder.cli.server.metrics import serve_metrics
-from alder.cli.server.parts import CATALOG, LOG, PROOF, QUERY, follow, serve, start
+from alder.cli.server.parts import CATALOG, CHECKPOINTS, LOG, PROOF, QUERY, follow, serve, start
 from alder.cluster.lease import Lease
 from alder.cluster.membership import CatalogFollower, Directory
 from alder.cluster.source_reach import TailersReach
+from alder.contract.checkpoints import CONTROLLER
 from alder.contract.interfaces import CatalogClient
 from alder.v1 import catalog_pb2
 from controller.log import EmbeddedLog, InProcessLogReader, LogSettings
@@ -77,6 +79,7 @@ class IngestParts:
     directory: Directory
     leaves: Mapping[str, Leaf]
     tailer: Tailer
+    checkpoints: CheckpointRouter
 
 
 async def standalone(server: Standalone, stack: AsyncExitStack) -> str:
@@ -93,7 +96,13 @@ async def standalone(server: Standalone, stack: AsyncExitStack) -> str:
         spill=server.data / SPILL,
     )
     await start(stack, aggregator.start, aggregator.close)
-    services = {QUERY: aggregator, PROOF: aggregator.prover, LOG: log, CATALOG: catalog}
+    services = {
+        QUERY: aggregator,
+        PROOF: aggregator.prover,
+        LOG: log,
+        CATALOG: catalog,
+        CHECKPOINTS: parts.checkpoints,
+    }
     address = await serve(stack, server.listen, services)
     stack.push_async_callback(catalog.drain)
     return server.ready_line(address)
@@ -124,6 +133,7 @@ async def ingest_parts(stack: AsyncExitStack, server: Standalone) -> IngestParts
         directory.add_leaf(node.node_id, leaf, leaf.prover)
         await start(stack, leaf.start, leaf.close)
         await follow(stack, catalog, replace(node, generation=leaf.generation))
+    await controller.guard_log(log, directory)
     node = Node(TAILER_ID, catalog_pb2.NODE_ROLE_TAILER, "")
     lease = Lease()
     near = InProcessLogReader(log)
@@ -132,7 +142,10 @@ async def ingest_parts(stack: AsyncExitStack, server: Standalone) -> IngestParts
     await start(stack, tailer.start, tailer.close)
     await follow(stack, catalog, node, lease)
     await serve_metrics(stack, server.listen.rpartition(":")[0], server.metrics_port, [tailer])
-    return IngestParts(controller, log, follower, directory, leaves, tailer)
+    nodes = {name: leaf.checkpoints for name, leaf in leaves.items()}
+    nodes[CONTROLLER] = await control_checkpoints(stack, data, controller, log)
+    checkpoints = CheckpointRouter(nodes.get)
+    return IngestParts(controller, log, follower, directory, leaves, tailer, checkpoints)
 
 
 def remove_leftovers(data: Path, process: str = "") -> None:

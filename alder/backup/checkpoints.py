@@ -1,0 +1,189 @@
+"""The checkpoints of one node: takes them, hashes their files, and hands out their chunks.
+
+A checkpoint is a directory of hard links to a store's files. It keeps their room on the disk in
+use, so it lasts only as long as the call that asked for it.
+"""
+
+import asyncio
+import hashlib
+import secrets
+import shutil
+from collections.abc import AsyncGenerator, Callable, Coroutine, Iterator
+from contextlib import contextmanager
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import Any, Final
+
+from alder.contract.checkpoints import CheckpointClient
+from alder.errors import AlderError, Reason
+from alder.v1.backup_pb2 import (
+    Checkpoint,
+    CheckpointPart,
+    FileChunk,
+    HoldCheckpointRequest,
+    HoldCheckpointResponse,
+    ReadChunkRequest,
+    ReadChunkResponse,
+)
+
+CHECKPOINTS: Final = "checkpoints"
+"""The folder in a node's directory."""
+CHUNK_BYTES: Final = 4 << 20
+"""Small enough for one message and one request to a store, so that nothing is sent in parts."""
+HELD_MAX: Final = 4
+
+Take = Callable[[HoldCheckpointRequest, Path], Coroutine[Any, Any, Checkpoint]]
+"""Puts the parts of a checkpoint into a directory, and says which they are."""
+_Hashes = dict[tuple[str, int, int, int], list[FileChunk]]
+"""The chunks of files, by name, inode, size and time. All hard links to a file share these."""
+
+
+@dataclass(slots=True)
+class _Held:
+    directory: Path
+    hashes: _Hashes = field(default_factory=dict)
+    places: dict[str, tuple[Path, int]] = field(default_factory=dict)
+    """The file and the offset of each chunk."""
+
+
+class Checkpoints:
+    """Implements :class:`alder.contract.checkpoints.CheckpointClient` for a node."""
+
+    def __init__(self, directory: Path, take: Take) -> None:
+        """``directory`` is the node's own."""
+        self._directory = directory / CHECKPOINTS
+        self._take = take
+        self._run = secrets.token_hex(8)
+        self._held: dict[str, _Held] = {}
+        self._hashes: _Hashes = {}
+        self._removals: set[asyncio.Task[None]] = set()
+
+    async def start(self) -> None:
+        """Removes what a killed process left."""
+        await asyncio.to_thread(shutil.rmtree, self._directory, ignore_errors=True)
+
+    async def close(self) -> None:
+        """Waits until the checkpoints of calls that have ended are removed."""
+        await asyncio.gather(*self._removals)
+
+    async def hold(
+        self, request: HoldCheckpointRequest, timeout_s: float | None = None
+    ) -> AsyncGenerator[HoldCheckpointResponse, None]:
+        """Takes a checkpoint, describes it, and keeps it until the call ends.
+
+        Raises AlderError: OVERLOADED, UNAVAILABLE, and why a store can't be copied.
+        """
+        if len(self._held) >= HELD_MAX:
+            raise AlderError(
+                Reason.OVERLOADED,
+                f"{HELD_MAX} backups are being taken, the limit; try again when one has ended",
+            )
+        name = secrets.token_hex(8)
+        held = self._held[name] = _Held(self._directory / name)
+        taking = asyncio.create_task(self._taken(request, held.directory))
+        try:
+            with self._disk_errors():
+                checkpoint = await asyncio.shield(taking)
+                checkpoint.checkpoint_id, checkpoint.run = name, self._run
+                yield HoldCheckpointResponse(checkpoint=checkpoint)
+                for part in checkpoint.parts:
+                    listed = await asyncio.to_thread(self._with_files, held, part)
+                    if part == checkpoint.parts[-1]:
+                        self._hashes = held.hashes
+                    yield HoldCheckpointResponse(part=listed)
+            await asyncio.Future()
+        finally:
+            removal = asyncio.create_task(self._remove(name, taking))
+            self._removals.add(removal)
+            removal.add_done_callback(self._removals.discard)
+
+    async def read_chunk(
+        self, request: ReadChunkRequest, timeout_s: float | None = None
+    ) -> ReadChunkResponse:
+        """Raises AlderError(UNAVAILABLE) unless a checkpoint that is held has this chunk."""
+        held = self._held.get(request.checkpoint_id)
+        if held is None or request.sha256 not in held.places:
+            raise AlderError(
+                Reason.UNAVAILABLE,
+                "no checkpoint has this chunk any more: the node was started again, or the "
+                "connection to it broke; take the backup again",
+            )
+        with self._disk_errors():
+            data = await asyncio.to_thread(_chunk_at, *held.places[request.sha256])
+        return ReadChunkResponse(data=data)
+
+    async def _taken(self, request: HoldCheckpointRequest, directory: Path) -> Checkpoint:
+        await asyncio.to_thread(directory.mkdir, parents=True)
+        return await self._take(request, directory)
+
+    async def _remove(self, name: str, taking: asyncio.Task[Checkpoint]) -> None:
+        # A thread that still takes the checkpoint would add files after their removal.
+        await asyncio.gather(taking, return_exceptions=True)
+        await asyncio.to_thread(shutil.rmtree, self._held.pop(name).directory, ignore_errors=True)
+
+    def _with_files(self, held: _Held, part: CheckpointPart) -> CheckpointPart:
+        listed = CheckpointPart()
+        listed.CopyFrom(part)
+        for path in sorted(filter(Path.is_file, (held.directory / part.directory).iterdir())):
+            status = path.stat()
+            key = path.name, status.st_ino, status.st_size, status.st_mtime_ns
+            chunks = self._hashes.get(key) or _chunks_of(path)
+            # The inode of a copied file is free for another one once the checkpoint is removed.
+            if status.st_nlink > 1:
+                held.hashes[key] = chunks
+            for number, chunk in enumerate(chunks):
+                held.places[chunk.sha256] = path, number * CHUNK_BYTES
+            listed.files.add(name=path.name, chunks=chunks)
+        return listed
+
+    @contextmanager
+    def _disk_errors(self) -> Iterator[None]:
+        try:
+            yield
+        except OSError as error:
+            raise AlderError(
+                Reason.UNAVAILABLE,
+                f"a checkpoint in {self._directory} failed ({error.strerror}); check the server's "
+                "disk, and take the backup again",
+            ) from error
+
+
+@dataclass(frozen=True, slots=True)
+class CheckpointRouter:
+    """Passes each call on to the node that it names. ``node`` gives None for an unknown one."""
+
+    node: Callable[[str], CheckpointClient | None]
+
+    def hold(
+        self, request: HoldCheckpointRequest, timeout_s: float | None = None
+    ) -> AsyncGenerator[HoldCheckpointResponse, None]:
+        """As :meth:`Checkpoints.hold`."""
+        return self._named(request.node_id).hold(request, timeout_s)
+
+    async def read_chunk(
+        self, request: ReadChunkRequest, timeout_s: float | None = None
+    ) -> ReadChunkResponse:
+        """As :meth:`Checkpoints.read_chunk`."""
+        return await self._named(request.node_id).read_chunk(request, timeout_s)
+
+    def _named(self, node_id: str) -> CheckpointClient:
+        found = self.node(node_id)
+        if found is None:
+            raise AlderError(Reason.UNAVAILABLE, f"this server runs no {node_id}; see alder status")
+        return found
+
+
+def chunk_of(data: bytes) -> FileChunk:
+    """The name and the size of the chunk with these bytes."""
+    return FileChunk(sha256=hashlib.sha256(data).hexdigest(), size_bytes=len(data))
+
+
+def _chunks_of(path: Path) -> list[FileChunk]:
+    with path.open("rb") as file:
+        return [chunk_of(data) for data in iter(lambda: file.read(CHUNK_BYTES), b"")]
+
+
+def _chunk_at(path: Path, offset: int) -> bytes:
+    with path.open("rb") as file:
+        file.seek(offset)
+        return file.read(CHUNK_BYTES)

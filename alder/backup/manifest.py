@@ -1,0 +1,89 @@
+"""The manifest of a backup as it is stored: JSON with a version and a checksum. Without I/O."""
+
+import hashlib
+import re
+from collections.abc import Iterable, Iterator
+from typing import Final
+from urllib.parse import quote
+
+import orjson
+from google.protobuf import json_format
+
+from alder.backup.checkpoints import CHECKPOINTS
+from alder.errors import AlderError, Reason
+from alder.v1.backup_pb2 import BackupManifest, CheckpointPart, FileChunk
+
+BACKUP_FORMAT: Final = 1
+LOG: Final = "log"
+CATALOG: Final = "catalog"
+CATALOG_FILE: Final = "catalog.sqlite"
+RESTORING: Final = "restoring"
+"""The folder in which a restore builds. No server starts on a directory that has it."""
+_TAKEN: Final = frozenset({LOG, CATALOG, CATALOG_FILE, RESTORING, CHECKPOINTS, ".", ".."})
+_NAME: Final = re.compile(r"(?!\.\.?\Z)[^/\0]+")
+_SHA256: Final = re.compile(r"[0-9a-f]{64}")
+
+
+def encode(manifest: BackupManifest) -> bytes:
+    """The bytes to store."""
+    content = json_format.MessageToDict(manifest, preserving_proto_field_name=True)
+    return orjson.dumps({"format": BACKUP_FORMAT, "sha256": _checksum(content), "backup": content})
+
+
+def decode(data: bytes, where: str) -> BackupManifest:
+    """The inverse of :func:`encode`. Raises AlderError(CORRUPT, UNSUPPORTED)."""
+    try:
+        stored = orjson.loads(data)
+        if stored["format"] > BACKUP_FORMAT:
+            raise AlderError(
+                Reason.UNSUPPORTED,
+                f"{where} has the format {stored['format']}, and this version of Alder reads "
+                f"{BACKUP_FORMAT}; use the version that wrote it",
+            )
+        if stored["sha256"] != _checksum(stored["backup"]):
+            raise ValueError("its checksum is wrong")
+        manifest = BackupManifest()
+        json_format.ParseDict(stored["backup"], manifest, ignore_unknown_fields=True)
+        _check_names(manifest)
+    except (ValueError, KeyError, TypeError, json_format.ParseError) as error:
+        raise AlderError(
+            Reason.CORRUPT, f"{where} is damaged ({error}); use another backup"
+        ) from error
+    return manifest
+
+
+def leaf_folder(node_id: str) -> str:
+    """The folder of a leaf in a restored directory: its id, wherever that can name one."""
+    name = quote(node_id, safe=":@+")
+    return f"leaf={name}" if name in _TAKEN else name
+
+
+def owner(part: CheckpointPart) -> str:
+    """What a part of a manifest belongs to: the log, the catalog or the folder of a leaf."""
+    return part.directory.partition("/")[0] or CATALOG
+
+
+def chunks_of(parts: Iterable[CheckpointPart]) -> Iterator[FileChunk]:
+    """The chunks of all files."""
+    return (chunk for part in parts for file in part.files for chunk in file.chunks)
+
+
+def size_bytes(parts: Iterable[CheckpointPart]) -> int:
+    """The size of all files."""
+    return sum(chunk.size_bytes for chunk in chunks_of(parts))
+
+
+def _checksum(content: object) -> str:
+    return hashlib.sha256(orjson.dumps(content, option=orjson.OPT_SORT_KEYS)).hexdigest()
+
+
+def _check_names(manifest: BackupManifest) -> None:
+    """Whoever can write to a store must not make a restore read or write anywhere else."""
+    for part in manifest.parts:
+        folders = part.directory.split("/") if part.directory else []
+        for name in (*folders, *(file.name for file in part.files)):
+            if not _NAME.fullmatch(name):
+                raise ValueError(f"{name!r} can't name a file")
+    for chunk in chunks_of(manifest.parts):
+        if not _SHA256.fullmatch(chunk.sha256):
+            raise ValueError(f"{chunk.sha256!r} can't name a chunk")

@@ -1,0 +1,126 @@
+"""Chooses what to restore: which parts of which backups, and where the log ends. Without I/O."""
+
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import dataclass
+
+from alder.backup.manifest import owner
+from alder.catalog.positions import EVERY_COLLECTION, PositionVector
+from alder.errors import AlderError, Reason
+from alder.v1.backup_pb2 import BackupManifest, CheckpointPart
+
+
+@dataclass(frozen=True, slots=True)
+class Plan:
+    """What to restore of a backup.
+
+    ``owners``: the log, the catalog and the leaves that are restored; ``whole`` if that is all of
+    them. ``ends``: where the log of each topic ends afterwards; ``cut``: the topics for which that
+    is earlier than in the backup. ``left_out``: the shards that have to be filled again.
+    """
+
+    backup: BackupManifest
+    owners: Sequence[str]
+    whole: bool
+    parts: Sequence[CheckpointPart]
+    ends: Mapping[str, PositionVector]
+    cut: Sequence[str]
+    left_out: Sequence[CheckpointPart]
+
+
+def plan_of(
+    backup: BackupManifest,
+    only: Sequence[str],
+    to: Mapping[str, PositionVector],
+    earlier: Iterable[BackupManifest],
+) -> Plan:
+    """The plan for these owners (none: all), with the logs in ``to`` cut at these positions.
+
+    ``earlier`` are the backups before it, the newest first; they are read only as far as needed.
+    Raises AlderError(INVALID_ARGUMENT, OUT_OF_RANGE).
+    """
+    known = sorted({owner(part) for part in backup.parts})
+    if unknown := sorted({*only} - {*known}):
+        raise _invalid(backup, f"has no {unknown[0]!r}; it has {', '.join(known)}")
+    owners = sorted({*only}) or known
+    whole_ends = log_ends(backup)
+    ends = whole_ends | dict(_end_at(backup, name, at) for name, at in to.items())
+    parts = {part.directory: part for part in backup.parts if owner(part) in owners}
+    past = {
+        directory: parts.pop(directory)
+        for directory, part in list(parts.items())
+        if part.topic and is_past(part, ends[part.topic])
+    }
+    parts |= _earlier_copies(backup, past, ends, earlier)
+    left_out = [part for directory, part in past.items() if directory not in parts]
+    for part in left_out:
+        begin = PositionVector.from_proto(backup.topics[part.topic].begin)
+        if any(begin.offsets.values()):
+            raise AlderError(
+                Reason.OUT_OF_RANGE,
+                f"no backup has {part.directory} as it was before {ends[part.topic]}, and the log "
+                f"begins at {begin}, too late to fill it; choose an earlier backup with --id",
+            )
+    cut = [name for name, end in ends.items() if end != whole_ends[name]]
+    return Plan(backup, owners, owners == known, list(parts.values()), ends, cut, left_out)
+
+
+def log_ends(backup: BackupManifest) -> dict[str, PositionVector]:
+    """Where the log of each collection ends in a backup."""
+    return {name: PositionVector.from_proto(one.end) for name, one in backup.topics.items()}
+
+
+def is_past(shard: CheckpointPart, end: PositionVector) -> bool:
+    """True if a shard has records that a log with this end does not have."""
+    positions = PositionVector.from_proto(shard.positions)
+    return any(positions[key] > end[key] for key in end)
+
+
+def _end_at(backup: BackupManifest, name: str, at: PositionVector) -> tuple[str, PositionVector]:
+    """The topic that is meant, and its end. Partitions that are not named stay whole."""
+    names = sorted(backup.topics)
+    if name == EVERY_COLLECTION and len(names) == 1:
+        name = names[0]
+    if name not in names:
+        raise _invalid(
+            backup,
+            f"has the collections {', '.join(names) or '(none)'}; name one of them in --to, as in "
+            f"'NAME={at}'",
+        )
+    begin = PositionVector.from_proto(backup.topics[name].begin)
+    end = PositionVector.from_proto(backup.topics[name].end)
+    if not at.offsets or not at.offsets.keys() <= end.offsets.keys():
+        raise _invalid(
+            backup, f"has {end} of {name}; --to takes positions in these partitions only"
+        )
+    if not all(begin[key] <= at[key] <= end[key] for key in at):
+        raise AlderError(
+            Reason.OUT_OF_RANGE,
+            f"backup {backup.backup_id} has the log of {name} from {begin} to {end}, so it can't "
+            f"be restored to {at}; alder backup list shows how far each backup goes",
+        )
+    return name, PositionVector({**end.offsets, **at.offsets})
+
+
+def _earlier_copies(
+    backup: BackupManifest,
+    wanted: Iterable[str],
+    ends: Mapping[str, PositionVector],
+    earlier: Iterable[BackupManifest],
+) -> dict[str, CheckpointPart]:
+    """The newest copy of each shard from which the restored log leads on, by its directory."""
+    missing, others = set(wanted), iter(earlier)
+    found: dict[str, CheckpointPart] = {}
+    # Between two runs the log may have been put back, and then have got other records at the same
+    # offsets.
+    while missing and (other := next(others, None)) and other.run == backup.run:
+        for part in other.parts:
+            if part.directory in missing and not is_past(part, ends[part.topic]):
+                missing.remove(part.directory)
+                begin = PositionVector.from_proto(backup.topics[part.topic].begin)
+                if PositionVector.from_proto(part.positions).reaches(begin):
+                    found[part.directory] = part
+    return found
+
+
+def _invalid(backup: BackupManifest, problem: str) -> AlderError:
+    return AlderError(Reason.INVALID_ARGUMENT, f"backup {backup.backup_id} {problem}")

@@ -1,0 +1,95 @@
+"""Where backups are kept: ``chunks/SHA256`` for content, ``manifests/ID.json`` for each backup.
+
+Backups share chunks. A backup exists once its manifest does, which is written last. Nothing is
+deleted, so any number of commands may use a store at once. Everything here blocks.
+"""
+
+import re
+import secrets
+from typing import Final
+
+from alder.backup import manifest
+from alder.backup.checkpoints import chunk_of
+from alder.backup.objects import objects_at
+from alder.errors import AlderError, Reason
+from alder.v1.backup_pb2 import BackupManifest, FileChunk
+
+_CHUNKS: Final = "chunks"
+_MANIFESTS: Final = "manifests"
+_MANIFEST_NAME: Final = re.compile(r"(\d+-[0-9a-f]+)\.json")
+
+
+class BackupStore:
+    """The backups in a directory or a bucket. Methods raise OSError or AlderError."""
+
+    def __init__(self, location: str) -> None:
+        self.location = location.rstrip("/")
+        self._objects = objects_at(location)
+
+    def ids(self) -> list[str]:
+        """The ids of all backups, the oldest first."""
+        found = map(_MANIFEST_NAME.fullmatch, self._objects.sizes(_MANIFESTS))
+        return sorted((name[1] for name in found if name), key=lambda one: (_number(one), one))
+
+    def next_id(self) -> str:
+        """An id for a new backup.
+
+        Its number orders backups even if a clock is wrong; the rest tells apart two that are begun
+        at the same time.
+        """
+        return f"{max(map(_number, self.ids()), default=0) + 1}-{secrets.token_hex(3)}"
+
+    def find(self, wanted: str | None) -> str:
+        """The id of a backup, given whole or by its number; for None, that of the newest."""
+        ids = self.ids()
+        found = [one for one in ids if wanted in (one, str(_number(one)))]
+        if wanted is None and ids:
+            return ids[-1]
+        if len(found) == 1:
+            return found[0]
+        if not ids:
+            problem = "no backups; check its name"
+        elif found:
+            problem = f"the backups {' and '.join(found)}; name one of them"
+        else:
+            problem = f"no backup {wanted!r}; alder backup list shows which it has"
+        raise AlderError(Reason.INVALID_ARGUMENT, f"{self.location} has {problem}")
+
+    def manifest(self, backup_id: str) -> BackupManifest:
+        """The manifest of a backup that is there."""
+        key = f"{_MANIFESTS}/{backup_id}.json"
+        return manifest.decode(self._objects.get(key), f"{self.location}/{key}")
+
+    def put_manifest(self, backup: BackupManifest) -> None:
+        """Completes a backup whose chunks are all stored."""
+        self._objects.put(f"{_MANIFESTS}/{backup.backup_id}.json", manifest.encode(backup))
+
+    def chunk_sizes(self) -> dict[str, int]:
+        """The sizes of the stored chunks, by their names."""
+        return self._objects.sizes(_CHUNKS)
+
+    def chunk(self, chunk: FileChunk) -> bytes:
+        """The bytes of a chunk. Raises AlderError(CORRUPT) if they are missing or are others."""
+        key = f"{_CHUNKS}/{chunk.sha256}"
+        advice = "put a sound copy in its place, or restore another backup with --id"
+        try:
+            data = self._objects.get(key)
+        except FileNotFoundError as error:
+            raise AlderError(
+                Reason.CORRUPT, f"{self.location}/{key} is missing; {advice}"
+            ) from error
+        if chunk_of(data) != chunk:
+            raise AlderError(
+                Reason.CORRUPT,
+                f"{self.location}/{key} is damaged; delete it, so that no later backup relies on "
+                f"it, and {advice}",
+            )
+        return data
+
+    def put_chunk(self, chunk: FileChunk, data: bytes) -> None:
+        """Stores a chunk."""
+        self._objects.put(f"{_CHUNKS}/{chunk.sha256}", data)
+
+
+def _number(backup_id: str) -> int:
+    return int(backup_id.partition("-")[0])

@@ -1,0 +1,104 @@
+"""Restores a backup: fetches its files, and prepares log, catalog and shards for their start."""
+
+import asyncio
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import closing, suppress
+from dataclasses import replace
+from functools import partial
+from pathlib import Path
+
+from alder.backup.manifest import CATALOG, CATALOG_FILE, LOG
+from alder.backup.plan import Plan, plan_of
+from alder.backup.staging import staged
+from alder.backup.store import BackupStore
+from alder.backup.transfer import Tell, download
+from alder.catalog.model import LOG_SOURCE, Collection, SkippedRange, SourcePartition
+from alder.catalog.positions import PositionVector
+from alder.errors import AlderError
+from alder.v1.backup_pb2 import BackupManifest
+from controller.changes import Change, PutCollection, PutNode
+from controller.log import rewriting
+from controller.store import CatalogStore
+from leaf.node import restored
+
+
+def restore(
+    store: BackupStore,
+    wanted: str | None,
+    data: Path,
+    only: Sequence[str],
+    to: Mapping[str, PositionVector],
+    tell: Tell,
+) -> Plan:
+    """Restores a backup (None: the newest) into ``data``. Raises AlderError and OSError."""
+    backup_id = store.find(wanted)
+    plan = plan_of(store.manifest(backup_id), only, to, _before(store, backup_id))
+    with staged(data, plan) as built:
+        asyncio.run(download(plan.parts, partial(asyncio.to_thread, store.chunk), built, tell))
+        if LOG in plan.owners:
+            for topic in plan.cut:
+                ends = {number: end for (_, number), end in plan.ends[topic].offsets.items()}
+                rewriting.cut(built / LOG, topic, ends)
+        if CATALOG in plan.owners:
+            _prepare_catalog(built / CATALOG_FILE, plan)
+        _prepare_shards(built, plan, tell)
+    return plan
+
+
+def _before(store: BackupStore, backup_id: str) -> Iterator[BackupManifest]:
+    """The earlier backups that can be read, the newest first."""
+    ids = store.ids()
+    for earlier in reversed(ids[: ids.index(backup_id)]):
+        with suppress(AlderError):
+            yield store.manifest(earlier)
+
+
+def _prepare_shards(built: Path, plan: Plan, tell: Tell) -> None:
+    shards = [part for part in plan.parts if part.topic]
+    for number, part in enumerate(shards, 1):
+        tell(f"preparing shard {number} of {len(shards)}")
+        path = built / part.directory
+        if not plan.whole:
+            # The log that it will read may have gone on since the backup.
+            restored.wait_for_sources(path, PositionVector.from_proto(part.positions))
+        elif not plan.backup.topics[part.topic].paused:
+            restored.wait_for_positions(path, plan.ends[part.topic])
+
+
+def _prepare_catalog(path: Path, plan: Plan) -> None:
+    with closing(CatalogStore(path)) as catalog:
+        state = catalog.load()
+        # The nodes of the backup may still run, and a restored copy must not send them its rows.
+        # Nodes tell their addresses again with each heartbeat.
+        changes: list[Change] = [
+            PutNode(replace(node, address="")) for node in state.snapshot.nodes.values()
+        ]
+        changes += [
+            PutCollection(_without_skips_after(one, plan.ends[one.log_topic]))
+            for one in state.snapshot.collections.values()
+            if one.log_topic in plan.cut
+        ]
+        catalog.commit(state, changes)
+
+
+def _without_skips_after(collection: Collection, ends: PositionVector) -> Collection:
+    """New records will get the offsets after a cut, which an earlier seek must not skip."""
+
+    def clipped(partition: SourcePartition) -> SourcePartition:
+        end = ends[LOG_SOURCE, partition.partition]
+        skipped = (
+            SkippedRange(one.begin, min(one.end, end))
+            for one in partition.skipped
+            if one.begin < end
+        )
+        return replace(
+            partition, begin_offset=min(partition.begin_offset, end), skipped=tuple(skipped)
+        )
+
+    sources = (
+        replace(one, partitions=tuple(map(clipped, one.partitions)))
+        if one.url == LOG_SOURCE
+        else one
+        for one in collection.sources
+    )
+    return replace(collection, sources=tuple(sources))

@@ -1,0 +1,58 @@
+"""Takes checkpoints of shards, one after the other; pushes wait only for that of their shard."""
+
+from concurrent.futures import Executor
+from dataclasses import dataclass
+from functools import partial
+from pathlib import Path
+
+from alder.catalog.positions import PositionVector
+from alder.errors import AlderError, Reason
+from alder.v1 import backup_pb2
+from leaf.calls.readiness import Readiness
+from leaf.node import replica_directory
+from leaf.node.open_shards import Shards
+from leaf.node.threads import uninterrupted
+from leaf.shard.shard import Shard
+
+
+@dataclass(frozen=True, slots=True)
+class CheckpointCalls:
+    """What a leaf puts into a checkpoint."""
+
+    shards: Shards
+    readiness: Readiness
+    threads: Executor
+
+    async def take(
+        self, request: backup_pb2.HoldCheckpointRequest, target: Path
+    ) -> backup_pb2.Checkpoint:
+        """Lays the shards out in ``target`` as they are in the leaf's directory.
+
+        Raises AlderError where a shard is not open or can't be copied, and OSError.
+        """
+        checkpoint = backup_pb2.Checkpoint()
+        for key in sorted({(one.collection_id, one.shard) for one in request.shards}):
+            self.readiness.check_open()
+            await self.readiness.wait_for_shards(key[0], [key[1]])
+            with self.shards.using([key]) as held:
+                shard, collection = held.get(key), self.shards.collection(key)
+                if shard is None or collection is None:
+                    raise self.shards.refusal([key]) or AlderError(
+                        Reason.UNAVAILABLE,
+                        f"shard {key[1]} of {collection.name if collection else 'a collection'} is "
+                        "not open; try again, and see alder status if this lasts",
+                    )
+                directory = "/".join(shard.path.parts[-2:])
+                at = await uninterrupted(self.threads, partial(_copy, shard, target / directory))
+            checkpoint.parts.add(
+                directory=directory, topic=collection.log_topic, positions=at.to_proto()
+            )
+        return checkpoint
+
+
+def _copy(shard: Shard, target: Path) -> PositionVector:
+    target.parent.mkdir(exist_ok=True)
+    positions = shard.checkpoint(target)
+    if origin := replica_directory.noted_origin(shard.path):
+        replica_directory.note_origin(target, int(origin))
+    return positions
