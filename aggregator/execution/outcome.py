@@ -36,7 +36,7 @@ def logged(run: Run, client: str) -> Iterator[None]:
         log(level_of(error), f"failed: {error}", error.reason.value)
         raise
     except asyncio.CancelledError:
-        log(logging.INFO, f"ended while {run.progress.stage}: its client left or ran out of time")
+        log(logging.INFO, "ended: its client left or ran out of time")
         raise
     log(logging.INFO if _since(begun_s) >= SLOW_S else logging.DEBUG, "was answered")
 

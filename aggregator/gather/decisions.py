@@ -73,7 +73,8 @@ def not_reached(collection: str, entries: Sequence[Behind]) -> AlderError:
         Reason.DEADLINE,
         f"{collection} did not reach the positions asked for in time: shard {worst.shard} is at "
         f"{worst.next_offset} of {worst.wanted_offset} in partition {worst.partition} of source "
-        f"{worst.source}; ask with a longer timeout",
+        f"{worst.source}; ask with a longer timeout, unless `alder status` shows that it is "
+        "paused or stands still",
     )
 
 

@@ -44,6 +44,8 @@ COMMANDS: Final[Mapping[str, LazyCommand]] = {
     "verify": LazyCommand(
         "alder.cli.commands.verify", "Prove that a collection is what its log makes."
     ),
+    "log": LazyCommand("alder.cli.commands.log", "Show the log, or go on after it lost records."),
+    "backup": LazyCommand("alder.cli.commands.backup", "Create, list and restore backups."),
     "shard": LazyCommand("alder.cli.commands.shard", "Look into the files of a shard."),
     "leaf": LazyCommand("alder.cli.commands.node", "Run a leaf of a cluster."),
     "tailer": LazyCommand("alder.cli.commands.node", "Run a tailer of a cluster."),

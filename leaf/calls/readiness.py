@@ -78,7 +78,7 @@ class Readiness:
         return AlderError(
             Reason.NOT_OWNER,
             f"{self._node_id} does not serve these shards of {collection} in this epoch; "
-            "refresh the shard map",
+            "try again, and see `alder status` if this lasts",
         )
 
     def refusal(self, collection: str, keys: Sequence[ShardKey]) -> AlderError:

@@ -17,6 +17,7 @@ from aggregator.planning.finishing_sql import Types
 from aggregator.service import AggregatorSettings
 from alder.catalog.model import LOG_SOURCE, Snapshot
 from alder.catalog.positions import PositionVector
+from alder.cli.errors import CommandError, one_sentence_errors
 from alder.contract.arrow_ipc import join_chunks
 from alder.errors import AlderError, Reason
 from alder.v1 import common_pb2, log_pb2, quarantine_pb2, query_pb2
@@ -132,6 +133,24 @@ def test_a_plan_that_is_refused_asks_for_the_whole_schema_again(cluster: Cluster
     leaf.failures = [AlderError(Reason.SCHEMA_CHANGED, "plan again")]
     rows = cluster.rows("select n::varchar from ev where _offset = 0")
     assert rows == [("zero",)]
+
+
+def test_a_silent_leaf_is_given_up_before_the_client_gives_up(
+    cluster: Cluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    given = []
+
+    async def silent(request, timeout_s):
+        given.append(timeout_s)
+        raise AlderError(Reason.DEADLINE, "no answer")
+
+    monkeypatch.setattr(cluster.directory.leaves["ev-leaf-0"], "positions", silent)
+    with pytest.raises(AlderError, match="leaf ev-leaf-0") as raised:
+        # What gRPC may make of a client's 1,000 s.
+        cluster.ask("select count(*) from ev", timeout_s=1_040, query_id="mine")
+    assert given[0] < 1_000
+    with pytest.raises(CommandError, match=r"\(query mine\)$"), one_sentence_errors():
+        raise raised.value
 
 
 def test_a_slow_leaf_meets_the_deadline(cluster: Cluster) -> None:
