@@ -20,6 +20,13 @@ ACCESS_KEY_ID: Final = "local-identity"
 SECRET_ACCESS_KEY: Final = "local-credential"
 REGION: Final = "us-east-1"
 STOP_S_MAX: Final = 120.0
+_LOGGING: Final = """<configuration>
+<appender name="out" class="ch.qos.logback.core.ConsoleAppender">
+<encoder><pattern>%date %level %message%n</pattern></encoder>
+</appender>
+<root level="warn"><appender-ref ref="out"/></root>
+</configuration>"""
+"""Without it, the server logs every buffer that it moves."""
 
 
 class S3Server:
@@ -53,7 +60,9 @@ class S3Server:
         (self._directory / "buckets").mkdir(parents=True, exist_ok=True)
         config = self._directory / "s3proxy.conf"
         config.write_text(self._properties())
-        options = ["-DLOG_LEVEL=warn"]
+        logging = self._directory / "logback.xml"
+        logging.write_text(_LOGGING)
+        options = [f"-Dlogback.configurationFile={logging}"]
         line = command(home, options, "org.gaul.s3proxy.Main", "--properties", str(config))
         self._process = start(line, self.port, self._directory / "server.out")
 
