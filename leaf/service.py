@@ -119,8 +119,8 @@ class Leaf:
         )
         self._index_checks = IndexCheckCalls(shards, readiness, repair, queries, tools, settings)
         self.prover = ProofCalls(shards, readiness, repair, queries, tools)
-        copies = CheckpointCalls(shards, readiness, self._maintenance_threads)
-        self.checkpoints = Checkpoints(self._directory, copies.take)
+        self._copies = CheckpointCalls(shards, readiness, self._maintenance_threads)
+        self.checkpoints = Checkpoints(self._directory, self._copies.take)
 
     async def start(self) -> None:
         """Opens the shards that the snapshot places here, and follows it from now on."""
@@ -236,7 +236,8 @@ class Leaf:
         """Applies records that were in quarantine, and tells which were refused again."""
         self._readiness.check_open()
         self._maintenance.check_disk_room()
-        return await self._quarantine.redrive(request)
+        with self._copies.redriving():
+            return await self._quarantine.redrive(request)
 
     async def drop_quarantined(
         self, request: quarantine_pb2.LeafDropRequest, timeout_s: float | None = None
@@ -275,8 +276,15 @@ class Leaf:
             "stored partials": self._view_partials.usage(),
         }
         return leaf_pb2.DescribeLeafResponse(
-            node_id=self._node_id, shards=descriptions, caches=describe_caches(caches)
+            node_id=self._node_id,
+            shards=descriptions,
+            caches=describe_caches(caches),
+            problems=self.problems(),
         )
+
+    def problems(self) -> list[common_pb2.Problem]:
+        """What is wrong with the replicas here."""
+        return self._repair.problems(self._node_id)
 
     async def check_index(
         self, request: leaf_pb2.CheckIndexRequest, timeout_s: float | None = None

@@ -14,10 +14,9 @@ from typing import Final
 
 from alder.backup.checkpoints import chunk_of
 from alder.backup.manifest import leaf_folder
-from alder.backup.plan import is_past
 from alder.backup.store import BackupStore
 from alder.backup.transfer import Move, Tell, move_all
-from alder.catalog.model import Snapshot
+from alder.catalog.model import LOG_SOURCE, Snapshot
 from alder.catalog.positions import PositionVector
 from alder.contract.checkpoints import CONTROLLER, CheckpointClient
 from alder.errors import AlderError, Reason
@@ -62,26 +61,30 @@ class Backup:
                     return manifest
         raise AlderError(
             Reason.CONFLICT,
-            f"collections were being created, dropped or rebuilt during each of {ATTEMPTS_MAX} "
-            "attempts; take the backup again when that has ended",
+            f"during each of {ATTEMPTS_MAX} attempts a collection was being created, dropped, "
+            "rebuilt or redriven, or was missing in the log; see alder status, and try again",
         )
 
     async def _hold_all(self, stack: AsyncExitStack) -> list[_Held]:
-        """Checkpoints of all leaves, then of the controller; none if collections changed."""
-        before = await self.catalog()
+        """Checkpoints of all leaves, then of the controller; none if they may not fit."""
+        before, begun_s = await self.catalog(), time.monotonic()
         try:
             held = [await self._hold(stack, request) for request in _requests(before)]
         except AlderError:
             if _layout(await self.catalog()) != _layout(before):
                 return []
             raise
+        # A redrive may take a record from a shard that is copied later to one that was copied.
+        if any(leaf.checkpoint.since_redrive_s <= time.monotonic() - begun_s for leaf in held[:-1]):
+            return []
         control = held[-1].checkpoint
+        copied = Snapshot.from_proto(control.catalog)
         # The log is copied after the catalog, and a drop removes the topic before the collection.
-        layouts = _layout(Snapshot.from_proto(control.catalog)), _layout(await self.catalog())
+        layouts = _layout(copied), _layout(await self.catalog())
         dropping = any(one.log_topic not in control.topics for one in before.collections.values())
         if dropping or any(layout != _layout(before) for layout in layouts):
             return []
-        _check_log_is_ahead(held)
+        _check_log_is_ahead(held, copied)
         return held
 
     async def _hold(self, stack: AsyncExitStack, request: HoldCheckpointRequest) -> _Held:
@@ -145,17 +148,22 @@ def _layout(snapshot: Snapshot) -> object:
     return {name: (one.collection_id, one.shards) for name, one in snapshot.collections.items()}
 
 
-def _check_log_is_ahead(held: Sequence[_Held]) -> None:
+def _check_log_is_ahead(held: Sequence[_Held], catalog: Snapshot) -> None:
     *leaves, control = held
     for leaf in leaves:
         for part in leaf.checkpoint.parts:
             end = PositionVector.from_proto(control.checkpoint.topics[part.topic].end)
-            if is_past(part, end):
-                raise AlderError(
-                    Reason.CONFLICT,
-                    f"{leaf.node_id} has read more of {part.topic} than the log has, which ends at "
-                    f"{end}; see alder status, and take the backup when that is mended",
-                )
+            positions = PositionVector.from_proto(part.positions)
+            for entry in catalog.collections[part.topic].source(LOG_SOURCE).partitions:
+                key = LOG_SOURCE, entry.partition
+                # A seek may have taken the shard beyond the end of the log.
+                sought = {one.end: one.begin for one in entry.skipped}
+                if sought.get(positions[key], positions[key]) > end[key]:
+                    raise AlderError(
+                        Reason.CONFLICT,
+                        f"{leaf.node_id} has read more of {part.topic} than the log has, which "
+                        f"ends at {end}; see alder status, and take the backup when that is mended",
+                    )
 
 
 def _name(node_id: str) -> str:

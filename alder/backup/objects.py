@@ -6,7 +6,6 @@ import re
 import secrets
 from collections.abc import Iterator
 from contextlib import contextmanager
-from datetime import timedelta
 from pathlib import Path
 from typing import Final, Protocol
 
@@ -17,7 +16,6 @@ from obstore.store import S3Store
 from alder.errors import AlderError, Reason
 
 _RETRIES_MAX: Final = 8
-_REQUEST_MAX: Final = timedelta(minutes=2)
 _CODE: Final = re.compile(r"<Code>(\w+)</Code>")
 _UNFINISHED: Final = ".unfinished"
 
@@ -96,7 +94,6 @@ class S3Objects:
             self._store = S3Store(
                 bucket,
                 prefix=prefix or None,
-                client_options={"timeout": _REQUEST_MAX},
                 retry_config={"max_retries": _RETRIES_MAX},
             )
 
@@ -132,8 +129,8 @@ class S3Objects:
             raise AlderError(
                 Reason.UNAVAILABLE,
                 f"s3://{self._bucket} can't be used ({said}); check that the bucket is there, and "
-                "AWS_ENDPOINT_URL, AWS_REGION, AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY in the "
-                "environment of this command",
+                "AWS_ENDPOINT_URL, AWS_ALLOW_HTTP, AWS_REGION, AWS_ACCESS_KEY_ID and "
+                "AWS_SECRET_ACCESS_KEY in the environment of this command",
             ) from error
 
 

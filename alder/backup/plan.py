@@ -4,9 +4,12 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 
 from alder.backup.manifest import owner
+from alder.catalog.model import LOG_SOURCE
 from alder.catalog.positions import EVERY_COLLECTION, PositionVector
 from alder.errors import AlderError, Reason
 from alder.v1.backup_pb2 import BackupManifest, CheckpointPart
+
+Cut = Mapping[str, Mapping[int, int]]
 
 
 @dataclass(frozen=True, slots=True)
@@ -14,8 +17,8 @@ class Plan:
     """What to restore of a backup.
 
     ``owners``: the log, the catalog and the leaves that are restored; ``whole`` if that is all of
-    them. ``ends``: where the log of each topic ends afterwards; ``cut``: the topics for which that
-    is earlier than in the backup. ``left_out``: the shards that have to be filled again.
+    them. ``ends``: where the log of each topic ends afterwards; ``cut``: those ends that are
+    earlier than in the backup, by topic and partition. ``left_out``: shards to be filled again.
     """
 
     backup: BackupManifest
@@ -23,7 +26,7 @@ class Plan:
     whole: bool
     parts: Sequence[CheckpointPart]
     ends: Mapping[str, PositionVector]
-    cut: Sequence[str]
+    cut: Cut
     left_out: Sequence[CheckpointPart]
 
 
@@ -44,14 +47,17 @@ def plan_of(
     owners = sorted({*only}) or known
     whole_ends = log_ends(backup)
     ends = whole_ends | dict(_end_at(backup, name, at) for name, at in to.items())
-    parts = {part.directory: part for part in backup.parts if owner(part) in owners}
-    past = {
-        directory: parts.pop(directory)
-        for directory, part in list(parts.items())
-        if part.topic and is_past(part, ends[part.topic])
+    cut = {
+        name: {key[1]: end[key] for key in end if end[key] < whole_ends[name][key]}
+        for name, end in ends.items()
+        if end != whole_ends[name]
     }
-    parts |= _earlier_copies(backup, past, ends, earlier)
-    left_out = [part for directory, part in past.items() if directory not in parts]
+    past = {part.topic for part in backup.parts if _is_past(part, cut)}
+    copies = _earlier_copies(backup, past, cut, earlier)
+    copies |= {part.directory: part for part in backup.parts if part.topic not in past}
+    wanted = [part for part in backup.parts if owner(part) in owners]
+    parts = [copies[part.directory] for part in wanted if part.directory in copies]
+    left_out = [part for part in wanted if part.directory not in copies]
     for part in left_out:
         begin = PositionVector.from_proto(backup.topics[part.topic].begin)
         if any(begin.offsets.values()):
@@ -60,8 +66,7 @@ def plan_of(
                 f"no backup has {part.directory} as it was before {ends[part.topic]}, and the log "
                 f"begins at {begin}, too late to fill it; choose an earlier backup with --id",
             )
-    cut = [name for name, end in ends.items() if end != whole_ends[name]]
-    return Plan(backup, owners, owners == known, list(parts.values()), ends, cut, left_out)
+    return Plan(backup, owners, owners == known, parts, ends, cut, left_out)
 
 
 def log_ends(backup: BackupManifest) -> dict[str, PositionVector]:
@@ -69,10 +74,10 @@ def log_ends(backup: BackupManifest) -> dict[str, PositionVector]:
     return {name: PositionVector.from_proto(one.end) for name, one in backup.topics.items()}
 
 
-def is_past(shard: CheckpointPart, end: PositionVector) -> bool:
-    """True if a shard has records that a log with this end does not have."""
+def _is_past(shard: CheckpointPart, cut: Cut) -> bool:
+    """True if a shard has records that are cut off."""
     positions = PositionVector.from_proto(shard.positions)
-    return any(positions[key] > end[key] for key in end)
+    return any(positions[LOG_SOURCE, one] > end for one, end in cut.get(shard.topic, {}).items())
 
 
 def _end_at(backup: BackupManifest, name: str, at: PositionVector) -> tuple[str, PositionVector]:
@@ -102,23 +107,23 @@ def _end_at(backup: BackupManifest, name: str, at: PositionVector) -> tuple[str,
 
 
 def _earlier_copies(
-    backup: BackupManifest,
-    wanted: Iterable[str],
-    ends: Mapping[str, PositionVector],
-    earlier: Iterable[BackupManifest],
+    backup: BackupManifest, topics: Iterable[str], cut: Cut, earlier: Iterable[BackupManifest]
 ) -> dict[str, CheckpointPart]:
-    """The newest copy of each shard from which the restored log leads on, by its directory."""
-    missing, others = set(wanted), iter(earlier)
+    """The newest shards of these topics from which the restored log leads on, by directory.
+
+    Those of one topic come from one backup, since a redrive moves records from shard to shard.
+    """
+    missing, others = set(topics), iter(earlier)
     found: dict[str, CheckpointPart] = {}
     # Between two runs the log may have been put back, and then have got other records at the same
     # offsets.
     while missing and (other := next(others, None)) and other.run == backup.run:
-        for part in other.parts:
-            if part.directory in missing and not is_past(part, ends[part.topic]):
-                missing.remove(part.directory)
-                begin = PositionVector.from_proto(backup.topics[part.topic].begin)
-                if PositionVector.from_proto(part.positions).reaches(begin):
-                    found[part.directory] = part
+        for topic in missing - {part.topic for part in other.parts if _is_past(part, cut)}:
+            missing.remove(topic)
+            shards = [part for part in other.parts if part.topic == topic]
+            begin = PositionVector.from_proto(backup.topics[topic].begin)
+            if all(PositionVector.from_proto(one.positions).reaches(begin) for one in shards):
+                found |= {one.directory: one for one in shards}
     return found
 
 

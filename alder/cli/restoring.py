@@ -36,8 +36,7 @@ def restore(
     with staged(data, plan) as built:
         asyncio.run(download(plan.parts, partial(asyncio.to_thread, store.chunk), built, tell))
         if LOG in plan.owners:
-            for topic in plan.cut:
-                ends = {number: end for (_, number), end in plan.ends[topic].offsets.items()}
+            for topic, ends in plan.cut.items():
                 rewriting.cut(built / LOG, topic, ends)
         if CATALOG in plan.owners:
             _prepare_catalog(built / CATALOG_FILE, plan)
@@ -74,18 +73,20 @@ def _prepare_catalog(path: Path, plan: Plan) -> None:
             PutNode(replace(node, address="")) for node in state.snapshot.nodes.values()
         ]
         changes += [
-            PutCollection(_without_skips_after(one, plan.ends[one.log_topic]))
+            PutCollection(_without_skips_after(one, plan.cut[one.log_topic]))
             for one in state.snapshot.collections.values()
             if one.log_topic in plan.cut
         ]
         catalog.commit(state, changes)
 
 
-def _without_skips_after(collection: Collection, ends: PositionVector) -> Collection:
+def _without_skips_after(collection: Collection, ends: Mapping[int, int]) -> Collection:
     """New records will get the offsets after a cut, which an earlier seek must not skip."""
 
     def clipped(partition: SourcePartition) -> SourcePartition:
-        end = ends[LOG_SOURCE, partition.partition]
+        end = ends.get(partition.partition)
+        if end is None:
+            return partition
         skipped = (
             SkippedRange(one.begin, min(one.end, end))
             for one in partition.skipped

@@ -33,7 +33,7 @@ class HoldCheckpointResponse(_message.Message):
     def __init__(self, checkpoint: _Optional[_Union[Checkpoint, _Mapping]] = ..., part: _Optional[_Union[CheckpointPart, _Mapping]] = ...) -> None: ...
 
 class Checkpoint(_message.Message):
-    __slots__ = ("checkpoint_id", "parts", "catalog", "topics", "run")
+    __slots__ = ("checkpoint_id", "parts", "catalog", "topics", "run", "since_redrive_s")
     class TopicsEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -46,12 +46,14 @@ class Checkpoint(_message.Message):
     CATALOG_FIELD_NUMBER: _ClassVar[int]
     TOPICS_FIELD_NUMBER: _ClassVar[int]
     RUN_FIELD_NUMBER: _ClassVar[int]
+    SINCE_REDRIVE_S_FIELD_NUMBER: _ClassVar[int]
     checkpoint_id: str
     parts: _containers.RepeatedCompositeFieldContainer[CheckpointPart]
     catalog: _catalog_pb2.CatalogSnapshot
     topics: _containers.MessageMap[str, CheckpointTopic]
     run: str
-    def __init__(self, checkpoint_id: _Optional[str] = ..., parts: _Optional[_Iterable[_Union[CheckpointPart, _Mapping]]] = ..., catalog: _Optional[_Union[_catalog_pb2.CatalogSnapshot, _Mapping]] = ..., topics: _Optional[_Mapping[str, CheckpointTopic]] = ..., run: _Optional[str] = ...) -> None: ...
+    since_redrive_s: float
+    def __init__(self, checkpoint_id: _Optional[str] = ..., parts: _Optional[_Iterable[_Union[CheckpointPart, _Mapping]]] = ..., catalog: _Optional[_Union[_catalog_pb2.CatalogSnapshot, _Mapping]] = ..., topics: _Optional[_Mapping[str, CheckpointTopic]] = ..., run: _Optional[str] = ..., since_redrive_s: _Optional[float] = ...) -> None: ...
 
 class CheckpointTopic(_message.Message):
     __slots__ = ("begin", "end", "paused")

@@ -1,6 +1,10 @@
 """Takes checkpoints of shards, one after the other; pushes wait only for that of their shard."""
 
+import math
+import time
+from collections.abc import Iterator
 from concurrent.futures import Executor
+from contextlib import contextmanager
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
@@ -15,13 +19,25 @@ from leaf.node.threads import uninterrupted
 from leaf.shard.shard import Shard
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(slots=True)
 class CheckpointCalls:
     """What a leaf puts into a checkpoint."""
 
     shards: Shards
     readiness: Readiness
     threads: Executor
+    _redrives: int = 0
+    _redriven_s: float = -math.inf
+
+    @contextmanager
+    def redriving(self) -> Iterator[None]:
+        """Notes a redrive. It moves records between shards, so their checkpoints may not fit."""
+        self._redrives += 1
+        try:
+            yield
+        finally:
+            self._redrives -= 1
+            self._redriven_s = time.monotonic()
 
     async def take(
         self, request: backup_pb2.HoldCheckpointRequest, target: Path
@@ -47,6 +63,7 @@ class CheckpointCalls:
             checkpoint.parts.add(
                 directory=directory, topic=collection.log_topic, positions=at.to_proto()
             )
+        checkpoint.since_redrive_s = 0 if self._redrives else time.monotonic() - self._redriven_s
         return checkpoint
 
 

@@ -18,7 +18,6 @@ from alder.catalog.positions import PositionVector, vectors_of_text, vectors_tex
 from alder.cli.connecting import wait_until_heard
 from alder.cli.errors import CommandError
 from alder.cli.options import plain, print_json, print_table, server_option
-from alder.config import DEFAULT_ADDRESS
 from alder.errors import AlderError, Reason
 from alder.rpc.clients import catalog_client, checkpoint_client, open_channel
 from alder.v1 import catalog_pb2
@@ -56,8 +55,7 @@ def create(store: str, form: str, server: str | None) -> None:
     The backup has every record that was acknowledged before. Only what STORE lacks is copied.
     """
     opened = BackupStore(store)
-    address = server or DEFAULT_ADDRESS
-    wait_until_heard(address)
+    address = wait_until_heard(server)
     progress = _Progress()
     made = asyncio.run(_create(address, opened, progress))
     if form == "json":
