@@ -10,6 +10,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Sequen
 from contextlib import AsyncExitStack, aclosing, contextmanager
 from dataclasses import dataclass
 from functools import partial
+from pathlib import Path
 from typing import Final
 
 from alder.backup.checkpoints import chunk_of
@@ -106,9 +107,11 @@ class Backup:
                 with _naming(node.node_id):
                     part = (await anext(node.parts)).part
                 moves |= {
-                    chunk.sha256: (chunk, partial(self._copy_chunk, node, path, chunk))
+                    chunk.sha256: (
+                        chunk,
+                        partial(self._copy_chunk, node, Path(part.directory, file.name), chunk),
+                    )
                     for file in part.files
-                    for path in [f"{part.directory}/{file.name}"]
                     for chunk in file.chunks
                     if stored.get(chunk.sha256) != chunk.size_bytes
                 }
@@ -118,7 +121,7 @@ class Backup:
         await move_all(list(moves.values()), self.tell)
         manifest.added_bytes = sum(chunk.size_bytes for chunk, _ in moves.values())
 
-    async def _copy_chunk(self, node: _Held, path: str, chunk: FileChunk) -> None:
+    async def _copy_chunk(self, node: _Held, path: Path, chunk: FileChunk) -> None:
         request = ReadChunkRequest(
             node_id=node.node_id, checkpoint_id=node.checkpoint.checkpoint_id, sha256=chunk.sha256
         )
@@ -175,6 +178,9 @@ def _naming(node_id: str) -> Iterator[None]:
     try:
         yield
     except AlderError as error:
-        raise AlderError(
-            error.reason, f"{_name(node_id)} can't be backed up: {error.message}"
-        ) from error
+        # These are gRPC's words; nodes that pass the error on keep them.
+        outdated = "Method not found" in error.message
+        why = (
+            "the server's version has no backups; upgrade all nodes" if outdated else error.message
+        )
+        raise AlderError(error.reason, f"{_name(node_id)} can't be backed up: {why}") from error

@@ -4,7 +4,6 @@ import asyncio
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import closing, suppress
 from dataclasses import replace
-from functools import partial
 from pathlib import Path
 
 from alder.backup.manifest import CATALOG, CATALOG_FILE, LOG
@@ -34,7 +33,9 @@ def restore(
     backup_id = store.find(wanted)
     plan = plan_of(store.manifest(backup_id), only, to, _before(store, backup_id))
     with staged(data, plan) as built:
-        asyncio.run(download(plan.parts, partial(asyncio.to_thread, store.chunk), built, tell))
+        asyncio.run(
+            download(plan.parts, lambda one: asyncio.to_thread(store.chunk, one), built, tell)
+        )
         if LOG in plan.owners:
             for topic, ends in plan.cut.items():
                 rewriting.cut(built / LOG, topic, ends)

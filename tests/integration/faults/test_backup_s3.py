@@ -1,0 +1,47 @@
+"""Backups in a real S3-compatible store."""
+
+import random
+from pathlib import Path
+
+import pytest
+from backup_models import FakeServer, files_in, restore_files
+from s3_server import SECRET_ACCESS_KEY, S3Server
+
+from alder.backup.checkpoints import CHUNK_BYTES
+from alder.backup.store import BackupStore
+from alder.errors import AlderError
+
+
+@pytest.fixture(autouse=True)
+def environment(s3_server: S3Server, monkeypatch: pytest.MonkeyPatch) -> None:
+    for name, value in s3_server.environment.items():
+        monkeypatch.setenv(name, value)
+
+
+def test_a_bucket_gives_back_what_was_backed_up(s3_server: S3Server, tmp_path: Path) -> None:
+    bucket, server = s3_server.bucket("backups"), FakeServer(tmp_path / "server")
+    server.write("log/9.blob", random.Random(1).randbytes(2 * CHUNK_BYTES + 1))
+    store = BackupStore("s3://backups/of/alder/")
+    first = server.backup(store)
+    server.write("log/10.blob", b"more")
+    second = server.backup(store)
+    assert (second.added_bytes, store.ids()) == (4, [first.backup_id, second.backup_id])
+    assert BackupStore("s3://backups/of").ids() == []
+    restore_files(store, tmp_path / "restored")
+    assert files_in(tmp_path / "restored") == files_in(server.root)
+
+    lost = next((bucket / "of/alder/chunks").iterdir())
+    lost.unlink()
+    with pytest.raises(AlderError, match=f"s3://backups/of/alder/chunks/{lost.name} is missing"):
+        restore_files(store, tmp_path / "again")
+
+
+def test_what_the_store_refuses_is_named(
+    s3_server: S3Server, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    with pytest.raises(AlderError, match=r"s3://absent can't be used .*NoSuchBucket"):
+        BackupStore("s3://absent").ids()
+    s3_server.bucket("locked")
+    monkeypatch.setenv("AWS_SECRET_ACCESS_KEY", SECRET_ACCESS_KEY + "-not")
+    with pytest.raises(AlderError, match=r"SignatureDoesNotMatch.*AWS_SECRET_ACCESS_KEY"):
+        BackupStore("s3://locked").ids()

@@ -1,0 +1,103 @@
+"""A server for tests of backups: real checkpoints, but of plain files in place of stores."""
+
+import asyncio
+import math
+import os
+import shutil
+from collections.abc import Callable
+from functools import partial
+from pathlib import Path
+
+from alder.backup.checkpoints import CheckpointRouter, Checkpoints
+from alder.backup.create import Backup
+from alder.backup.plan import plan_of
+from alder.backup.staging import staged
+from alder.backup.store import BackupStore
+from alder.backup.transfer import download
+from alder.catalog.model import Collection, Shard, SkippedRange, Snapshot, Source, SourcePartition
+from alder.catalog.positions import PositionVector
+from alder.contract.checkpoints import CONTROLLER
+from alder.v1 import common_pb2
+from alder.v1.backup_pb2 import BackupManifest, Checkpoint, CheckpointTopic, HoldCheckpointRequest
+
+
+def at(text: str) -> common_pb2.PositionVector:
+    return PositionVector.from_text(text).to_proto()
+
+
+def files_in(root: Path) -> dict[str, bytes]:
+    return {
+        str(one.relative_to(root)): one.read_bytes() for one in root.rglob("*") if one.is_file()
+    }
+
+
+class FakeServer:
+    """One collection with one shard. ``before_checkpoint`` is called with the id of each node."""
+
+    def __init__(self, root: Path) -> None:
+        self.root = root
+        self.collection_id = 0
+        self.records = 10
+        self.since_redrive_s = math.inf
+        self.skipped: tuple[SkippedRange, ...] = ()
+        self.before_checkpoint: Callable[[str], object] = lambda node_id: None
+        self.nodes = {
+            CONTROLLER: Checkpoints(root, self._take),
+            "leaf-0": Checkpoints(root / "leaf-0", self._take),
+        }
+        self.write("catalog.sqlite", b"the catalog")
+        self.write("log/1.blob", b"records")
+        self.write("log/2.log", b"")
+        self.rebuild()
+
+    def write(self, name: str, data: bytes) -> None:
+        (self.root / name).parent.mkdir(parents=True, exist_ok=True)
+        (self.root / name).write_bytes(data)
+
+    def rebuild(self) -> None:
+        shutil.rmtree(self.root / f"leaf-0/{self.collection_id}-events", ignore_errors=True)
+        self.collection_id += 1
+        self.write(f"leaf-0/{self.collection_id}-events/0/1.sst", b"rows %d" % self.collection_id)
+
+    def backup(self, store: BackupStore) -> BackupManifest:
+        async def run() -> BackupManifest:
+            try:
+                nodes = CheckpointRouter(self.nodes.get)
+                return await Backup(self.snapshot, nodes, store, lambda _: None).create()
+            finally:
+                for node in self.nodes.values():
+                    await node.close()
+
+        return asyncio.run(run())
+
+    async def snapshot(self) -> Snapshot:
+        shards = (Shard(0, 0, 4096, "leaf-0"),)
+        log = Source("log", "log", partitions=(SourcePartition(0, skipped=self.skipped),))
+        events = Collection("events", self.collection_id, sources=(log,), shards=shards)
+        return Snapshot(1, {"events": events})
+
+    async def _take(self, request: HoldCheckpointRequest, target: Path) -> Checkpoint:
+        self.before_checkpoint(request.node_id)
+        end = at(f"log/0:{self.records}")
+        if request.node_id == CONTROLLER:
+            shutil.copy(self.root / "catalog.sqlite", target)
+            shutil.copytree(self.root / "log", target / "log", copy_function=os.link)
+            return Checkpoint(
+                catalog=(await self.snapshot()).to_proto(),
+                topics={"events": CheckpointTopic(end=end)},
+                parts=[{"directory": ""}, {"directory": "log"}],
+            )
+        shard = f"{request.shards[0].collection_id}-events/0"
+        shutil.copytree(self.root / "leaf-0" / shard, target / shard, copy_function=os.link)
+        return Checkpoint(
+            parts=[{"directory": shard, "topic": "events", "positions": end}],
+            since_redrive_s=self.since_redrive_s,
+        )
+
+
+def restore_files(store: BackupStore, data: Path, *only: str) -> None:
+    """Restores the newest backup without opening its files."""
+    plan = plan_of(store.manifest(store.find(None)), only, {}, [])
+    with staged(data, plan) as built:
+        read = partial(asyncio.to_thread, store.chunk)
+        asyncio.run(download(plan.parts, read, built, lambda _: None))
