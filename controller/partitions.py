@@ -86,8 +86,8 @@ def registered_topic(
     if source.topic_id and topic_id != source.topic_id:
         raise AlderError(
             Reason.IDENTITY_CHANGED,
-            f"the topic of {source.url} was deleted and created again; to read the new one, drop "
-            "the collection and create it again",
+            f"the topic of {source.shown_url} was deleted and created again; to read the new one, "
+            "drop the collection and create it again",
             source=source.name,
         )
     known = {entry.partition: entry for entry in source.partitions}
@@ -97,7 +97,7 @@ def registered_topic(
     if sorted(known) != list(range(len(known))) or not known:
         raise AlderError(
             Reason.INVALID_ARGUMENT,
-            f"the partitions {sorted(known)} of {source.url} are not those from 0 on; name all",
+            f"the partitions {sorted(known)} of {source.shown_url} are not those from 0 on",
         )
     if len(known) > partitions_max:
         raise AlderError(Reason.LIMIT, f"a source has at most {partitions_max} partitions")

@@ -2,16 +2,16 @@
 
 import difflib
 import re
+import time
 from collections.abc import Iterable, Sequence
 from typing import Final
 
 from alder.catalog import paths
 from alder.catalog.file_url import check_options
 from alder.catalog.index_settings import IndexSetting, check_index_settings
-from alder.catalog.kafka_url import TopicUrl
+from alder.catalog.kafka_url import KAFKA_SCHEME, check_new
 from alder.catalog.model import (
     DEBEZIUM,
-    KAFKA_SCHEME,
     LOG_SOURCE,
     Collection,
     CollectionSettings,
@@ -65,7 +65,8 @@ def check_create(
     )
     _check_period("documents are retained", request.settings.retain_us)
     _check_period("history reaches back", request.settings.history_us)
-    _check_urls(request.source_urls, settings)
+    check_source_count(len(request.source_urls), settings)
+    check_urls(request.source_urls)
 
 
 def _check_keyed(request: catalog_pb2.CreateCollectionRequest) -> None:
@@ -151,11 +152,12 @@ def _check_path(what: str, path: str) -> None:
             raise AlderError(Reason.INVALID_ARGUMENT, f"the {what} path: {error}") from error
 
 
-def _check_urls(urls: Iterable[str], settings: ControllerSettings) -> None:
+def check_urls(urls: Iterable[str]) -> None:
+    """Raises AlderError(INVALID_ARGUMENT, LIMIT) unless these can be new sources."""
     known: set[str] = set()
     for url in urls:
         if url.startswith(KAFKA_SCHEME):
-            TopicUrl.parse(url)
+            check_new(url)
         elif not _FILE.match(url):
             raise AlderError(
                 Reason.INVALID_ARGUMENT,
@@ -173,10 +175,15 @@ def _check_urls(urls: Iterable[str], settings: ControllerSettings) -> None:
         if url in known:
             raise AlderError(Reason.INVALID_ARGUMENT, f"the source {url!r} is given twice")
         known.add(url)
-    if len(known) > settings.sources_max:
+
+
+def check_source_count(count: int, settings: ControllerSettings) -> None:
+    """Raises AlderError(LIMIT) for too many sources beside the log."""
+    if count > settings.sources_max:
         raise AlderError(
             Reason.LIMIT,
-            f"a collection has at most {settings.sources_max} sources; use globs for files",
+            f"a collection has at most {settings.sources_max} sources; use globs for files, "
+            "narrower patterns for topics, or raise the controller's sources_max",
         )
 
 
@@ -203,14 +210,18 @@ def sources(urls: Iterable[str], topic_id: str, log_partitions: int) -> tuple[So
         topic_id,
         tuple(SourcePartition(number) for number in range(log_partitions)),
     )
-    given = list(urls)
-    topics = [url for url in given if url.startswith(KAFKA_SCHEME)]
-    files = [url for url in given if url not in topics]
-    return (
-        log,
-        *(Source(f"file{number}", url) for number, url in enumerate(files, start=1)),
-        *(Source(f"kafka{number}", url) for number, url in enumerate(topics, start=1)),
-    )
+    found = [log]
+    for url in sorted(urls, key=lambda url: url.startswith(KAFKA_SCHEME)):
+        found.append(new_source(url, found))
+    return tuple(found)
+
+
+def new_source(url: str, others: Sequence[Source]) -> Source:
+    """A source with the next name of its kind. One of Kafka notes the present time."""
+    kind = "kafka" if url.startswith(KAFKA_SCHEME) else "file"
+    number = 1 + sum(one.name.startswith(kind) and not one.found_by for one in others)
+    added_us = time.time_ns() // 1_000 if kind == "kafka" else 0
+    return Source(f"{kind}{number}", url, added_us=added_us)
 
 
 def already_exists(name: str) -> AlderError:

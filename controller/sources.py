@@ -1,7 +1,7 @@
-"""The changes that pausing, resuming and seeking make in the catalog. Without I/O.
+"""The changes that adding, pausing, resuming and seeking make in the catalog. Without I/O.
 
-Each of them begins a new epoch of the collection. A leaf that knows the new epoch refuses rows from
-a tailer that doesn't. So the positions that a leaf reports in the epoch of a pause are final.
+The last three begin a new epoch of the collection. A leaf that knows the new epoch refuses rows
+from a tailer that doesn't. So the positions that a leaf reports in the epoch of a pause are final.
 
 A seek marks a range of offsets that is not read. No shard has read any record of that range, so the
 collection's content stays a function of the log and the catalog (I1), and has every record outside
@@ -15,7 +15,10 @@ from typing import Final
 from alder.catalog.model import Collection, SkippedRange, Source, SourcePartition, next_name
 from alder.errors import AlderError, Reason
 from alder.v1 import catalog_pb2
+from controller.added_sources import with_topics, with_urls
 from controller.changes import CatalogState, Change, PutCollection
+from controller.requests import check_source_count, found_source
+from controller.settings import ControllerSettings
 
 SKIPPED_RANGES_MAX: Final = 1_000
 """Most ranges per partition, since every snapshot of the catalog has all of them."""
@@ -25,13 +28,14 @@ def changed(
     state: CatalogState,
     collection: Collection,
     request: catalog_pb2.ChangeSourcesRequest,
+    settings: ControllerSettings | None = None,
     ranges_max: int = SKIPPED_RANGES_MAX,
 ) -> Sequence[Change]:
     """The change that a request asks for; none if the sources are already as it wants them.
 
     Raises AlderError: INVALID_ARGUMENT for an unknown source or partition, and for an offset that
     was read already; CONFLICT during a rebuild of the collection, for a seek in a source that is
-    not paused, and for positions of another epoch; LIMIT.
+    not paused, and for positions of another epoch; ALREADY_EXISTS for a URL that it has; LIMIT.
     """
     if next_name(collection.name) in state.snapshot.collections or collection.topic:
         raise AlderError(
@@ -48,9 +52,24 @@ def changed(
             if request.seeks:
                 _check_seekable(collection, source, chosen, request.epoch)
                 sources[at] = _sought(source, request.seeks, ranges_max)
-    if tuple(sources) == collection.sources:
-        return ()
-    return (PutCollection(replace(collection, sources=tuple(sources), epoch=collection.epoch + 1)),)
+    after = collection
+    if tuple(sources) != collection.sources:
+        after = replace(collection, sources=tuple(sources), epoch=collection.epoch + 1)
+    after = _extended(after, request, settings or ControllerSettings())
+    return () if after == collection else (PutCollection(after),)
+
+
+def _extended(
+    collection: Collection, request: catalog_pb2.ChangeSourcesRequest, settings: ControllerSettings
+) -> Collection:
+    check_source_count(len(request.add_urls), settings)
+    sources = with_urls(collection.sources, request.add_urls)
+    if request.HasField("listed"):
+        listed = found_source(collection, request.listed.source)
+        sources = with_topics(sources, listed, request.listed.topics)
+    if len(sources) > len(collection.sources):
+        check_source_count(len(sources) - 1, settings)
+    return replace(collection, sources=sources)
 
 
 def check_none_paused(collection: Collection) -> None:
@@ -64,7 +83,7 @@ def check_none_paused(collection: Collection) -> None:
             )
 
 
-def _chosen(collection: Collection, names: Iterable[str]) -> frozenset[str]:
+def _chosen(collection: Collection, names: Sequence[str]) -> frozenset[str]:
     known = [source.name for source in collection.sources]
     unknown = sorted(set(names) - set(known))
     if unknown:
@@ -73,7 +92,8 @@ def _chosen(collection: Collection, names: Iterable[str]) -> frozenset[str]:
             f"the collection {collection.name} has no source {unknown[0]!r}; it has "
             f"{', '.join(known)}",
         )
-    return frozenset(names) or frozenset(known)
+    of_patterns = (one.name for one in collection.sources if one.found_by in names)
+    return frozenset([*names, *of_patterns]) or frozenset(known)
 
 
 def _check_seekable(

@@ -6,65 +6,188 @@ passwords to a broker of their choice. Logins are settings of the tailers, for e
 
 import re
 from dataclasses import dataclass
+from datetime import UTC, datetime
+from fnmatch import fnmatchcase
 from typing import Final
 from urllib.parse import parse_qsl, unquote, urlsplit
 
-from alder.catalog.model import KAFKA_SCHEME
 from alder.errors import AlderError, Reason
 
-FORMATS: Final = ("json", "avro", "protobuf")
-STARTS: Final = ("earliest", "latest")
-KEYS: Final = ("plain", "schema")
+KAFKA_SCHEME: Final = "kafka://"
+REGISTRY_FORMATS: Final = ("avro", "protobuf")
+"""Formats that can't be read without asking a schema registry."""
+SCHEMA_FORMATS: Final = (*REGISTRY_FORMATS, "json-schema", "connect")
+FORMATS: Final = ("json", *SCHEMA_FORMATS, "json-array", "json-string", "text", "csv")
+OPTIONS: Final = ("format", "registry", "keys", "start", "columns", "delimiter")
+COLUMNS_MAX: Final = 256
 _BROKER: Final = re.compile(r"(\[[0-9A-Fa-f:.]+\]|[A-Za-z0-9._-]+):[0-9]{1,5}")
 _TOPIC: Final = re.compile(r"[A-Za-z0-9._-]{1,249}")
+_OFFSET: Final = re.compile(r"[0-9]{1,18}")
+_PARTITION_OFFSET: Final = re.compile(r"([0-9]{1,9}):([0-9]{1,18})")
+_LOGIN: Final = re.compile(r"(https?(?::|%3A)(?:/|%2F){2})[^&]*(?:@|%40)", re.IGNORECASE)
 _EXAMPLE: Final = "kafka://broker1:9092,broker2:9092/events?format=json&start=earliest"
+
+
+@dataclass(frozen=True, slots=True)
+class AtTime:
+    """A start at the first record with this timestamp or a later one, since 1970 UTC."""
+
+    time_ms: int
+
+
+@dataclass(frozen=True, slots=True)
+class AtOffsets:
+    """A start at an offset for each partition; ``default`` for those that are not named."""
+
+    default: int = 0
+    by_partition: tuple[tuple[int, int], ...] = ()
+
+
+@dataclass(frozen=True, slots=True)
+class CsvColumn:
+    """A field of values in CSV; ``kind`` is ``text`` or ``number``."""
+
+    name: str
+    kind: str
 
 
 @dataclass(frozen=True, slots=True)
 class TopicUrl:
     """The parts of a topic's URL.
 
-    ``brokers``: ``host:port,...``. ``registry``: the URL of the schema registry, empty for JSON.
-    ``start``: where reading begins when the topic is first registered, ``earliest`` or ``latest``.
-    ``keys``: ``plain`` if the keys of records are text, ``schema`` if they use the registry.
+    ``brokers``: ``host:port,...``. ``topic``: a name, or a pattern with ``*``. ``registry``: the
+    URL of the schema registry, if there is one. ``start``: where reading begins when the topic is
+    first registered; as a text, ``earliest`` or ``latest``. ``keys``: ``plain`` if the keys of
+    records are text, ``schema`` if they have the format of the values.
     """
 
     brokers: str
     topic: str
     value_format: str = "json"
     registry: str = ""
-    start: str = "earliest"
+    start: str | AtTime | AtOffsets = "earliest"
     keys: str = "plain"
+    columns: tuple[CsvColumn, ...] = ()
+    delimiter: str = ","
 
     @classmethod
     def parse(cls, url: str) -> "TopicUrl":
         """Parses a URL. Raises AlderError(INVALID_ARGUMENT) with the mistake and the right form."""
+        brokers, topic, options = _parts(url)
+        if unknown := options.keys() - OPTIONS:
+            raise _wrong(f"it has an option {min(unknown)!r}; known are {', '.join(OPTIONS)}")
+        parsed = cls(
+            brokers,
+            topic,
+            options.get("format", "json"),
+            options.get("registry", ""),
+            _start(options.get("start", "earliest")),
+            options.get("keys", "plain"),
+            _columns(options["columns"]) if "columns" in options else (),
+            options.get("delimiter", ",").replace("tab", "\t"),
+        )
+        _check_format(parsed)
+        if is_pattern(url) and isinstance(parsed.start, AtOffsets):
+            raise _wrong("offsets belong to one topic; start a pattern at a time")
+        return parsed
+
+    def matches(self, topic: str) -> bool:
+        """Whether a topic is meant. Internal ones begin with ``_``, which must be spelt out."""
+        is_hidden = topic.startswith("_") and not self.topic.startswith("_")
+        return bool(_TOPIC.fullmatch(topic)) and not is_hidden and fnmatchcase(topic, self.topic)
+
+
+def is_pattern(url: str) -> bool:
+    """True if the URL names its topics by a pattern."""
+    return "*" in unquote(url.partition("?")[0])
+
+
+def with_topic(url: str, topic: str) -> str:
+    """The URL with another topic."""
+    return urlsplit(url)._replace(path=f"/{topic}").geturl()
+
+
+def without_login(url: str) -> str:
+    """The URL of a topic or a schema registry, with the registry's user and password hidden."""
+    return _LOGIN.sub(r"\1***@", url)
+
+
+def check_new(url: str) -> None:
+    """Raises AlderError(INVALID_ARGUMENT) unless a new source may have this URL."""
+    if "@" in TopicUrl.parse(url).registry:
+        raise AlderError(
+            Reason.INVALID_ARGUMENT,
+            "the URL of the schema registry has a login, which everybody could read who lists the "
+            "collections; leave it out, and set basic.auth.user.info for the registry in the "
+            "tailers' kafka.config_file",
+        )
+
+
+def _parts(url: str) -> tuple[str, str, dict[str, str]]:
+    no_brokers = "it names no brokers as host:port; the login is a setting of the tailers"
+    try:
         parts = urlsplit(url)
-        topic = unquote(parts.path.removeprefix("/"))
-        brokers = parts.netloc.split(",")
-        if not url.startswith(KAFKA_SCHEME) or not all(map(_BROKER.fullmatch, brokers)):
-            raise _wrong("it names no brokers as host:port; the login is a setting of the tailers")
-        if not _TOPIC.fullmatch(topic) or topic in {".", ".."} or parts.fragment:
-            raise _wrong("it names no topic after the brokers")
-        options = dict(parse_qsl(parts.query, keep_blank_values=True))
-        value_format = options.pop("format", "json")
-        registry = options.pop("registry", "")
-        start = options.pop("start", "earliest")
-        keys = options.pop("keys", "plain")
-        if options:
-            known = "format, registry, keys, start"
-            raise _wrong(f"it has an option {min(options)!r}; known are {known}")
-        if value_format not in FORMATS:
-            raise _wrong(f"its format is none of {', '.join(FORMATS)}")
-        if start not in STARTS:
-            raise _wrong(f"its start is none of {', '.join(STARTS)}")
-        if keys not in KEYS or (keys == "schema" and not registry):
-            raise _wrong("its keys are neither plain nor, with a registry, schema")
-        if (value_format == "json") != (registry == ""):
-            raise _wrong("a schema registry is needed for Avro and Protobuf, and only for them")
-        if registry and not registry.startswith(("http://", "https://")):
-            raise _wrong("its registry is no http:// or https:// URL")
-        return cls(parts.netloc, topic, value_format, registry, start, keys)
+    except ValueError:
+        raise _wrong(no_brokers) from None
+    if not url.startswith(KAFKA_SCHEME) or not all(map(_BROKER.fullmatch, parts.netloc.split(","))):
+        raise _wrong(no_brokers)
+    topic = unquote(parts.path.removeprefix("/"))
+    if not _TOPIC.fullmatch(topic.replace("*", "x")) or topic in {".", ".."} or parts.fragment:
+        raise _wrong("it names no topic after the brokers, nor a pattern such as orders-*")
+    return parts.netloc, topic, dict(parse_qsl(parts.query, keep_blank_values=True))
+
+
+def _check_format(url: TopicUrl) -> None:
+    form = url.value_format
+    if form not in FORMATS:
+        raise _wrong(f"its format is none of {', '.join(FORMATS)}")
+    if url.keys != "plain" and (url.keys != "schema" or form not in SCHEMA_FORMATS):
+        raise _wrong(f"its keys are neither plain nor, with {', '.join(SCHEMA_FORMATS)}, schema")
+    if form in REGISTRY_FORMATS and not url.registry:
+        raise _wrong("a schema registry is needed for Avro and Protobuf")
+    if url.registry and form not in {*REGISTRY_FORMATS, "json-schema"}:
+        raise _wrong("a registry is for format=avro, protobuf and json-schema, and only for them")
+    if url.registry and not url.registry.startswith(("http://", "https://")):
+        raise _wrong("its registry is no http:// or https:// URL")
+    if form == "csv" and not url.columns:
+        raise _wrong("format=csv needs the names of the fields, such as columns=id:number,name")
+    if form != "csv" and (url.columns or url.delimiter != ","):
+        raise _wrong("columns and delimiter are for format=csv")
+    if len(url.delimiter) != 1 or url.delimiter in '"\r\n':
+        raise _wrong("its delimiter is neither one sign nor tab")
+
+
+def _start(text: str) -> str | AtTime | AtOffsets:
+    if text in {"earliest", "latest"}:
+        return text
+    if _OFFSET.fullmatch(text):
+        return AtOffsets(int(text))
+    pairs = [_PARTITION_OFFSET.fullmatch(part) for part in text.split(",")]
+    offsets = {int(pair[1]): int(pair[2]) for pair in pairs if pair}
+    if len(offsets) == len(pairs):
+        return AtOffsets(by_partition=tuple(offsets.items()))
+    try:
+        # In a URL, the plus before a time zone reads as a space.
+        moment = datetime.fromisoformat(re.sub(r"(:[0-9.]+) ", r"\1+", text))
+    except ValueError:
+        raise _wrong(
+            "its start is none of earliest, latest, an offset, offsets by partition (0:120,1:80) "
+            "and a time (2026-01-31T12:00:00Z)"
+        ) from None
+    seconds = moment.replace(tzinfo=moment.tzinfo or UTC).timestamp()
+    # Brokers take negative times for commands.
+    return AtTime(max(round(seconds * 1_000), 0))
+
+
+def _columns(text: str) -> tuple[CsvColumn, ...]:
+    parts = (part.strip().partition(":") for part in text.split(","))
+    columns = tuple(CsvColumn(name, kind or "text") for name, _, kind in parts)
+    if len(columns) > COLUMNS_MAX:
+        raise _wrong(f"it has more than {COLUMNS_MAX} columns")
+    names = {one.name for one in columns if one.name and one.kind in {"text", "number"}}
+    if len(names) < len(columns):
+        raise _wrong("its columns are not different names, each alone or with :number or :text")
+    return columns
 
 
 def _wrong(why: str) -> AlderError:

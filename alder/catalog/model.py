@@ -13,14 +13,14 @@ from typing import Final
 
 from alder.catalog.definitions import Definition
 from alder.catalog.index_settings import IndexSetting
+from alder.catalog.kafka_url import KAFKA_SCHEME, is_pattern, without_login
 from alder.catalog.origins import Origins
 from alder.errors import AlderError, Reason
 from alder.v1 import catalog_pb2
 
 LOG_SOURCE: Final = "log"
-KAFKA_SCHEME: Final = "kafka://"
 DEBEZIUM: Final = "debezium"
-RULES_NEWEST: Final = 1
+RULES_NEWEST: Final = 2
 """The rules that new collections get, see :attr:`Collection.rules`."""
 _DEBEZIUM_DELETED: Final = "__deleted"
 """The flag in rows that a connector took out of Debezium's envelopes itself."""
@@ -75,6 +75,9 @@ class Source:
     """Where documents come from: the embedded log (url ``log``), files (``file://glob``), or a
     Kafka topic (``kafka://host:port/topic``), whose ``topic_id`` is empty until it is registered.
     While it is ``paused``, nothing of it is read.
+
+    A pattern of topics has no partitions: each topic becomes a source that is ``found_by`` it.
+    ``added_us`` and ``listed`` tell where ``start=latest`` begins (``catalog.proto``).
     """
 
     name: str
@@ -82,11 +85,24 @@ class Source:
     topic_id: str = ""
     partitions: tuple[SourcePartition, ...] = ()
     paused: bool = False
+    added_us: int = 0
+    listed: bool = False
+    found_by: str = ""
+
+    @property
+    def is_kafka(self) -> bool:
+        """True for a Kafka topic, and for a pattern of topics."""
+        return self.url.startswith(KAFKA_SCHEME)
 
     @property
     def is_topic(self) -> bool:
-        """True for a Kafka topic."""
-        return self.url.startswith(KAFKA_SCHEME)
+        """True for one Kafka topic."""
+        return self.is_kafka and not is_pattern(self.url)
+
+    @property
+    def shown_url(self) -> str:
+        """The URL for listings and messages. One that an earlier release took may have a login."""
+        return without_login(self.url) if self.is_kafka else self.url
 
     @property
     def current_partitions(self) -> tuple[SourcePartition, ...]:
@@ -98,7 +114,16 @@ class Source:
     def from_proto(cls, message: catalog_pb2.Source) -> "Source":
         """The source in a snapshot."""
         partitions = tuple(map(SourcePartition.from_proto, message.partitions))
-        return cls(message.name, message.url, message.topic_id, partitions, message.paused)
+        return cls(
+            message.name,
+            message.url,
+            message.topic_id,
+            partitions,
+            message.paused,
+            message.added_us,
+            message.listed,
+            message.found_by,
+        )
 
     def to_proto(self) -> catalog_pb2.Source:
         """The source as a protobuf message."""
@@ -121,6 +146,9 @@ class Source:
                 for entry in self.partitions
             ],
             paused=self.paused,
+            added_us=self.added_us,
+            listed=self.listed,
+            found_by=self.found_by,
         )
 
 

@@ -49,7 +49,8 @@ def source_rows(state: ClusterStatus, by_partition: bool) -> Mapping[str, list[R
 
     replaced: set[tuple[str, str, int]] = set()
     for name, collection in state.catalog.collections.items():
-        for source in collection.sources:
+        patterns = {one.found_by for one in collection.sources}
+        for source in (one for one in collection.sources if one.name not in patterns):
             current = _skipped(source)
             numbers = {one.partition for one in source.partitions}
             replaced.update((name, source.name, number) for number in numbers - current.keys())

@@ -1,9 +1,9 @@
 """The transformation of a collection: a SELECT over ``_input`` that turns records into documents.
 
-``_input`` has one row per record: ``_doc`` (JSON), ``_source``, ``_partition``, ``_offset`` and
-``_log_time``. Each row of the result becomes a document: the column ``_doc`` if it is the only one,
-else an object with all columns. A record may become several documents, by ``unnest`` of a list (in
-the select list or in FROM) or by UNION ALL.
+``_input`` has one row per record: ``_doc`` (JSON), ``_source``, ``_partition``, ``_offset``,
+``_log_time``, and of Kafka ``_key`` and ``_headers`` (JSON). Each row of the result becomes a
+document: the column ``_doc`` if it is the only one, else an object with all columns. A record may
+become several documents, by ``unnest`` of a list (in the select list or in FROM) or by UNION ALL.
 
 The documents of a record must depend on this record alone (invariant I1). So functions must depend
 only on their arguments, and nothing may count, sort or join rows of different records. If one
@@ -54,6 +54,8 @@ COLUMNS: Final = pa.schema(
     ]
 )
 """The columns of ``_input``; documents must be valid JSON."""
+KAFKA_COLUMNS: Final = pa.schema([*COLUMNS, ("_key", pa.string()), ("_headers", pa.string())])
+"""The same for a transformation that reads keys or headers."""
 TEXT_CHARACTERS_MAX: Final = 16_384
 MEMORY_BYTES: Final = 256_000_000
 ORDINAL_BITS: Final = 10
@@ -113,10 +115,14 @@ class Transformation:
                 Reason.LIMIT, f"a transformation unites at most {BRANCHES_MAX} SELECTs"
             )
         self._order = [ROW, BRANCH, *PLACES[: lists_max(branches)]]
-        self._sql = self._prepared(node)
+        try:
+            self._sql = self._prepared(node, COLUMNS)
+        except AlderError:
+            # Only now: they would hide columns of these names that the statement makes itself.
+            self._sql = self._prepared(node, KAFKA_COLUMNS)
 
     def apply(self, records: pa.Table) -> Iterator[Transformed]:
-        """Transforms records, which have the columns :data:`COLUMNS`.
+        """Transforms records, which have those of :data:`KAFKA_COLUMNS` that it needs.
 
         Gives several results if the documents are large.
         """
@@ -201,12 +207,12 @@ class Transformation:
         order = [(name, pa.int64()) for name in self._order]
         return pa.schema([*order, (DOCUMENT, pa.string())]).empty_table()
 
-    def _prepared(self, node: Node) -> str:
+    def _prepared(self, node: Node, columns: pa.Schema) -> str:
         """The SQL of the completed tree. Raises AlderError if DuckDB can't run it."""
         select = self._text(numbered(node, itertools.count(), len(self._order) - 2))
         given = ", ".join(
-            f"CAST({name} AS JSON) AS {name}" if name == DOCUMENT else name
-            for name in COLUMNS.names
+            f"CAST({name} AS JSON) AS {name}" if name in {DOCUMENT, "_headers"} else name
+            for name in columns.names
         )
         source = f"WITH {INPUT} AS (SELECT {given}, {ROW} FROM records)"
         self._connection.register("records", _NO_RECORDS)
@@ -261,7 +267,7 @@ def ordinal_bits_of(sql: str) -> int:
     return ORDINAL_BITS if sql and Transformation(sql).explodes else 0
 
 
-_NO_RECORDS: Final = COLUMNS.empty_table().append_column(ROW, pa.array([], pa.int64()))
+_NO_RECORDS: Final = KAFKA_COLUMNS.empty_table().append_column(ROW, pa.array([], pa.int64()))
 
 
 class _TooMuchError(Exception):

@@ -77,18 +77,24 @@ class SkippedRange(_message.Message):
     def __init__(self, begin: _Optional[int] = ..., end: _Optional[int] = ...) -> None: ...
 
 class Source(_message.Message):
-    __slots__ = ("name", "url", "topic_id", "partitions", "paused")
+    __slots__ = ("name", "url", "topic_id", "partitions", "paused", "added_us", "listed", "found_by")
     NAME_FIELD_NUMBER: _ClassVar[int]
     URL_FIELD_NUMBER: _ClassVar[int]
     TOPIC_ID_FIELD_NUMBER: _ClassVar[int]
     PARTITIONS_FIELD_NUMBER: _ClassVar[int]
     PAUSED_FIELD_NUMBER: _ClassVar[int]
+    ADDED_US_FIELD_NUMBER: _ClassVar[int]
+    LISTED_FIELD_NUMBER: _ClassVar[int]
+    FOUND_BY_FIELD_NUMBER: _ClassVar[int]
     name: str
     url: str
     topic_id: str
     partitions: _containers.RepeatedCompositeFieldContainer[SourcePartition]
     paused: bool
-    def __init__(self, name: _Optional[str] = ..., url: _Optional[str] = ..., topic_id: _Optional[str] = ..., partitions: _Optional[_Iterable[_Union[SourcePartition, _Mapping]]] = ..., paused: _Optional[bool] = ...) -> None: ...
+    added_us: int
+    listed: bool
+    found_by: str
+    def __init__(self, name: _Optional[str] = ..., url: _Optional[str] = ..., topic_id: _Optional[str] = ..., partitions: _Optional[_Iterable[_Union[SourcePartition, _Mapping]]] = ..., paused: _Optional[bool] = ..., added_us: _Optional[int] = ..., listed: _Optional[bool] = ..., found_by: _Optional[str] = ...) -> None: ...
 
 class Shard(_message.Message):
     __slots__ = ("shard", "slot_begin", "slot_end", "leaf")
@@ -375,18 +381,30 @@ class PartitionSeek(_message.Message):
     def __init__(self, partition: _Optional[int] = ..., position: _Optional[int] = ..., offset: _Optional[int] = ...) -> None: ...
 
 class ChangeSourcesRequest(_message.Message):
-    __slots__ = ("collection", "sources", "paused", "seeks", "epoch")
+    __slots__ = ("collection", "sources", "paused", "seeks", "epoch", "add_urls", "listed")
     COLLECTION_FIELD_NUMBER: _ClassVar[int]
     SOURCES_FIELD_NUMBER: _ClassVar[int]
     PAUSED_FIELD_NUMBER: _ClassVar[int]
     SEEKS_FIELD_NUMBER: _ClassVar[int]
     EPOCH_FIELD_NUMBER: _ClassVar[int]
+    ADD_URLS_FIELD_NUMBER: _ClassVar[int]
+    LISTED_FIELD_NUMBER: _ClassVar[int]
     collection: str
     sources: _containers.RepeatedScalarFieldContainer[str]
     paused: bool
     seeks: _containers.RepeatedCompositeFieldContainer[PartitionSeek]
     epoch: int
-    def __init__(self, collection: _Optional[str] = ..., sources: _Optional[_Iterable[str]] = ..., paused: _Optional[bool] = ..., seeks: _Optional[_Iterable[_Union[PartitionSeek, _Mapping]]] = ..., epoch: _Optional[int] = ...) -> None: ...
+    add_urls: _containers.RepeatedScalarFieldContainer[str]
+    listed: ListedTopics
+    def __init__(self, collection: _Optional[str] = ..., sources: _Optional[_Iterable[str]] = ..., paused: _Optional[bool] = ..., seeks: _Optional[_Iterable[_Union[PartitionSeek, _Mapping]]] = ..., epoch: _Optional[int] = ..., add_urls: _Optional[_Iterable[str]] = ..., listed: _Optional[_Union[ListedTopics, _Mapping]] = ...) -> None: ...
+
+class ListedTopics(_message.Message):
+    __slots__ = ("source", "topics")
+    SOURCE_FIELD_NUMBER: _ClassVar[int]
+    TOPICS_FIELD_NUMBER: _ClassVar[int]
+    source: str
+    topics: _containers.RepeatedScalarFieldContainer[str]
+    def __init__(self, source: _Optional[str] = ..., topics: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class ChangeSourcesResponse(_message.Message):
     __slots__ = ("collection", "revision")

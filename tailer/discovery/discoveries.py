@@ -52,7 +52,7 @@ class Discoveries:
                 self._running[key][0].source = source
                 continue
             given = self._catalog, collection.name, source, self._settings
-            made = TopicDiscovery(*given, self._kafka) if source.is_topic else Discovery(*given)
+            made = TopicDiscovery(*given, self._kafka) if source.is_kafka else Discovery(*given)
             self._running[key] = made, self._start(key[0], made.run())
 
     def reports(self) -> list[tailer_pb2.PartitionProgress]:

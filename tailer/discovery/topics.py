@@ -1,4 +1,4 @@
-"""Finds the partitions of a topic and registers them.
+"""Finds the partitions of a topic, or the topics of a pattern, and registers them.
 
 A topic is registered with its identity and where each of its partitions begins, all at once; from
 then on it is that topic. Partitions that are added later are registered as they are found. A
@@ -11,14 +11,15 @@ from alder.catalog.kafka_url import TopicUrl
 from alder.catalog.model import Source
 from alder.contract.interfaces import CatalogClient
 from alder.contract.source_state import WHOLE_SOURCE
-from alder.errors import AlderError
+from alder.errors import AlderError, Reason
 from alder.v1 import catalog_pb2
+from tailer.discovery.topic_start import begin_offsets
 from tailer.settings import TailerSettings
-from tailer.sources.kafka.clients import KafkaClients
+from tailer.sources.kafka.clients import KafkaClients, TopicMissing, unreadable
 
 
 class TopicDiscovery:
-    """Describes one source's topic again and again."""
+    """Describes one source's topics again and again."""
 
     def __init__(
         self,
@@ -34,20 +35,48 @@ class TopicDiscovery:
         self.source = source
         self._settings = settings
         self._clients = clients
+        self._listed: list[str] | None = None
 
     async def run(self) -> None:
         """Looks until cancelled. Raises only for a defect."""
         while True:
             try:
-                request = await self._clients.in_thread(self._news)
-                if request is not None:
-                    answer = await self._catalog.register_partitions(request, timeout_s=10)
-                    self.source = Source.from_proto(answer.source)
+                await (self._find_partitions() if self.source.is_topic else self._find_topics())
                 self.errors = {}
             except AlderError as error:
                 numbers = [entry.partition for entry in self.source.partitions]
                 self.errors = dict.fromkeys(numbers or [WHOLE_SOURCE], error.message)
             await asyncio.sleep(self._settings.discovery_interval_s)
+
+    async def _find_partitions(self) -> None:
+        try:
+            request = await self._clients.in_thread(self._news)
+        except TopicMissing:
+            if not (self.source.topic_id or self.source.listed):
+                await self._tell_listed([])
+            raise
+        if request is not None:
+            answer = await self._catalog.register_partitions(request, timeout_s=10)
+            self.source = Source.from_proto(answer.source)
+
+    async def _find_topics(self) -> None:
+        url = TopicUrl.parse(self.source.url)
+        topics = await self._clients.in_thread(self._clients.matching_topics, url)
+        if topics != self._listed:
+            await self._tell_listed(topics)
+        if not topics:
+            raise unreadable(url, "the brokers list no topic that matches yet")
+
+    async def _tell_listed(self, topics: list[str]) -> None:
+        listed = catalog_pb2.ListedTopics(source=self.source.name, topics=topics)
+        request = catalog_pb2.ChangeSourcesRequest(collection=self.collection, listed=listed)
+        try:
+            await self._catalog.change_sources(request, timeout_s=10)
+            self._listed = topics
+        except AlderError as error:
+            # Sources don't change during a rebuild; new topics are added after it.
+            if error.reason is not Reason.CONFLICT:
+                raise
 
     def _news(self) -> catalog_pb2.RegisterPartitionsRequest | None:
         """What is to be registered. Raises AlderError as the clients do."""
@@ -57,7 +86,7 @@ class TopicDiscovery:
         known = {entry.partition for entry in source.partitions}
         if topic.topic_id == source.topic_id and known.issuperset(topic.partitions):
             return None
-        begins = {} if source.topic_id else self._clients.begin_offsets(url, topic.partitions)
+        begins = {} if source.topic_id else begin_offsets(source, topic.partitions, self._clients)
         return catalog_pb2.RegisterPartitionsRequest(
             collection=self.collection,
             source=source.name,

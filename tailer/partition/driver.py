@@ -6,7 +6,7 @@ delays, each a task of its own whose outcome becomes an event; events are handle
 
 import asyncio
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from concurrent.futures import Executor
 
 from alder.catalog.model import LOG_SOURCE, Collection, Source, SourcePartition
@@ -227,6 +227,8 @@ class PartitionDriver:
                     self._shards_here(),
                     self._leader_epochs.get(effect.offset, -1),
                 )
+                if self._reads_log:
+                    _check_generations(prepared, self._leader_epochs)
                 break
             except AlderError as error:
                 # An operator can put the embedded log right; a topic or file stays another one.
@@ -278,8 +280,7 @@ class PartitionDriver:
             )
             self._hears(effect.leaf)
         except AlderError as error:
-            message = f"leaf {effect.leaf} did not take a push: {error.message}"
-            self._tell(state_machine.PushFailed(effect.number, message))
+            self._tell(state_machine.PushFailed(effect.number, _failure_of(effect.leaf, error)))
         else:
             statuses = {result.status for result in results.values()}
             if leaf_pb2.APPLY_STATUS_STALE_ASSIGNMENT in statuses:
@@ -301,7 +302,10 @@ class PartitionDriver:
         async def ask(leaf: str) -> LeafAnswers:
             self._calls(leaf)
             timeout_s = self._settings.ask_timeout_s
-            answers = await ask_positions(self._directory, self.collection, timeout_s, [leaf])
+            try:
+                answers = await ask_positions(self._directory, self.collection, timeout_s, [leaf])
+            except AlderError as error:
+                raise AlderError(error.reason, _failure_of(leaf, error)) from error
             self._hears(leaf)
             return answers
 
@@ -335,6 +339,27 @@ class PartitionDriver:
     def _make_builder(self) -> Builder:
         source, partition = self._source.name, self._partition.partition
         return builder_of(self.collection, source, partition, self._settings, self._paths)
+
+
+def _failure_of(leaf: str, error: AlderError) -> str:
+    """The same words for pushes and questions, which fail in turns for one cause."""
+    return f"leaf {leaf} takes no rows: {error.message}"
+
+
+def _check_generations(prepared: PreparedRange, by_position: Mapping[int, int]) -> None:
+    """Raises AlderError(CONFLICT) if a shard inside a range has another generation of the log.
+
+    The log itself compares only at the offset where a read begins. A range has one generation.
+    """
+    for offset, generation in by_position.items():
+        is_inside = prepared.range.begin < offset <= prepared.range.end
+        are_known = generation > 0 and prepared.leader_epoch > 0
+        if is_inside and are_known and generation != prepared.leader_epoch:
+            raise AlderError(
+                Reason.CONFLICT,
+                f"the log has other records before offset {offset} than a shard has; see "
+                "`alder log status`",
+            )
 
 
 def _shard_map(collection: Collection, leaves: frozenset[str]) -> state_machine.ShardMap:

@@ -10,6 +10,7 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 
 from alder.contract.source_state import Cause
+from alder.runtime.logs.repeats import ALWAYS
 
 logger = logging.getLogger(__name__)
 
@@ -37,7 +38,7 @@ class ProblemLog:
             known.last_seen_s = now_s
             if not known.logged and now_s - known.first_seen_s >= self._grace_s:
                 known.logged = line
-                logger.warning("%s", line)
+                logger.warning("%s", line, extra=ALWAYS)
         for cause in self._known.keys() - problems.keys():
             known = self._known[cause]
             if not self._is_read(cause.collection, cause.source):
@@ -46,4 +47,4 @@ class ProblemLog:
                 del self._known[cause]
                 if known.logged:
                     lasted_s = known.last_seen_s - known.first_seen_s
-                    logger.info("resolved after %.0f s: %s", lasted_s, known.logged)
+                    logger.info("resolved after %.0f s: %s", lasted_s, known.logged, extra=ALWAYS)

@@ -21,8 +21,8 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from alder.catalog.paths import json_pointer, split
+from tailer.decode.connect_values import meant_by_schemas, row_schema
 from tailer.decode.engine import Engine, sql_text
-from tailer.rows.connect_values import meant, row_schema
 from tailer.rows.deletes import Mask, Split, delete_rows, is_delete
 from tailer.rows.record_keys import document_keys, with_bare_keys
 from tailer.rows.rules import Rules
@@ -61,7 +61,9 @@ def unwrapped(
     if raw.schemas is not None:
         schemas = pc.coalesce(raw.schemas, schemas)
     if rules.meanings:
-        after, before = (_meant(rows, schemas, engine) for rows in (after, before))
+        after, before = (
+            meant_by_schemas(rows, schemas, row_schema, engine) for rows in (after, before)
+        )
     is_tombstone = is_delete(raw)
     has_row = _is_in(op, "c", "u", "r") & ~is_tombstone
     is_deletion = _is_in(op, "d")
@@ -130,17 +132,6 @@ def _envelope_fields(
     half = len(pointers)
     fields = [pc.if_else(is_bare, texts[i], texts[half + i]) for i in range(half)]
     return fields, pc.if_else(is_bare, None, texts[-1])
-
-
-def _meant(rows: pa.Array, schemas: pa.Array, engine: Engine) -> pa.Array:
-    """Rows of the database in which dates, times and decimals are what their schema says."""
-    distinct = schemas.dictionary_encode()
-    for code, text in enumerate(distinct.dictionary.to_pylist()):
-        schema = row_schema(text)
-        if schema:
-            chosen = pc.fill_null(pc.equal(distinct.indices, code), False)
-            rows = pc.replace_with_mask(rows, chosen, meant(rows.filter(chosen), schema, engine))
-    return rows
 
 
 def _keys(

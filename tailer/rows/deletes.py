@@ -47,21 +47,34 @@ def split_deletes(raw: RawBatch, key_path: str, rules: Rules, engine: Engine) ->
     places = np.flatnonzero(deletes)
     own = raw.keys.take(pa.array(places))
     keys = engine.map("TRY(decode(v))", own).cast(pa.string())
-    is_text = keys.is_valid().to_numpy(zero_copy_only=False)
+    reason = "the key of a delete is not valid UTF-8"
+    if raw.columns is not None and key_path not in RECORD_FIELDS:
+        named = document_keys(key_path, own, rules, engine)
+        if rules.strict_record_keys:
+            keys, reason = named, _no_key(key_path)
+        else:
+            keys = pc.coalesce(named, keys)
+    has_key = keys.is_valid().to_numpy(zero_copy_only=False)
     refused = tuple(
-        Quarantined(offset, "the key of a delete is not valid UTF-8", key, len(key))
+        Quarantined(offset, reason, key, len(key))
         for offset, key in zip(
-            raw.offsets[places[~is_text]].tolist(),
-            own.filter(pa.array(~is_text)).to_pylist(),
+            raw.offsets[places[~has_key]].tolist(),
+            own.filter(pa.array(~has_key)).to_pylist(),
             strict=True,
         )
     )
-    if raw.columns is not None and key_path not in RECORD_FIELDS:
-        keys = pc.coalesce(document_keys(key_path, own, rules, engine), keys)
-    where = places[is_text]
-    keys = rules.same_keys(keys.filter(pa.array(is_text)))
+    where = places[has_key]
+    keys = rules.same_keys(keys.filter(pa.array(has_key)))
     rows = delete_rows(raw.offsets[where], raw.log_times_us[where], keys)
     return Split(raw.where(~deletes), rows if len(where) else None, refused)
+
+
+def _no_key(key_path: str) -> str:
+    return (
+        f"the tombstone deletes nothing: its key is binary, or an object without '{key_path}'; "
+        "have the producer write the document's key as text, or create the collection with "
+        "--key _key, or with keys=schema for keys of a schema registry"
+    )
 
 
 def is_delete(raw: RawBatch) -> Mask:

@@ -17,6 +17,14 @@ from tailer.rows.rules import Rules
 _JSON: Final = "try_cast(TRY(decode(v)) AS JSON)"
 _SIMPLE: Final = f"IF(json_type({_JSON}) = 'VARCHAR', {_JSON} ->> '$', TRY(decode(v)))"
 """For keys that are no JSON object: a JSON string's content, else the text; null if not UTF-8."""
+_UNWRAPPED_TEXT: Final = rf"""CASE
+    WHEN regexp_matches(TRY(decode(v)), '^[\x01-\x08]|\x00') THEN NULL
+    WHEN json_exists({_JSON}, '/schema')
+        AND json_type({_JSON}, '/payload') NOT IN ('OBJECT', 'NULL')
+        THEN encode(({_JSON} -> '/payload')::VARCHAR)
+    ELSE v END"""
+"""A single value without the schema around it. Null for binary that happens to be valid UTF-8, as
+small integers and keys of a schema registry are."""
 
 
 def bare_keys(keys: pa.Array, engine: Engine) -> pa.Array:
@@ -41,6 +49,8 @@ def document_keys(path: str, keys: pa.Array, rules: Rules, engine: Engine) -> pa
     """
     if path in RECORD_FIELDS:
         return bare_keys(keys, engine)
+    if rules.strict_record_keys:
+        keys = engine.map(_UNWRAPPED_TEXT, keys)
     is_object = f"coalesce(json_type({_JSON}) = 'OBJECT', false)"
     texts, objects = engine.project(
         [f"IF({is_object}, NULL, {_SIMPLE})", f"IF({is_object}, decode(v), NULL)"], keys

@@ -34,6 +34,7 @@ class Rules:
     ``text_times`` and ``text_versions`` are what texts say as event time and as version (int64),
     ``number_times`` what numbers say as event time. ``deleting``: the JSON texts, in small letters,
     that delete a document's key. ``meanings``: values of a database become what their schema says.
+    ``strict_record_keys``: a tombstone of Kafka names a document's key, or goes to quarantine.
     """
 
     text_at: Read
@@ -44,6 +45,7 @@ class Rules:
     deleting: frozenset[str]
     number_times: Callable[[pa.Array], Times] = epoch_times
     meanings: bool = False
+    strict_record_keys: bool = False
 
 
 def rules_of(version: int, envelope: str = "") -> Rules:
@@ -85,22 +87,21 @@ def _integers_or_times(texts: pa.Array, engine: Engine) -> pa.Array:
     return pc.coalesce(integers, times)
 
 
-_VERSIONS: Final = (
-    Rules(
-        text_at=_text_as_spelt,
-        value_at=_value_as_spelt,
-        same_keys=_unchanged,
-        text_times=_engine_times,
-        text_versions=_engine_times,
-        deleting=frozenset({"true"}),
-    ),
-    Rules(
-        text_at=text_at,
-        value_at=value_at,
-        same_keys=nested_alike,
-        text_times=times_in_texts,
-        text_versions=_integers_or_times,
-        deleting=frozenset({"true", '"true"', "1", '"1"'}),
-        meanings=True,
-    ),
+_RULES_0: Final = Rules(
+    text_at=_text_as_spelt,
+    value_at=_value_as_spelt,
+    same_keys=_unchanged,
+    text_times=_engine_times,
+    text_versions=_engine_times,
+    deleting=frozenset({"true"}),
 )
+_RULES_1: Final = Rules(
+    text_at=text_at,
+    value_at=value_at,
+    same_keys=nested_alike,
+    text_times=times_in_texts,
+    text_versions=_integers_or_times,
+    deleting=frozenset({"true", '"true"', "1", '"1"'}),
+    meanings=True,
+)
+_VERSIONS: Final = (_RULES_0, _RULES_1, replace(_RULES_1, strict_record_keys=True))

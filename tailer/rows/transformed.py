@@ -14,7 +14,7 @@ import numpy as np
 import pyarrow as pa
 from numpy.typing import NDArray
 
-from alder.sql.transformation import COLUMNS, Transformation, Transformed
+from alder.sql.transformation import KAFKA_COLUMNS, Transformation, Transformed
 from tailer.decode import JsonDecoder, TableDecoder
 from tailer.rows.row_builder import Builder, Rows
 from tailer.settings import TailerSettings
@@ -72,8 +72,9 @@ class TransformingBuilder:
                 pa.repeat(pa.scalar(partition, pa.int32()), len(good)),
                 pa.array(raw.offsets[good]),
                 pa.array(raw.log_times_us[good]).view(pa.timestamp("us")),
+                *(_record_column(raw, name, good) for name in ("string:_key", "json:_headers")),
             ],
-            schema=COLUMNS,
+            schema=KAFKA_COLUMNS,
         )
 
     def _transformed(
@@ -150,3 +151,9 @@ class TransformingBuilder:
         if size > self._settings.decode.document_size_bytes_max:
             record = record[: self._settings.quarantine_prefix_bytes_max]
         return Quarantined(offset, reason, record, size)
+
+
+def _record_column(raw: RawBatch, name: str, rows: NDArray[np.int64]) -> pa.Array:
+    if raw.columns is None or name not in raw.columns.column_names:
+        return pa.nulls(len(rows), pa.string())
+    return raw.columns.column(name).take(pa.array(rows))

@@ -72,8 +72,9 @@ def _opened(
     if source.is_topic:
         # A queue can't be made smaller later, so its size is for the case that all are busy.
         queue_bytes = settings.log_read_bytes(len(source.partitions))
+        url = TopicUrl.parse(source.url)
         return KafkaSource(
-            kafka, TopicUrl.parse(source.url), source.topic_id, partition, limits, queue_bytes
+            kafka, url, source.topic_id, partition, limits, queue_bytes, source.added_us
         )
     raise AlderError(
         Reason.UNSUPPORTED,

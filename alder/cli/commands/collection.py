@@ -2,14 +2,13 @@
 
 import click
 
-from alder.catalog.file_url import FileUrl
 from alder.catalog.index_settings import KINDS, IndexSetting
 from alder.catalog.model import DEBEZIUM, RULES_NEWEST, Collection, CollectionSettings
 from alder.catalog.periods import parse_period, period_text
 from alder.cli.connecting import connect
+from alder.cli.new_sources import checked_url, warn_of_missing_topics
 from alder.cli.options import plain, print_json, print_table, server_option, text_or_file
 from alder.errors import AlderError
-from tailer.sources.files.options import ReadOptions
 
 FORMAT = click.option(
     "--format",
@@ -139,7 +138,7 @@ def create(
             time_path=time or "",
             shard_by_path=shard_by or "",
             shards=shards,
-            source_urls=list(map(_checked, sources)),
+            source_urls=list(map(checked_url, sources)),
             log_partitions=partitions,
             settings=CollectionSettings(
                 _paths(cluster_by),
@@ -153,8 +152,9 @@ def create(
                 text_or_file(transform or ""),
             ),
         )
-    count = len(made.shards)
-    click.echo(f"created {made.name} with {count} shard{'s' if count != 1 else ''}")
+        count = len(made.shards)
+        click.echo(f"created {made.name} with {count} shard{'s' if count != 1 else ''}")
+        warn_of_missing_topics(connection, made, sources)
 
 
 @collection.command("list")
@@ -175,7 +175,7 @@ def list_(form: str, server: str | None) -> None:
                 entry.key_path,
                 entry.time_path,
                 len(entry.shards),
-                ", ".join(source.url for source in entry.sources),
+                ", ".join(source.shown_url for source in entry.sources),
             )
             for entry in found
         ),
@@ -219,7 +219,7 @@ def show(name: str, form: str, server: str | None) -> None:
             ("transform", entry.settings.transform_sql),
             ("rules", _rules_text(entry.rules)),
             ("shards", len(entry.shards)),
-            ("sources", ", ".join(source.url for source in entry.sources)),
+            ("sources", ", ".join(source.shown_url for source in entry.sources)),
         ),
     )
     click.echo()
@@ -253,12 +253,6 @@ def _rules_text(rules: int) -> str:
     return f"{rules} (alder rebuild moves it to {RULES_NEWEST})"
 
 
-def _checked(url: str) -> str:
-    """The URL of a source. Raises AlderError for an option of files with a wrong value."""
-    ReadOptions.parse(FileUrl.parse(url).options)
-    return url
-
-
 def _paths(text: str | None) -> tuple[str, ...]:
     return tuple(path.strip() for path in text.split(",")) if text else ()
 
@@ -274,7 +268,7 @@ def _as_json(entry: Collection) -> dict[str, object]:
         "sources": [
             {
                 "name": source.name,
-                "url": source.url,
+                "url": source.shown_url,
                 "partitions": len(source.partitions),
                 "paused": source.paused,
                 "skipped": {

@@ -37,7 +37,10 @@ def list_(name: str, server: str | None) -> None:
         collection = _collection(connection, name)
     print_table(
         ("source", "url", "state"),
-        ((one.name, one.url, "paused" if one.paused else "read") for one in collection.sources),
+        (
+            (one.name, one.shown_url, "paused" if one.paused else "read")
+            for one in collection.sources
+        ),
     )
     skipped = [
         (one.name, entry.partition, span.begin, span.end - 1, span.end - span.begin)

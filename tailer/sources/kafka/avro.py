@@ -9,7 +9,9 @@ import base64
 import datetime
 import io
 import math
+from collections.abc import Callable
 from decimal import Decimal
+from typing import Any
 
 import orjson
 from fastavro import parse_schema, schemaless_reader
@@ -27,14 +29,16 @@ from tailer.sources.kafka.registry import (
 
 def avro_decoder(registry: SchemaRegistry, number: int) -> PayloadDecoder:
     """The decoder of one schema. Raises SchemaUnknown, and AlderError as the registry does."""
-    schema = _parsed(registry, number, {})
+    # The library keeps the types that a schema refers to with records only, not with a union such
+    # as that of a topic's event types. A record of one field has the same bytes as that field.
+    schema = _parsed(registry, number, {}, _as_record)
 
     def decode(value: bytes) -> bytes:
         stream = io.BytesIO(value)
         stream.seek(HEADER_BYTES)
         try:
-            record = schemaless_reader(stream, schema, None)
-            text = orjson.dumps(_plain(record), default=_text)
+            record: Any = schemaless_reader(stream, schema, None)
+            text = orjson.dumps(_plain(record["value"]), default=_text)
         except (EOFError, ArithmeticError, LookupError, TypeError, ValueError) as error:
             raise ValueError(f"not a value of Avro schema {number}: {error!r}") from error
         if stream.tell() != len(value):
@@ -50,15 +54,24 @@ def avro_meanings(registry: SchemaRegistry, number: int) -> str:
     return connect_schema(_parsed(registry, number, named), named)
 
 
-def _parsed(registry: SchemaRegistry, number: int, named: dict[str, dict[str, object]]) -> Schema:
+def _parsed(
+    registry: SchemaRegistry,
+    number: int,
+    named: dict[str, dict[str, object]],
+    wrap: Callable[[Schema], Schema] = lambda schema: schema,
+) -> Schema:
     """The schema; ``named`` gets the types of others that it refers to."""
     whole = registry.schema(number)
     try:
         for _, one in registry.referenced(whole):
             parse_schema(orjson.loads(one.schema_str or ""), named_schemas=named)
-        return parse_schema(orjson.loads(whole.schema_str or ""), named_schemas=named)
+        return parse_schema(wrap(orjson.loads(whole.schema_str or "")), named_schemas=named)
     except (SchemaParseException, ValueError, LookupError, TypeError) as error:
         raise SchemaUnknown(f"schema {number} is no Avro schema: {error!r}") from error
+
+
+def _as_record(schema: Schema) -> Schema:
+    return {"type": "record", "name": "_AlderValue", "fields": [{"name": "value", "type": schema}]}
 
 
 def _plain(value: object) -> object:

@@ -25,14 +25,15 @@ from confluent_kafka import (
 )
 from confluent_kafka.admin import AdminClient, ConfigResource, OffsetSpec
 
-from alder.catalog.kafka_url import TopicUrl
+from alder.catalog.kafka_url import REGISTRY_FORMATS, TopicUrl
 from alder.errors import AlderError, Reason
 from tailer.settings import KafkaSettings
 from tailer.sources.kafka.client_errors import Complaints
 from tailer.sources.kafka.logins import Login, login_of
+from tailer.sources.kafka.plain_values import plain_values
 from tailer.sources.kafka.registry import SchemaRegistry
 from tailer.sources.kafka.shared_call import SharedCall
-from tailer.sources.kafka.values import JsonValues, SchemaKeys, ValueFormat, schema_values
+from tailer.sources.kafka.values import SchemaKeys, ValueFormat, schema_values
 
 logger = logging.getLogger(__name__)
 FETCH_BYTES_MIN: Final = 64 << 10
@@ -114,11 +115,13 @@ class KafkaClients:
 
         Raises AlderError(INVALID_ARGUMENT) for an invalid login of the registry.
         """
-        if not url.registry:
-            return JsonValues(), None
-        settings = self._settings
-        registry = SchemaRegistry(url.registry, settings.config_file, settings.timeout_s)
-        values = schema_values(url, registry)
+        values: ValueFormat
+        if url.value_format in REGISTRY_FORMATS:
+            settings = self._settings
+            registry = SchemaRegistry(url.registry, settings.config_file, settings.timeout_s)
+            values = schema_values(url, registry)
+        else:
+            values = plain_values(url)
         return values, SchemaKeys(values) if url.keys == "schema" else None
 
     def topic(self, url: TopicUrl) -> Topic:
@@ -140,13 +143,23 @@ class KafkaClients:
             str(described.topic_id), tuple(sorted(entry.id for entry in described.partitions))
         )
 
-    def begin_offsets(self, url: TopicUrl, partitions: tuple[int, ...]) -> dict[int, int]:
-        """The first offset of each partition, or the end if the URL starts at the latest record.
+    def matching_topics(self, url: TopicUrl) -> list[str]:
+        """The topics that match a pattern, of those that the login may see; sorted."""
+        try:
+            listed = self._admin(url).list_topics(timeout=self._settings.timeout_s)
+        except KafkaException as error:
+            raise self.failure(url, error.args[0]) from error
+        self._complaints[url.brokers].answered()
+        return sorted(filter(url.matches, listed.topics))
 
-        Raises AlderError(UNAVAILABLE) if the brokers don't know all of them.
-        """
-        spec = OffsetSpec.latest() if url.start == "latest" else OffsetSpec.earliest()
-        return self._offsets(url, partitions, spec)
+    def offsets_at(
+        self, url: TopicUrl, partitions: tuple[int, ...], time_ms: int
+    ) -> dict[int, int]:
+        """The first record of each partition with this timestamp or a later one, else its end."""
+        # Ask for the ends first, or a record that comes between the two calls is in neither.
+        ends = self.stable_offsets(url, partitions)
+        found = self._offsets(url, partitions, OffsetSpec.for_timestamp(time_ms))
+        return ends | {number: offset for number, offset in found.items() if offset >= 0}
 
     def first_offsets(self, url: TopicUrl, partitions: tuple[int, ...]) -> dict[int, int]:
         """The first offset that each partition still has."""

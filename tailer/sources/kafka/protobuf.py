@@ -3,29 +3,21 @@
 Fields have the names of the schema. Integers stay integers, also beyond 53 bits. Bytes are written
 in base64, values of enumerations by their names, and ``Timestamp`` and the other well-known types
 as in Protobuf's own JSON. A field that was not set is left out if Protobuf can tell that (field
-presence); otherwise it has its default value.
+presence); otherwise it has its default value. Confluent's decimals become texts of digits.
 """
 
 import base64
 import math
+import re
 from collections.abc import Mapping, Sequence
-from typing import Final, cast
+from importlib import import_module
+from typing import Any, Final, cast
 
 import orjson
 from google.protobuf import (
-    any_pb2,
-    api_pb2,
     descriptor_pool,
-    duration_pb2,
-    empty_pb2,
-    field_mask_pb2,
     json_format,
     message_factory,
-    source_context_pb2,
-    struct_pb2,
-    timestamp_pb2,
-    type_pb2,
-    wrappers_pb2,
 )
 from google.protobuf.descriptor import (
     Descriptor,
@@ -36,6 +28,7 @@ from google.protobuf.descriptor import (
 from google.protobuf.descriptor_pb2 import FileDescriptorProto
 from google.protobuf.message import DecodeError, Message
 
+from tailer.decode.connect_values import decimal_text
 from tailer.sources.kafka.registry import (
     HEADER_BYTES,
     PayloadDecoder,
@@ -44,21 +37,9 @@ from tailer.sources.kafka.registry import (
 )
 
 _SERIALIZED: Final = "serialized"
-_WELL_KNOWN: Final = {
-    module.DESCRIPTOR.name: module.DESCRIPTOR
-    for module in (
-        any_pb2,
-        api_pb2,
-        duration_pb2,
-        empty_pb2,
-        field_mask_pb2,
-        source_context_pb2,
-        struct_pb2,
-        timestamp_pb2,
-        type_pb2,
-        wrappers_pb2,
-    )
-}
+_BUILT_IN: Final = re.compile(r"(google/(?:protobuf|type)|confluent(?:/types?)?)/(\w+)\.proto")
+"""Files that Confluent's clients have, and therefore don't register."""
+_WELL_KNOWN: Final = "google/protobuf/"
 Names = Mapping[int, EnumValueDescriptor]
 _VARINT_BYTES_MAX: Final = 10
 _DEPTH_MAX: Final = 16
@@ -77,7 +58,14 @@ def protobuf_decoder(registry: SchemaRegistry, number: int) -> PayloadDecoder:
                 known = message_factory.GetMessageClass(_message_at(file, place))
                 messages[place] = known
             return orjson.dumps(_plain(known.FromString(value[begin:])))
-        except (DecodeError, json_format.Error, LookupError, ValueError, TypeError) as error:
+        except (
+            DecodeError,
+            json_format.Error,
+            AttributeError,
+            LookupError,
+            ValueError,
+            TypeError,
+        ) as error:
             raise ValueError(f"not a value of Protobuf schema {number}: {error!r}") from error
 
     return decode
@@ -89,33 +77,39 @@ def _file(registry: SchemaRegistry, number: int) -> FileDescriptor:
     whole = registry.schema(number, _SERIALIZED)
     added: set[str] = set()
 
-    def add(name: str, text: str | None) -> None:
-        proto = FileDescriptorProto.FromString(base64.b64decode(text or ""))
+    def add(name: str, serialized: bytes) -> None:
+        proto = FileDescriptorProto.FromString(serialized)
+        added.add(name)
         for needed in proto.dependency:
-            if needed in _WELL_KNOWN and needed not in added:
-                added.add(needed)
-                add_well_known(needed)
+            if needed not in added and (found := _built_in(needed)) is not None:
+                add(needed, found)
         proto.name = name
-        pool.Add(proto)
-
-    def add_well_known(name: str) -> None:
-        proto = FileDescriptorProto()
-        _WELL_KNOWN[name].CopyToProto(proto)
-        for needed in proto.dependency:
-            if needed not in added:
-                added.add(needed)
-                add_well_known(needed)
         pool.Add(proto)
 
     try:
         for name, one in registry.referenced(whole, _SERIALIZED):
-            if name not in _WELL_KNOWN:
-                add(name, one.schema_str)
+            if name not in added and not (name.startswith(_WELL_KNOWN) and _built_in(name)):
+                add(name, base64.b64decode(one.schema_str or ""))
         own = f"schema-{number}.proto"
-        add(own, whole.schema_str)
+        add(own, base64.b64decode(whole.schema_str or ""))
         return pool.FindFileByName(own)
     except (DecodeError, ValueError, LookupError, TypeError) as error:
         raise SchemaUnknown(f"schema {number} is no Protobuf schema: {error!r}") from error
+
+
+def _built_in(name: str) -> bytes | None:
+    """The serialized descriptor of such a file, from the library that has it."""
+    found = _BUILT_IN.fullmatch(name)
+    if found is None:
+        return None
+    package = found[1].replace("/", ".")
+    if package.startswith("confluent"):
+        package = f"confluent_kafka.schema_registry.{package}"
+    try:
+        file: FileDescriptor = import_module(f"{package}.{found[2]}_pb2").DESCRIPTOR
+    except ModuleNotFoundError:
+        return None
+    return file.serialized_pb
 
 
 def _message_place(value: bytes) -> tuple[tuple[int, ...], int]:
@@ -152,8 +146,11 @@ def _message_at(file: FileDescriptor, place: tuple[int, ...]) -> Descriptor:
 
 def _plain(message: Message) -> object:
     descriptor = message.DESCRIPTOR
-    if descriptor.file.name in _WELL_KNOWN:
+    if descriptor.file.name.startswith(_WELL_KNOWN):
         return json_format.MessageToDict(message)
+    if descriptor.full_name == "confluent.type.Decimal":
+        decimal: Any = message
+        return decimal_text(decimal.value, decimal.scale)
     return {
         field.name: _converted(getattr(message, field.name), _names_of(field))
         for field in cast(Sequence[FieldDescriptor], descriptor.fields)

@@ -14,13 +14,26 @@ import numpy as np
 import orjson
 import pyarrow as pa
 import pyarrow.compute as pc
-from confluent_kafka import Message
+from confluent_kafka import KafkaError, Message
 
 from tailer.sources.model import Offsets, TimesUs
 
 Headers = list[tuple[str, str | bytes | None]] | dict[str, str | bytes | None]
 _TIME_MS_MAX: Final = 253_402_300_799_999
 """The end of the year 9999. Producers can send any number as a time, so later ones are cut."""
+_HARMLESS: Final = frozenset({KafkaError._PARTITION_EOF, KafkaError.GROUP_AUTHORIZATION_FAILED})
+"""The library looks for the coordinator of its group though it joins none, and reads on without."""
+
+
+def before_error(messages: Sequence[Message]) -> tuple[Sequence[Message], KafkaError | None]:
+    """The records up to the first error, and that error; the end of the log is no error."""
+    records: list[Message] = []
+    for message, error in zip(messages, map(Message.error, messages), strict=True):
+        if error is None:
+            records.append(message)
+        elif error.code() not in _HARMLESS:
+            return records, error
+    return records, None
 
 
 def offsets_of(messages: Sequence[Message]) -> Offsets:
@@ -29,10 +42,10 @@ def offsets_of(messages: Sequence[Message]) -> Offsets:
 
 
 def times_of(messages: Sequence[Message]) -> TimesUs:
-    """Microseconds since 1970 UTC; 0 where a record has no time, and never beyond the year 9999."""
+    """Microseconds since 1970 UTC, never beyond the year 9999; negative where there is none."""
     times_ms = map(itemgetter(1), map(Message.timestamp, messages))
     found = np.fromiter(times_ms, np.int64, len(messages))
-    return np.clip(found, 0, _TIME_MS_MAX) * 1_000
+    return np.clip(found, -1, _TIME_MS_MAX) * 1_000
 
 
 def values_of(messages: Sequence[Message]) -> list[bytes]:

@@ -7,6 +7,7 @@ rest of a tailer.
 from collections.abc import Callable, Iterator
 from typing import TYPE_CHECKING, Final
 
+from alder.catalog.kafka_url import without_login
 from alder.errors import AlderError, Reason
 from tailer.sources.kafka.logins import login_of
 
@@ -32,16 +33,17 @@ class SchemaRegistry:
         """Raises AlderError(INVALID_ARGUMENT) for an invalid login."""
         from confluent_kafka.schema_registry import SchemaRegistryClient
 
-        self._url = url
+        self._url = without_login(url)
         login = login_of(config_file, url)
         try:
             self._client = SchemaRegistryClient(
                 {"url": url, "timeout": timeout_s, "max.retries": 0, **login.properties}
             )
         except (ValueError, TypeError) as error:
+            why = without_login(login.without_secrets(str(error)))
             raise AlderError(
                 Reason.INVALID_ARGUMENT,
-                f"no client for the schema registry {url}: {login.without_secrets(str(error))}",
+                f"no client for the schema registry {self._url}: {why}",
             ) from error
 
     def schema(self, number: int, form: str | None = None) -> "Schema":

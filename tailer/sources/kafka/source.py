@@ -24,7 +24,9 @@ from alder.catalog.model import SourcePartition
 from alder.errors import AlderError, Reason
 from tailer.sources.kafka.clients import KafkaClients, unreadable
 from tailer.sources.kafka.lost_offsets import Expired, judged
+from tailer.sources.kafka.missing_times import filled, time_before
 from tailer.sources.kafka.records import (
+    before_error,
     binary_array,
     columns_of,
     keys_of,
@@ -32,18 +34,18 @@ from tailer.sources.kafka.records import (
     times_of,
     values_of,
 )
+from tailer.sources.kafka.values import JsonValues
 from tailer.sources.model import (
     PartitionSource,
     Quarantined,
     RawBatch,
     ReadLimits,
+    TimesUs,
     empty_batch,
     gap,
 )
 
 _UNKNOWN: Final = -1
-_HARMLESS: Final = frozenset({KafkaError._PARTITION_EOF, KafkaError.GROUP_AUTHORIZATION_FAILED})
-"""The library looks for the coordinator of its group though it joins none, and reads on without."""
 
 
 class KafkaSource(PartitionSource):
@@ -59,7 +61,13 @@ class KafkaSource(PartitionSource):
         partition: SourcePartition,
         limits: ReadLimits,
         queue_bytes_max: int,
+        added_us: int = 0,
     ) -> None:
+        """``added_us`` is when the source was added.
+
+        It is 0 for sources of earlier releases, whose records must become what they became then:
+        JSON is not looked at here, and a missing timestamp is 0.
+        """
         self._clients = clients
         self._url = url
         self._topic_id = topic_id
@@ -69,6 +77,11 @@ class KafkaSource(PartitionSource):
         self._queue_bytes_max = queue_bytes_max
         self._thread = ThreadPoolExecutor(1, f"kafka-{url.topic}-{partition.partition}")
         self._format, self._key_format = clients.formats(url)
+        if url.value_format == "json" and not added_us:
+            self._format = JsonValues()
+        self._added_us = added_us
+        self._last_time_us: int | None = None
+        """The time of the last record that this consumer gave."""
         self._consumer: Consumer | None = None
         # Where the last batch ended, and whether the consumer goes on there.
         self._end, self._leader_epoch = _UNKNOWN, _UNKNOWN
@@ -105,7 +118,7 @@ class KafkaSource(PartitionSource):
         if messages:
             messages += consumer.consume(self._limits.rows_max - 1, 0)
         self._check_topic()
-        records, trouble = _split(messages)
+        records, trouble = before_error(messages)
         if trouble is not None and not records:
             return self._explained(consumer, offset, trouble)
         self._was_served |= any(one.offset() is not None for one in messages)
@@ -136,7 +149,7 @@ class KafkaSource(PartitionSource):
         self._close()
         # Consumers of brokers that are down would try to connect all the time, each for itself.
         self._check_topic()
-        self._was_served = False
+        self._was_served, self._last_time_us = False, None
         self._consumer = self._clients.consumer(self._url, self._queue_bytes_max)
         place = TopicPartition(self._url.topic, self._partition, offset, leader_epoch=leader_epoch)
         self._consumer.assign([place])
@@ -176,12 +189,25 @@ class KafkaSource(PartitionSource):
             batch,
             records=binary_array(texts.texts),
             offsets=offsets_of(records),
-            log_times_us=times_of(records),
+            log_times_us=self._times(records),
             keys=keys,
             columns=columns_of(records, keys),
             schemas=texts.schemas,
         )
         return self._without_refused(whole, values, reasons) if reasons else whole
+
+    def _times(self, records: Sequence[Message]) -> TimesUs:
+        times = times_of(records)
+        if not self._added_us:
+            return np.maximum(times, 0)
+        if times.min() < 0:
+            before_us = self._last_time_us
+            if before_us is None and times[0] < 0:
+                offset = int(offsets_of(records[:1])[0])
+                before_us = time_before(self._clients, self._url, self._partition, offset)
+            times = filled(times, self._added_us if before_us is None else before_us)
+        self._last_time_us = int(times[-1])
+        return times
 
     def _without_refused(
         self, batch: RawBatch, values: Sequence[bytes], reasons: Mapping[int, str]
@@ -231,17 +257,6 @@ class KafkaSource(PartitionSource):
         if self._consumer is not None:
             self._consumer.close()
             self._consumer = None
-
-
-def _split(messages: Sequence[Message]) -> tuple[Sequence[Message], KafkaError | None]:
-    """The records up to the first error, and that error; the end of the log is no error."""
-    records: list[Message] = []
-    for message, error in zip(messages, map(Message.error, messages), strict=True):
-        if error is None:
-            records.append(message)
-        elif error.code() not in _HARMLESS:
-            return records, error
-    return records, None
 
 
 def _epoch(told: int | None) -> int:

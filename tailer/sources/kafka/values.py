@@ -23,11 +23,12 @@ from tailer.sources.kafka.registry import (
 )
 
 _MAGIC: Final = 0
+NO_SCHEMA_NUMBER: Final = "the record does not begin with the number of a schema"
 
 
 @dataclass(frozen=True, slots=True)
 class Texts:
-    """The text of each value. ``reasons`` says by index why a value has none; its text is empty.
+    """The text of each value. ``reasons`` says by index why a value has none that counts.
 
     ``schemas`` has what Kafka Connect says of each value, None where nothing is said.
     """
@@ -86,7 +87,7 @@ class SchemaValues:
 
     def _text(self, value: bytes) -> tuple[bytes, str]:
         if len(value) < HEADER_BYTES or value[0] != _MAGIC:
-            raise ValueError("the record does not begin with the number of a schema")
+            raise ValueError(NO_SCHEMA_NUMBER)
         number = int.from_bytes(value[1:HEADER_BYTES])
         if number not in self._decoders:
             decoder = self._make(self._registry, number)
@@ -98,7 +99,7 @@ class SchemaValues:
 class SchemaKeys:
     """Decodes keys that name a schema into JSON texts; but a string gets no quotes around it."""
 
-    def __init__(self, values: SchemaValues) -> None:
+    def __init__(self, values: ValueFormat) -> None:
         self._values = values
 
     def texts(self, keys: pa.Array) -> tuple[pa.Array, dict[int, str]]:
@@ -114,7 +115,10 @@ class SchemaKeys:
 def _bare(text: bytes) -> bytes:
     if not text.startswith(b'"'):
         return text
-    string: str = orjson.loads(text)
+    try:
+        string: str = orjson.loads(text)
+    except ValueError:
+        return text
     return string.encode()
 
 

@@ -19,6 +19,7 @@ from waiting import WAIT_S_MAX, eventually
 from alder.catalog.kafka_url import TopicUrl
 from alder.catalog.model import Source, SourcePartition
 from alder.errors import AlderError, Reason
+from tailer.discovery.topic_start import begin_offsets
 from tailer.discovery.topics import TopicDiscovery
 from tailer.settings import KafkaSettings, TailerSettings
 from tailer.sources.kafka.clients import KafkaClients
@@ -198,7 +199,7 @@ def test_what_compaction_removed_is_passed(kafka: KafkaCluster) -> None:
 def test_an_empty_partition_has_a_number(kafka: KafkaCluster) -> None:
     topic = kafka.new_topic(2)
     clients = KafkaClients(KafkaSettings())
-    begins = clients.begin_offsets(TopicUrl.parse(kafka.url(topic, "start=latest")), (0, 1))
+    begins = begin_offsets(Source("kafka1", kafka.url(topic, "start=latest")), (0, 1), clients)
     assert begins == {0: 0, 1: 0}
     with opened(kafka, topic) as read:
         nothing = read(0)

@@ -11,6 +11,7 @@ from alder.catalog.model import Collection, SkippedRange, Snapshot, Source, Sour
 from alder.errors import AlderError, Reason
 from alder.v1 import catalog_pb2
 from controller.changes import CatalogState
+from controller.settings import ControllerSettings
 from controller.sources import changed, check_none_paused
 
 TOPIC = Source("kafka1", "kafka://h/t", "id", (SourcePartition(0), SourcePartition(1, "", "", 5)))
@@ -134,3 +135,35 @@ def test_ranges_hold_exactly_what_was_sought_past(steps: list[tuple[int, int]]) 
     assert {n for span in spans for n in range(span.begin, span.end)} == passed
     assert all(a.end < b.begin for a, b in itertools.pairwise(spans))
     assert SkippedRange(0, 0) not in spans
+
+
+def extended(collection: Collection, *urls: str, topics: list[str] | None = None) -> Collection:
+    """The collection with more sources, or with the topics that were found for kafka1."""
+    listed = None if topics is None else catalog_pb2.ListedTopics(source="kafka1", topics=topics)
+    request = catalog_pb2.ChangeSourcesRequest(add_urls=urls, listed=listed)
+    state = CatalogState(Snapshot(1, {collection.name: collection}))
+    changes = changed(state, collection, request, ControllerSettings(sources_max=6))
+    return Collection.from_proto(state.applied(changes).snapshot.collections["events"].to_proto())
+
+
+def test_sources_are_added_by_users_and_by_patterns() -> None:
+    found = replace(EVENTS, sources=EVENTS.sources[:1])
+    found = extended(found, "kafka://h:1/*?start=latest", "kafka://h:1/own")
+    found = extended(found, topics=["a.b", "own", "_schemas"])
+    found = extended(found, topics=["a-b", "a.b"])
+    assert extended(found, topics=["a-b"]) == found
+    found = after(extended(found, "kafka://h:1/z", "file:///x"), "kafka1", paused=True)
+    assert [(one.name, one.url, one.listed, one.paused) for one in found.sources[2:]] == [
+        ("kafka2", "kafka://h:1/own", False, False),
+        ("kafka1_a_b", "kafka://h:1/a.b?start=latest", False, True),
+        ("kafka1_a_b_", "kafka://h:1/a-b?start=latest", True, True),
+        ("kafka3", "kafka://h:1/z", False, False),
+        ("file1", "file:///x", False, False),
+    ]
+    for url, why in (
+        ("file:///x", "read already, as the source file1"),
+        ("file:///y", "at most 6 sources"),
+        ("kafka://h:1/t?format=avro&registry=http://u:p@r", "has a login"),
+    ):
+        with pytest.raises(AlderError, match=why):
+            extended(found, url)

@@ -131,7 +131,7 @@ def test_a_leaf_that_is_down_is_waited_for_and_named() -> None:
             async def error() -> str:
                 return (await progress(tailers))["log", 0].error
 
-            await until(lambda: contains(error(), "down"))
+            await until(lambda: contains(error(), "leaf leaf1 takes no rows: down"))
             world.leaves["leaf1"].down = False
             await until(lambda: world.reached("log", 0, 20))
             await until(lambda: equals(error(), ""))

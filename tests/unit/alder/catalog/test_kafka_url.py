@@ -1,8 +1,13 @@
 """URLs of topics: what they say, and what is said about those that are wrong."""
 
-import pytest
+from contextlib import suppress
 
-from alder.catalog.kafka_url import TopicUrl
+import pytest
+from hypothesis import given, seed
+from hypothesis import strategies as st
+
+from alder.catalog.kafka_url import OPTIONS, AtOffsets, AtTime, TopicUrl, check_new
+from alder.catalog.model import Source
 from alder.errors import AlderError, Reason
 
 
@@ -34,7 +39,13 @@ def test_what_a_url_says() -> None:
         ("kafka://a:9092/t?sasl.password=secret", "an option 'sasl.password'"),
         ("kafka://a:9092/t?format=xml", "its format is none of"),
         ("kafka://a:9092/t?start=middle", "its start is none of"),
-        ("kafka://a:9092/t?keys=schema", "neither plain nor, with a registry, schema"),
+        ("kafka://a:9092/t?keys=schema", "neither plain nor, with avro"),
+        ("kafka://[a:9092/t", "no brokers as host:port"),
+        ("kafka://a:9092/t?start=0:1,0:2", "its start is none of"),
+        ("kafka://a:9092/t*?start=5", "start a pattern at a time"),
+        ("kafka://a:9092/t?format=csv", "needs the names of the fields"),
+        ("kafka://a:9092/t?format=csv&columns=a,a", "not different names"),
+        ("kafka://a:9092/t?format=csv&columns=a&delimiter=", "neither one sign nor tab"),
         ("kafka://a:9092/t?format=avro", "a schema registry is needed"),
         ("kafka://a:9092/t?registry=http://r", "and only for them"),
         ("kafka://a:9092/t?format=avro&registry=file:///x", "no http:// or https:// URL"),
@@ -45,3 +56,39 @@ def test_a_wrong_url_says_what_is_wrong_and_no_secret(url: str, why: str) -> Non
         TopicUrl.parse(url)
     assert caught.value.reason is Reason.INVALID_ARGUMENT
     assert "secret" not in caught.value.message
+
+
+@pytest.mark.parametrize(
+    ("text", "start"),
+    [
+        ("120", AtOffsets(120)),
+        ("0:120,2:7", AtOffsets(0, ((0, 120), (2, 7)))),
+        ("1970-01-02", AtTime(86_400_000)),
+        ("1970-01-01 00:00:01.5", AtTime(1_500)),
+        ("1970-01-01T02:00:01+02:00", AtTime(1_000)),
+        ("1969-12-31T23:59:59.999Z", AtTime(0)),
+    ],
+)
+def test_starts(text: str, start: object) -> None:
+    assert TopicUrl.parse(f"kafka://a:1/t?start={text}").start == start
+
+
+@pytest.mark.parametrize(
+    "registry", ["http://u:secret@r", "https://u:a@/secret@r", "http%3A%2F%2Fu%3Asecret%40r"]
+)
+def test_a_login_of_a_registry_is_refused_and_a_stored_one_works_unseen(registry: str) -> None:
+    url = f"kafka://a:1/t?registry={registry}&format=avro"
+    with pytest.raises(AlderError, match=r"basic\.auth\.user\.info") as caught:
+        check_new(url)
+    shown = Source("kafka1", url).shown_url
+    assert shown.endswith("***@r&format=avro")
+    assert "secret" not in caught.value.message + shown
+    assert "secret" in TopicUrl.parse(url).registry
+
+
+@seed(1)
+@given(st.sampled_from(OPTIONS), st.text("0129:,-+TZ a%&[") | st.text())
+def test_any_text_is_read_or_refused(option: str, text: str) -> None:
+    for url in (f"kafka://{text}", f"kafka://a:1/t?format=csv&columns=a&{option}={text}"):
+        with suppress(AlderError):
+            assert TopicUrl.parse(url).topic

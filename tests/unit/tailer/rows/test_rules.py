@@ -49,7 +49,7 @@ def test_keys(rules: int) -> None:
     expected = {
         0: ['{"b":2,"a":1}', '{"a":1.0,"b":2}', "1", "1.0", "1.0", '{"b":2,"a":1}'],
         1: ['{"a":1,"b":2}', '{"a":1,"b":2}', "1", "1", "1.0", '{"a":1,"b":2}'],
-    }[rules]
+    }[min(rules, 1)]
     assert column(rows, "_key") == expected
     assert rows.slots.tolist() == [slot_of_key(key.encode()) for key in expected]
 
@@ -58,7 +58,7 @@ def test_keys(rules: int) -> None:
 def test_values_that_decide_the_shard(rules: int) -> None:
     collection = Collection("c", 1, shard_by_path="k", rules=rules)
     slots = built(collection, b'{"k":1}', b'{"k":1.0}', b'{"k":"1"}').slots.tolist()
-    texts = {0: ["1", "1.0", '"1"'], 1: ["1", "1", '"1"']}[rules]
+    texts = {0: ["1", "1.0", '"1"'], 1: ["1", "1", '"1"']}[min(rules, 1)]
     assert slots == [slot_of_key(text.encode()) for text in texts]
 
 
@@ -66,7 +66,7 @@ def test_values_that_decide_the_shard(rules: int) -> None:
 def test_event_times_also_of_merged_documents(rules: int) -> None:
     collection = Collection("c", 1, time_path="t", rules=rules)
     rows = built(collection, {"t": "1970-01-01T00:00:09Z"}, {"t": "9"})
-    expected = [9_000_000, {0: 6, 1: 9_000_000}[rules]]
+    expected = [9_000_000, {0: 6, 1: 9_000_000}[min(rules, 1)]]
     assert rows.table.column("_time").cast(pa.int64()).to_pylist() == expected
     leaf = merged_documents(TailerSettings().decode)(collection, ())
     merged, _ = leaf.columns(rows.table.column("_doc").combine_chunks(), np.array([5, 6]))
@@ -81,7 +81,7 @@ def test_deletions(rules: int) -> None:
     )
     rows = built(collection, *({"k": 1, "gone": flag} for flag in flags), {"k": 1})
     deleted = sum(document is None for document in column(rows, "_doc"))
-    assert deleted == {0: 1, 1: 6}[rules]
+    assert deleted == {0: 1, 1: 6}[min(rules, 1)]
     assert column(rows, "_doc")[:deleted] == [None] * deleted
 
 
@@ -90,7 +90,7 @@ def test_versions(rules: int) -> None:
     collection = Collection("c", 1, "k", settings=CollectionSettings(version_path="v"), rules=rules)
     versions = [7, "12345678", "1970-01-01", "1.5"]
     rows = built(collection, *({"k": 1, "v": version} for version in versions))
-    assert column(rows, "_version") == {0: [7, 0], 1: [7, 12_345_678, 0]}[rules]
+    assert column(rows, "_version") == {0: [7, 0], 1: [7, 12_345_678, 0]}[min(rules, 1)]
 
 
 def test_rules_of_a_newer_program_are_refused() -> None:

@@ -28,6 +28,9 @@ _MILLISECONDS: Final = f"make_timestamp_ms({_NUMBER})"
 _MICROSECONDS: Final = f"make_timestamp({_NUMBER})"
 _NANOSECONDS: Final = f"make_timestamp_ns({_NUMBER})"
 _DAY_MS: Final = 86_400_000
+_DEPTH_MAX: Final = 100
+_SCALE_MAX: Final = 1 << 17
+"""No database has more digits; a few bytes could ask for billions of zeros."""
 
 
 def _clock(moment: str, per_ms: int) -> str:
@@ -62,10 +65,45 @@ def meant(values: pa.Array, schema: Schema, engine: Engine) -> pa.Array:
     return (_items if kind == "array" else _members)(values, schema, engine)
 
 
+def meant_by_schemas(
+    values: pa.Array, schemas: pa.Array, parse: Callable[[str], Schema], engine: Engine
+) -> pa.Array:
+    """The same for values that each have the text of a schema, or null."""
+    distinct = schemas.dictionary_encode()
+    for code, text in enumerate(distinct.dictionary.to_pylist()):
+        schema = parse(text)
+        if schema:
+            chosen = pc.fill_null(pc.equal(distinct.indices, code), False)
+            converted = meant(values.filter(chosen), schema, engine)
+            values = pc.replace_with_mask(values, chosen, converted)
+    return values
+
+
+def decimal_text(unscaled: bytes, scale: int) -> str:
+    """All digits of a decimal in big-endian two's complement. Raises ValueError."""
+    if abs(scale) > _SCALE_MAX:
+        raise ValueError(f"a decimal has the scale {scale}")
+    sign, digits, _ = Decimal(int.from_bytes(unscaled, signed=True)).as_tuple()
+    return f"{Decimal((sign, digits, -scale)):f}"
+
+
+@lru_cache(maxsize=64)
+def value_schema(text: str) -> Schema:
+    """The schema in a JSON text; empty if there is nothing to convert."""
+    try:
+        schema: Schema = orjson.loads(text)
+    except ValueError:
+        return {}
+    return schema if _has_meaning(schema) else {}
+
+
 @lru_cache(maxsize=64)
 def row_schema(envelope_schema: str) -> Schema:
     """The schema of rows, given that of their envelope; empty if there is nothing to convert."""
-    schema = orjson.loads(envelope_schema)
+    try:
+        schema = orjson.loads(envelope_schema)
+    except ValueError:
+        return {}
     fields = schema.get("fields") if isinstance(schema, dict) else None
     for field in fields if isinstance(fields, list) else []:
         if isinstance(field, dict) and field.get("field") == "after" and _has_meaning(field):
@@ -73,25 +111,27 @@ def row_schema(envelope_schema: str) -> Schema:
     return {}
 
 
-def _has_meaning(schema: object) -> bool:
+def _has_meaning(schema: object, depth: int = 0) -> bool:
     """True if something in it is not what its JSON says."""
-    if not isinstance(schema, dict):
+    if not isinstance(schema, dict) or isinstance(schema.get("name"), list | dict):
+        return False
+    if depth > _DEPTH_MAX:
         return False
     if schema.get("name") in _TIMES or schema.get("name") in _DECIMALS:
         return True
     if schema.get("type") == "array":
-        return _has_meaning(schema.get("items"))
+        return _has_meaning(schema.get("items"), depth + 1)
     fields = schema.get("fields")
     return (
         schema.get("type") == "struct"
         and isinstance(fields, list)
-        and any(map(_has_meaning, fields))
+        and any(_has_meaning(field, depth + 1) for field in fields)
     )
 
 
 def _members(values: pa.Array, schema: Schema, engine: Engine) -> pa.Array:
     """Objects whose members are converted; their order stays, and so do members without schema."""
-    schemas = {field["field"]: field for field in schema["fields"] if _has_meaning(field)}
+    schemas = {str(field.get("field")): field for field in schema["fields"] if _has_meaning(field)}
     names = engine.map("to_json(json_keys(v))", values).cast(pa.string()).dictionary_encode()
     codes = pc.fill_null(names.indices, -1).to_numpy()
     found = [pa.nulls(0, pa.string())]
@@ -139,11 +179,9 @@ def _decimals(
     def written(text: str) -> str:
         try:
             digits, scale = read(orjson.loads(text), schema)
-            unscaled = int.from_bytes(base64.b64decode(digits, validate=True), signed=True)
+            return decimal_text(base64.b64decode(digits, validate=True), scale)
         except (TypeError, ValueError, LookupError, binascii.Error):
             return text
-        sign, numbers, _ = Decimal(unscaled).as_tuple()
-        return f"{Decimal((sign, numbers, -scale)):f}"
 
     texts = pa.array(map(written, encoded.dictionary.to_pylist()), pa.string())
     return texts.take(encoded.indices)

@@ -12,7 +12,9 @@ import fastavro
 import numpy as np
 import pyarrow as pa
 import pytest
+from confluent_kafka.schema_registry.confluent.type import decimal_pb2
 from google.protobuf import descriptor_pb2, descriptor_pool, message_factory, timestamp_pb2
+from google.type import date_pb2
 from hypothesis import given, settings
 from hypothesis import strategies as st
 from schema_registry import RegisteredSchemas, registry_server
@@ -234,13 +236,14 @@ def test_keys_by_a_schema_are_texts_as_others_are(registry: RegisteredSchemas) -
 
 def test_a_registry_that_does_not_answer_holds_up_and_loses_nothing() -> None:
     with registry_server() as gone:
-        url = gone.url
+        url = gone.url.replace("//", "//user:secret@")
     subject = KafkaClients(KafkaSettings(timeout_s=1.0)).formats(
         TopicUrl("a:9092", "t", "avro", url)
     )[0]
     with pytest.raises(AlderError, match="does not tell schema 1") as caught:
         subject.texts([framed(1, b"x")])
     assert caught.value.reason is Reason.UNAVAILABLE
+    assert "secret" not in caught.value.message
 
 
 def proto_file() -> descriptor_pb2.FileDescriptorProto:
@@ -330,3 +333,39 @@ def decoders(registry: RegisteredSchemas) -> list[tuple[ValueFormat, int]]:
         (reader(registry, "avro"), registry.add(json.dumps(EVENT), "AVRO")),
         (reader(registry, "protobuf"), registry.add(text, "PROTOBUF")),
     ]
+
+
+def test_a_union_of_references_has_several_event_types(registry: RegisteredSchemas) -> None:
+    kinds = [
+        {"type": "record", "name": f"shop.{name}", "fields": [{"name": name, "type": "int"}]}
+        for name in ("Paid", "Sent")
+    ]
+    names = [kind["name"] for kind in kinds]
+    for kind in kinds:
+        registry.add(json.dumps(kind), "AVRO", subject=kind["name"])
+    number = registry.add(json.dumps(names), "AVRO", *names)
+    events = [{"Sent": 1}, {"Paid": 2}]
+    found = reader(registry, "avro").texts([framed(number, avro(kinds, one)) for one in events])
+    assert documents(found) == events
+
+
+def test_files_that_clients_have_built_in_are_known(registry: RegisteredSchemas) -> None:
+    imports = [
+        "confluent/meta",
+        "confluent/type/decimal",
+        "google/type/date",
+        "google/protobuf/descriptor",
+    ]
+    file = descriptor_pb2.FileDescriptorProto(dependency=[f"{name}.proto" for name in imports])
+    order = file.message_type.add(name="Order")
+    fields = {
+        "price": decimal_pb2.Decimal(value=(-1250).to_bytes(2, signed=True), scale=2),
+        "day": date_pb2.Date(year=2024, month=5, day=20),
+    }
+    payload = b"\0"
+    for number, (name, value) in enumerate(fields.items(), 1):
+        order.field.add(name=name, number=number, type_name=f".{value.DESCRIPTOR.full_name}")
+        payload += bytes([number << 3 | 2, value.ByteSize()]) + value.SerializeToString()
+    schema = registry.add(base64.b64encode(file.SerializeToString()).decode(), "PROTOBUF")
+    found = reader(registry, "protobuf").texts([framed(schema, payload)])
+    assert documents(found) == [{"price": "-12.50", "day": {"year": 2024, "month": 5, "day": 20}}]

@@ -11,8 +11,8 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from alder.catalog.model import DEBEZIUM, RULES_NEWEST, Collection, CollectionSettings
+from tailer.decode.connect_values import meant
 from tailer.decode.engine import Engine
-from tailer.rows.connect_values import meant
 from tailer.rows.factory import builder_of
 from tailer.settings import TailerSettings
 from tailer.sources.model import RawBatch
@@ -99,6 +99,6 @@ def test_the_day_of_a_row_is_its_event_time(wrapped: bool, rules: int) -> None:
     raw = RawBatch(0, 2, values, offsets, offsets)
     (made,) = builder_of(collection, "log", 0, TailerSettings(), ()).build(raw)
     time_us = made.table.column("_time").cast(pa.int64())[0].as_py()
-    assert time_us == (19_863_000_000, 19_863 * 86_400_000_000)[rules]
+    assert time_us == (19_863_000_000, 19_863 * 86_400_000_000)[min(rules, 1)]
     key = encoded(7) if wrapped and not rules else "7"
     assert made.table.column("_key").to_pylist() == [key, key]

@@ -1,0 +1,46 @@
+"""Checks the sources that a user gives, so that a misspelt topic or host is noticed at once."""
+
+import time
+from collections.abc import Container
+from contextlib import suppress
+from typing import Final
+
+import click
+
+from alder.catalog.file_url import FileUrl
+from alder.catalog.kafka_url import KAFKA_SCHEME
+from alder.catalog.model import Collection
+from alder.client import Connection
+from alder.errors import AlderError
+from tailer.sources.files.options import ReadOptions
+
+WAIT_S_MAX: Final = 3.0
+POLL_S: Final = 0.1
+
+
+def checked_url(url: str) -> str:
+    """The URL of a source. Raises AlderError for an option of files with a wrong value."""
+    if not url.startswith(KAFKA_SCHEME):
+        ReadOptions.parse(FileUrl.parse(url).options)
+    return url
+
+
+def warn_of_missing_topics(
+    connection: Connection, collection: Collection, urls: Container[str]
+) -> None:
+    """Waits a moment until tailers have found the topics of these URLs; warns of the others."""
+    waiting = {one.name for one in collection.sources if one.is_kafka and one.url in urls}
+    deadline = time.monotonic() + WAIT_S_MAX
+    # The sources are added, whatever becomes of these questions.
+    with suppress(AlderError):
+        while waiting and time.monotonic() < deadline:
+            time.sleep(POLL_S)
+            state = connection.status(timeout_s=WAIT_S_MAX)
+            sources = state.catalog.collections.get(collection.name, collection).sources
+            waiting -= {one.found_by or one.name for one in sources if one.partitions}
+            for one in state.progress():
+                if one.collection == collection.name and one.source in waiting and one.error:
+                    click.echo(f"warning: {one.source}: {one.error}", err=True)
+                    waiting.remove(one.source)
+    for name in sorted(waiting):
+        click.echo(f"warning: {name}: no answer of its brokers yet; see `alder status`", err=True)

@@ -1,0 +1,47 @@
+"""The sources that are added to a collection: by a user, or because topics match a pattern.
+
+Stored positions refer to a source by its name, so a name is never used for another one.
+"""
+
+import re
+from collections.abc import Sequence
+from dataclasses import replace
+
+from alder.catalog.kafka_url import TopicUrl, with_topic
+from alder.catalog.model import Source
+from alder.errors import AlderError, Reason
+from controller.requests import check_urls, new_source
+
+Sources = tuple[Source, ...]
+
+
+def with_urls(sources: Sources, urls: Sequence[str]) -> Sources:
+    """Raises AlderError: INVALID_ARGUMENT, LIMIT, ALREADY_EXISTS."""
+    check_urls(urls)
+    for known in sources:
+        if known.url in urls:
+            raise AlderError(
+                Reason.ALREADY_EXISTS, f"{known.url} is read already, as the source {known.name}"
+            )
+    for url in urls:
+        sources += (new_source(url, sources),)
+    return sources
+
+
+def with_topics(sources: Sources, listed: Source, topics: Sequence[str]) -> Sources:
+    """Notes that brokers have answered, and adds a source for each new topic of a pattern.
+
+    A topic that another source reads from the same brokers is not read twice. Raises
+    AlderError(INVALID_ARGUMENT) if ``listed`` does not read from Kafka.
+    """
+    url = TopicUrl.parse(listed.url)
+    read = (TopicUrl.parse(one.url) for one in sources if one.is_topic)
+    new = set(topics) - {one.topic for one in read if one.brokers == url.brokers}
+    by_name = {one.name: one for one in sources} | {listed.name: replace(listed, listed=True)}
+    for topic in sorted(filter(url.matches, new)):
+        name = re.sub(r"\W", "_", f"{listed.name}_{topic}")
+        while name in by_name:
+            name += "_"
+        own_url = with_topic(listed.url, topic)
+        by_name[name] = replace(listed, name=name, url=own_url, found_by=listed.name)
+    return tuple(by_name.values())

@@ -1,0 +1,43 @@
+"""Finds the offsets at which a source begins to read its topic, by ``start`` in its URL."""
+
+import time
+from collections.abc import Mapping
+
+from alder.catalog.kafka_url import AtOffsets, AtTime, TopicUrl
+from alder.catalog.model import Source
+from tailer.sources.kafka.clients import KafkaClients, unreadable
+
+
+def begin_offsets(
+    source: Source, partitions: tuple[int, ...], clients: KafkaClients
+) -> dict[int, int]:
+    """Blocks. Raises AlderError(UNAVAILABLE), also while the topic has not reached the start."""
+    url = TopicUrl.parse(source.url)
+    match url.start:
+        case AtTime(time_ms):
+            if time_ms > time.time() * 1_000:
+                raise unreadable(url, "its start is in the future; reading begins then")
+            return clients.offsets_at(url, partitions, time_ms)
+        case AtOffsets() as start:
+            wanted = dict.fromkeys(partitions, start.default) | dict(start.by_partition)
+            _check_reached(url, wanted, clients.end_offsets(url, partitions))
+            firsts = clients.first_offsets(url, partitions)
+            return {number: max(first, wanted[number]) for number, first in firsts.items()}
+        case "latest" if not source.listed:
+            if not source.added_us:
+                return clients.stable_offsets(url, partitions)
+            # The end as it was when the source was added, however late the brokers answer.
+            return clients.offsets_at(url, partitions, source.added_us // 1_000)
+    return clients.first_offsets(url, partitions)
+
+
+def _check_reached(url: TopicUrl, wanted: Mapping[int, int], ends: Mapping[int, int]) -> None:
+    for number, offset in wanted.items():
+        if number not in ends:
+            raise unreadable(url, f"its start names partition {number}, which it does not have")
+        if offset > ends[number]:
+            raise unreadable(
+                url,
+                f"its start is offset {offset}, but partition {number} ends at {ends[number]}; "
+                "reading begins when it has come so far",
+            )

@@ -1,0 +1,62 @@
+"""Gives a record without a timestamp that of the last record before it which has one.
+
+Otherwise it would count as 1970, and a collection's retention would drop it. The time must not
+depend on where reading began (I1), so the record before is looked up in the topic if need be.
+"""
+
+from contextlib import closing
+from typing import Final
+
+import numpy as np
+from confluent_kafka import Consumer, TopicPartition
+
+from alder.catalog.kafka_url import TopicUrl
+from tailer.sources.kafka.clients import KafkaClients, unreadable
+from tailer.sources.kafka.records import before_error, offsets_of, times_of
+from tailer.sources.model import TimesUs
+
+_WINDOW: Final = 1_000
+"""Offsets that are looked at first; each further step back is twice as long."""
+_QUEUE_BYTES: Final = 1 << 20
+
+
+def filled(times_us: TimesUs, before_us: int) -> TimesUs:
+    """Replaces each negative time by the time before it; ``before_us`` comes before the first."""
+    times = np.concatenate([[before_us], times_us])
+    places = np.maximum.accumulate(np.where(times >= 0, np.arange(len(times)), 0))
+    found: TimesUs = times[places[1:]]
+    return found
+
+
+def time_before(clients: KafkaClients, url: TopicUrl, partition: int, offset: int) -> int | None:
+    """The last timestamp before the record at an offset, in microseconds; None if there is none.
+
+    Raises AlderError(UNAVAILABLE) and KafkaException.
+    """
+    first = clients.offsets_at(url, (partition,), 0)[partition]
+    end, window = offset, _WINDOW
+    while end > first:
+        begin = max(first, end - window)
+        with closing(clients.consumer(url, _QUEUE_BYTES)) as consumer:
+            consumer.assign([TopicPartition(url.topic, partition, begin)])
+            found = _last_time(clients, url, consumer, end)
+        if found is not None:
+            return found
+        end, window = begin, 2 * window
+    return None
+
+
+def _last_time(clients: KafkaClients, url: TopicUrl, consumer: Consumer, end: int) -> int | None:
+    """Reads up to ``end``; there must be a record at or after it."""
+    found = None
+    while messages := consumer.consume(1, clients.settings.timeout_s):
+        records, trouble = before_error(messages + consumer.consume(_WINDOW, 0))
+        if trouble is not None:
+            raise clients.failure(url, trouble)
+        is_before, times = offsets_of(records) < end, times_of(records)
+        known = times[is_before & (times >= 0)]
+        if len(known):
+            found = int(known[-1])
+        if not is_before.all():
+            return found
+    raise unreadable(url, "no broker answers")

@@ -1,0 +1,139 @@
+"""Turns values that need no schema registry into JSON documents.
+
+What a value becomes depends on it and on the URL alone, never on other records of its batch (I1).
+"""
+
+from codecs import BOM_UTF8
+from collections.abc import Callable, Sequence
+from functools import partial
+from operator import itemgetter
+from typing import Final
+
+import numpy as np
+import orjson
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from alder.catalog.kafka_url import TopicUrl
+from tailer.decode.connect_values import meant_by_schemas, value_schema
+from tailer.decode.engine import Engine, sql_text
+from tailer.sources.kafka.records import binary_array
+from tailer.sources.kafka.registry import HEADER_BYTES
+from tailer.sources.kafka.values import NO_SCHEMA_NUMBER, Texts, ValueFormat
+
+Convert = Callable[[pa.Array, Engine], pa.Array]
+"""Makes JSON texts of binary values; null for a value of another format."""
+_TEXT: Final = "ltrim(TRY(decode(v)), chr(65279))"
+"""Without a byte-order mark; null if it is not UTF-8."""
+_JSON: Final = f"try_cast({_TEXT} AS JSON)"
+_NUMBER: Final = r"-?(0|[1-9][0-9]*)(\.[0-9]+)?([eE][+-]?[0-9]+)?"
+_ADVICE: Final = {
+    b"\0": "not JSON: it begins like a value of a schema registry; read the topic with "
+    "format=avro, format=protobuf or format=json-schema",
+    b"[": "not a JSON object; read a topic of arrays with format=json-array",
+    b'"': "not a JSON object; read a topic of JSON inside strings with format=json-string",
+}
+_UNUSUAL_STARTS: Final = frozenset({*_ADVICE, BOM_UTF8[:1]})
+
+
+class CheckedJson:
+    """JSON texts, which may have a byte-order mark. Values of other formats get advice."""
+
+    def texts(self, values: Sequence[bytes]) -> Texts:
+        """The values without the mark."""
+        if _UNUSUAL_STARTS.isdisjoint(map(itemgetter(slice(1)), values)):
+            return Texts(values, {})
+        # A mark alone must not become empty: that would be a tombstone.
+        texts = [value.removeprefix(BOM_UTF8) or value for value in values]
+        reasons = {at: _ADVICE[text[:1]] for at, text in enumerate(texts) if text[:1] in _ADVICE}
+        return Texts(texts, reasons)
+
+
+class ConvertedValues:
+    """Values that are converted a batch at a time; ``reason`` is for those that can't be."""
+
+    def __init__(self, convert: Convert, reason: str) -> None:
+        self._convert = convert
+        self._reason = reason
+        self._engine = Engine()
+
+    def texts(self, values: Sequence[bytes]) -> Texts:
+        """The JSON texts; a tombstone stays empty."""
+        given = binary_array(values)
+        made = self._convert(given, self._engine).cast(pa.binary())
+        made = pc.if_else(pc.equal(pc.binary_length(given), 0), given, made)
+        refused = np.flatnonzero(made.is_null().to_numpy(zero_copy_only=False))
+        return Texts(made.fill_null(b"").to_pylist(), dict.fromkeys(refused.tolist(), self._reason))
+
+
+def plain_values(url: TopicUrl) -> ValueFormat:
+    """The format that a URL names."""
+    if url.value_format == "json":
+        return CheckedJson()
+    if url.value_format == "csv":
+        names = ", ".join(f"{one.name} ({one.kind})" for one in url.columns)
+        return ConvertedValues(partial(_csv, url), f"not one row of CSV in UTF-8 with {names}")
+    return ConvertedValues(*_CONVERSIONS[url.value_format])
+
+
+def _after_schema_number(values: pa.Array, engine: Engine) -> pa.Array:
+    is_long = pc.greater(pc.binary_length(values), HEADER_BYTES)
+    rest = pc.binary_replace_slice(values, 0, HEADER_BYTES, b"")
+    return pc.if_else(pc.and_(is_long, pc.starts_with(values, "\0")), rest, None)
+
+
+def _text(values: pa.Array, engine: Engine) -> pa.Array:
+    return engine.map(f"""'{{"text":' || to_json({_TEXT})::VARCHAR || '}}'""", values)
+
+
+def _array(values: pa.Array, engine: Engine) -> pa.Array:
+    document = f"""'{{"items":' || {_TEXT} || '}}'"""
+    return engine.map(f"IF(json_type({_JSON}) = 'ARRAY', {document}, NULL)", values)
+
+
+def _string(values: pa.Array, engine: Engine) -> pa.Array:
+    content = f"nullif({_JSON} ->> '$', '')"
+    return engine.map(f"IF(json_type({_JSON}) = 'VARCHAR', {content}, NULL)", values)
+
+
+def _payload(values: pa.Array, engine: Engine) -> pa.Array:
+    """The payloads, as their schemas mean them. Connect writes a tombstone as the payload null."""
+    both = engine.map(f"json_extract({_JSON}, ['/schema', '/payload'])", values)
+    schemas, payloads = (pc.list_element(both, at).cast(pa.string()) for at in (0, 1))
+    payloads = pc.if_else(schemas.is_valid(), payloads, None)
+    payloads = meant_by_schemas(payloads, schemas, value_schema, engine)
+    return pc.if_else(pc.equal(payloads, "null"), "", payloads)
+
+
+def _csv(url: TopicUrl, values: pa.Array, engine: Engine) -> pa.Array:
+    sign = f"\\x{{{ord(url.delimiter):x}}}"
+    field = f'"(?:[^"]|"")*"|[^"{sign}\r\n][^{sign}\r\n]*|'
+    row = sign.join(f"(?P<f{at}>{field})" for at in range(len(url.columns)))
+    fields = pc.extract_regex(engine.map(_TEXT, values).cast(pa.string()), f"^{row}\r?\n?$")
+    members = [
+        f"{sql_text(orjson.dumps(one.name).decode() + ':')} || {_csv_value(f'v.f{at}', one.kind)}"
+        for at, one in enumerate(url.columns)
+    ]
+    texts = [one.cast(pa.string()) for one in engine.project(members, fields)]
+    return pc.binary_join_element_wise("{", pc.binary_join_element_wise(*texts, ","), "}", "")
+
+
+def _csv_value(field: str, kind: str) -> str:
+    """SQL for the JSON text of a field; null if it should be a number and is none."""
+    text = f"""IF(starts_with({field}, '"'), replace({field}[2:-2], '""', '"'), {field})"""
+    if kind == "text":
+        return f"IF({field} = '', 'null', to_json({text})::VARCHAR)"
+    number = f"trim({text})"
+    return (
+        f"CASE WHEN {number} = '' THEN 'null' "
+        f"WHEN regexp_full_match({number}, '{_NUMBER}') THEN {number} END"
+    )
+
+
+_CONVERSIONS: Final[dict[str, tuple[Convert, str]]] = {
+    "json-schema": (_after_schema_number, NO_SCHEMA_NUMBER),
+    "json-array": (_array, "not a JSON array"),
+    "json-string": (_string, "not a JSON string with a document in it"),
+    "connect": (_payload, "not a JSON object with schema and payload, as Kafka Connect writes it"),
+    "text": (_text, "not a text in UTF-8"),
+}
