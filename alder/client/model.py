@@ -335,6 +335,16 @@ class TailerState:
 
 
 @dataclass(frozen=True, slots=True)
+class Problem:
+    """What is wrong with a ``part`` of a collection, its log or a shard, and what to do."""
+
+    collection: str
+    part: str
+    state: str
+    message: str
+
+
+@dataclass(frozen=True, slots=True)
 class ClusterStatus:
     """The state of the cluster; ``unreachable`` names the nodes that did not answer."""
 
@@ -343,6 +353,7 @@ class ClusterStatus:
     tailers: tuple[TailerState, ...]
     lags: tuple[PartitionLag, ...]
     unreachable: tuple[str, ...]
+    problems: tuple[Problem, ...] = ()
 
     @classmethod
     def from_proto(cls, message: query_pb2.StatusResponse) -> "ClusterStatus":
@@ -365,6 +376,10 @@ class ClusterStatus:
             ),
             lags=tuple(PartitionLag.from_proto(lag) for lag in message.lags),
             unreachable=tuple(message.unreachable),
+            problems=tuple(
+                Problem(one.collection, one.part, one.state, one.message)
+                for one in message.problems
+            ),
         )
 
     def shards(self, collection: str) -> list[ShardState]:

@@ -57,8 +57,6 @@ class PartitionReader:
         self.source_end = -1
         self.error = ""
         """Why the last attempt failed; empty once the source has answered again."""
-        self._leader_epochs: dict[int, int] = {}
-        """Where the last batch ended, and its leader epoch."""
         self._ends = ends or EndsSeen()
         self._source = source
         self._make_builder = make_builder
@@ -90,10 +88,7 @@ class PartitionReader:
             rows = self._pending.popleft()
             return await loop.run_in_executor(self._executor, prepare, rows, shards, wanted)
         self._pending.clear()
-        if leader_epoch < 0:
-            leader_epoch = self._leader_epochs.get(offset, -1)
         raw = await self._read(offset, leader_epoch)
-        self._leader_epochs = {raw.end: raw.leader_epoch}
         begun_s = time.monotonic()
         prepared, rest = await loop.run_in_executor(
             self._executor, self._build, raw, shards, wanted

@@ -1,6 +1,7 @@
 """``alder status``: nodes, collections, rows and lag at a glance."""
 
 import sys
+from collections.abc import Sequence
 from typing import Final
 
 import click
@@ -10,6 +11,7 @@ from alder.cli.connecting import connect
 from alder.cli.options import plain, print_json, print_table, server_option
 from alder.cli.source_table import behind, print_sources, source_rows
 from alder.client import ClusterStatus
+from alder.client.model import Problem
 from alder.contract.source_state import problems
 from alder.v1 import catalog_pb2
 
@@ -42,6 +44,7 @@ def status(form: str, partitions: bool, server: str | None) -> None:
 
 
 def _print(state: ClusterStatus, partitions: bool) -> None:
+    _print_problems(state.problems)
     print_table(
         ("node", "role", "address", "state"),
         (
@@ -109,6 +112,18 @@ def _print(state: ClusterStatus, partitions: bool) -> None:
         print(f"no answer from: {', '.join(state.unreachable)}", file=sys.stderr)
 
 
+def _print_problems(found: Sequence[Problem]) -> None:
+    by_message: dict[str, list[Problem]] = {}
+    for one in found:
+        by_message.setdefault(one.message, []).append(one)
+    for message, (first, *others) in by_message.items():
+        more = f" (and {len(others):,} more)" if others else ""
+        state = first.state.replace("_", " ")
+        click.echo(f"{first.collection}, {first.part}{more}: {state}: {message}")
+    if found:
+        click.echo()
+
+
 def _state(state: ClusterStatus, node: Node) -> str:
     if node.node_id in state.unreachable:
         return "no answer"
@@ -144,5 +159,6 @@ def _as_json(state: ClusterStatus) -> dict[str, object]:
         "leaves": plain(state.leaves),
         "tailers": plain(state.tailers),
         "lags": plain(state.lags),
+        "problems": plain(state.problems),
         "unreachable": list(state.unreachable),
     }

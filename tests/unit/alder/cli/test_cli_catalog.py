@@ -3,11 +3,13 @@
 import base64
 import json
 
+import pytest
 from click.testing import CliRunner, Result
 from client_fakes import Model
 
 from alder.cli.main import cli
-from alder.v1 import catalog_pb2, common_pb2, quarantine_pb2
+from alder.client import ClusterStatus, Connection
+from alder.v1 import catalog_pb2, common_pb2, quarantine_pb2, query_pb2
 
 
 def run(server: tuple[str, Model], *arguments: str, stdin: str | None = None) -> Result:
@@ -99,6 +101,18 @@ def test_status(server: tuple[str, Model], model: Model) -> None:
     assert state["nodes"][0]["role"] == "leaf"
     assert state["leaves"][0]["shards"][0]["disk_bytes"] == 2_000_000
     assert state["unreachable"] == ["tailer-1"]
+
+
+def test_status_begins_with_problems(
+    server: tuple[str, Model], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    answer = query_pb2.StatusResponse()
+    for name in "abc":
+        answer.problems.add(collection=name, part="log", state="unavailable", message="no room")
+    monkeypatch.setattr(Connection, "status", lambda *_, **__: ClusterStatus.from_proto(answer))
+    assert run(server, "status").stdout.startswith("a, log (and 2 more): unavailable: no room\n\n")
+    told = json.loads(run(server, "status", "--format", "json").stdout)["problems"]
+    assert [one["collection"] for one in told] == ["a", "b", "c"]
 
 
 def test_quarantine(server: tuple[str, Model], model: Model) -> None:
