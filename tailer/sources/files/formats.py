@@ -26,9 +26,10 @@ from tailer.sources.files.typed.typed_files import Runs, TableRows
 from tailer.sources.files.utf8 import utf8_blocks
 from tailer.sources.model import RawBatch, ReadLimits, gap
 
-RULES: Final = 1
+RULES: Final = 2
 """The rules for files that are registered now. By rules 0 all JSON is read line by line,
-and tables only as programs write them."""
+and tables only as programs write them. Before rules 2, ORC and Avro end at a time that is far from
+ours, and NaN in Avro's unions is null."""
 _HEAD_BYTES: Final = 1 << 16
 _RUNS: Final[dict[str, Runs]] = {
     "parquet": parquet_runs,
@@ -36,8 +37,12 @@ _RUNS: Final[dict[str, Runs]] = {
     "orc": orc_runs,
     "avro": avro_runs,
 }
-_FIRST_RUNS: Final[dict[str, Runs]] = {"parquet": partial(parquet_runs, far_times=False)}
-"""The readers that differ by rules 0."""
+_EARLIER_RUNS: Final[dict[str, tuple[int, Runs]]] = {
+    "parquet": (1, partial(parquet_runs, far_times=False)),
+    "orc": (2, partial(orc_runs, far_times=False)),
+    "avro": (2, partial(avro_runs, all_values=False)),
+}
+"""The rules with which the reader of a format changed, and the reader before them."""
 _SUFFIXES: Final = {
     ".csv": "csv",
     ".tsv": "csv",
@@ -111,11 +116,11 @@ def choose_format(
         if head.startswith(ZIP) and is_spreadsheet(file):
             chosen = "xlsx"
         elif head.startswith(ZIP) and not isinstance(file, ArchivedFile):
-            return _unpacked(file, log_time_us, limits, options)
+            return _unpacked(file, log_time_us, limits, options, rules)
         chosen = chosen or _found_format(head)
     if chosen in _RUNS:
-        runs = _RUNS[chosen] if rules else _FIRST_RUNS.get(chosen, _RUNS[chosen])
-        return TableRows(runs, file, log_time_us, limits)
+        since, earlier = _EARLIER_RUNS.get(chosen, (0, _RUNS[chosen]))
+        return TableRows(earlier if rules < since else _RUNS[chosen], file, log_time_us, limits)
     if chosen == "xlsx" and rules:
         return SpreadsheetRows(file, log_time_us, limits, options)
     if chosen == "csv":
@@ -146,10 +151,10 @@ def _json(
 
 
 def _unpacked(
-    file: StoredFile, log_time_us: int, limits: ReadLimits, options: ReadOptions
+    file: StoredFile, log_time_us: int, limits: ReadLimits, options: ReadOptions, rules: int
 ) -> FileFormat:
     try:
-        return choose_format(only_file(file), log_time_us, limits, options)
+        return choose_format(only_file(file), log_time_us, limits, options, rules)
     except ArchiveError as error:
         return Unreadable(f"{file.name} can't be read: {error}")
 

@@ -9,6 +9,7 @@ import logging
 import os
 import stat
 from collections.abc import Iterator, Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 from fnmatch import fnmatchcase
 from typing import Final
@@ -16,7 +17,8 @@ from urllib.parse import unquote
 
 from alder.catalog.file_url import FileUrl
 from alder.runtime.file_identity import identity_of
-from tailer.sources.files.s3 import S3_SCHEME, StoredObject, list_objects, split_url
+from tailer.sources.files.s3.identity import is_empty
+from tailer.sources.files.s3.objects import S3_SCHEME, StoredObject, list_objects, split_url
 
 FILE_SCHEME: Final = "file://"
 FILE_SCHEMES: Final = (FILE_SCHEME, S3_SCHEME)
@@ -62,20 +64,26 @@ def _local(url: str) -> Iterator[tuple[str, str]]:
 
 
 def _objects(url: str) -> Iterator[tuple[str, str]]:
-    """All objects below the URL's folder, with identities; empty if the name does not match."""
+    """All objects below the URL's folder, with identities; empty if the name does not match.
+
+    An object without bytes is no file: it has no rows, and most often stands for a folder.
+    """
     bucket, pattern = split_url(url)
     parts = pattern.split("/")
     if not glob.has_magic(pattern) and parts[-1]:
-        try:
-            yield url, StoredObject(url).identity()
-            return
-        except FileNotFoundError:
-            parts.append("")
+        with suppress(FileNotFoundError):
+            if not is_empty(identity := StoredObject(url).identity()):
+                yield url, identity
+                return
+        parts.append("")
     if not parts[-1]:
         parts[-1] = "*"
     first = next(index for index, part in enumerate(parts) if glob.has_magic(part))
-    for key, identity in list_objects(bucket, "/".join(parts[:first])):
-        fits = _fits(key.split("/")[first:], parts[first:])
+    # Below the folder, "//" counts as "/", as in the path of a file.
+    wanted = [part for part in parts[first:] if part]
+    for key, identity in list_objects(bucket, "".join(f"{part}/" for part in parts[:first])):
+        below = [part for part in key.split("/")[first:] if part]
+        fits = not is_empty(identity) and _fits(below, wanted)
         yield f"{S3_SCHEME}{bucket}/{key}", identity if fits else ""
 
 

@@ -11,7 +11,7 @@ from typing import Protocol
 import pyarrow as pa
 
 from alder.runtime.file_identity import identity_of
-from tailer.sources.files.s3 import S3_SCHEME, StoredObject
+from tailer.sources.files.s3.objects import S3_SCHEME, StoredObject
 
 
 class StoredFile(Protocol):

@@ -2,7 +2,7 @@
 
 Values keep their types (see ``avro_schema``). Some schemas have no Arrow type: those with unions of
 several types, with UUIDs or durations, or that contain themselves. Then rows are read as JSON
-documents, in which each value has its own type; bytes and decimals are strings there.
+documents, in which each value has its own type; bytes, decimals and NaN are strings there.
 """
 
 import decimal
@@ -18,8 +18,10 @@ import pyarrow as pa
 
 from tailer.sources.files.storage import StoredFile
 from tailer.sources.files.streams import ByteStream
+from tailer.sources.files.typed.avro_far_times import read_far_block
 from tailer.sources.files.typed.avro_schema import UntypedError, row_type
 from tailer.sources.files.typed.typed_files import Records, Run
+from tailer.sources.json_floats import with_floats_named
 from tailer.sources.model import ReadLimits
 
 _DAMAGE: Final = (
@@ -37,19 +39,28 @@ _DAMAGE: Final = (
 """What the reader raises for bytes that it does not understand."""
 
 
-def avro_runs(file: StoredFile, limits: ReadLimits) -> Iterator[Run]:
-    """All rows, in the blocks in which they were written."""
-    yield Run(None, partial(_read, file))
+def avro_runs(file: StoredFile, limits: ReadLimits, *, all_values: bool = True) -> Iterator[Run]:
+    """All rows, in the blocks in which they were written.
+
+    Without ``all_values`` a time beyond those of Python counts as damage, and NaN in JSON is null.
+    """
+    yield Run(None, partial(_read, file, all_values))
 
 
-def _read(file: StoredFile) -> Iterator[Records]:
+def _read(file: StoredFile, all_values: bool) -> Iterator[Records]:
     with ByteStream(file) as stream:
         try:
             blocks = fastavro.block_reader(cast("IO[bytes]", stream), return_record_name=False)
             schema = blocks.writer_schema
             kind = _row_type(schema)
             for block in blocks:
-                yield _records(list(block), kind)
+                try:
+                    rows: list[object] = list(block)
+                except (OverflowError, ValueError):
+                    if not all_values:
+                        raise
+                    rows = read_far_block(block, blocks.metadata["avro.schema"])
+                yield _records(rows, kind, all_values)
         except _DAMAGE as error:
             why = stream.broken or f"{type(error).__name__}: {error}"
             raise pa.ArrowInvalid(f"not valid Avro: {why}") from error
@@ -64,10 +75,17 @@ def _row_type(schema: object) -> pa.StructType | None:
         return None
 
 
-def _records(rows: list[object], kind: pa.StructType | None) -> Records:
+def _records(rows: list[object], kind: pa.StructType | None, all_values: bool) -> Records:
     if kind is None:
-        return pa.array([orjson.dumps(row, default=_text) for row in rows], pa.binary())
+        return pa.array([_json(row, all_values) for row in rows], pa.binary())
     return pa.RecordBatch.from_struct_array(pa.array(rows, kind))
+
+
+def _json(row: object, all_values: bool) -> bytes:
+    text = orjson.dumps(row, default=_text)
+    if all_values and b"null" in text:
+        return orjson.dumps(with_floats_named(row), default=_text)
+    return text
 
 
 def _text(value: object) -> str:

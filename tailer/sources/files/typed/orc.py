@@ -3,7 +3,7 @@
 import io
 from collections.abc import Callable, Iterator
 from functools import partial
-from typing import TypeVar
+from typing import BinaryIO, TypeVar, cast
 
 import pyarrow as pa
 from pyarrow import orc
@@ -15,17 +15,29 @@ from tailer.sources.model import ReadLimits
 T = TypeVar("T")
 
 
-def orc_runs(file: StoredFile, limits: ReadLimits) -> Iterator[Run]:
-    """The stripes. How many rows a stripe has is known only after it is read."""
+def orc_runs(file: StoredFile, limits: ReadLimits, *, far_times: bool = True) -> Iterator[Run]:
+    """The stripes. How many rows a stripe has is known only after it is read.
+
+    ``far_times``: times that nanoseconds don't reach are read; otherwise they count as damage.
+    """
     with file.open() as opened:
         watched = _Watched(opened)
         stripes = watched.checked(partial(orc.ORCFile, pa.PythonFile(watched, "r")))
         for index in range(stripes.nstripes):
-            yield Run(None, partial(_read, watched, stripes, index))
+            yield Run(None, partial(_read, watched, stripes, index, far_times))
 
 
-def _read(watched: "_Watched", stripes: orc.ORCFile, index: int) -> Iterator[pa.RecordBatch]:
-    yield watched.checked(partial(stripes.read_stripe, index))
+def _read(
+    watched: "_Watched", stripes: orc.ORCFile, index: int, far_times: bool
+) -> Iterator[pa.RecordBatch]:
+    try:
+        yield watched.checked(partial(stripes.read_stripe, index))
+    except pa.ArrowInvalid as error:
+        if not far_times or "out of range for nanosecond" not in str(error):
+            raise
+        from tailer.sources.files.typed.orc_far_times import read_far_stripe  # Rarely needed.
+
+        yield watched.checked(partial(read_far_stripe, cast(BinaryIO, watched), stripes, index))
 
 
 class _Watched(io.RawIOBase):
@@ -42,7 +54,7 @@ class _Watched(io.RawIOBase):
         """Calls ``work``. If it fails because the file could not be read, raises that error."""
         try:
             return work()
-        except OSError as error:
+        except (OSError, pa.ArrowInvalid) as error:
             raise self._failure or error from error
 
     def read(self, size: int = -1) -> bytes:

@@ -16,11 +16,14 @@ from typing import TYPE_CHECKING, Final
 
 import obstore
 import pyarrow as pa
-from obstore.exceptions import BaseError, PreconditionError
+from obstore.exceptions import BaseError, InvalidPathError, PreconditionError
 from obstore.store import S3Store
 
+from tailer.sources.files.s3 import odd_keys
+from tailer.sources.files.s3.identity import is_empty, object_identity, same_version
+
 if TYPE_CHECKING:
-    from obstore import ObjectMeta
+    from obstore import GetOptions, ObjectMeta
 
 S3_SCHEME: Final = "s3://"
 _BLOCK_BYTES: Final = 4 << 20
@@ -39,11 +42,21 @@ class StoredObject:
 
     def __init__(self, url: str, identity: str = "") -> None:
         self.name = url
+        self._identity = identity
         self._bucket, self._key = split_url(url)
         self._size, _, self._tag = (*identity.split(":", 2), "", "")[:3]
 
     def identity(self) -> str:
-        """``size:mtime_ns:entity tag`` of the newest version."""
+        """``size:mtime_ns:entity tag`` of the newest version; the given one if that is the same."""
+        if is_empty(self._identity):
+            # Catalogs may have markers of folders, under names that lack the last "/" of the key.
+            return self._identity
+        newest = self._newest()
+        return self._identity if same_version(newest, self._identity) else newest
+
+    def _newest(self) -> str:
+        if odd_keys.is_odd(self._key):
+            return odd_keys.identity(self._bucket, self._key)
         try:
             return _identity_of(obstore.head(_store(self._bucket), self._key))
         except (BaseError, OSError) as error:
@@ -61,7 +74,7 @@ class _ObjectReader(io.RawIOBase):
 
     def __init__(self, bucket: str, key: str, size: int, tag: str) -> None:
         super().__init__()
-        self._store = _store(bucket)
+        self._bucket = bucket
         self._key, self._size, self._tag = key, size, tag
         self._at = 0
         self._block_at = 0
@@ -91,34 +104,42 @@ class _ObjectReader(io.RawIOBase):
         if end <= self._at:
             return b""
         if not self._block_at <= self._at <= end <= self._block_at + len(self._block):
-            self._fetch(max(end, min(self._at + _BLOCK_BYTES, self._size)))
+            self._block = self._fetch(max(end, min(self._at + _BLOCK_BYTES, self._size)))
+            self._block_at = self._at
         first = self._at - self._block_at
         self._at = end
         return bytes(self._block[first : end - self._block_at])
 
-    def _fetch(self, end: int) -> None:
+    def _fetch(self, end: int) -> memoryview:
+        if odd_keys.is_odd(self._key):
+            return memoryview(odd_keys.read(self._bucket, self._key, self._tag, self._at, end))
+        options: GetOptions = {"range": (self._at, end)}
+        if self._tag:
+            options["if_match"] = self._tag
         try:
-            found = obstore.get(
-                self._store,
-                self._key,
-                options={"range": (self._at, end), "if_match": self._tag},
-            )
-            self._block = memoryview(found.bytes())
+            return memoryview(obstore.get(_store(self._bucket), self._key, options=options).bytes())
         except (BaseError, OSError) as error:
             raise _os_error(error) from error
-        self._block_at = self._at
 
 
-def list_objects(bucket: str, folder: str) -> Iterator[tuple[str, str]]:
-    """Keys and identities of the objects below a folder (empty: all), page by page.
+def list_objects(bucket: str, prefix: str) -> Iterator[tuple[str, str]]:
+    """Keys and identities of the objects below a folder, page by page.
 
-    Raises OSError.
+    ``prefix`` ends with "/", or is empty for all. Raises OSError.
     """
-    try:
-        for page in obstore.list(_store(bucket), folder or None, chunk_size=_LISTED_AT_ONCE):
-            yield from ((found["path"], _identity_of(found)) for found in page)
-    except (BaseError, OSError) as error:
-        raise _os_error(error) from error
+    key = ""
+    if not prefix or not odd_keys.is_odd(prefix[:-1]):
+        try:
+            for page in obstore.list(_store(bucket), prefix or None, chunk_size=_LISTED_AT_ONCE):
+                for found in page:
+                    key = found["path"]
+                    yield key, _identity_of(found)
+            return
+        except InvalidPathError:
+            pass
+        except (BaseError, OSError) as error:
+            raise _os_error(error) from error
+    yield from odd_keys.list_after(bucket, prefix, key)
 
 
 def split_url(url: str) -> tuple[str, str]:
@@ -128,9 +149,7 @@ def split_url(url: str) -> tuple[str, str]:
 
 
 def _identity_of(found: "ObjectMeta") -> str:
-    """The identity of an object's version: ``size:mtime_ns:entity tag``."""
-    modified_us = found["last_modified"].timestamp() * 1_000_000
-    return f"{found['size']}:{round(modified_us) * 1_000}:{found['e_tag'] or ''}"
+    return object_identity(found["size"], found["last_modified"], found["e_tag"])
 
 
 @functools.cache

@@ -1,0 +1,27 @@
+"""The identity of an object's version: ``size:mtime_ns:entity tag``."""
+
+from datetime import datetime
+
+
+def object_identity(size: int, modified: datetime, tag: str | None) -> str:
+    """The identity for what a store says of an object."""
+    return f"{size}:{round(modified.timestamp() * 1_000_000) * 1_000}:{tag or ''}"
+
+
+def is_empty(identity: str) -> bool:
+    """True for an object without bytes, such as those that tools write to stand for folders."""
+    return identity.startswith("0:")
+
+
+def same_version(one: str, other: str) -> bool:
+    """Whether two identities, of objects or of local files, stand for the same bytes.
+
+    Sizes and tags of objects decide. Their times can't: many stores list milliseconds, but answer
+    HEAD in whole seconds.
+    """
+    if one == other or min(one.count(":"), other.count(":")) < 2:
+        return one == other
+    (size, time_ns, tag), (other_size, other_ns, other_tag) = one.split(":", 2), other.split(":", 2)
+    if tag and other_tag:
+        return size == other_size and tag.strip('"') == other_tag.strip('"')
+    return size == other_size and abs(int(time_ns) - int(other_ns)) < 1_000_000_000

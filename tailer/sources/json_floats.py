@@ -1,0 +1,14 @@
+"""JSON has no NaN and no infinity, and orjson would write null for them."""
+
+import math
+
+
+def with_floats_named(value: object) -> object:
+    """Replaces such floats, at any depth, by the texts NaN, Infinity and -Infinity."""
+    if isinstance(value, dict):
+        return {key: with_floats_named(inner) for key, inner in value.items()}
+    if isinstance(value, list):
+        return [with_floats_named(inner) for inner in value]
+    if isinstance(value, float) and not math.isfinite(value):
+        return "NaN" if math.isnan(value) else "Infinity" if value > 0 else "-Infinity"
+    return value
