@@ -33,7 +33,7 @@ class ShowTables:
                 one.time_path or None,
                 one.shard_by_path or None,
                 len(one.shards),
-                [source.url for source in one.sources],
+                [source.shown_url for source in one.sources],
             )
             for _, one in sorted(server.follower.snapshot.collections.items())
         ]

@@ -129,7 +129,9 @@ async def _topic_lags(
     timeout_s: float,
 ) -> dict[int, Lag]:
     """The lag of each shard behind the topic where it is largest."""
-    topics = [source for source in collection.sources if source.is_topic]
+    # A pattern stands for its topics until one of them is found.
+    patterns = {source.found_by for source in collection.sources}
+    topics = [one for one in collection.sources if one.is_kafka and one.name not in patterns]
     if not topics:
         return dict.fromkeys(positions, Lag())
     reports = await _reports(lag_sources, collection, timeout_s)
