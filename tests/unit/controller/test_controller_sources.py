@@ -104,7 +104,7 @@ def test_what_can_not_be_is_refused() -> None:
     request = catalog_pb2.ChangeSourcesRequest(collection="events", paused=True)
     for collection in (EVENTS, built):
         with pytest.raises(AlderError, match="being built anew") as caught:
-            changed(state, collection, request, 3)
+            changed(state, collection, request, ControllerSettings(), 3)
         assert caught.value.reason is Reason.CONFLICT
 
 
@@ -127,7 +127,7 @@ def test_ranges_hold_exactly_what_was_sought_past(steps: list[tuple[int, int]]) 
             ],
             epoch=1,
         )
-        changes = changed(state, collection, message, ranges_max=100)
+        changes = changed(state, collection, message, ControllerSettings(), ranges_max=100)
         collection = state.applied(changes).snapshot.collections["events"]
         passed |= set(range(position, position + sought))
         position += sought
