@@ -15,6 +15,7 @@ from alder.v1 import catalog_pb2
 from tailer.settings import TailerSettings
 from tailer.sources.files.formats import RULES
 from tailer.sources.files.listing import Listing, list_files
+from tailer.sources.files.s3.identity import same_version
 
 
 class Discovery:
@@ -41,8 +42,9 @@ class Discovery:
                 await asyncio.sleep(self._settings.listing_delay_s(failures))
                 continue
             failures = 0
-            new = self._new(listing.files)
-            self._report_changed(listing.files)
+            found = self._as_registered(listing.files)
+            new = self._new(found)
+            self._report_changed(found)
             settled = [name for name, identity in new.items() if before.get(name) == identity]
             before = new
             if settled:
@@ -76,6 +78,14 @@ class Discovery:
         else:
             self.errors.pop(WHOLE_SOURCE, None)
         return listing
+
+    def _as_registered(self, found: dict[str, str]) -> dict[str, str]:
+        """An object that has another time but the same bytes keeps its identity."""
+        return found | {
+            entry.name: entry.identity
+            for entry in self.source.current_partitions
+            if same_version(found.get(entry.name, ""), entry.identity)
+        }
 
     def _new(self, found: dict[str, str]) -> dict[str, str]:
         """Files that are not registered, and, by setting, those that changed."""

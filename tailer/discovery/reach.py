@@ -88,7 +88,7 @@ def _reach_of_topic(source: Source, clients: KafkaClients) -> Iterator[Reach]:
 def _why_not(name: str, identity: str) -> str:
     """Why a file can't be read as it was registered; empty if it can."""
     try:
-        found = stored_file(name).identity()
+        found = stored_file(name, identity).identity()
     except OSError as error:
         return f"the file {name} can't be read: {error.strerror or error}"
     return "" if found == identity else f"the file {name} has changed since it was registered"

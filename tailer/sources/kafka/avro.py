@@ -8,7 +8,6 @@ floats "NaN", "Infinity" and "-Infinity". A value of a union is written without 
 import base64
 import datetime
 import io
-import math
 from collections.abc import Callable
 from decimal import Decimal
 from typing import Any
@@ -18,6 +17,7 @@ from fastavro import parse_schema, schemaless_reader
 from fastavro.schema import SchemaParseException
 from fastavro.types import Schema
 
+from tailer.sources.json_floats import with_floats_named
 from tailer.sources.kafka.connect_schema import connect_schema
 from tailer.sources.kafka.registry import (
     HEADER_BYTES,
@@ -38,7 +38,7 @@ def avro_decoder(registry: SchemaRegistry, number: int) -> PayloadDecoder:
         stream.seek(HEADER_BYTES)
         try:
             record: Any = schemaless_reader(stream, schema, None)
-            text = orjson.dumps(_plain(record["value"]), default=_text)
+            text = orjson.dumps(with_floats_named(record["value"]), default=_text)
         except (EOFError, ArithmeticError, LookupError, TypeError, ValueError) as error:
             raise ValueError(f"not a value of Avro schema {number}: {error!r}") from error
         if stream.tell() != len(value):
@@ -72,17 +72,6 @@ def _parsed(
 
 def _as_record(schema: Schema) -> Schema:
     return {"type": "record", "name": "_AlderValue", "fields": [{"name": "value", "type": schema}]}
-
-
-def _plain(value: object) -> object:
-    """Replaces NaN and infinite floats by strings; ``_text`` converts other types JSON lacks."""
-    if isinstance(value, dict):
-        return {key: _plain(inner) for key, inner in value.items()}
-    if isinstance(value, list):
-        return [_plain(inner) for inner in value]
-    if isinstance(value, float) and not math.isfinite(value):
-        return "NaN" if math.isnan(value) else "Infinity" if value > 0 else "-Infinity"
-    return value
 
 
 def _text(value: object) -> str:

@@ -1,5 +1,6 @@
 """Objects of S3-compatible stores."""
 
+import asyncio
 import errno
 import json
 import os
@@ -12,8 +13,13 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 from file_reading import LIMITS, read_all
 from s3_model import LISTED_NS, S3Model, tag_of
+from waiting import until
 
+from alder.catalog.model import Source, SourcePartition
 from alder.errors import AlderError
+from tailer.discovery.files import Discovery
+from tailer.discovery.reach import _why_not
+from tailer.settings import TailerSettings
 from tailer.sources.files.listing import list_files
 from tailer.sources.files.partition import FileSource
 from tailer.sources.files.s3.identity import same_version
@@ -102,3 +108,20 @@ def test_a_store_without_credentials_says_what_to_set(monkeypatch: pytest.Monkey
     monkeypatch.setenv("AWS_METADATA_ENDPOINT", "http://127.0.0.1:1")
     with pytest.raises(PermissionError, match="set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY"):
         list(list_objects("a-bucket-without-credentials", ""))
+
+
+def test_the_same_bytes_with_another_time_are_no_news(bucket: Bucket) -> None:
+    url, objects = bucket
+    objects |= {"same.json": b"{}", "other.json": b"[]"}
+    identity = f"2:5:{tag_of(b'{}')}"
+    known = tuple(SourcePartition(n, f"{url}/{key}", identity) for n, key in enumerate(objects))
+    discovery = Discovery(None, "c", Source("s", f"{url}/*", "", known), TailerSettings())
+
+    async def look() -> None:
+        running = asyncio.create_task(discovery.run())
+        await until(lambda: discovery.errors)
+        running.cancel()
+
+    asyncio.run(look())
+    assert list(discovery.errors) == [1]
+    assert [bool(_why_not(one.name, identity)) for one in known] == [False, True]
