@@ -18,28 +18,23 @@ from tailer.sources.kafka.source import KafkaSource
 from tailer.sources.model import ReadLimits
 
 
-class CountingLock:
-    def __init__(self) -> None:
-        self.arrived: list[None] = []
-        self._lock = threading.Lock()
+class CountingCondition(threading.Condition):
+    waits = 0
 
-    def __enter__(self) -> None:
-        self.arrived.append(None)
-        self._lock.acquire()
-
-    def __exit__(self, *_: object) -> None:
-        self._lock.release()
+    def wait(self) -> bool:
+        self.waits += 1
+        return super().wait()
 
 
 @pytest.mark.parametrize("fails", [False, True])
 def test_who_comes_during_a_call_shares_its_failure_but_not_its_answer(fails: bool) -> None:
     shared: SharedCall[int] = SharedCall()
-    turn = shared._turn = CountingLock()
+    changed = shared._changed = CountingCondition()
     calls: list[None] = []
 
     def call() -> int:
         calls.append(None)
-        eventually(lambda: len(turn.arrived) >= 4, "all threads")
+        eventually(lambda: changed.waits >= 3, "all threads")
         if fails and len(calls) == 1:
             raise AlderError(Reason.UNAVAILABLE, "down")
         return len(calls)
