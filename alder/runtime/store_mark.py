@@ -102,7 +102,7 @@ def _read(path: Path) -> tuple[int, int, str]:
     with suppress(FileNotFoundError):
         data = path.read_bytes()
         mark = data[: _MARK.size]
-        if data[_MARK.size :] == _checksum(mark) and mark[0] == _VERSION:
+        if data[_MARK.size : _MARK.size + 4] == _checksum(mark) and mark[0] == _VERSION:
             _, write, size_bytes, name = _MARK.unpack(mark)
             return write, size_bytes, name.rstrip(b"\0").decode()
     return 0, 0, ""

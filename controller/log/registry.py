@@ -84,7 +84,7 @@ class Topics:
         name, number, end = partition.topic.spec.name, partition.number, partition.bounds.end
         if position > end:
             how = f"partition {number} ends at offset {end}, and was read up to {position}"
-            raise self.went_back(name, how)
+            raise self.went_back(name, how, not 0 < generation < partition.history.last_generation)
         if partition.history.contradicts(position, generation):
             how = f"partition {number} has other records before offset {position} than were read"
             raise self.went_back(name, how, can_go_on=False)

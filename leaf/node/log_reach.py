@@ -84,8 +84,8 @@ class SourceHistory:
 
 
 def beyond_repair(replica: Path, missing: str) -> str:
-    """What to tell of a replica that lacks rows which its sources don't have any more."""
+    """Why a replica can't be built again, and what to do, as the end of a sentence."""
     return (
-        f"the replica can't be built again, because {missing}; drop the collection, or put a sound "
-        f"copy of the replica in the place of {replica}: see 'Lost leaf' in the manual"
+        f"because {missing}; put a sound copy of the replica in the place of {replica}, or drop "
+        "the collection: see 'Lost leaf' in the manual"
     )

@@ -240,8 +240,8 @@ class Shards:
         if missing:
             raise AlderError(
                 Reason.CORRUPT,
-                f"a shard of {collection.name} is damaged ({error.message}); "
-                f"{beyond_repair(path, missing)}",
+                f"a shard of {collection.name} is damaged ({error.message}), and can't be built "
+                f"again, {beyond_repair(path, missing)}",
             ) from error
         logger.error("the replica %s is built again from the log: %s", path, error)
 

@@ -47,7 +47,9 @@ class Refills:
         try:
             missing = await self._history.missing(collection, complete.refill_since)
             if missing:
-                complete.refill_problem = beyond_repair(shard.path, missing)
+                complete.refill_problem = (
+                    f"that can't be completed, {beyond_repair(shard.path, missing)}"
+                )
                 return
             target, unknown = target_of(collection, await self._history.ends(collection))
             if unknown:

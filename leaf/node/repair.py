@@ -119,7 +119,9 @@ class Repair:
             return
         missing = await self._history.missing(collection)
         if missing:
-            self._unrepairable[key] = beyond_repair(shard.path, missing)
+            self._unrepairable[key] = (
+                f"the replica can't be built again, {beyond_repair(shard.path, missing)}"
+            )
             logger.error("shard %s is damaged (%s): %s", key, damage, self._unrepairable[key])
             return
         self._unrepairable.pop(key, None)
