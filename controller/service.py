@@ -248,11 +248,11 @@ class Controller:
     async def change_sources(
         self, request: catalog_pb2.ChangeSourcesRequest, timeout_s: float | None = None
     ) -> catalog_pb2.ChangeSourcesResponse:
-        """Pauses, resumes or seeks sources. Raises the same as :func:`sources.changed`."""
+        """Adds, pauses, resumes or seeks sources. Raises the same as :func:`sources.changed`."""
         self._catalog.check_open()
         state = await self._redefine(
             lambda state: sources.changed(
-                state, self._collection(state, request.collection), request
+                state, self._collection(state, request.collection), request, self._settings
             )
         )
         return catalog_pb2.ChangeSourcesResponse(

@@ -28,7 +28,7 @@ def changed(
     state: CatalogState,
     collection: Collection,
     request: catalog_pb2.ChangeSourcesRequest,
-    settings: ControllerSettings | None = None,
+    settings: ControllerSettings,
     ranges_max: int = SKIPPED_RANGES_MAX,
 ) -> Sequence[Change]:
     """The change that a request asks for; none if the sources are already as it wants them.
@@ -55,7 +55,7 @@ def changed(
     after = collection
     if tuple(sources) != collection.sources:
         after = replace(collection, sources=tuple(sources), epoch=collection.epoch + 1)
-    after = _extended(after, request, settings or ControllerSettings())
+    after = _extended(after, request, settings)
     return () if after == collection else (PutCollection(after),)
 
 

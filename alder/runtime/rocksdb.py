@@ -338,7 +338,8 @@ class Store:
         # Close all families even if one can't write its last rows. Otherwise the store would stay
         # locked.
         with self._failing("written"), ExitStack() as closing:
-            for opened in (self._mark, self._db, *families):
+            closing.callback(self._mark.close)
+            for opened in (self._db, *families):
                 closing.callback(opened.close)
 
     def _check_open(self) -> None:

@@ -32,7 +32,7 @@ class Topics:
         before = {topic.spec: topic for topic in self.by_name.values()}
         self.by_name = {}
         for spec, bounds, histories in stored:
-            topic = self.by_name[spec.name] = before.pop(spec, None) or Topic(spec)
+            topic = self.by_name[spec.name] = before.pop(spec) if spec in before else Topic(spec)
             for partition in topic.partitions:
                 partition.history = histories[partition.number]
                 partition.move(bounds[partition.number])

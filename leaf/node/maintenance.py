@@ -253,6 +253,7 @@ class Maintenance:
             if shard.needs_reopening:
                 logger.info("opening shard %s again, because it can't be written", key)
                 await self._shards.reopen(key)
+                self._merge_from_s.pop(key, None)
         await self._shards.open_missing()
         self._changed()
 

@@ -12,10 +12,11 @@ import click
 from alder.cli.commands.rebuild import finish_rebuild
 from alder.cli.connecting import connect
 from alder.cli.errors import CommandError
-from alder.cli.options import print_json, print_table, printable, server_option
+from alder.cli.options import print_json, print_table, server_option
 from alder.client.channel import Channel, resolve_target
 from alder.contract.health import LOG_PART, State, problem_of, state_of
 from alder.errors import AlderError
+from alder.runtime.logs.lines import printable
 from alder.v1 import catalog_pb2, log_pb2
 from controller.log.salvage import Salvaged, salvage
 from controller.log_guard import topic_of

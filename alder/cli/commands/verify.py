@@ -15,7 +15,6 @@ from alder.cli.options import plain, print_json, print_table, server_option
 from alder.cli.proof.coverage import OFFSETS_FULL_MAX, Wanted
 from alder.cli.proof.model import EXIT_EQUAL, Finding, Report, ShardProof
 from alder.cli.proof.run import ProofSettings, prove
-from alder.config import DEFAULT_ADDRESS
 from alder.errors import AlderError
 
 DOCUMENT_CHARACTERS_MAX: Final = 300
@@ -126,7 +125,7 @@ def verify(
     """
     os.nice(NICENESS)
     settings = ProofSettings(
-        server=server or DEFAULT_ADDRESS,
+        server=wait_until_heard(server),
         collection=name,
         wanted=Wanted(
             fraction, tuple(sorted(set(shards))), secrets.randbelow(SEEDS) if seed is None else seed
@@ -138,7 +137,6 @@ def verify(
         timeout_s=timeout_s,
         kafka_config_file=kafka_config_file,
     )
-    wait_until_heard(settings.server)
     report = asyncio.run(prove(settings, _tell))
     if form == "json":
         print_json(_as_json(report))

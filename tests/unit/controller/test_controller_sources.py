@@ -37,7 +37,7 @@ def after(
         epoch=collection.epoch if epoch is None else epoch,
     )
     state = CatalogState(Snapshot(1, {collection.name: collection}))
-    changes = changed(state, collection, request, ranges_max=3)
+    changes = changed(state, collection, request, ControllerSettings(), ranges_max=3)
     return state.applied(changes).snapshot.collections[collection.name]
 
 
