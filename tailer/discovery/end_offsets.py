@@ -95,7 +95,7 @@ class EndOffsets:
         for one, ends in unread:
             if one.source.is_topic:
                 topics.setdefault(one.source.url, []).append((one, ends))
-        calls = [self._look_at_topic(TopicUrl.parse(url), some) for url, some in topics.items()]
+        calls = [self._look_at_topic(url, some) for url, some in topics.items()]
         await asyncio.gather(self._look_at_old(unread), *calls)
 
     async def _look_at_old(self, partitions: Iterable[tuple[FollowedPartition, EndsSeen]]) -> None:
@@ -120,12 +120,13 @@ class EndOffsets:
         return self._monotonic_s() - ends.seen_at_s() > usual_s
 
     async def _look_at_topic(
-        self, url: TopicUrl, partitions: list[tuple[FollowedPartition, EndsSeen]]
+        self, source_url: str, partitions: list[tuple[FollowedPartition, EndsSeen]]
     ) -> None:
         kafka = self._kafka
         numbers = tuple(sorted({one.partition for one, _ in partitions}))
         begun_s = self._monotonic_s()
         with suppress(AlderError):
+            url = TopicUrl.parse(source_url)
             stable = found = await kafka.in_thread(kafka.end_offsets, url, numbers)
             if any(ends.stable_offset != found[one.partition] for one, ends in partitions):
                 stable = await kafka.in_thread(kafka.stable_offsets, url, numbers)

@@ -8,6 +8,7 @@ import pytest
 from tailer_world import FAST, World
 from waiting import WAIT_S_MAX, until
 
+from alder.catalog.model import Source, SourcePartition
 from alder.contract.source_state import State, problems, state_of
 from alder.v1.tailer_pb2 import DescribeTailerRequest, PartitionProgress
 from tailer.partition.problem_log import ProblemLog
@@ -98,3 +99,17 @@ def test_creating_and_dropping_a_collection_is_no_news(caplog: pytest.LogCapture
 
     asyncio.run(main())
     assert caplog.messages == []
+
+
+def test_a_partition_that_can_not_be_opened_has_an_error() -> None:
+    async def main() -> None:
+        world = World()
+        source = Source("kafka1", "kafka://h:1/t?format=unknown", "id", (SourcePartition(0),))
+        world.catalog.set(collections={"events": replace(world.collection, sources=(source,))})
+        async with world.running() as tailers:
+            await until(lambda: any(one._unopened for one in tailers))
+            (owner,) = [one for one in tailers if one._unopened]
+            (told,) = (await owner.describe(DescribeTailerRequest(look=True))).partitions
+            assert "its format is none of" in told.error
+
+    asyncio.run(main())
