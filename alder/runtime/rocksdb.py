@@ -308,8 +308,11 @@ class Store:
                 del iterator
 
     def size_bytes(self) -> int:
-        """Bytes of the store's files on disk."""
-        return sum(map(file_bytes, self._path.iterdir()))
+        """Bytes of the store's files on disk; 0 while they can't be listed."""
+        try:
+            return sum(map(file_bytes, self._path.iterdir()))
+        except OSError:
+            return 0
 
     def close(self) -> None:
         """Brings all writes to disk and closes the store. No other call may be running.
