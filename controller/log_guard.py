@@ -1,6 +1,7 @@
 """Compares the log with the shards after a start, and lets a log that went back go on.
 
-Only while it is closed can a log be replaced by an older copy, so each collection is compared once.
+Only while it is closed can a log be replaced by an older copy, so each collection is compared once,
+and after that only while it is said to have gone back: its shards may be replaced meanwhile.
 If the log's files are a copy, a topic takes no records until all its shards have been heard.
 Otherwise it takes them at once: a leaf that is away must not stop producers.
 """
@@ -20,7 +21,7 @@ from controller.log.history import UNKNOWN
 from controller.log.topics import TopicSpec
 
 ASK_TIMEOUT_S: Final = 10.0
-RETRY_S: Final = 0.25
+RETRY_S: Final = 0.5
 START_WAIT_S: Final = 2.0
 """So long a start waits for the first comparison, so that a sound log refuses nobody."""
 
@@ -67,18 +68,19 @@ class LogGuard:
         positions = await self._positions(collection, {})
         furthest = {one.partition: one.offset for one in sorted(positions)}
         await self._log.skip_to(topic_of(collection), furthest)
-        self._topics.release(collection.name)
         self._compare(collection, positions)
+        self._topics.release(collection.name)
+        self._waiting.discard(collection.name)
 
     async def _compare_all(self) -> None:
         while True:
             silent: dict[str, AlderError] = {}
-            for name in sorted(self._waiting):
+            for name in sorted({*self._waiting, *self._topics.gone_back}):
                 await self._try(name, silent)
             self._tried.set()
             if not self._waiting and not self._topics.gone_back:
                 with suppress(AlderError):
-                    return await self._log.confirm()
+                    await self._log.confirm()
             await asyncio.sleep(RETRY_S)
 
     async def _try(self, name: str, silent: dict[str, AlderError]) -> None:
@@ -90,14 +92,13 @@ class LogGuard:
                     return
                 self._compare(collection, positions)
             except AlderError as error:
-                if error.reason is not Reason.IDENTITY_CHANGED:
-                    self._hold(name, error.message)
-                    return
-        self._topics.held.pop(name, None)
+                self._hold(name, error.message)
+                return
+        self._topics.release(name)
         self._waiting.discard(name)
 
     def _hold(self, name: str, why: str) -> None:
-        if self._log.is_copy:
+        if self._log.is_copy and name in self._waiting:
             self._topics.held[name] = AlderError(
                 Reason.UNAVAILABLE,
                 f"the log may be an older copy, so {name} takes records only after it has been "

@@ -11,7 +11,7 @@ journal: a write-ahead log that is damaged would take commits back without a wor
 
 import sqlite3
 from collections.abc import Iterator, Sequence
-from contextlib import closing, contextmanager
+from contextlib import closing, contextmanager, suppress
 from dataclasses import replace
 from pathlib import Path
 from typing import Final
@@ -23,7 +23,7 @@ from alder.catalog.definitions import Definition
 from alder.catalog.model import Collection, Node, Snapshot
 from alder.catalog.origins import Origins
 from alder.errors import AlderError, Reason
-from alder.runtime.store_failures import gone
+from alder.runtime.store.failures import gone
 from alder.v1 import catalog_pb2
 from controller.changes import (
     CatalogState,
@@ -40,7 +40,8 @@ CATALOG_FORMAT: Final = 2
 """SQLite's ``user_version``. The first format has 0 there; opening gives it a checksum."""
 FIRST_REVISION: Final = 1
 """Not 0, because a new watcher asks for snapshots newer than revision 0."""
-_PAGE_BYTES_MIN: Final = 512
+_HEADER_BYTES: Final = 100
+_WRITE_VERSION_AT: Final = 18
 _BUSY_TIMEOUT_S: Final = 5.0
 _SCHEMA: Final = f"""
 BEGIN IMMEDIATE;
@@ -89,9 +90,7 @@ class CatalogStore:
         self._path = path
         with self._translated():
             path.parent.mkdir(parents=True, exist_ok=True)
-            # SQLite would take a file of one byte for an empty one.
-            if path.exists() and 0 < path.stat().st_size < _PAGE_BYTES_MIN:
-                raise sqlite3.DatabaseError("it is cut off")
+            _check_header(path)
             self._connection = sqlite3.connect(
                 path, timeout=_BUSY_TIMEOUT_S, isolation_level=None, check_same_thread=False
             )
@@ -256,6 +255,14 @@ class CatalogStore:
                 ) from error
             message = f"the catalog {self._path} is damaged; {self._cure} ({error})"
             raise AlderError(Reason.CORRUPT, message) from error
+
+
+def _check_header(path: Path) -> None:
+    """Finds the damage that SQLite would take for an empty file, or for one that is read-only."""
+    with suppress(FileNotFoundError), path.open("rb") as file:
+        header = file.read(_HEADER_BYTES)
+        if header and (len(header) < _HEADER_BYTES or header[_WRITE_VERSION_AT] > 2):
+            raise sqlite3.DatabaseError("its header is wrong")
 
 
 def _rows(change: Change, following: CatalogState) -> list[tuple[str, str | int, _Values | None]]:

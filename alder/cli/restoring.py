@@ -16,7 +16,7 @@ from alder.catalog.positions import PositionVector
 from alder.errors import AlderError
 from alder.v1.backup_pb2 import BackupManifest
 from controller.changes import Change, PutCollection, PutNode
-from controller.log import rewriting
+from controller.log.offline import rewriting
 from controller.store import CatalogStore
 from leaf.node import restored
 

@@ -26,6 +26,8 @@ class State(enum.StrEnum):
     """Not ours: of another catalog or a newer program. It is left as it is."""
     WENT_BACK = "went_back"
     """The log lacks records that shards have."""
+    AHEAD_OF_CLOCK = "ahead_of_clock"
+    """The log takes records, but gives them times that are still to come."""
 
 
 _STATES: Final = {Reason.CORRUPT: State.DAMAGED, Reason.UNSUPPORTED: State.FOREIGN}

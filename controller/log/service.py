@@ -276,7 +276,9 @@ class EmbeddedLog:
         return self.topics.refusal(name) or self._disk.shortage or self._disk.failure
 
     def _problem(self, name: str) -> common_pb2.Problem | None:
-        error = self._refusal(name) or self.topics.by_name[name].damage
+        error = (
+            self._refusal(name) or self.topics.by_name[name].damage or self._writes.clock_problem()
+        )
         return None if error is None else problem_of(name, LOG_PART, error)
 
     async def _change(

@@ -18,8 +18,9 @@ import pyarrow as pa
 
 from alder.contract import arrow_ipc, log_records
 from alder.errors import AlderError
-from alder.runtime.rocksdb import FamilyOptions, Store, prefix_end
-from alder.runtime.store_failures import FIRST_FILE, gone
+from alder.runtime.store.failures import FIRST_FILE, gone
+from alder.runtime.store.options import FamilyOptions
+from alder.runtime.store.rocksdb import Store, prefix_end
 from controller.log import block as blocks
 from controller.log.appending import Payload
 from controller.log.block import Block, block_key, corrupt, partition_prefix

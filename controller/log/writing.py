@@ -6,6 +6,7 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Final
 
+from alder.contract.health import State
 from alder.errors import AlderError, Reason
 from alder.runtime.latency import LATENCIES, Timed
 from controller.log.committer import Timestamps
@@ -52,6 +53,18 @@ class Writes:
     def pass_by(self, moment_us: int) -> int:
         """As :meth:`Timestamps.pass_by`."""
         return self._timestamps.pass_by(moment_us)
+
+    def clock_problem(self) -> AlderError | None:
+        """Tells if the time of the log, which never goes back, is far ahead of the clock."""
+        ahead_minutes = (self._timestamps.next_us - self._clock_us()) // 60_000_000
+        if ahead_minutes < 1:
+            return None
+        return AlderError(
+            Reason.OUT_OF_RANGE,
+            f"the time of the log is {ahead_minutes:,} minutes ahead of this machine's clock, "
+            "which is or was wrong; see 'Wrong clock' in the manual",
+            state=State.AHEAD_OF_CLOCK,
+        )
 
     def new_group(self) -> Group:
         """An empty group."""

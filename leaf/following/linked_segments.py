@@ -11,8 +11,9 @@ from pathlib import Path
 from typing import Final
 
 from alder.errors import AlderError, Reason
-from alder.runtime.rocksdb import Store, StoreMemory
-from alder.runtime.store_links import link_files
+from alder.runtime.store.links import link_files
+from alder.runtime.store.options import StoreMemory
+from alder.runtime.store.rocksdb import Store
 from leaf.following.updates import StoreFacts
 from leaf.following.view_changes import SegmentName
 from leaf.format import keyspace

@@ -15,7 +15,7 @@ from alder.contract.fragment_answer import FragmentAnswer, Take
 from alder.contract.interfaces import LeafClient
 from alder.errors import AlderError, Reason
 from alder.runtime.lanes import Workers
-from alder.runtime.rocksdb import StoreMemory
+from alder.runtime.store.options import StoreMemory
 from alder.v1 import leaf_pb2
 from leaf.calls.fragment import FragmentCalls, fragment_tools
 from leaf.calls.readiness import Readiness

@@ -14,7 +14,7 @@ import orjson
 
 from alder.catalog.positions import PositionVector
 from alder.errors import AlderError, Reason
-from alder.runtime.rocksdb import FamilyOptions
+from alder.runtime.store.options import FamilyOptions
 from alder.v1 import common_pb2
 from leaf.rows.retention import StepStart
 from leaf.rows.tombstones import TombstoneBlock

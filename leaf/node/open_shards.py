@@ -26,8 +26,8 @@ from alder.catalog.origins import Origins
 from alder.catalog.positions import PositionVector
 from alder.contract.interfaces import MakeDocumentColumns
 from alder.errors import AlderError, Reason
-from alder.runtime.rocksdb import StoreMemory
-from alder.runtime.store_failures import store_failure
+from alder.runtime.store.failures import store_failure
+from alder.runtime.store.options import StoreMemory
 from leaf.node import replica_directory
 from leaf.node.log_reach import History, WholeHistory, beyond_repair
 from leaf.segment.page_cache import CacheUsage, PageCache

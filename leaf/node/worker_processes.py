@@ -19,6 +19,7 @@ import threading
 from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import BrokenExecutor, Executor, ProcessPoolExecutor
 from contextlib import contextmanager
+from functools import partial
 from pathlib import Path
 from tempfile import NamedTemporaryFile
 from typing import Final, ParamSpec, TypeVar
@@ -79,8 +80,10 @@ class WorkerProcesses:
             raise AlderError(
                 Reason.UNAVAILABLE, "the worker process that seals died; it is started again"
             ) from error
+        except OSError as error:
+            raise AlderError(Reason.UNAVAILABLE, f"rows can't be sealed now: {error}") from error
         finally:
-            await loop.run_in_executor(threads, path.unlink)
+            await loop.run_in_executor(threads, partial(path.unlink, missing_ok=True))
 
     @contextmanager
     def merging(self) -> Iterator[Compute]:
@@ -118,6 +121,7 @@ class WorkerProcesses:
                     for table in tables:
                         with pa.ipc.new_stream(file, table.schema) as writer:
                             writer.write_table(table)
+                    file.flush()
                 except OSError:
                     path.unlink()
                     raise

@@ -11,7 +11,7 @@ from typing import Final, TypeVar, cast
 import pyarrow as pa
 
 from alder.errors import AlderError, Reason
-from alder.runtime.rocksdb import Store
+from alder.runtime.store.rocksdb import Store
 from leaf.format import dictionary, keyspace
 from leaf.format.segment_meta import TERMS, ColumnMeta, suffix
 from leaf.segment.page_cache import PageCache

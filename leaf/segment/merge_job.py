@@ -14,7 +14,7 @@ from numpy.typing import NDArray
 
 from alder.catalog.index_settings import IndexSetting
 from alder.errors import AlderError, Reason
-from alder.runtime.rocksdb import Store
+from alder.runtime.store.rocksdb import Store
 from leaf.format import keyspace
 from leaf.format.frame import payload_bytes
 from leaf.format.keyspace import SegmentEntry

@@ -17,7 +17,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from alder.contract.arrow_ipc import exceeds
-from alder.runtime.rocksdb import Batch
+from alder.runtime.store.rocksdb import Batch
 from leaf.shard.write_set import PushWrite
 
 DEFERRED_BYTES_MIN: Final = 1 << 20

@@ -16,7 +16,7 @@ from typing import Final
 import numpy as np
 from numpy.typing import NDArray
 
-from alder.runtime.rocksdb import Batch, Store
+from alder.runtime.store.rocksdb import Batch, Store
 from leaf.format import keyspace
 from leaf.rows.row_ids import RowIds
 from leaf.rows.tombstones import TombstoneBlock, Tombstones, before, is_member

@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from itertools import islice
 
 from alder.catalog.positions import PartitionKey
-from alder.runtime.rocksdb import Batch
+from alder.runtime.store.rocksdb import Batch
 from alder.v1 import common_pb2, quarantine_pb2
 from leaf.format import keyspace
 from leaf.format.keyspace import StreamRecord

@@ -18,7 +18,8 @@ from alder.catalog.model import CollectionSettings
 from alder.catalog.positions import PositionVector
 from alder.catalog.schema import Schema
 from alder.errors import AlderError, Reason
-from alder.runtime.rocksdb import Store, StoreMemory, prefix_end
+from alder.runtime.store.options import StoreMemory
+from alder.runtime.store.rocksdb import Store, prefix_end
 from alder.v1 import common_pb2
 from leaf.format import keyspace
 from leaf.format.keyspace import Counters, Manifest, StreamRecord

@@ -17,7 +17,7 @@ import pyarrow as pa
 from numpy.typing import NDArray
 
 from alder.errors import AlderError, Reason
-from alder.runtime.rocksdb import Batch
+from alder.runtime.store.rocksdb import Batch
 from leaf.format.keyspace import Manifest, StreamRecord
 from leaf.rows.key_map import decode
 from leaf.rows.late_upserts import Insertion, insert

@@ -9,7 +9,7 @@ from itertools import chain
 from typing import Final
 
 from alder.errors import AlderError, Reason
-from alder.runtime.rocksdb import Store, prefix_end
+from alder.runtime.store.rocksdb import Store, prefix_end
 from leaf.format import keyspace
 from leaf.format.frame import check_frame
 from leaf.format.keyspace import Manifest, SegmentEntry

@@ -9,7 +9,7 @@ the replica removes; after it the tail blocks are.
 from dataclasses import dataclass, replace
 
 from alder.catalog.index_settings import IndexSetting
-from alder.runtime.rocksdb import Store
+from alder.runtime.store.rocksdb import Store
 from leaf.format import keyspace
 from leaf.format.keyspace import Manifest, SegmentEntry
 from leaf.segment.builder import SealedSegment

@@ -18,7 +18,7 @@ import pyarrow as pa
 from alder.catalog.model import CollectionSettings
 from alder.catalog.positions import PositionVector
 from alder.contract.interfaces import DocumentColumns
-from alder.runtime.rocksdb import StoreMemory
+from alder.runtime.store.options import StoreMemory
 from leaf.format import keyspace
 from leaf.rows.merge_patches import Patches
 from leaf.rows.push_acceptance import Decision, PushHeader, applied, decide

@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from alder.errors import AlderError, Reason
-from alder.runtime.rocksdb import Batch, Store
+from alder.runtime.store.rocksdb import Batch, Store
 from leaf.format import keyspace
 from leaf.format.keyspace import Manifest
 from leaf.segment.files import SegmentFiles

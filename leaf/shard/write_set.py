@@ -13,7 +13,7 @@ import pyarrow as pa
 from numpy.typing import NDArray
 
 from alder.catalog.schema import Schema
-from alder.runtime.rocksdb import Batch
+from alder.runtime.store.rocksdb import Batch
 from leaf.format import keyspace
 from leaf.format.keyspace import Counters, StreamRecord
 from leaf.rows.digests import combined, digest_rows

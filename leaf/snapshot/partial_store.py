@@ -24,7 +24,7 @@ from google.protobuf.message import DecodeError
 
 from alder.contract.arrow_ipc import from_bytes, to_bytes
 from alder.errors import AlderError, Reason
-from alder.runtime.rocksdb import Batch, Store, prefix_end
+from alder.runtime.store.rocksdb import Batch, Store, prefix_end
 from alder.v1 import leaf_pb2
 from leaf.format import keyspace
 from leaf.segment.reader import Segment

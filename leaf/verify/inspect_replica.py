@@ -13,7 +13,7 @@ import numpy as np
 
 from alder.catalog.positions import PositionVector
 from alder.errors import AlderError, Reason
-from alder.runtime.rocksdb import Store, prefix_end
+from alder.runtime.store.rocksdb import Store, prefix_end
 from leaf.format import dictionary, keyspace
 from leaf.format.keyspace import Manifest, SegmentEntry
 from leaf.format.segment_meta import META_SUFFIX, TERMS, SegmentMeta, decode_meta, suffix

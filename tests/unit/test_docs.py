@@ -29,7 +29,10 @@ from leaf.settings import LeafSettings
 from tailer.settings import TailerSettings
 
 ROOT: Final = Path(__file__).resolve().parents[2]
-PAGES: Final = ["README.md", *(f"docs/{path.name}" for path in sorted(ROOT.glob("docs/*.md")))]
+PAGES: Final = [
+    "README.md",
+    *(str(path.relative_to(ROOT)) for path in sorted(ROOT.glob("docs/**/*.md"))),
+]
 SETTINGS: Final[dict[str, type]] = {
     "controller": ControllerSettings,
     "log": LogSettings,

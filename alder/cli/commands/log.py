@@ -18,7 +18,7 @@ from alder.contract.health import LOG_PART, State, problem_of, state_of
 from alder.errors import AlderError
 from alder.runtime.logs.lines import printable
 from alder.v1 import catalog_pb2, log_pb2
-from controller.log.salvage import Salvaged, salvage
+from controller.log.offline.salvage import Salvaged, salvage
 from controller.log_guard import topic_of
 from controller.store import CatalogStore
 

@@ -16,7 +16,7 @@ import shlex
 import signal
 import subprocess
 import sys
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
@@ -134,7 +134,7 @@ class Terminal:
 
 
 @contextmanager
-def terminal(directory: Path) -> Iterator[Terminal]:
+def terminal(directory: Path, launcher: Sequence[str] = ()) -> Iterator[Terminal]:
     """A shell in a directory. Whatever was started in it is killed at the end."""
     target = f"127.0.0.1:{free_port()}"
     with TemporaryDirectory() as scratch:
@@ -148,7 +148,7 @@ def terminal(directory: Path) -> Iterator[Terminal]:
         )
         script.chmod(0o755)
         with subprocess.Popen(
-            ["bash", "-o", "pipefail"],
+            [*launcher, "bash", "-o", "pipefail"],
             stdin=subprocess.PIPE,
             text=True,
             cwd=directory,

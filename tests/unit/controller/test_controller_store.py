@@ -139,3 +139,26 @@ def test_a_catalog_of_an_earlier_release_gets_an_origin_for_all_its_ids(tmp_path
     first = begun(tmp_path / "c.db")
     assert first.of(1) == first.of(2) != 0
     assert begun(tmp_path / "c.db").of(2) == first.of(1)
+
+
+def with_a_node(path: Path) -> CatalogStore:
+    store = CatalogStore(path)
+    store.commit(store.load(), [PutNode(Node("leaf-0", catalog_pb2.NODE_ROLE_LEAF, "host:7710"))])
+    return store
+
+
+def test_a_changed_value_is_damage(tmp_path: Path) -> None:
+    path = tmp_path / "catalog.sqlite"
+    with_a_node(path).close()
+    path.write_bytes(path.read_bytes().replace(b"host:7710", b"host:7711"))
+    with pytest.raises(AlderError, match=f"{path} is damaged.*checksum") as caught:
+        CatalogStore(path).load()
+    assert caught.value.reason is Reason.CORRUPT
+
+
+def test_nothing_is_committed_to_a_file_that_is_gone(tmp_path: Path) -> None:
+    store = with_a_node(tmp_path / "catalog.sqlite")
+    state = store.load()
+    (tmp_path / "catalog.sqlite").unlink()
+    with pytest.raises(AlderError, match="is gone"):
+        store.commit(state, [])

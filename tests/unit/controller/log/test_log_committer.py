@@ -11,7 +11,7 @@ from waiting import WAIT_S_MAX, until
 
 from alder.contract.log_read import message_of
 from alder.errors import AlderError, Reason
-from alder.runtime.rocksdb import Batch, Store
+from alder.runtime.store.rocksdb import Batch, Store
 from alder.v1 import log_pb2
 from controller.log import EmbeddedLog, InProcessLogReader, LogSettings
 from controller.log.storage import LogStorage, PlacedBlock

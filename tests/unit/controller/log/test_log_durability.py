@@ -17,7 +17,8 @@ from log_records import Record, appended, records_of
 from alder.contract import log_records
 from alder.contract.arrow_ipc import to_bytes
 from alder.errors import AlderError, Reason
-from alder.runtime.rocksdb import FamilyOptions, Store
+from alder.runtime.store.options import FamilyOptions
+from alder.runtime.store.rocksdb import Store
 from alder.v1 import log_pb2
 from controller.log import EmbeddedLog
 from controller.log.block import decode, encode

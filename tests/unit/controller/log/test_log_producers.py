@@ -10,8 +10,8 @@ from log_scenario import Clock, append, create, message, read_all, refused, use
 from alder.errors import Reason
 from alder.v1 import log_pb2
 from controller.log import EmbeddedLog
+from controller.log.offline.rewriting import cut
 from controller.log.producers import IDLE_US_MAX, Producer
-from controller.log.rewriting import cut
 
 
 def sent(begin: int, end: int, producer: str = "p", partition: int = 0) -> log_pb2.AppendRequest:

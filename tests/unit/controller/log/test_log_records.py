@@ -12,7 +12,8 @@ from alder.contract import log_records
 from alder.contract.arrow_ipc import from_bytes, to_bytes
 from alder.contract.log_records import FIXED_BYTES
 from alder.errors import Reason
-from alder.runtime.rocksdb import FamilyOptions, Store
+from alder.runtime.store.options import FamilyOptions
+from alder.runtime.store.rocksdb import Store
 from alder.v1 import log_pb2
 from controller.log import EmbeddedLog, LogSettings
 from controller.log.appending import payloads

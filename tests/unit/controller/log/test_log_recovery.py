@@ -16,7 +16,9 @@ from alder.errors import Reason
 from alder.v1 import log_pb2
 from controller.log import EmbeddedLog
 from controller.log.history import Bounds, History, next_generation
-from controller.log.salvage import salvage
+from controller.log.offline.salvage import salvage
+from tailer.sources.log import LogSource
+from tailer.sources.model import ReadLimits
 
 NOW_US = 1_800_000_000_000_000
 
@@ -156,3 +158,16 @@ PAIRS = st.lists(st.builds(Bounds, st.integers(0), st.integers(0))).map(tuple)
 @given(st.builds(History, PAIRS, PAIRS))
 def test_a_history_comes_back_as_it_was(history: History) -> None:
     assert History.decode(history.encode()) == history
+
+
+def test_a_shard_that_lacks_lost_records_gets_an_entry_in_quarantine(tmp_path: Path) -> None:
+    async def scenario(log: EmbeddedLog) -> None:
+        source = LogSource(log, "t", await create(log), 0, ReadLimits(99, 99, 99, 99), lambda: 99)
+        await append(log, message("a"))
+        await log.skip_to(log.topics.get("t").spec, {0: 5})
+        await append(log, message("b"))
+        first, gap, last = [await source.read(offset, 0) for offset in (0, 1, 5)]
+        assert (first.end, gap.end, last.records.to_pylist()) == (1, 5, [b"b"])
+        assert "has lost offsets 1 to 4" in gap.quarantined[0].reason
+
+    use(tmp_path, scenario)

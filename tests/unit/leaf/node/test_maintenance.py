@@ -24,7 +24,7 @@ from alder.catalog.model import Collection, Source
 from alder.catalog.positions import PositionVector
 from alder.contract.interfaces import LogClient
 from alder.errors import AlderError, Reason
-from alder.runtime.rocksdb import Batch, Store
+from alder.runtime.store.rocksdb import Batch, Store
 from alder.v1 import leaf_pb2, log_pb2
 from leaf.format import keyspace
 from leaf.format.segment_meta import META_SUFFIX

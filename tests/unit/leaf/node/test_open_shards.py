@@ -14,7 +14,7 @@ from waiting import until
 
 from alder.catalog.positions import PositionVector
 from alder.errors import AlderError, Reason
-from alder.runtime.rocksdb import Store
+from alder.runtime.store.rocksdb import Store
 from alder.v1 import leaf_pb2
 from leaf.format import keyspace
 from leaf.rows.push_acceptance import PushHeader

@@ -17,7 +17,7 @@ from hypothesis import strategies as st
 
 from alder.client.conversion.tables import batches_of, documents_of
 from alder.errors import AlderError, Reason
-from alder.runtime.rocksdb import Store
+from alder.runtime.store.rocksdb import Store
 from bench.generators.jsonbench import chunk
 from leaf.format import dictionary, keyspace
 from leaf.format.document_templates import Slot, Style, Template, template_of

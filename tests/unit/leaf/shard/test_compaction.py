@@ -20,7 +20,7 @@ from shard_model import add, documents, merge_now, opened, seal_now
 import leaf.segment.files
 from alder.catalog.positions import PositionVector
 from alder.errors import AlderError, Reason
-from alder.runtime.rocksdb import Store
+from alder.runtime.store.rocksdb import Store
 from leaf.format import keyspace
 from leaf.format.frame import unframed
 from leaf.format.keyspace import SegmentEntry

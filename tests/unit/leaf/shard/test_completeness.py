@@ -14,7 +14,7 @@ from waiting import WAIT_S_MAX, until
 from alder.catalog.model import Collection, Node, Source, SourcePartition
 from alder.catalog.positions import PositionVector
 from alder.errors import AlderError, Reason
-from alder.runtime.rocksdb import Store
+from alder.runtime.store.rocksdb import Store
 from alder.v1 import catalog_pb2, leaf_pb2, log_pb2
 from leaf.format import keyspace
 from leaf.node import open_shards, replica_directory

@@ -13,7 +13,7 @@ from shard_model import documents, opened, put, seal_now
 from alder.catalog.positions import PositionVector
 from alder.catalog.schema import FirstSeen
 from alder.errors import AlderError, Reason
-from alder.runtime.rocksdb import Batch, Store
+from alder.runtime.store.rocksdb import Batch, Store
 from alder.v1 import leaf_pb2
 from leaf.format import keyspace
 from leaf.format.segment_meta import HASH_PAGE

@@ -1,6 +1,6 @@
 """Access to RocksDB that avoids the pitfalls of its Python binding, rocksdict.
 
-No other module imports rocksdict. These rules avoid the pitfalls:
+No other folder imports rocksdict. These rules avoid the pitfalls:
 
 - Keys and values are always bytes (raw mode).
 - Column families are fixed when a store is opened, and their handles live as long as the store.
@@ -13,81 +13,32 @@ No other module imports rocksdict. These rules avoid the pitfalls:
 import stat
 from collections.abc import Generator, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, ExitStack, contextmanager, suppress
-from dataclasses import dataclass
 from pathlib import Path
-from typing import Final, Protocol, cast
+from typing import Final
 
 from rocksdict import (
     AccessType,
-    BlockBasedOptions,
-    Cache,
     Checkpoint,
     ColumnFamily,
-    DBCompressionType,
     DBRecoveryMode,
-    Options,
     Rdict,
     RdictIter,
-    ReadOptions,
     WriteBatch,
-    WriteBufferManager,
-    WriteOptions,
 )
 
 from alder.errors import AlderError, Reason
-from alder.runtime.store_failures import store_failure
-from alder.runtime.store_mark import StoreMark
-from alder.runtime.store_opening import LOCK_FILE, unchanged_on_failure
-
-
-@dataclass(frozen=True, slots=True)
-class FamilyOptions:
-    """How a column family is stored.
-
-    ``blobs``: store values in separate files, which suits values of kilobytes and more.
-    ``blobs_compressed``: compress them; for values that are not compressed already.
-    ``blobs_rewritten``: copy the remaining values of old blob files to new ones. Without it, a file
-    is removed only when all its values are deleted, which suits keys that are deleted in the same
-    ranges in which they were written. ``filtered``: build Bloom filters, for a family that is often
-    asked for keys that do not exist.
-    """
-
-    blobs: bool = False
-    blob_size_bytes_min: int = 4096
-    blobs_compressed: bool = False
-    blobs_rewritten: bool = True
-    compressed: bool = True
-    filtered: bool = False
-    write_buffer_bytes: int = 16 << 20
-
-
-class StoreMemory:
-    """Memory that all stores of a process share, so that many stores need no more than one."""
-
-    def __init__(self, block_cache_bytes: int, write_buffers_bytes: int) -> None:
-        """Sets both limits. Above the second one, write buffers are flushed early, but writers
-        never wait for it.
-        """
-        self._cache = Cache(block_cache_bytes)
-        self._write_buffers = WriteBufferManager(write_buffers_bytes, False)
-
-    @property
-    def write_buffers_bytes(self) -> int:
-        """Bytes of all write buffers at the moment."""
-        return self._write_buffers.get_usage()
-
-    def limit(self, options: Options, table: BlockBasedOptions) -> None:
-        """Makes a store's options share this memory."""
-        table.set_block_cache(self._cache)
-        options.set_write_buffer_manager(self._write_buffers)
-
+from alder.runtime.store.failures import store_failure
+from alder.runtime.store.mark import StoreMark
+from alder.runtime.store.opening import LOCK_FILE, unchanged_on_failure
+from alder.runtime.store.options import (
+    FamilyOptions,
+    StoreMemory,
+    options_of,
+    read_options,
+    unlogged_options,
+)
 
 _DEFAULT: Final = "default"
-_BLOCK_BYTES: Final = 16 << 10
-_FILTER_BITS: Final = 10
-"""Bits of a Bloom filter per key. Only one in a hundred missing keys still causes a read."""
-_WAL_BYTES_MAX: Final = 64 << 20
-"""If the write-ahead log is larger, RocksDB flushes the data that still needs its oldest files."""
 
 
 class Batch:
@@ -139,11 +90,11 @@ class Store:
     ) -> None:
         """Opens or creates the store. Without ``memory`` it gets its own caches and buffers.
 
-        A store that lacks a write that was synced is damaged (:mod:`alder.runtime.store_mark`).
+        A store that lacks a write that was synced is damaged (:mod:`alder.runtime.store.mark`).
         Later writes are restored up to the first that is damaged. With ``strict_wal`` only the last
         one may be incomplete; use it for data that exists nowhere else.
 
-        ``read_only`` is for files that nobody changes (:mod:`alder.runtime.store_links`). Such a
+        ``read_only`` is for files that nobody changes (:mod:`alder.runtime.store.links`). Such a
         store may have more families than are named, and it closes when nothing refers to it.
 
         Raises AlderError: CORRUPT if the store is damaged; UNAVAILABLE if it can't be opened now,
@@ -152,11 +103,11 @@ class Store:
         self._path = path
         self.has_failed = False
         """True once a write has failed. RocksDB may then refuse all until it is opened again."""
-        options = {name: _options(family, memory) for name, family in families.items()}
-        database = _options(FamilyOptions(), memory)
+        options = {name: options_of(family, memory) for name, family in families.items()}
+        database = options_of(FamilyOptions(), memory)
         if strict_wal:
             database.set_wal_recovery_mode(DBRecoveryMode.tolerate_corrupted_tail_records())
-        default = _options(FamilyOptions(), memory)
+        default = options_of(FamilyOptions(), memory)
         access = AccessType.read_only() if read_only else AccessType.read_write()
         # By default sixteen threads are started for each family, which takes longer than they save.
         database.set_max_file_opening_threads(1)
@@ -171,7 +122,7 @@ class Store:
         self._handles: dict[str, ColumnFamily] = {
             name: self._db.get_column_family_handle(name) for name in families
         }
-        self._unlogged = _unlogged_options()
+        self._unlogged = unlogged_options()
         self._logged = 0
         """At most RocksDB's number of the last write that went to the write-ahead log."""
         if not read_only:
@@ -274,7 +225,7 @@ class Store:
         Close this generator, or read it to its end, before you close the store.
         """
         with self._reading():
-            iterator = self._families[family].iter(_read_options())
+            iterator = self._families[family].iter(read_options())
             try:
                 iterator.seek(begin)
                 while iterator.valid():
@@ -296,7 +247,7 @@ class Store:
     def floor(self, family: str, key: bytes, prefix: bytes) -> tuple[bytes, bytes] | None:
         """The entry with the largest key that is at most ``key`` and begins with ``prefix``."""
         with self._reading():
-            iterator: RdictIter = self._families[family].iter(_read_options())
+            iterator: RdictIter = self._families[family].iter(read_options())
             try:
                 iterator.seek_for_prev(key)
                 if not iterator.valid():
@@ -371,7 +322,7 @@ class Store:
 def repair_files(path: Path) -> None:
     """Lets RocksDB make a manifest for the data files in a directory. Raises as :class:`Store`."""
     try:
-        Rdict.repair(str(path), _options(FamilyOptions(), None))
+        Rdict.repair(str(path), options_of(FamilyOptions(), None))
     except Exception as error:
         raise store_failure(path, "repaired", error) from error
 
@@ -389,49 +340,3 @@ def prefix_end(prefix: bytes) -> bytes | None:
     """The smallest key after all keys that begin with ``prefix``; None if there is none."""
     stripped = prefix.rstrip(b"\xff")
     return stripped[:-1] + bytes([stripped[-1] + 1]) if stripped else None
-
-
-class _Unlogged(Protocol):
-    """The real type of this attribute; the binding's type stub wrongly declares a method."""
-
-    disable_wal: bool
-
-
-def _unlogged_options() -> WriteOptions:
-    options = WriteOptions()
-    cast(_Unlogged, options).disable_wal = True
-    return options
-
-
-def _read_options() -> ReadOptions:
-    options = ReadOptions()
-    options.set_verify_checksums(True)
-    return options
-
-
-def _options(family: FamilyOptions, memory: StoreMemory | None) -> Options:
-    options = Options(raw_mode=True)
-    options.create_if_missing(True)
-    options.create_missing_column_families(True)
-    options.set_write_buffer_size(family.write_buffer_bytes)
-    options.set_keep_log_file_num(2)
-    # Most reads from disk are of whole columns, whose blocks are stored one after the other.
-    options.set_advise_random_on_open(False)
-    options.set_max_total_wal_size(_WAL_BYTES_MAX)
-    table = BlockBasedOptions()
-    table.set_block_size(_BLOCK_BYTES)
-    if family.filtered:
-        table.set_bloom_filter(_FILTER_BITS, False)
-    if memory is not None:
-        memory.limit(options, table)
-    options.set_block_based_table_factory(table)
-    options.set_compression_type(
-        DBCompressionType.lz4() if family.compressed else DBCompressionType.none()
-    )
-    if family.blobs:
-        options.set_enable_blob_files(True)
-        options.set_min_blob_size(family.blob_size_bytes_min)
-        options.set_enable_blob_gc(family.blobs_rewritten)
-        if family.blobs_compressed:
-            options.set_blob_compression_type(DBCompressionType.lz4())
-    return options

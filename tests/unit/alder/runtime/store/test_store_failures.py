@@ -9,8 +9,9 @@ from pathlib import Path
 import pytest
 
 from alder.errors import AlderError, Reason
-from alder.runtime.rocksdb import FamilyOptions, Store
-from alder.runtime.store_failures import store_failure
+from alder.runtime.store.failures import store_failure
+from alder.runtime.store.options import FamilyOptions
+from alder.runtime.store.rocksdb import Store
 
 FAMILIES = {"a": FamilyOptions(compressed=False), "b": FamilyOptions(blobs=True)}
 ENTRIES = {b"k%03d" % n: b"%03d" % n * 2_000 for n in range(30)}

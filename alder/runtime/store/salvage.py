@@ -7,9 +7,10 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 
 from alder.errors import AlderError, Reason
-from alder.runtime.rocksdb import FamilyOptions, Store, repair_files
-from alder.runtime.store_failures import FIRST_FILE, in_use
-from alder.runtime.store_opening import LOCK_FILE
+from alder.runtime.store.failures import FIRST_FILE, in_use
+from alder.runtime.store.opening import LOCK_FILE
+from alder.runtime.store.options import FamilyOptions
+from alder.runtime.store.rocksdb import Store, repair_files
 
 
 @contextmanager

@@ -3,8 +3,9 @@
 import os
 from contextlib import closing
 
-from alder.runtime.rocksdb import FamilyOptions, Store
-from alder.runtime.store_links import link_files
+from alder.runtime.store.links import link_files
+from alder.runtime.store.options import FamilyOptions
+from alder.runtime.store.rocksdb import Store
 
 FAMILIES = {"blobs": FamilyOptions(blobs=True)}
 

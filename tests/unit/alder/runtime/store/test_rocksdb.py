@@ -10,8 +10,9 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from alder.errors import AlderError, Reason
-from alder.runtime.rocksdb import FamilyOptions, Store, file_bytes, prefix_end
-from alder.runtime.store_mark import MARK_FILE
+from alder.runtime.store.mark import MARK_FILE
+from alder.runtime.store.options import FamilyOptions
+from alder.runtime.store.rocksdb import Store, file_bytes, prefix_end
 
 NOT_SYNCED = shutil.ignore_patterns(MARK_FILE)
 """A crash can tear only writes that were not synced; test_store_mark.py has the others."""
@@ -224,7 +225,7 @@ def test_a_file_that_is_gone_has_no_bytes(tmp_path: Path) -> None:
 def test_a_family_that_is_hardly_written_does_not_keep_the_log_of_the_others(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("alder.runtime.rocksdb._WAL_BYTES_MAX", 1 << 20)
+    monkeypatch.setattr("alder.runtime.store.rocksdb._WAL_BYTES_MAX", 1 << 20)
     families = {name: FamilyOptions(write_buffer_bytes=256 << 10) for name in ("busy", "quiet")}
     store = Store(tmp_path / "s", families)
     put(store, "quiet", {b"k": b"v"})

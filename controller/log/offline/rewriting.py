@@ -1,4 +1,4 @@
-"""Changes a log that no server has open."""
+"""Cuts the end off a log, for a restore to a position."""
 
 from collections.abc import Mapping
 from contextlib import closing

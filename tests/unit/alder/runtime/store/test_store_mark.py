@@ -9,8 +9,9 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from alder.errors import AlderError, Reason
-from alder.runtime.rocksdb import FamilyOptions, Store
-from alder.runtime.store_mark import MARK_FILE, StoreMark
+from alder.runtime.store.mark import MARK_FILE, StoreMark
+from alder.runtime.store.options import FamilyOptions
+from alder.runtime.store.rocksdb import Store
 
 FAMILIES = {"a": FamilyOptions()}
 

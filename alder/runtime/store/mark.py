@@ -14,7 +14,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
-from alder.runtime.store_failures import FIRST_FILE, damaged, gone
+from alder.runtime.store.failures import FIRST_FILE, damaged, gone
 
 MARK_FILE: Final = "SYNCED"
 _VERSION: Final = 1

@@ -13,7 +13,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
-from alder.runtime.store_failures import FIRST_FILE
+from alder.runtime.store.failures import FIRST_FILE
 
 ATTEMPTS: Final = 20
 

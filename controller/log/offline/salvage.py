@@ -14,11 +14,11 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 from alder.errors import AlderError
-from alder.runtime.rocksdb import Store
-from alder.runtime.store_salvage import readable_copies, unless_damaged
+from alder.runtime.store.rocksdb import Store
+from alder.runtime.store.salvage import readable_copies, unless_damaged
 from controller.log.block import Block, block_key, decode, encode, partition_prefix
 from controller.log.history import Bounds, History
-from controller.log.rewriting import forget_producers_ahead
+from controller.log.offline.rewriting import forget_producers_ahead
 from controller.log.storage import BLOCKS, FAMILIES, LogStorage, producers_in
 from controller.log.topics import TopicSpec
 

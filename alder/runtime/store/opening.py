@@ -12,7 +12,7 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Final
 
-from alder.runtime.store_failures import FIRST_FILE, damaged, is_locked
+from alder.runtime.store.failures import FIRST_FILE, damaged, is_locked
 
 _DATA: Final = (".sst", ".blob", ".log")
 LOCK_FILE: Final = "LOCK"

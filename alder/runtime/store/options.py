@@ -1,0 +1,112 @@
+"""How RocksDB is set up: column families, shared memory, reads and writes."""
+
+from dataclasses import dataclass
+from typing import Final, Protocol, cast
+
+from rocksdict import (
+    BlockBasedOptions,
+    Cache,
+    DBCompressionType,
+    Options,
+    ReadOptions,
+    WriteBufferManager,
+    WriteOptions,
+)
+
+
+@dataclass(frozen=True, slots=True)
+class FamilyOptions:
+    """How a column family is stored.
+
+    ``blobs``: store values in separate files, which suits values of kilobytes and more.
+    ``blobs_compressed``: compress them; for values that are not compressed already.
+    ``blobs_rewritten``: copy the remaining values of old blob files to new ones. Without it, a file
+    is removed only when all its values are deleted, which suits keys that are deleted in the same
+    ranges in which they were written. ``filtered``: build Bloom filters, for a family that is often
+    asked for keys that do not exist.
+    """
+
+    blobs: bool = False
+    blob_size_bytes_min: int = 4096
+    blobs_compressed: bool = False
+    blobs_rewritten: bool = True
+    compressed: bool = True
+    filtered: bool = False
+    write_buffer_bytes: int = 16 << 20
+
+
+class StoreMemory:
+    """Memory that all stores of a process share, so that many stores need no more than one."""
+
+    def __init__(self, block_cache_bytes: int, write_buffers_bytes: int) -> None:
+        """Sets both limits. Above the second one, write buffers are flushed early, but writers
+        never wait for it.
+        """
+        self._cache = Cache(block_cache_bytes)
+        self._write_buffers = WriteBufferManager(write_buffers_bytes, False)
+
+    @property
+    def write_buffers_bytes(self) -> int:
+        """Bytes of all write buffers at the moment."""
+        return self._write_buffers.get_usage()
+
+    def limit(self, options: Options, table: BlockBasedOptions) -> None:
+        """Makes a store's options share this memory."""
+        table.set_block_cache(self._cache)
+        options.set_write_buffer_manager(self._write_buffers)
+
+
+_BLOCK_BYTES: Final = 16 << 10
+_FILTER_BITS: Final = 10
+"""Bits of a Bloom filter per key. Only one in a hundred missing keys still causes a read."""
+_WAL_BYTES_MAX: Final = 64 << 20
+"""If the write-ahead log is larger, RocksDB flushes the data that still needs its oldest files."""
+
+
+class _Unlogged(Protocol):
+    """The real type of this attribute; the binding's type stub wrongly declares a method."""
+
+    disable_wal: bool
+
+
+def unlogged_options() -> WriteOptions:
+    """For a write that passes the write-ahead log by."""
+    options = WriteOptions()
+    cast(_Unlogged, options).disable_wal = True
+    return options
+
+
+def read_options() -> ReadOptions:
+    """For a scan."""
+    options = ReadOptions()
+    options.set_verify_checksums(True)
+    return options
+
+
+def options_of(family: FamilyOptions, memory: StoreMemory | None) -> Options:
+    """For a column family, or for the database."""
+    options = Options(raw_mode=True)
+    options.create_if_missing(True)
+    options.create_missing_column_families(True)
+    options.set_write_buffer_size(family.write_buffer_bytes)
+    options.set_keep_log_file_num(2)
+    # Most reads from disk are of whole columns, whose blocks are stored one after the other.
+    options.set_advise_random_on_open(False)
+    options.set_max_total_wal_size(_WAL_BYTES_MAX)
+    table = BlockBasedOptions()
+    table.set_block_size(_BLOCK_BYTES)
+    if family.filtered:
+        table.set_bloom_filter(_FILTER_BITS, False)
+    if memory is not None:
+        memory.limit(options, table)
+    options.set_block_based_table_factory(table)
+    options.set_compression_type(
+        DBCompressionType.lz4() if family.compressed else DBCompressionType.none()
+    )
+    if family.blobs:
+        options.set_enable_blob_files(True)
+        options.set_min_blob_size(family.blob_size_bytes_min)
+        options.set_enable_blob_gc(family.blobs_rewritten)
+        if family.blobs_compressed:
+            options.set_blob_compression_type(DBCompressionType.lz4())
+    return options

@@ -1,0 +1,1 @@
+"""Work on a log that no server has open."""
