@@ -134,11 +134,12 @@ class CatalogStore:
         Raises AlderError(CONFLICT) if the catalog does not have the revision of ``expected``.
         """
         following = expected.applied(changes)
+        with self._translated():
+            if not self._path.exists() or self._path.stat().st_ino != self._inode:
+                raise gone(self._path)
         with self._translated(), self._transaction("IMMEDIATE"):
             if self._numbers()[0] != expected.snapshot.revision:
                 raise AlderError(Reason.CONFLICT, "the catalog changed meanwhile; try again")
-            if not self._path.exists() or self._path.stat().st_ino != self._inode:
-                raise gone(self._path)
             _, checksum = self._stored_checksum()
             numbers = "catalog", 1, (following.snapshot.revision, following.next_collection_id)
             for row in [*(row for one in changes for row in _rows(one, following)), numbers]:

@@ -97,8 +97,6 @@ async def life(data: Path, user: User) -> None:
                 await patiently(partial(user.ask, server))
             await patiently(partial(is_settled, server))
             await patiently(partial(user.ask, server))
-        # A stop on a failing disk is a crash: what was not synced is read from the log again.
-        user.answered = 0 if variable("hits").value else user.answered
 
 
 async def is_settled(server: Server) -> bool:
