@@ -250,6 +250,7 @@ class Connection(QuarantineCalls):
         paused: bool | None = None,
         seeks: Iterable[catalog_pb2.PartitionSeek] = (),
         epoch: int = 0,
+        add_urls: Iterable[str] = (),
         timeout_s: float = CATALOG_TIMEOUT_S,
     ) -> Collection:
         """Pauses or resumes sources of a collection, or moves the read position of a paused one.
@@ -257,10 +258,15 @@ class Connection(QuarantineCalls):
         ``sources``: their names; none means all. ``paused``: True to pause, False to resume, None
         to change neither. ``seeks``: where to continue, for partitions of a single paused source.
         ``epoch``, with ``seeks``: the collection's epoch when the positions in them were read.
-        Returns the changed collection.
+        ``add_urls``: further sources to read. Returns the changed collection.
         """
         request = catalog_pb2.ChangeSourcesRequest(
-            collection=collection, sources=sources, paused=paused, seeks=seeks, epoch=epoch
+            collection=collection,
+            sources=sources,
+            paused=paused,
+            seeks=seeks,
+            epoch=epoch,
+            add_urls=add_urls,
         )
         response = self._open_channel().unary("Catalog.change_sources", request, timeout_s)
         return Collection.from_proto(response.collection)
