@@ -1,4 +1,4 @@
-"""``alder source``: pauses and resumes the sources of a collection, and skips records in them."""
+"""``alder source``: adds, pauses and resumes the sources of a collection, and skips records."""
 
 import time
 from collections.abc import Iterable, Mapping
@@ -9,6 +9,7 @@ import click
 from alder.catalog.model import LOG_SOURCE, Collection, Source
 from alder.catalog.positions import PositionVector
 from alder.cli.connecting import connect
+from alder.cli.new_sources import checked_url, warn_of_missing_topics
 from alder.cli.options import print_table, server_option
 from alder.client import ClusterStatus, Connection
 from alder.errors import AlderError, Reason
@@ -52,6 +53,22 @@ def list_(name: str, server: str | None) -> None:
         click.echo()
         columns = ("skipped of", "partition", "first", "last", "offsets")
         print_table(columns, skipped, right=columns[1:])
+
+
+@source.command()
+@click.argument("urls", metavar="URL...", nargs=-1, required=True)
+@server_option
+@click.pass_obj
+def add(name: str, urls: tuple[str, ...], server: str | None) -> None:
+    """Also read these files or Kafka topics; URLs are as for `collection create --source`."""
+    with connect(server) as connection:
+        collection = connection.change_sources(name, add_urls=list(map(checked_url, urls)))
+        added = [one for one in collection.sources if one.url in urls]
+        if len(added) < len(urls):
+            raise AlderError(Reason.UNSUPPORTED, "this server can't add sources; upgrade it")
+        for one in added:
+            click.echo(f"added {one.name} to {name}: {one.shown_url}")
+        warn_of_missing_topics(connection, collection, urls)
 
 
 @source.command()

@@ -219,3 +219,18 @@ def test_rows_of_connect_and_arrays(kafka: KafkaCluster, connection: Connection)
     url = kafka.url(arrays, "format=json-array")
     connection.create_collection("c", source_urls=[url], settings=each)
     has(connection, "c", [1, 2])
+
+
+def test_sources_are_added_to_a_collection_that_has_rows(
+    kafka: KafkaCluster, deployment: Deployment, connection: Connection, tmp_path: Path
+) -> None:
+    topic = kafka.new_topic()
+    kafka.produce(topic, [b'{"n": 1}'])
+    (tmp_path / "a.jsonl").write_text('{"n": 2}\n')
+    connection.create_collection("c")
+    connection.append("c", [{"n": 0}])
+    has(connection, "c", [0])
+    said = alder(deployment, f"source c add {kafka.url(topic)} file://{tmp_path}/*")
+    assert "added kafka1 to c" in said
+    assert "added file1 to c" in said
+    has(connection, "c", [0, 1, 2])

@@ -215,3 +215,18 @@ def test_sources_are_paused_sought_and_resumed(server: tuple[str, Model], model:
     assert asked[1].seeks == [catalog_pb2.PartitionSeek(partition=0, position=0, offset=7)]
     assert run(server, "source", "nothing", "list").exit_code == 1
     assert "no source 'k'" in run(server, "source", "gh", "seek", "k", "3").stderr
+
+
+def test_a_server_that_ignores_new_sources_is_named(
+    server: tuple[str, Model], model: Model
+) -> None:
+    model.create("gh")
+    assert "can't add sources" in run(server, "source", "gh", "add", "file:///x").stderr
+
+
+def test_no_listing_has_a_stored_password(server: tuple[str, Model], model: Model) -> None:
+    model.create("gh")
+    url = "kafka://h:1/t?format=avro&registry=http://u:secret@r"
+    model.collections["gh"].sources.add(name="kafka1", url=url)
+    for command in ("collection list", "collection list --format json", "source gh list"):
+        assert "registry=http://***@r" in run(server, *command.split()).stdout
