@@ -8,7 +8,7 @@ from collections.abc import Sequence
 from dataclasses import replace
 
 from alder.catalog.kafka_url import TopicUrl, with_topic
-from alder.catalog.model import Source
+from alder.catalog.sources import Source
 from alder.errors import AlderError, Reason
 from controller.requests import check_urls, new_source
 

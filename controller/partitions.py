@@ -6,7 +6,7 @@ Stored positions refer to a partition by its number, so a number never gets anot
 from collections.abc import Iterable
 from dataclasses import replace
 
-from alder.catalog.model import Source, SourcePartition
+from alder.catalog.sources import Source, SourcePartition
 from alder.errors import AlderError, Reason
 from alder.v1 import catalog_pb2
 from controller.requests import TEXT_CHARACTERS_MAX

@@ -8,15 +8,8 @@ the old collection by the new one, so every snapshot has the one or the other, n
 from collections.abc import Sequence
 from dataclasses import replace
 
-from alder.catalog.model import (
-    LOG_SOURCE,
-    RULES_NEWEST,
-    Collection,
-    CollectionSettings,
-    SkippedRange,
-    SourcePartition,
-    next_name,
-)
+from alder.catalog.model import LOG_SOURCE, RULES_NEWEST, Collection, CollectionSettings, next_name
+from alder.catalog.sources import SkippedRange, SourcePartition
 from alder.errors import AlderError, Reason
 from alder.v1 import log_pb2
 from controller.changes import CatalogState, Change, PutCollection, RemoveCollection

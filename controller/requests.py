@@ -15,12 +15,11 @@ from alder.catalog.model import (
     LOG_SOURCE,
     Collection,
     CollectionSettings,
-    Source,
-    SourcePartition,
     check_collection_name,
 )
 from alder.catalog.periods import PERIOD_US_MAX
 from alder.catalog.slots import SLOTS
+from alder.catalog.sources import Source, SourcePartition
 from alder.errors import AlderError, Reason
 from alder.v1 import catalog_pb2
 from controller.settings import ControllerSettings

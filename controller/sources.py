@@ -12,7 +12,8 @@ from collections.abc import Iterable, Sequence
 from dataclasses import replace
 from typing import Final
 
-from alder.catalog.model import Collection, SkippedRange, Source, SourcePartition, next_name
+from alder.catalog.model import Collection, next_name
+from alder.catalog.sources import SkippedRange, Source, SourcePartition
 from alder.errors import AlderError, Reason
 from alder.v1 import catalog_pb2
 from controller.added_sources import with_topics, with_urls

@@ -16,7 +16,8 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from typing import Final, Protocol
 
-from alder.catalog.model import LOG_SOURCE, Collection, Snapshot, Source, SourcePartition
+from alder.catalog.model import LOG_SOURCE, Collection, Snapshot
+from alder.catalog.sources import Source, SourcePartition
 from alder.cluster.rendezvous import owner
 from alder.contract.interfaces import (
     QUARANTINE_RECORDS_MAX,

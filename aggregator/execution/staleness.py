@@ -16,8 +16,9 @@ from dataclasses import dataclass
 
 from aggregator.gather.coverage import Coverage, Missing
 from aggregator.gather.leaf_calls import gather
-from alder.catalog.model import LOG_SOURCE, Collection, Source
+from alder.catalog.model import LOG_SOURCE, Collection
 from alder.catalog.positions import PartitionKey, PositionVector
+from alder.catalog.sources import Source
 from alder.contract.arrow_ipc import from_bytes
 from alder.contract.interfaces import LogClient, NodeDirectory
 from alder.contract.lag import lag_us

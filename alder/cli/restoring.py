@@ -11,8 +11,9 @@ from alder.backup.plan import Plan, plan_of
 from alder.backup.staging import staged
 from alder.backup.store import BackupStore
 from alder.backup.transfer import Tell, download
-from alder.catalog.model import LOG_SOURCE, Collection, SkippedRange, SourcePartition
+from alder.catalog.model import LOG_SOURCE, Collection
 from alder.catalog.positions import PositionVector
+from alder.catalog.sources import SkippedRange, SourcePartition
 from alder.errors import AlderError
 from alder.v1.backup_pb2 import BackupManifest
 from controller.changes import Change, PutCollection, PutNode

@@ -6,7 +6,8 @@ from dataclasses import dataclass, field
 from datetime import datetime, timedelta
 from typing import Final
 
-from alder.catalog.model import LOG_SOURCE, Source
+from alder.catalog.model import LOG_SOURCE
+from alder.catalog.sources import Source
 from alder.cli.options import print_table
 from alder.client import ClusterStatus, PartitionLag
 from alder.contract.source_state import WHOLE_SOURCE, State

@@ -8,17 +8,19 @@ import math
 import os
 import threading
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from typing import Any, Final, TypeVar
 
 from google.protobuf.message import Message
 
 from alder.client.endpoint import Endpoint, NoAnswer, NotSent, ResponseStream, nobody_at
-from alder.client.errors import ProgrammingError
+from alder.client.errors import Error, OperationalError, ProgrammingError
 from alder.config import DEFAULT_ADDRESS, SERVER_VARIABLE, is_address
 from alder.errors import Reason
 from alder.sql.tokens import tokens
 from alder.v1 import query_pb2
+
+__all__ = ["Channel", "Error", "ResponseStream", "deadline_of", "left_s", "resolve_target"]
 
 _Result = TypeVar("_Result")
 _SCHEME: Final = "alder://"
@@ -94,12 +96,16 @@ class Channel:
             lambda: _only_reads(method, request),
         )
 
+    def upload(self, method: str, requests: Iterator[Message], timeout_s: float | None) -> Any:
+        """Streams requests to the address in use, once. Programs of release 0.1.0 may call it."""
+        return self._endpoints[self._current].upload(method, requests, timeout_s)
+
     def at_any(
         self, call: Callable[[Endpoint], _Result], may_repeat: Callable[[], bool]
     ) -> _Result:
         """Tries each address at most once; ``may_repeat`` decides after an answer was lost."""
         first = self._current
-        lost: NoAnswer | None = None
+        lost: OperationalError | None = None
         for endpoint in self._endpoints[first:] + self._endpoints[:first]:
             try:
                 return call(endpoint)

@@ -5,7 +5,7 @@ metrics are made of the same error, so they can't tell anything else.
 """
 
 import enum
-from typing import Final
+from typing import Final, Protocol
 
 from alder.errors import AlderError, Reason
 from alder.v1 import common_pb2
@@ -28,6 +28,14 @@ class State(enum.StrEnum):
     """The log lacks records that shards have."""
     AHEAD_OF_CLOCK = "ahead_of_clock"
     """The log takes records, but gives them times that are still to come."""
+
+
+class Keeper(Protocol):
+    """A leaf or the log."""
+
+    def problems(self) -> list[common_pb2.Problem]:
+        """What is wrong with the data that it keeps."""
+        ...
 
 
 _STATES: Final = {Reason.CORRUPT: State.DAMAGED, Reason.UNSUPPORTED: State.FOREIGN}

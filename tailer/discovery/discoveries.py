@@ -4,7 +4,8 @@ import asyncio
 import logging
 from collections.abc import Callable, Container, Coroutine, Mapping
 
-from alder.catalog.model import Collection, Source
+from alder.catalog.model import Collection
+from alder.catalog.sources import Source
 from alder.contract.interfaces import CatalogClient
 from alder.v1 import tailer_pb2
 from tailer.discovery.files import Discovery

@@ -14,7 +14,8 @@ from dataclasses import dataclass
 from typing import Final
 
 from alder.catalog.kafka_url import TopicUrl
-from alder.catalog.model import LOG_SOURCE, Source
+from alder.catalog.model import LOG_SOURCE
+from alder.catalog.sources import Source
 from alder.contract.interfaces import LogReader
 from alder.contract.lag import EndsSeen
 from alder.errors import AlderError

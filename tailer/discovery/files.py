@@ -7,7 +7,7 @@ generation. What is read under a number never changes.
 
 import asyncio
 
-from alder.catalog.model import Source
+from alder.catalog.sources import Source
 from alder.contract.interfaces import CatalogClient
 from alder.contract.source_state import WHOLE_SOURCE
 from alder.errors import AlderError

@@ -9,7 +9,8 @@ from dataclasses import dataclass
 from typing import Final
 
 from alder.catalog.kafka_url import TopicUrl
-from alder.catalog.model import LOG_SOURCE, Collection, Source
+from alder.catalog.model import LOG_SOURCE, Collection
+from alder.catalog.sources import Source
 from tailer.sources.files.storage import stored_file
 from tailer.sources.kafka.clients import KafkaClients
 

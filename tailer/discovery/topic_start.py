@@ -4,7 +4,7 @@ import time
 from collections.abc import Mapping
 
 from alder.catalog.kafka_url import AtOffsets, AtTime, TopicUrl
-from alder.catalog.model import Source
+from alder.catalog.sources import Source
 from tailer.sources.kafka.clients import KafkaClients, unreadable
 
 

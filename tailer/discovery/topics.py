@@ -8,7 +8,7 @@ listing with fewer changes nothing: who reads a partition that is not listed rep
 import asyncio
 
 from alder.catalog.kafka_url import TopicUrl
-from alder.catalog.model import Source
+from alder.catalog.sources import Source
 from alder.contract.interfaces import CatalogClient
 from alder.contract.source_state import WHOLE_SOURCE
 from alder.errors import AlderError, Reason

@@ -9,7 +9,8 @@ import time
 from collections.abc import Callable, Mapping
 from concurrent.futures import Executor
 
-from alder.catalog.model import LOG_SOURCE, Collection, Source, SourcePartition
+from alder.catalog.model import LOG_SOURCE, Collection
+from alder.catalog.sources import Source, SourcePartition
 from alder.contract.interfaces import PushDirectory
 from alder.contract.lag import EndsSeen
 from alder.contract.push import Push

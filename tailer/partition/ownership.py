@@ -2,7 +2,8 @@
 
 from collections.abc import Sequence
 
-from alder.catalog.model import LOG_SOURCE, Collection, Snapshot, Source, SourcePartition
+from alder.catalog.model import LOG_SOURCE, Collection, Snapshot
+from alder.catalog.sources import Source, SourcePartition
 from alder.cluster.rendezvous import owner, owners
 from alder.v1 import catalog_pb2
 

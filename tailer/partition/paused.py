@@ -3,7 +3,8 @@
 import time
 from typing import Self
 
-from alder.catalog.model import Collection, Source, SourcePartition
+from alder.catalog.model import Collection
+from alder.catalog.sources import Source, SourcePartition
 from alder.contract.lag import EndsSeen
 from alder.v1 import tailer_pb2
 from tailer.partition.leaf_calls import LeafAnswers

@@ -18,8 +18,8 @@ import numpy as np
 import pyarrow as pa
 
 from alder.catalog import model
-from alder.catalog.model import Source, SourcePartition
 from alder.catalog.slots import shard_indexes, slots_of_offsets
+from alder.catalog.sources import Source, SourcePartition
 from alder.contract.arrow_ipc import to_bytes
 from alder.contract.interfaces import PushDirectory
 from alder.v1 import quarantine_pb2

@@ -5,7 +5,8 @@ from concurrent.futures import Executor
 
 from alder.catalog.file_url import FileUrl
 from alder.catalog.kafka_url import TopicUrl
-from alder.catalog.model import LOG_SOURCE, Source, SourcePartition
+from alder.catalog.model import LOG_SOURCE
+from alder.catalog.sources import Source, SourcePartition
 from alder.contract.interfaces import LogReader
 from alder.errors import AlderError, Reason
 from tailer.settings import TailerSettings

@@ -7,7 +7,7 @@ tailer after a crash, a rebuild, or a verification (I1).
 from collections.abc import Sequence
 from dataclasses import replace
 
-from alder.catalog.model import SkippedRange
+from alder.catalog.sources import SkippedRange
 from tailer.sources.model import PartitionSource, RawBatch, empty_batch
 
 

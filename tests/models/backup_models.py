@@ -14,8 +14,9 @@ from alder.backup.plan import plan_of
 from alder.backup.staging import staged
 from alder.backup.store import BackupStore
 from alder.backup.transfer import download
-from alder.catalog.model import Collection, Shard, SkippedRange, Snapshot, Source, SourcePartition
+from alder.catalog.model import Collection, Shard, Snapshot
 from alder.catalog.positions import PositionVector
+from alder.catalog.sources import SkippedRange, Source, SourcePartition
 from alder.contract.checkpoints import CONTROLLER
 from alder.v1 import common_pb2
 from alder.v1.backup_pb2 import BackupManifest, Checkpoint, CheckpointTopic, HoldCheckpointRequest

@@ -16,9 +16,10 @@ from log_scenario import Clock, append, message
 from tailer_world import FakeDirectory
 from waiting import WAIT_S_MAX, until
 
-from alder.catalog.model import Collection, Node, Shard, Source, SourcePartition
+from alder.catalog.model import Collection, Node, Shard
 from alder.catalog.positions import PositionVector
 from alder.catalog.slots import SLOTS
+from alder.catalog.sources import Source, SourcePartition
 from alder.v1 import catalog_pb2, leaf_pb2, log_pb2
 from controller.log import EmbeddedLog, InProcessLogReader
 from leaf.service import Leaf

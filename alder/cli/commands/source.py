@@ -6,8 +6,9 @@ from typing import Final
 
 import click
 
-from alder.catalog.model import LOG_SOURCE, Collection, Source
+from alder.catalog.model import LOG_SOURCE, Collection
 from alder.catalog.positions import PositionVector
+from alder.catalog.sources import Source
 from alder.cli.connecting import connect
 from alder.cli.new_sources import checked_url, warn_of_missing_topics
 from alder.cli.options import print_table, server_option

@@ -22,8 +22,9 @@ from typing import Final
 import pyarrow as pa
 
 from alder.catalog.file_url import FileUrl
-from alder.catalog.model import LOG_SOURCE, Collection, Node, Snapshot, Source, SourcePartition
+from alder.catalog.model import LOG_SOURCE, Collection, Node, Snapshot
 from alder.catalog.positions import PartitionKey, PositionVector, cut
+from alder.catalog.sources import Source, SourcePartition
 from alder.cli.proof.model import Coverage, Range
 from alder.contract.arrow_ipc import from_bytes, to_bytes
 from alder.contract.interfaces import CatalogClient, LogReader, PushClient

@@ -9,8 +9,9 @@ from typing import Any, Final
 
 from alder.catalog.field_types import quote
 from alder.catalog.kafka_url import TopicUrl
-from alder.catalog.model import LOG_SOURCE, Collection, Snapshot, Source
+from alder.catalog.model import LOG_SOURCE, Collection, Snapshot
 from alder.catalog.positions import PartitionKey, PositionVector
+from alder.catalog.sources import Source
 from alder.cli.proof.compare import Limits, ShardComparison, patiently
 from alder.cli.proof.coverage import Wanted, coverage_of
 from alder.cli.proof.model import Coverage, Finding, Kind, Report, ShardProof

@@ -44,7 +44,7 @@ async def controller_node(stack: AsyncExitStack, config: NodeConfig) -> str:
     stack.push_async_callback(directory.close)
     controller.ask_about_sources(TailersReach(follower, directory))
     await controller.guard_log(log, directory)
-    await metrics(stack, config)
+    await metrics(stack, config, keepers=[log])
     control = await control_checkpoints(stack, data_of(config), controller, log)
     checkpoints = CheckpointRouter(
         lambda node_id: control if node_id == CONTROLLER else directory.checkpoints(node_id)

@@ -44,7 +44,7 @@ async def leaf_node(stack: AsyncExitStack, config: NodeConfig) -> str:
         documents=merged_documents(limits),
     )
     await start(stack, leaf.start, leaf.close)
-    await metrics(stack, config)
+    await metrics(stack, config, keepers=[leaf])
     services = {LEAF: leaf, PROOF: leaf.prover, CHECKPOINTS: leaf.checkpoints}
     address = await serve(stack, config.listen, services)
     await announce(

@@ -25,6 +25,7 @@ from prometheus_client.core import (
 )
 from prometheus_client.registry import Collector
 
+from alder.contract.health import Keeper
 from alder.contract.interfaces import TailerClient
 from alder.contract.lag import US_PER_S
 from alder.contract.source_state import State, state_of
@@ -37,13 +38,18 @@ _LABELS: Final = ("collection", "source", "partition")
 
 
 async def serve_metrics(
-    stack: AsyncExitStack, host: str, port: int, tailers: Sequence[TailerClient]
+    stack: AsyncExitStack,
+    host: str,
+    port: int,
+    tailers: Sequence[TailerClient],
+    keepers: Sequence[Keeper] = (),
 ) -> None:
     """Serves HTTP on a port until the stack ends; nothing for port 0. Raises OSError."""
     if not port:
         return
     registry = CollectorRegistry()
     registry.register(TailerMetrics(tailers, asyncio.get_running_loop()))
+    registry.register(ProblemMetrics(keepers, asyncio.get_running_loop()))
     for collector in (LatencyMetrics(), PROCESS_COLLECTOR, PLATFORM_COLLECTOR, GC_COLLECTOR):
         registry.register(collector)
     server, thread = start_http_server(port, host, registry)
@@ -71,6 +77,27 @@ class LatencyMetrics(Collector):
                 label = stage.name.lower().partition("_")[2]
                 family.add_metric([label], list(zip(bounds, counts, strict=True)), sum_s)
             yield family
+
+
+class ProblemMetrics(Collector):
+    """What is wrong with the log and the shards of this process."""
+
+    def __init__(self, keepers: Sequence[Keeper], loop: asyncio.AbstractEventLoop) -> None:
+        self._keepers = keepers
+        self._loop = loop
+
+    def collect(self) -> Iterator[Metric]:
+        """One sample for each problem."""
+        yield asyncio.run_coroutine_threadsafe(self._family(), self._loop).result(SCRAPE_S_MAX)
+
+    async def _family(self) -> Metric:
+        family = GaugeMetricFamily(
+            "alder_problem", "1 for what is wrong.", labels=("collection", "part", "state")
+        )
+        for keeper in self._keepers:
+            for one in keeper.problems():
+                family.add_metric((one.collection, one.part, one.state), 1)
+        return family
 
 
 class TailerMetrics(Collector):

@@ -4,7 +4,7 @@ Each part starts before the parts that use it and stops after them, so that no d
 server stops.
 """
 
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import AsyncExitStack
 from pathlib import Path
 from typing import Final
@@ -16,6 +16,7 @@ from alder.cli.server.metrics import serve_metrics
 from alder.cluster.lease import Lease
 from alder.cluster.membership import CatalogFollower
 from alder.config import NodeConfig
+from alder.contract.health import Keeper
 from alder.contract.interfaces import CatalogClient, LogClient, TailerClient
 from alder.errors import AlderError, Reason
 from alder.rpc.clients import catalog_client, log_client, open_channel
@@ -96,9 +97,16 @@ async def serve(
     return f"{listen.rpartition(':')[0]}:{port}"
 
 
-async def metrics(stack: AsyncExitStack, config: NodeConfig, *tailers: TailerClient) -> None:
+async def metrics(
+    stack: AsyncExitStack,
+    config: NodeConfig,
+    *tailers: TailerClient,
+    keepers: Sequence[Keeper] = (),
+) -> None:
     """Serves metrics where the file or the command names a port."""
-    await serve_metrics(stack, config.listen.rpartition(":")[0], config.metrics_port, tailers)
+    await serve_metrics(
+        stack, config.listen.rpartition(":")[0], config.metrics_port, tailers, keepers
+    )
 
 
 async def start(

@@ -141,7 +141,8 @@ async def ingest_parts(stack: AsyncExitStack, server: Standalone) -> IngestParts
     directory.add_tailer(node.node_id, tailer)
     await start(stack, tailer.start, tailer.close)
     await follow(stack, catalog, node, lease)
-    await serve_metrics(stack, server.listen.rpartition(":")[0], server.metrics_port, [tailer])
+    host = server.listen.rpartition(":")[0]
+    await serve_metrics(stack, host, server.metrics_port, [tailer], [log, *leaves.values()])
     nodes = {name: leaf.checkpoints for name, leaf in leaves.items()}
     nodes[CONTROLLER] = await control_checkpoints(stack, data, controller, log)
     checkpoints = CheckpointRouter(nodes.get)

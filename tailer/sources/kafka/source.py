@@ -20,7 +20,7 @@ import numpy as np
 from confluent_kafka import Consumer, KafkaError, KafkaException, Message, TopicPartition
 
 from alder.catalog.kafka_url import TopicUrl
-from alder.catalog.model import SourcePartition
+from alder.catalog.sources import SourcePartition
 from alder.errors import AlderError, Reason
 from tailer.sources.kafka.clients import KafkaClients, unreadable
 from tailer.sources.kafka.lost_offsets import Expired, judged

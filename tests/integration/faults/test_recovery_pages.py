@@ -5,8 +5,10 @@ import shutil
 import subprocess
 from collections.abc import Iterator
 from pathlib import Path
+from urllib.request import urlopen
 
 import pytest
+from jvm import free_port
 from manual import Terminal, commands, terminal
 from waiting import eventually
 
@@ -137,10 +139,12 @@ def test_full_disk(killed: Path, tmp_path: Path) -> None:
     page = "docs/recovery/full-disk.md"
     with terminal(tmp_path, OWN_MOUNTS) as shell:
         shell.run(f"{mount} && cp -r {killed}/alder-data .")
-        server = shell.run(SERVE)
+        server = shell.run(SERVE.replace("&", f"--metrics-port {(port := free_port())} &"))
         shell.follow(page, "Before it happens")
         shell.run("cat /dev/zero > alder-data/other", check=False)
         eventually(lambda: ("log", "unavailable") in states(shell), "the log's refusal")
+        with urlopen(f"http://127.0.0.1:{port}/metrics") as metrics:
+            assert b'{collection="events",part="log",state="unavailable"} 1' in metrics.read()
         with shell.connect() as connection, pytest.raises(Error):
             connection.append("events", [{"n": 0}], timeout_s=1)
         assert numbers(shell) == [1, 2, 3, 4, 5]

@@ -17,7 +17,7 @@ from topics import numbered
 from waiting import WAIT_S_MAX, eventually
 
 from alder.catalog.kafka_url import TopicUrl
-from alder.catalog.model import Source, SourcePartition
+from alder.catalog.sources import Source, SourcePartition
 from alder.errors import AlderError, Reason
 from tailer.discovery.topic_start import begin_offsets
 from tailer.discovery.topics import TopicDiscovery

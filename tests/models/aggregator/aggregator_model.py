@@ -33,18 +33,11 @@ from alder.catalog.field_types import (
     quote,
     value_expression,
 )
-from alder.catalog.model import (
-    LOG_SOURCE,
-    Collection,
-    Node,
-    Shard,
-    Snapshot,
-    Source,
-    SourcePartition,
-)
+from alder.catalog.model import LOG_SOURCE, Collection, Node, Shard, Snapshot
 from alder.catalog.positions import PositionVector
 from alder.catalog.schema import FirstSeen, Schema
 from alder.catalog.slots import SLOTS, slot_of_key, split_evenly
+from alder.catalog.sources import Source, SourcePartition
 from alder.cluster.membership import CatalogFollower
 from alder.contract.arrow_ipc import from_bytes, join_chunks, to_bytes
 from alder.contract.fragment_answer import FragmentAnswer, Take, joined

@@ -18,17 +18,10 @@ from shard_model import merge_now, seal_now
 from waiting import WAIT_S_MAX
 
 from aggregator.service import Aggregator, AggregatorSettings
-from alder.catalog.model import (
-    LOG_SOURCE,
-    Collection,
-    CollectionSettings,
-    Shard,
-    Snapshot,
-    Source,
-    SourcePartition,
-)
+from alder.catalog.model import LOG_SOURCE, Collection, CollectionSettings, Shard, Snapshot
 from alder.catalog.positions import PositionVector
 from alder.catalog.slots import split_evenly
+from alder.catalog.sources import Source, SourcePartition
 from alder.contract.arrow_ipc import join_chunks
 from alder.v1 import log_pb2, query_pb2
 from leaf.service import Leaf

@@ -8,15 +8,9 @@ from dataclasses import dataclass, field, replace
 import pyarrow as pa
 from log_records import Record, answered
 
-from alder.catalog.model import (
-    Collection,
-    Node,
-    Shard,
-    Snapshot,
-    Source,
-    SourcePartition,
-)
+from alder.catalog.model import Collection, Node, Shard, Snapshot
 from alder.catalog.slots import split_evenly
+from alder.catalog.sources import Source, SourcePartition
 from alder.contract.arrow_ipc import from_bytes
 from alder.contract.interfaces import LeafClient, TailerClient
 from alder.errors import AlderError, Reason

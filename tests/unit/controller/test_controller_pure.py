@@ -7,16 +7,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from alder.catalog.model import (
-    RULES_NEWEST,
-    Collection,
-    Node,
-    Shard,
-    Snapshot,
-    Source,
-    SourcePartition,
-)
+from alder.catalog.model import RULES_NEWEST, Collection, Node, Shard, Snapshot
 from alder.catalog.slots import SLOTS
+from alder.catalog.sources import Source, SourcePartition
 from alder.errors import AlderError, Reason
 from alder.v1 import catalog_pb2
 from controller.changes import CatalogState, PutCollection, PutNode, RemoveCollection

@@ -444,6 +444,7 @@ def test_a_rebuild_is_beside_what_serves_until_one_change_swaps_it(tmp_path: Pat
 
 def test_a_rebuild_says_first_what_the_log_does_not_have_any_more(tmp_path: Path) -> None:
     async def scenario(controller: Controller, log: EmbeddedLog) -> None:
+        await beat(controller, "leaf1")
         await create(controller, "x", log_partitions=2)
         log.topics.get("x").partition(1).move(Bounds(7, 9))
         request = catalog_pb2.RebuildRequest(name="x", step=catalog_pb2.REBUILD_STEP_BEGIN)

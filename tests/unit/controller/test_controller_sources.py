@@ -7,7 +7,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from alder.catalog.model import Collection, SkippedRange, Snapshot, Source, SourcePartition
+from alder.catalog.model import Collection, Snapshot
+from alder.catalog.sources import SkippedRange, Source, SourcePartition
 from alder.errors import AlderError, Reason
 from alder.v1 import catalog_pb2
 from controller.changes import CatalogState

@@ -9,16 +9,9 @@ from pathlib import Path
 import pytest
 
 from alder.catalog.index_settings import IndexSetting
-from alder.catalog.model import (
-    Collection,
-    CollectionSettings,
-    Node,
-    Shard,
-    Snapshot,
-    Source,
-    SourcePartition,
-)
+from alder.catalog.model import Collection, CollectionSettings, Node, Shard, Snapshot
 from alder.catalog.origins import Origins
+from alder.catalog.sources import Source, SourcePartition
 from alder.errors import AlderError, Reason
 from alder.v1 import catalog_pb2
 from controller.catalog import Catalog

@@ -12,9 +12,10 @@ from hypothesis import strategies as st
 from waiting import WAIT_S_MAX
 
 from aggregator.gather.coverage import Coverage, Missing, share_of
-from alder.catalog.model import Collection, Node, Shard, Source, SourcePartition
+from alder.catalog.model import Collection, Node, Shard
 from alder.catalog.policy import Policy
 from alder.catalog.slots import split_evenly
+from alder.catalog.sources import Source, SourcePartition
 from alder.errors import AlderError, Reason, Unreachable
 from alder.v1 import catalog_pb2, leaf_pb2, query_pb2, tailer_pb2
 

@@ -21,7 +21,7 @@ from alder.backup.create import Backup
 from alder.backup.plan import plan_of
 from alder.backup.staging import staged
 from alder.backup.store import BackupStore
-from alder.catalog.model import SkippedRange
+from alder.catalog.sources import SkippedRange
 from alder.cli.main import cli
 from alder.cli.server.controller import control_plane
 from alder.contract.checkpoints import CONTROLLER

@@ -7,7 +7,7 @@ from hypothesis import given, seed
 from hypothesis import strategies as st
 
 from alder.catalog.kafka_url import OPTIONS, AtOffsets, AtTime, TopicUrl, check_new
-from alder.catalog.model import Source
+from alder.catalog.sources import Source
 from alder.errors import AlderError, Reason
 
 

@@ -5,8 +5,9 @@ from itertools import pairwise
 
 import pytest
 
-from alder.catalog.model import Collection, CollectionSettings, Shard, Source
+from alder.catalog.model import Collection, CollectionSettings, Shard
 from alder.catalog.positions import PartitionKey, PositionVector
+from alder.catalog.sources import Source
 from alder.cli.proof.coverage import BLOCK_OFFSETS, OFFSETS_FULL_MAX, Wanted, coverage_of
 from alder.cli.proof.model import Coverage, Range
 

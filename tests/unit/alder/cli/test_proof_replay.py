@@ -12,8 +12,9 @@ import pytest
 from log_records import Record, answered
 from waiting import WAIT_S_MAX
 
-from alder.catalog.model import Collection, Shard, Source, SourcePartition
+from alder.catalog.model import Collection, Shard
 from alder.catalog.positions import PositionVector
+from alder.catalog.sources import Source, SourcePartition
 from alder.cli.proof.compare import Limits, ShardComparison
 from alder.cli.proof.coverage import Wanted, coverage_of
 from alder.cli.proof.model import Coverage, Kind, Range, ShardProof

@@ -5,7 +5,8 @@ from itertools import pairwise
 
 import pytest
 
-from alder.catalog.model import Collection, Node, Shard, Snapshot, Source, next_name
+from alder.catalog.model import Collection, Node, Shard, Snapshot, next_name
+from alder.catalog.sources import Source
 from alder.cluster.catalog_events import log_changes
 from alder.v1.catalog_pb2 import NODE_ROLE_LEAF
 

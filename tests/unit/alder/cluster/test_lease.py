@@ -9,7 +9,8 @@ from random import Random
 import pytest
 from waiting import WAIT_S_MAX
 
-from alder.catalog.model import Node, Snapshot, Source, SourcePartition
+from alder.catalog.model import Node, Snapshot
+from alder.catalog.sources import Source, SourcePartition
 from alder.cluster.lease import Lease
 from alder.cluster.rendezvous import owners
 from alder.errors import AlderError, Reason

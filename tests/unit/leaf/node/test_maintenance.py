@@ -20,8 +20,9 @@ from leaf_model import (
 )
 from waiting import WAIT_S_MAX, until
 
-from alder.catalog.model import Collection, Source
+from alder.catalog.model import Collection
 from alder.catalog.positions import PositionVector
+from alder.catalog.sources import Source
 from alder.contract.interfaces import LogClient
 from alder.errors import AlderError, Reason
 from alder.runtime.store.rocksdb import Batch, Store

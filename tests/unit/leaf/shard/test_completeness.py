@@ -11,8 +11,9 @@ import pytest
 from leaf_model import NODE, StillCatalog, ask, collection_of, push, rows_bytes, snapshot_of
 from waiting import WAIT_S_MAX, until
 
-from alder.catalog.model import Collection, Node, Source, SourcePartition
+from alder.catalog.model import Collection, Node
 from alder.catalog.positions import PositionVector
+from alder.catalog.sources import Source, SourcePartition
 from alder.errors import AlderError, Reason
 from alder.runtime.store.rocksdb import Store
 from alder.v1 import catalog_pb2, leaf_pb2, log_pb2

@@ -12,8 +12,9 @@ import pyarrow as pa
 import pytest
 from leaf_model import NODE, StillCatalog, ask, bound, push, quarantine_bytes, snapshot_of
 
-from alder.catalog.model import Collection, Shard, Source, SourcePartition
+from alder.catalog.model import Collection, Shard
 from alder.catalog.slots import shard_indexes, slots_of_offsets, split_evenly
+from alder.catalog.sources import Source, SourcePartition
 from alder.contract.interfaces import LeafClient
 from alder.errors import AlderError, Reason
 from alder.v1 import leaf_pb2, quarantine_pb2

@@ -10,7 +10,7 @@ from typing import cast
 import pytest
 from file_reading import LIMITS, read_all
 
-from alder.catalog.model import Source, SourcePartition
+from alder.catalog.sources import Source, SourcePartition
 from alder.contract.interfaces import LogClient
 from alder.runtime.file_identity import identity_of
 from tailer.settings import TailerSettings

@@ -6,7 +6,8 @@ from typing import cast
 
 from log_records import Record, answered
 
-from alder.catalog.model import LOG_SOURCE, Source, SourcePartition
+from alder.catalog.model import LOG_SOURCE
+from alder.catalog.sources import Source, SourcePartition
 from alder.contract.interfaces import LogClient
 from alder.v1 import log_pb2
 from tailer.settings import LOG_READ_BYTES_MIN, RANGES_MAX, TailerSettings

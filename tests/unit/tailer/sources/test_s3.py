@@ -15,7 +15,7 @@ from file_reading import LIMITS, read_all
 from s3_model import LISTED_NS, S3Model, tag_of
 from waiting import until
 
-from alder.catalog.model import Source, SourcePartition
+from alder.catalog.sources import Source, SourcePartition
 from alder.errors import AlderError
 from tailer.discovery.files import Discovery
 from tailer.discovery.reach import _why_not

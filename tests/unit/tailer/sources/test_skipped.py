@@ -7,7 +7,7 @@ import pyarrow as pa
 from hypothesis import given
 from hypothesis import strategies as st
 
-from alder.catalog.model import SkippedRange
+from alder.catalog.sources import SkippedRange
 from tailer.sources.model import PartitionSource, Quarantined, RawBatch, empty_batch
 from tailer.sources.skipped import WithoutSkipped
 

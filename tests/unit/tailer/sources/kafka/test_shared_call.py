@@ -9,7 +9,7 @@ from jvm import free_port
 from waiting import eventually
 
 from alder.catalog.kafka_url import TopicUrl
-from alder.catalog.model import SourcePartition
+from alder.catalog.sources import SourcePartition
 from alder.errors import AlderError, Reason
 from tailer.settings import KafkaSettings
 from tailer.sources.kafka.clients import KafkaClients
