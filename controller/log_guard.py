@@ -8,17 +8,19 @@ Otherwise it takes them at once: a leaf that is away must not stop producers.
 
 import asyncio
 import uuid
+from collections import Counter
 from collections.abc import Callable
 from contextlib import suppress
 from typing import Final, NamedTuple
 
 from alder.catalog.model import LOG_SOURCE, Collection, Shard, Snapshot
+from alder.contract.health import State, state_of
 from alder.contract.interfaces import PushDirectory
 from alder.errors import AlderError, Reason, Unreachable
 from alder.v1 import leaf_pb2
 from controller.log import EmbeddedLog
 from controller.log.history import UNKNOWN
-from controller.log.topics import TopicSpec
+from controller.log.topics import Topic, TopicSpec
 
 ASK_TIMEOUT_S: Final = 10.0
 RETRY_S: Final = 0.5
@@ -48,8 +50,6 @@ class LogGuard:
     async def start(self) -> None:
         """Begins to compare. Call it before the log is served."""
         self._waiting = {one.log_topic for one in self._snapshot().collections.values()}
-        for name in self._waiting:
-            self._hold(name, "its leaves are being asked")
         self._task = asyncio.create_task(self._compare_all())
         with suppress(TimeoutError):
             await asyncio.wait_for(self._tried.wait(), START_WAIT_S)
@@ -66,11 +66,23 @@ class LogGuard:
         given offsets of the shards to other records already.
         """
         positions = await self._positions(collection, {})
-        furthest = {one.partition: one.offset for one in sorted(positions)}
-        await self._log.skip_to(topic_of(collection), furthest)
+        await self._log.skip_to(topic_of(collection), self._new_ends(collection, positions))
         self._compare(collection, positions)
         self._topics.release(collection.name)
         self._waiting.discard(collection.name)
+
+    def _new_ends(self, collection: Collection, positions: list[_Position]) -> dict[int, int]:
+        """The furthest positions. Where a shard is behind one more offset is skipped, so that the
+        entry in quarantine which tells of its loss is new to whichever shard gets it.
+        """
+        topic = self._topic(collection)
+        ends = {one.number: one.bounds.end for one in topic.partitions} if topic else {}
+        shards = Counter((one.partition, one.offset) for one in positions)
+        return {
+            number: offset + (count < len(collection.shards))
+            for (number, offset), count in sorted(shards.items())
+            if offset > ends.get(number, 0)
+        }
 
     async def _compare_all(self) -> None:
         while True:
@@ -92,23 +104,18 @@ class LogGuard:
                     return
                 self._compare(collection, positions)
             except AlderError as error:
-                self._hold(name, error.message)
+                if name in self._topics.held:
+                    self._topics.hold(name, error.message)
                 return
         self._topics.release(name)
         self._waiting.discard(name)
 
-    def _hold(self, name: str, why: str) -> None:
-        if self._log.is_copy and name in self._waiting:
-            self._topics.held[name] = AlderError(
-                Reason.UNAVAILABLE,
-                f"the log may be an older copy, so {name} takes records only after it has been "
-                f"compared with all shards; {why}",
-                RETRY_S,
-            )
+    def _topic(self, collection: Collection) -> Topic | None:
+        topic = self._topics.by_name.get(collection.name)
+        return topic if topic and topic.spec.topic_id == topic_of(collection).topic_id else None
 
     def _compare(self, collection: Collection, positions: list[_Position]) -> None:
-        topic = self._topics.by_name.get(collection.name)
-        if topic is None or str(topic.spec.topic_id) != collection.source(LOG_SOURCE).topic_id:
+        if (topic := self._topic(collection)) is None:
             how = "it has nothing of this collection (if that was being dropped, drop it again)"
             raise self._topics.went_back(collection.name, how)
         for partition, offset, generation in positions:
@@ -126,7 +133,7 @@ class LogGuard:
                 found += _read_up_to(collection, await self._ask(collection, shard))
             except AlderError as error:
                 # A damaged shard has no rows to compare with.
-                if error.reason is Reason.CORRUPT:
+                if state_of(error) == State.DAMAGED:
                     continue
                 if error.reason is Reason.DEADLINE or isinstance(error, Unreachable):
                     silent[shard.leaf] = error
@@ -134,6 +141,10 @@ class LogGuard:
                     Reason.UNAVAILABLE,
                     f"{shard.leaf} does not tell how far shard {shard.shard} is: {error.message}",
                 ) from error
+        if collection.name in self._topics.held:
+            # An older copy would give new records offsets that are skipped.
+            entries = collection.source(LOG_SOURCE).partitions
+            found += [_Position(e.partition, s.end, UNKNOWN) for e in entries for s in e.skipped]
         return found
 
     async def _ask(self, collection: Collection, shard: Shard) -> leaf_pb2.ShardPositions:
@@ -144,6 +155,12 @@ class LogGuard:
             omit_schema=True,
         )
         return (await self._directory.leaf(shard.leaf).positions(request, ASK_TIMEOUT_S)).shards[0]
+
+
+def hold_copy(log: EmbeddedLog, snapshot: Snapshot) -> None:
+    """Keeps all from relying on a log whose files are a copy, until a guard has compared it."""
+    for collection in snapshot.collections.values() if log.is_copy else ():
+        log.topics.hold(collection.log_topic)
 
 
 def topic_of(collection: Collection) -> TopicSpec:

@@ -71,6 +71,12 @@ def begun(
                 Reason.CONFLICT,
                 f"{serving.name} is being built anew with another transformation; abort that first",
             )
+        if known.source(LOG_SOURCE) != serving.source(LOG_SOURCE):
+            raise AlderError(
+                Reason.CONFLICT,
+                f"{serving.name} is being built anew with records that are lost since; give that "
+                f"up first with `alder rebuild {serving.name} --abort`",
+            )
         return ()
     check_transformed(settings)
     shards = place_shards(

@@ -28,6 +28,7 @@ def restore(
     data: Path,
     only: Sequence[str],
     to: Mapping[str, PositionVector],
+    as_of_backup: bool,
     tell: Tell,
 ) -> Plan:
     """Restores a backup (None: the newest) into ``data``. Raises AlderError and OSError."""
@@ -42,7 +43,7 @@ def restore(
                 rewriting.cut(built / LOG, topic, ends)
         if CATALOG in plan.owners:
             _prepare_catalog(built / CATALOG_FILE, plan)
-        _prepare_shards(built, plan, tell)
+        _prepare_shards(built, plan, plan.whole or as_of_backup, tell)
     return plan
 
 
@@ -54,12 +55,12 @@ def _before(store: BackupStore, backup_id: str) -> Iterator[BackupManifest]:
             yield store.manifest(earlier)
 
 
-def _prepare_shards(built: Path, plan: Plan, tell: Tell) -> None:
+def _prepare_shards(built: Path, plan: Plan, as_of_backup: bool, tell: Tell) -> None:
     shards = [part for part in plan.parts if part.topic]
     for number, part in enumerate(shards, 1):
         tell(f"preparing shard {number} of {len(shards)}")
         path = built / part.directory
-        if not plan.whole:
+        if not as_of_backup:
             # The log that it will read may have gone on since the backup.
             restored.wait_for_sources(path, PositionVector.from_proto(part.positions))
         elif not plan.backup.topics[part.topic].paused:

@@ -24,6 +24,8 @@ class State(enum.StrEnum):
     """A checksum says so. Only this is ever thrown away (I9)."""
     FOREIGN = "foreign"
     """Not ours: of another catalog or a newer program. It is left as it is."""
+    UNCONFIRMED = "unconfirmed"
+    """The log's files are a copy, and not all shards have been compared with it."""
     WENT_BACK = "went_back"
     """The log lacks records that shards have."""
     AHEAD_OF_CLOCK = "ahead_of_clock"

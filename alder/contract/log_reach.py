@@ -8,6 +8,7 @@ from typing import Final
 from alder.catalog.model import LOG_SOURCE, Collection
 from alder.catalog.positions import PositionVector
 from alder.contract.health import State
+from alder.errors import AlderError, Reason
 from alder.v1 import log_pb2
 
 BEGINNING: Final = PositionVector()
@@ -16,8 +17,13 @@ BEGINNING: Final = PositionVector()
 def missing_in_log(
     collection: Collection, offsets: log_pb2.OffsetsResponse, since: PositionVector = BEGINNING
 ) -> str:
-    """What a replica that stands at ``since`` can't read any more; empty if it can read all."""
+    """What a replica that stands at ``since`` can't read any more; empty if it can read all.
+
+    Raises AlderError(UNAVAILABLE) while it is not known whether the log went back.
+    """
     name = collection.log_topic
+    if offsets.problem.state == State.UNCONFIRMED:
+        raise AlderError(Reason.UNAVAILABLE, offsets.problem.message)
     if offsets.problem.state in (State.WENT_BACK, State.DAMAGED):
         return offsets.problem.message
     if offsets.topic_id != collection.source(LOG_SOURCE).topic_id:

@@ -66,6 +66,15 @@ class Topics:
         """Why a topic takes no records."""
         return self.gone_back.get(name) or self.held.get(name)
 
+    def hold(self, name: str, why: str = "its leaves are being asked") -> None:
+        """Refuses appends to a topic until :meth:`release`."""
+        self.held[name] = AlderError(
+            Reason.UNAVAILABLE,
+            f"the log may be an older copy, so {name} takes records only after it has been "
+            f"compared with all shards; {why}",
+            state=State.UNCONFIRMED,
+        )
+
     def release(self, name: str) -> None:
         """Lets a topic take records."""
         self.gone_back.pop(name, None)

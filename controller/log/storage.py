@@ -111,7 +111,7 @@ class LogStorage:
         next_timestamp_us = _INT64.unpack(stored)[0] if stored is not None else 0
         topics = []
         known = _entries(self._store, _HISTORY)
-        for spec in map(TopicSpec.from_json, _entries(self._store, _TOPIC).values()):
+        for spec in topics_in(self._store):
             bounds, histories = [], []
             for partition in range(spec.partitions):
                 stored = known.get(partition_prefix(spec.key, partition))
@@ -310,6 +310,11 @@ class LogStorage:
             yield first
             begin = first[0] + b"\0"
         yield from self._store.scan(BLOCKS, begin, block_key(topic.key, partition, end))
+
+
+def topics_in(store: Store) -> list[TopicSpec]:
+    """The topics in the store of a log."""
+    return list(map(TopicSpec.from_json, _entries(store, _TOPIC).values()))
 
 
 def producers_in(store: Store) -> dict[bytes, bytes]:

@@ -129,7 +129,10 @@ class Writes:
 
     async def checkpoint(self, target: Path) -> dict[str, list[Bounds]]:
         """Makes a new directory a copy of the log; returns the bounds that its topics have."""
-        await self._disk.write(lambda store: store.checkpoint(target))
+        if self._disk.failure is not None:
+            raise self._disk.failure.with_traceback(None)
+        # As a read, so that a copy that fails does not stop appends.
+        await self._disk.read(lambda store: store.checkpoint(target))
         topics = self._topics.by_name.items()
         return {name: [one.bounds for one in topic.partitions] for name, topic in topics}
 

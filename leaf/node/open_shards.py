@@ -24,6 +24,7 @@ from typing import Protocol
 from alder.catalog.model import Collection, Snapshot
 from alder.catalog.origins import Origins
 from alder.catalog.positions import PositionVector
+from alder.contract.health import State
 from alder.contract.interfaces import MakeDocumentColumns
 from alder.errors import AlderError, Reason
 from alder.runtime.store.failures import store_failure
@@ -236,7 +237,14 @@ class Shards:
         self._open[key] = _OpenShard(shard, path)
 
     async def _check_history(self, path: Path, collection: Collection, error: AlderError) -> None:
-        missing = await self._history.missing(collection)
+        try:
+            missing = await self._history.missing(collection)
+        except AlderError as why:
+            raise AlderError(
+                why.reason,
+                f"{path} is damaged, and is kept until its sources can be asked: {why.message}",
+                state=State.DAMAGED,
+            ) from error
         if missing:
             raise AlderError(
                 Reason.CORRUPT,
@@ -248,7 +256,12 @@ class Shards:
     def _open_shard(self, path: Path, collection: Collection, last: int) -> Shard:
         replica_directory.install_successor(path)
         shard = self._create_shard(path, collection)
-        self._open_in_generation(shard, path, last)
+        try:
+            replica_directory.check_partitions(path, shard.identities, collection)
+            self._open_in_generation(shard, path, last)
+        except AlderError:
+            shard.close()
+            raise
         return shard
 
     def _empty_shard(self, path: Path, collection: Collection, last: int) -> Shard:
@@ -263,19 +276,15 @@ class Shards:
         return self._open_shard(path, collection, last)
 
     def _open_in_generation(self, shard: Shard, path: Path, last: int) -> None:
-        try:
-            if not shard.completeness.open_in(self.generation, last):
-                logger.error(
-                    "%s is not the replica that answered last; it is filled again from its "
-                    "sources, and does not answer until then",
-                    path,
-                )
-            if path in self._reached:
-                shard.completeness.reach_again(self._reached[path])
-                del self._reached[path]
-        except AlderError:
-            shard.close()
-            raise
+        if not shard.completeness.open_in(self.generation, last):
+            logger.error(
+                "%s is not the replica that answered last; it is filled again from its "
+                "sources, and does not answer until then",
+                path,
+            )
+        if path in self._reached:
+            shard.completeness.reach_again(self._reached[path])
+            del self._reached[path]
 
     def _create_shard(self, path: Path, collection: Collection) -> Shard:
         documents = None

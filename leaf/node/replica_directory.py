@@ -7,10 +7,13 @@ catalog that has a place for them. Everything here blocks.
 
 import os
 import shutil
+from collections.abc import Mapping
 from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
+from alder.catalog.model import LOG_SOURCE, Collection
+from alder.catalog.positions import PartitionKey
 from alder.contract.health import State
 from alder.errors import AlderError, Reason
 
@@ -49,6 +52,27 @@ def check_origin(path: Path, origin: int) -> None:
             "the catalog.sqlite back that was in use with it, or delete this directory",
             state=State.FOREIGN,
         )
+
+
+def check_partitions(path: Path, read: Mapping[PartitionKey, str], collection: Collection) -> None:
+    """Raises AlderError(UNAVAILABLE) if the replica has read what the catalog does not know.
+
+    An older copy of the catalog numbers files anew, and positions would then be those of others.
+    """
+    known = {
+        (source.name, one.partition): source.topic_id or one.identity
+        for source in collection.sources
+        for one in source.partitions
+    }
+    for (name, number), identity in read.items():
+        if name != LOG_SOURCE and known.get((name, number)) != identity:
+            raise AlderError(
+                Reason.UNAVAILABLE,
+                f"{path} has read {name}/{number} under a newer catalog, and is kept as it is; put "
+                "that catalog back, restore the leaves from the same backup as the catalog, or "
+                "delete this directory to have it filled again",
+                state=State.FOREIGN,
+            )
 
 
 def _is_rest_of(noted: str, origin: str) -> bool:

@@ -83,6 +83,8 @@ class Shard:
         self._seal: SealPlan | None = None
         self._tail_since_s = clock()
         self._acceptance = recovered.acceptance(collection_id)
+        self.identities: Final = self._acceptance.identities
+        """Of the topics and files that it had read when it was opened."""
         view = recovered.view(self._collection, self._acceptance)
         self._replica = ReplicaState(store, segments, recovered.manifest, view)
         self._writer = StoreWriter(self._replica, recovered.streams, keyed, clock)

@@ -6,6 +6,7 @@ Kafka's leader epochs: shards keep that of their last record, and the log compar
 """
 
 from collections.abc import Callable
+from dataclasses import replace
 from typing import Final
 
 import numpy as np
@@ -75,7 +76,7 @@ class LogSource:
             begin = int(error.metadata.get("begin_offset", -1))
             if error.reason is Reason.OUT_OF_RANGE and begin > offset:
                 is_lost = "lost" in error.metadata
-                return gap(offset, begin, error.message) if is_lost else _truncated(offset, begin)
+                return _lost(offset, begin, error.message) if is_lost else _truncated(offset, begin)
             if state_of(error) == State.WENT_BACK:
                 # Unlike a topic that was replaced, this can be mended: the read is to be repeated.
                 raise AlderError(Reason.CONFLICT, error.message) from error
@@ -140,6 +141,11 @@ def to_batch(offset: int, response: ReadFields, limits: ReadLimits) -> RawBatch:
 
 def _whole(column: pa.ChunkedArray) -> pa.Array:
     return column.chunk(0) if column.num_chunks == 1 else column.combine_chunks()
+
+
+def _lost(offset: int, end: int, reason: str) -> RawBatch:
+    """The entry has the last offset, because the shard that gets it may be past the first."""
+    return replace(gap(end - 1, end, reason), begin=offset)
 
 
 def _truncated(offset: int, begin: int) -> RawBatch:

@@ -113,9 +113,20 @@ def list_backups(store: str, form: str) -> None:
     metavar="POSITIONS",
     help="Leave out the records from these offsets on, such as 'events=log/0:120000'.",
 )
+@click.option(
+    "--as-of-backup",
+    is_flag=True,
+    help="With --only: a leaf answers once it is as far as the backup, not as its sources.",
+)
 @_format_option
 def restore(
-    store: str, data: Path, backup_id: str | None, only: tuple[str, ...], to: str | None, form: str
+    store: str,
+    data: Path,
+    backup_id: str | None,
+    only: tuple[str, ...],
+    to: str | None,
+    as_of_backup: bool,
+    form: str,
 ) -> None:
     """Make a data directory of a backup. Needs no server, and replaces nothing."""
     # Imported here, because it loads the code of the server, which the other commands don't need.
@@ -123,7 +134,9 @@ def restore(
 
     cuts = {} if to is None else vectors_of_text(to)
     progress = _Progress()
-    plan = restoring.restore(BackupStore(store), backup_id, data, only, cuts, progress.tell)
+    plan = restoring.restore(
+        BackupStore(store), backup_id, data, only, cuts, as_of_backup, progress.tell
+    )
     if form == "json":
         print_json(
             {

@@ -26,6 +26,7 @@ from alder.contract.checkpoints import CONTROLLER
 from alder.errors import AlderError, Reason
 from alder.v1 import backup_pb2
 from controller.log import EmbeddedLog, LogSettings
+from controller.log_guard import hold_copy
 from controller.service import Controller
 from controller.settings import ControllerSettings
 
@@ -79,6 +80,7 @@ async def control_plane(
         )
     controller = Controller(catalog, log, time.monotonic, settings)
     await start(stack, controller.start, controller.close)
+    hold_copy(log, controller.snapshot)
     return controller, log
 
 

@@ -1,13 +1,15 @@
 """Cuts the end off a log, for a restore to a position."""
 
+import shutil
 from collections.abc import Mapping
 from contextlib import closing
 from pathlib import Path
 
 from alder.errors import AlderError, Reason
+from alder.runtime.store.rocksdb import Store
 from controller.log.block import partition_prefix
 from controller.log.producers import Producer
-from controller.log.storage import LogStorage
+from controller.log.storage import FAMILIES, LogStorage
 
 
 def cut(log_directory: Path, topic: str, ends: Mapping[int, int]) -> None:
@@ -30,6 +32,20 @@ def cut(log_directory: Path, topic: str, ends: Mapping[int, int]) -> None:
             history = {partition_prefix(spec.key, number): histories[number].before(end)}
             storage.write((), history, {})
         forget_producers_ahead(storage)
+    _rewrite(log_directory)
+
+
+def _rewrite(path: Path) -> None:
+    """Deleted blocks stay in blob files, where a later repair would find them again."""
+    new = path.with_name(f"{path.name}.new")
+    with closing(Store(path, FAMILIES)) as source, closing(Store(new, FAMILIES)) as target:
+        for family in FAMILIES:
+            for key, value in source.scan(family):
+                batch = target.batch()
+                batch.put(family, key, value)
+                target.write_unlogged(batch)
+    shutil.rmtree(path)
+    new.rename(path)
 
 
 def forget_producers_ahead(storage: LogStorage) -> None:

@@ -1,8 +1,8 @@
 """Makes a sound log of all that can be read of a damaged one, which is left as it is.
 
 Each block has a checksum over its topic, partition, offset and records. So whatever RocksDB gives
-up can be trusted block by block, and large blocks are found even without RocksDB. The catalog says
-which topics there are. Offsets between the blocks that are found are noted as lost.
+up can be trusted block by block, and large blocks are found even without RocksDB. Offsets
+between the blocks that are found are noted as lost.
 """
 
 import mmap
@@ -19,7 +19,7 @@ from alder.runtime.store.salvage import readable_copies, unless_damaged
 from controller.log.block import Block, block_key, decode, encode, partition_prefix
 from controller.log.history import Bounds, History
 from controller.log.offline.rewriting import forget_producers_ahead
-from controller.log.storage import BLOCKS, FAMILIES, LogStorage, producers_in
+from controller.log.storage import BLOCKS, FAMILIES, LogStorage, producers_in, topics_in
 from controller.log.topics import TopicSpec
 
 _OFFSET_MAX: Final = 1 << 48
@@ -55,7 +55,12 @@ def salvage(
     """Writes a new log, and tells of each partition. Raises AlderError(UNAVAILABLE), OSError."""
     blobs = _blobs(damaged)
     with readable_copies(damaged, FAMILIES) as stores, closing(LogStorage(target)) as log:
-        for spec in topics:
+        by_name = {spec.name: spec for spec in topics}
+        for store in stores:
+            with unless_damaged():
+                # The catalog may be an older one.
+                by_name = {spec.name: spec for spec in topics_in(store)} | by_name
+        for spec in by_name.values():
             log.put_topic(spec)
             for number in range(spec.partitions):
                 large = deque(sorted(blobs.get(partition_prefix(spec.key, number), ())))

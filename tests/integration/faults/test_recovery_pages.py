@@ -75,6 +75,18 @@ def test_lost_leaf(shell: Terminal) -> None:
         assert numbers(shell) == [1, 2, 3, 4, 5]
 
 
+def test_lost_leaf_whose_file_is_gone(shell: Terminal, tmp_path: Path) -> None:
+    (tmp_path / "old.jsonl").write_text('{"n": 6}\n')
+    shell.run(SERVE)
+    with shell.connect() as connection:
+        connection.change_sources("events", add_urls=[f"file://{tmp_path}/*.jsonl"])
+    eventually(lambda: 6 in numbers(shell), "the row of the file")
+    shell.run("alder backup create backups && rm old.jsonl")
+    for command in commands("docs/recovery/lost-leaf.md", "Start it from a backup")[:-1]:
+        shell.run(command.replace("--only", "--as-of-backup --only"))
+    assert numbers(shell) == [1, 2, 3, 4, 5, 6]
+
+
 def test_lost_log(shell: Terminal) -> None:
     page = "docs/recovery/lost-log.md"
     shell.run("rm -r alder-data/log")

@@ -16,6 +16,7 @@ from alder.errors import Reason
 from alder.v1 import log_pb2
 from controller.log import EmbeddedLog
 from controller.log.history import Bounds, History, next_generation
+from controller.log.offline.rewriting import cut
 from controller.log.offline.salvage import salvage
 from tailer.sources.log import LogSource
 from tailer.sources.model import ReadLimits
@@ -171,3 +172,16 @@ def test_a_shard_that_lacks_lost_records_gets_an_entry_in_quarantine(tmp_path: P
         assert "has lost offsets 1 to 4" in gap.quarantined[0].reason
 
     use(tmp_path, scenario)
+
+
+def test_a_repair_needs_no_catalog_and_brings_back_nothing_that_was_cut(tmp_path: Path) -> None:
+    async def fill(log: EmbeddedLog) -> None:
+        await create(log)
+        for seed in range(3):
+            await append(log, message(random.Random(seed).randbytes(5_000).hex()))
+
+    use(tmp_path, fill)
+    cut(tmp_path / "log", "t", {0: 1})
+    found = []
+    salvage(tmp_path / "log", tmp_path / "new", [], found.append)
+    assert found == [("t", 0, 1, ())]
