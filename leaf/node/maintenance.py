@@ -244,7 +244,8 @@ class Maintenance:
     async def _reopen(self) -> None:
         """Opens what could not be opened, and again what can't be written any more.
 
-        RocksDB refuses all writes after one that failed, until it is opened again.
+        RocksDB refuses all writes after one that failed, until it is opened again. A leaf that
+        stops waits for an opening, or the store would never be closed.
         """
         await self.measure_free_disk()
         if self._disk_problem:
@@ -252,9 +253,9 @@ class Maintenance:
         for key, shard in self._shards.all().items():
             if shard.needs_reopening:
                 logger.info("opening shard %s again, because it can't be written", key)
-                await self._shards.reopen(key)
+                await asyncio.shield(self._shards.reopen(key))
                 self._merge_from_s.pop(key, None)
-        await self._shards.open_missing()
+        await asyncio.shield(self._shards.open_missing())
         self._changed()
 
     async def _seal(self, key: ShardKey) -> None:

@@ -225,7 +225,7 @@ def test_a_file_that_is_gone_has_no_bytes(tmp_path: Path) -> None:
 def test_a_family_that_is_hardly_written_does_not_keep_the_log_of_the_others(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("alder.runtime.store.rocksdb._WAL_BYTES_MAX", 1 << 20)
+    monkeypatch.setattr("alder.runtime.store.options._WAL_BYTES_MAX", 1 << 20)
     families = {name: FamilyOptions(write_buffer_bytes=256 << 10) for name in ("busy", "quiet")}
     store = Store(tmp_path / "s", families)
     put(store, "quiet", {b"k": b"v"})
