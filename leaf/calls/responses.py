@@ -57,6 +57,8 @@ def positions_response(
     shards: Mapping[ShardKey, ServedShard], request: leaf_pb2.PositionsRequest, reached: bool
 ) -> leaf_pb2.PositionsResponse:
     """Where shards of one collection stand, with its schema unless the caller needs none."""
+    # Before the views: a shard that catches up in between would pass for complete with too little.
+    missing = {key: shard.missing for key, shard in shards.items()}
     views = {key: shard.view for key, shard in sorted(shards.items())}
     version = sum(view.schema.version for view in views.values())
     schema = common_pb2.Schema(version=version)
@@ -70,7 +72,7 @@ def positions_response(
                 positions=view.positions.to_proto(),
                 rows_stored=view.rows_stored,
                 opening=shards[key].opening,
-                incomplete=shards[key].missing,
+                incomplete=missing[key],
                 leader_epochs=[
                     leaf_pb2.LeaderEpoch(source=source, partition=number, leader_epoch=epoch)
                     for (source, number), epoch in view.leader_epochs.items()

@@ -40,15 +40,17 @@ class Completeness:
     @property
     def missing(self) -> str:
         """Why the replica does not answer, as a part of a sentence; empty if it does."""
+        # Before the target, which another thread sets first and then clears this.
+        since = self.refill_since
         here = self._replica.view.positions
         behind = [one for one in self._rebuild_to.offsets.items() if here[one[0]] < one[1]]
-        if self.refill_since is None and not behind:
+        if since is None and not behind:
             return ""
         what = (
             "was damaged, or its disk emptied or put back to an older copy, and is being built "
             "again from its sources"
         )
-        if self.refill_since is not None:
+        if since is not None:
             return f"{what}; {self.refill_problem or 'it is being asked how far they go'}"
         key, offset = behind[0]
         return (
