@@ -31,6 +31,18 @@ def server_option(function: Function) -> Function:
     )(function)
 
 
+def format_option(function: Function) -> Function:
+    """Adds ``--format table|json`` as the parameter ``form``."""
+    return click.option(
+        "--format",
+        "form",
+        type=click.Choice(["table", "json"]),
+        default="table",
+        show_default=True,
+        help="How to print.",
+    )(function)
+
+
 def metrics_port_option(function: Function) -> Function:
     """Adds ``--metrics-port``; the command gets it as ``metrics_port`` (None: not given)."""
     return click.option(

@@ -17,7 +17,7 @@ from alder.catalog.model import Snapshot
 from alder.catalog.positions import PositionVector, vectors_of_text, vectors_text
 from alder.cli.connecting import wait_until_heard
 from alder.cli.errors import CommandError
-from alder.cli.options import plain, print_json, print_table, server_option
+from alder.cli.options import format_option, plain, print_json, print_table, server_option
 from alder.errors import AlderError, Reason
 from alder.rpc.clients import catalog_client, checkpoint_client, open_channel
 from alder.v1 import catalog_pb2
@@ -25,15 +25,6 @@ from alder.v1.backup_pb2 import BackupManifest
 
 ASK_S_MAX: Final = 60.0
 PROGRESS_S: Final = 2.0
-
-_format_option = click.option(
-    "--format",
-    "form",
-    type=click.Choice(["table", "json"]),
-    default="table",
-    show_default=True,
-    help="How to print.",
-)
 
 
 @click.group()
@@ -47,7 +38,7 @@ def backup() -> None:
 
 @backup.command()
 @click.argument("store")
-@_format_option
+@format_option
 @server_option
 def create(store: str, form: str, server: str | None) -> None:
     """Back up a running server: log, catalog and all shards.
@@ -69,7 +60,7 @@ def create(store: str, form: str, server: str | None) -> None:
 
 @backup.command("list")
 @click.argument("store")
-@_format_option
+@format_option
 def list_backups(store: str, form: str) -> None:
     """Show the backups in STORE, the oldest first. Fails after that if one is not whole."""
     whole, problems = _read_all(BackupStore(store))
@@ -118,7 +109,7 @@ def list_backups(store: str, form: str) -> None:
     is_flag=True,
     help="With --only: a leaf answers once it is as far as the backup, not as its sources.",
 )
-@_format_option
+@format_option
 def restore(
     store: str,
     data: Path,

@@ -7,17 +7,15 @@ from alder.catalog.model import DEBEZIUM, RULES_NEWEST, Collection, CollectionSe
 from alder.catalog.periods import parse_period, period_text
 from alder.cli.connecting import connect
 from alder.cli.new_sources import checked_url, warn_of_missing_topics
-from alder.cli.options import plain, print_json, print_table, server_option, text_or_file
-from alder.errors import AlderError
-
-FORMAT = click.option(
-    "--format",
-    "form",
-    type=click.Choice(["table", "json"]),
-    default="table",
-    show_default=True,
-    help="How to print.",
+from alder.cli.options import (
+    format_option,
+    plain,
+    print_json,
+    print_table,
+    server_option,
+    text_or_file,
 )
+from alder.errors import AlderError
 
 
 def _period(context: click.Context, parameter: click.Parameter, value: str | None) -> int:
@@ -158,7 +156,7 @@ def create(
 
 
 @collection.command("list")
-@FORMAT
+@format_option
 @server_option
 def list_(form: str, server: str | None) -> None:
     """List all collections."""
@@ -185,7 +183,7 @@ def list_(form: str, server: str | None) -> None:
 
 @collection.command()
 @click.argument("name")
-@FORMAT
+@format_option
 @server_option
 def show(name: str, form: str, server: str | None) -> None:
     """Show the collection NAME and its columns."""

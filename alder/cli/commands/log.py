@@ -12,7 +12,7 @@ import click
 from alder.cli.commands.rebuild import finish_rebuild
 from alder.cli.connecting import connect
 from alder.cli.errors import CommandError
-from alder.cli.options import print_json, print_table, server_option
+from alder.cli.options import format_option, print_json, print_table, server_option
 from alder.client.channel import Channel, resolve_target
 from alder.contract.health import LOG_PART, State, problem_of, state_of
 from alder.errors import AlderError
@@ -32,14 +32,7 @@ def log() -> None:
 
 @log.command()
 @click.argument("names", nargs=-1, metavar="[NAME]...")
-@click.option(
-    "--format",
-    "form",
-    type=click.Choice(["table", "json"]),
-    default="table",
-    show_default=True,
-    help="How to print.",
-)
+@format_option
 @server_option
 def status(names: tuple[str, ...], form: str, server: str | None) -> None:
     """Show identity, generation, offsets and losses of the log of each collection."""

@@ -6,7 +6,7 @@ from typing import Final
 
 import click
 
-from alder.cli.options import plain, print_json, print_table
+from alder.cli.options import format_option, plain, print_json, print_table
 from leaf.verify.inspect_replica import ShardSummary, inspect_store
 
 EPOCH: Final = datetime(1970, 1, 1)
@@ -19,14 +19,7 @@ def shard() -> None:
 
 @shard.command()
 @click.argument("directory", type=click.Path(path_type=Path))
-@click.option(
-    "--format",
-    "form",
-    type=click.Choice(["table", "json"]),
-    default="table",
-    show_default=True,
-    help="How to print.",
-)
+@format_option
 def inspect(directory: Path, form: str) -> None:
     """Show keys, sizes, segments and fields of the replica in DIRECTORY.
 

@@ -11,7 +11,7 @@ import click
 
 from alder.catalog.positions import PositionVector
 from alder.cli.connecting import wait_until_heard
-from alder.cli.options import plain, print_json, print_table, server_option
+from alder.cli.options import format_option, plain, print_json, print_table, server_option
 from alder.cli.proof.coverage import OFFSETS_FULL_MAX, Wanted
 from alder.cli.proof.model import EXIT_EQUAL, Finding, Report, ShardProof
 from alder.cli.proof.run import ProofSettings, prove
@@ -91,14 +91,7 @@ def _positions(
     type=click.Path(exists=True, dir_okay=False),
     help="The logins of brokers, the file that kafka.config_file names for tailers.",
 )
-@click.option(
-    "--format",
-    "form",
-    type=click.Choice(["table", "json"]),
-    default="table",
-    show_default=True,
-    help="How to print.",
-)
+@format_option
 @server_option
 @click.pass_context
 def verify(
