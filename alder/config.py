@@ -88,6 +88,7 @@ class NodeConfig:
     - ``data``: the directory for the data of a leaf or the controller.
     - ``metrics_port``: the port for Prometheus; 0 for none.
     - ``settings``: the settings of this kind of node.
+    - ``zone``: nodes of one zone may fail together, so replicas are kept apart.
     """
 
     node_id: str
@@ -97,6 +98,7 @@ class NodeConfig:
     data: str = ""
     metrics_port: int = 0
     settings: Mapping[str, object] = field(default_factory=dict)
+    zone: str = ""
 
     def __post_init__(self) -> None:
         check_listen(self.listen)

@@ -1,11 +1,12 @@
 """The changes that a commit to the catalog can have, and the state after them. Without I/O."""
 
-from collections.abc import Callable, Sequence
-from dataclasses import dataclass, replace
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass, field, replace
 
 from alder.catalog.definitions import Definition
 from alder.catalog.model import Collection, Node, Snapshot
-from alder.v1 import catalog_pb2
+from alder.cluster.jobs import Job
+from alder.v1 import catalog_pb2, cluster_pb2
 
 
 @dataclass(frozen=True, slots=True)
@@ -30,6 +31,34 @@ class PutNode:
 
 
 @dataclass(frozen=True, slots=True)
+class RemoveNode:
+    """Removes a node."""
+
+    node_id: str
+
+
+@dataclass(frozen=True, slots=True)
+class PutJob:
+    """Adds a job, or replaces the one with the same id."""
+
+    job: Job
+
+
+@dataclass(frozen=True, slots=True)
+class RemoveJob:
+    """Removes a job."""
+
+    job_id: int
+
+
+@dataclass(frozen=True, slots=True)
+class PutAutoBalance:
+    """Sets what the controller balances by itself."""
+
+    auto_balance: cluster_pb2.AutoBalance
+
+
+@dataclass(frozen=True, slots=True)
 class PutDefinition:
     """Adds a view or saved query, or replaces the one with the same name."""
 
@@ -50,15 +79,28 @@ class NewOrigin:
     origin: int
 
 
-Change = PutCollection | RemoveCollection | PutNode | PutDefinition | RemoveDefinition | NewOrigin
+Change = (
+    PutCollection
+    | RemoveCollection
+    | PutNode
+    | RemoveNode
+    | PutJob
+    | RemoveJob
+    | PutAutoBalance
+    | PutDefinition
+    | RemoveDefinition
+    | NewOrigin
+)
 
 
 @dataclass(frozen=True, slots=True)
 class CatalogState:
-    """A snapshot, and the id that the next collection gets."""
+    """A snapshot, and what only controllers need to know."""
 
     snapshot: Snapshot
     next_collection_id: int = 1
+    jobs: Mapping[int, Job] = field(default_factory=dict)
+    auto_balance: cluster_pb2.AutoBalance = field(default_factory=cluster_pb2.AutoBalance)
 
     def applied(self, changes: Sequence[Change]) -> "CatalogState":
         """The state after one commit of these changes; its revision is one higher."""
@@ -67,6 +109,7 @@ class CatalogState:
         definitions = dict(self.snapshot.definitions)
         next_collection_id = self.next_collection_id
         origins = self.snapshot.origins
+        jobs, auto_balance = dict(self.jobs), self.auto_balance
         for change in changes:
             match change:
                 case PutCollection(collection):
@@ -76,6 +119,14 @@ class CatalogState:
                     collections.pop(name, None)
                 case PutNode(node):
                     nodes[node.node_id] = node
+                case RemoveNode(node_id):
+                    nodes.pop(node_id, None)
+                case PutJob(job):
+                    jobs[job.job_id] = job
+                case RemoveJob(job_id):
+                    jobs.pop(job_id, None)
+                case PutAutoBalance():
+                    auto_balance = change.auto_balance
                 case PutDefinition(definition):
                     definitions[definition.name] = definition
                 case RemoveDefinition(name):
@@ -88,7 +139,8 @@ class CatalogState:
         assignment = self.snapshot.assignment
         if _tailers(snapshot) != _tailers(self.snapshot):
             assignment = max(assignment + 1, snapshot.revision)
-        return CatalogState(replace(snapshot, assignment=assignment), next_collection_id)
+        snapshot = replace(snapshot, assignment=assignment)
+        return CatalogState(snapshot, next_collection_id, jobs, auto_balance)
 
     def with_liveness(self, live: Callable[[str], bool]) -> "CatalogState":
         """The loaded state, in which a node is live if ``live`` says so for its id.

@@ -1,4 +1,4 @@
-"""The catalog on disk: SQLite, one row per collection, definition and node, one revision for all.
+"""The catalog on disk: SQLite, one row per collection, definition, node and job; one revision.
 
 A commit is one transaction. It succeeds only if the store still has the revision that the changes
 were made for, so if two writers begin with the same revision, the second one has to try again. The
@@ -22,22 +22,28 @@ from google.protobuf.message import DecodeError
 from alder.catalog.definitions import Definition
 from alder.catalog.model import Collection, Node, Snapshot
 from alder.catalog.origins import Origins
+from alder.cluster.jobs import Job
 from alder.errors import AlderError, Reason
 from alder.runtime.store.failures import gone
-from alder.v1 import catalog_pb2
+from alder.v1 import catalog_pb2, cluster_pb2
 from controller.changes import (
     CatalogState,
     Change,
     NewOrigin,
+    PutAutoBalance,
     PutCollection,
     PutDefinition,
+    PutJob,
     PutNode,
     RemoveCollection,
     RemoveDefinition,
+    RemoveJob,
+    RemoveNode,
 )
 
-CATALOG_FORMAT: Final = 2
-"""SQLite's ``user_version``. The first format has 0 there; opening gives it a checksum."""
+CATALOG_FORMAT: Final = 3
+"""SQLite's ``user_version``. Opening adds what earlier formats lack: the first, which has 0 there,
+a checksum; the second the tables of jobs."""
 FIRST_REVISION: Final = 1
 """Not 0, because a new watcher asks for snapshots newer than revision 0."""
 _HEADER_BYTES: Final = 100
@@ -53,6 +59,10 @@ CREATE TABLE IF NOT EXISTS catalog (
 CREATE TABLE IF NOT EXISTS collections (name TEXT PRIMARY KEY, message BLOB NOT NULL) STRICT;
 CREATE TABLE IF NOT EXISTS nodes (node_id TEXT PRIMARY KEY, message BLOB NOT NULL) STRICT;
 CREATE TABLE IF NOT EXISTS definitions (name TEXT PRIMARY KEY, message BLOB NOT NULL) STRICT;
+CREATE TABLE IF NOT EXISTS jobs (job_id INTEGER PRIMARY KEY, message BLOB NOT NULL) STRICT;
+CREATE TABLE IF NOT EXISTS auto_balance (
+    one INTEGER PRIMARY KEY CHECK (one = 1), message BLOB NOT NULL
+) STRICT;
 CREATE TABLE IF NOT EXISTS origins (
     first_collection_id INTEGER PRIMARY KEY, origin INTEGER NOT NULL
 ) STRICT;
@@ -67,6 +77,8 @@ _KEYS: Final = {
     "collections": "name",
     "nodes": "node_id",
     "definitions": "name",
+    "jobs": "job_id",
+    "auto_balance": "one",
     "origins": "first_collection_id",
 }
 """The tables that the checksum covers, with their first column."""
@@ -125,8 +137,15 @@ class CatalogStore:
                 )
             }
             origins = Origins(dict(self._connection.execute("SELECT * FROM origins")))
+            jobs = {
+                job_id: Job.from_proto(cluster_pb2.Job.FromString(message))
+                for job_id, message in self._connection.execute("SELECT * FROM jobs ORDER BY 1")
+            }
+            auto_balance = cluster_pb2.AutoBalance()
+            for (message,) in self._connection.execute("SELECT message FROM auto_balance"):
+                auto_balance.ParseFromString(message)
         snapshot = Snapshot(revision, collections, nodes, definitions, origins=origins)
-        return CatalogState(snapshot, next_collection_id)
+        return CatalogState(snapshot, next_collection_id, jobs, auto_balance)
 
     def commit(self, expected: CatalogState, changes: Sequence[Change]) -> CatalogState:
         """Applies changes to the state ``expected``, and returns the new state once it is on disk.
@@ -169,7 +188,7 @@ class CatalogStore:
     def _prepare(self) -> None:
         execute = self._connection.execute
         (version,) = execute("PRAGMA user_version").fetchone()
-        if version not in (0, CATALOG_FORMAT):
+        if version not in (0, 2, CATALOG_FORMAT):
             raise AlderError(
                 Reason.UNSUPPORTED,
                 f"{self._path} is stored in format {version}, this program knows formats up to "
@@ -177,12 +196,13 @@ class CatalogStore:
             )
         execute("PRAGMA journal_mode = PERSIST")
         execute("PRAGMA synchronous = FULL")
-        if not version:
+        if version < CATALOG_FORMAT:
             self._connection.executescript(_SCHEMA)
         with self._transaction("IMMEDIATE"):
             # An earlier release commits without the checksum.
             if not version or self._stored_checksum()[0] < self._numbers()[0]:
                 self._put_checksum(self._checksum())
+            if version < CATALOG_FORMAT:
                 execute(f"PRAGMA user_version = {CATALOG_FORMAT}")
 
     def _check_sound(self) -> None:
@@ -276,6 +296,14 @@ def _rows(change: Change, following: CatalogState) -> list[tuple[str, str | int,
         case PutNode(node):
             known = replace(node, live=False).to_proto()
             return [("nodes", node.node_id, (known.SerializeToString(),))]
+        case RemoveNode(node_id):
+            return [("nodes", node_id, None)]
+        case PutJob(job):
+            return [("jobs", job.job_id, (job.to_proto().SerializeToString(),))]
+        case RemoveJob(job_id):
+            return [("jobs", job_id, None)]
+        case PutAutoBalance(auto_balance):
+            return [("auto_balance", 1, (auto_balance.SerializeToString(),))]
         case PutDefinition(definition):
             return [("definitions", definition.name, (definition.to_proto().SerializeToString(),))]
         case RemoveDefinition(name):

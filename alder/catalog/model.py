@@ -14,6 +14,8 @@ from typing import Final
 from alder.catalog.definitions import Definition
 from alder.catalog.index_settings import IndexSetting
 from alder.catalog.origins import Origins
+from alder.catalog.shards import Replica, ReplicaState
+from alder.catalog.shards import Shard as Shard
 from alder.catalog.sources import Source
 from alder.errors import AlderError, Reason
 from alder.v1 import catalog_pb2
@@ -22,6 +24,8 @@ LOG_SOURCE: Final = "log"
 DEBEZIUM: Final = "debezium"
 RULES_NEWEST: Final = 2
 """The rules that new collections get, see :attr:`Collection.rules`."""
+PROTOCOL: Final = 1
+"""The version of the calls between nodes. Nodes of version 0 know of no replicas."""
 _DEBEZIUM_DELETED: Final = "__deleted"
 """The flag in rows that a connector took out of Debezium's envelopes itself."""
 _NEXT: Final = "#next"
@@ -31,16 +35,6 @@ _NAME = re.compile(r"[A-Za-z_][A-Za-z0-9_]{0,62}\Z")
 def next_name(name: str) -> str:
     """The name of the new copy of a collection during a rebuild. No user can choose this name."""
     return name + _NEXT
-
-
-@dataclass(frozen=True, slots=True)
-class Shard:
-    """Slots ``[slot_begin, slot_end)`` of a collection, served by a leaf."""
-
-    shard: int
-    slot_begin: int
-    slot_end: int
-    leaf: str
 
 
 @dataclass(frozen=True, slots=True)
@@ -121,6 +115,9 @@ class Collection:
     ``rules`` is the version of the rules that decide where a document lives: how its key, event
     time and the rest are read. A collection keeps them, because a document that comes again has to
     get the same key; only a rebuild moves it to the newest.
+
+    ``replicas``: how many each shard is to have. ``in_transit``: replicas that do not serve yet, or
+    not any more. ``next_shard``: no split or merge gives a shard a lower number.
     """
 
     name: str
@@ -134,6 +131,9 @@ class Collection:
     settings: CollectionSettings = CollectionSettings()
     topic: str = ""
     rules: int = 0
+    replicas: int = 1
+    in_transit: tuple[Replica, ...] = ()
+    next_shard: int = 0
 
     @classmethod
     def from_proto(cls, message: catalog_pb2.Collection) -> "Collection":
@@ -145,14 +145,14 @@ class Collection:
             time_path=message.time_path,
             shard_by_path=message.shard_by_path,
             sources=tuple(Source.from_proto(source) for source in message.sources),
-            shards=tuple(
-                Shard(entry.shard, entry.slot_begin, entry.slot_end, entry.leaf)
-                for entry in message.shards
-            ),
+            shards=tuple(map(Shard.from_proto, message.shards)),
             epoch=message.epoch,
             settings=CollectionSettings.from_proto(message.settings),
             topic=message.topic,
             rules=message.rules,
+            replicas=message.replicas or 1,
+            in_transit=tuple(map(Replica.from_proto, message.in_transit)),
+            next_shard=message.next_shard,
         )
 
     def to_proto(self) -> catalog_pb2.Collection:
@@ -164,19 +164,14 @@ class Collection:
             time_path=self.time_path,
             shard_by_path=self.shard_by_path,
             sources=[source.to_proto() for source in self.sources],
-            shards=[
-                catalog_pb2.Shard(
-                    shard=entry.shard,
-                    slot_begin=entry.slot_begin,
-                    slot_end=entry.slot_end,
-                    leaf=entry.leaf,
-                )
-                for entry in self.shards
-            ],
+            shards=[shard.to_proto() for shard in self.shards],
             epoch=self.epoch,
             settings=self.settings.to_proto(),
             topic=self.topic,
             rules=self.rules,
+            replicas=self.replicas,
+            in_transit=[one.to_proto() for one in self.in_transit],
+            next_shard=self.next_shard,
         )
 
     @property
@@ -211,15 +206,22 @@ class Collection:
         """The shard numbers that each leaf serves."""
         by_leaf: dict[str, list[int]] = {}
         for entry in self.shards:
-            by_leaf.setdefault(entry.leaf, []).append(entry.shard)
+            for leaf in entry.leaves:
+                by_leaf.setdefault(leaf, []).append(entry.shard)
         return by_leaf
+
+    def fed_replicas(self) -> tuple[Replica, ...]:
+        """All replicas but the dropped ones: leaves keep them open, and tailers feed them."""
+        serving = (one for shard in self.shards for one in shard.replicas)
+        return *serving, *(one for one in self.in_transit if one.state is not ReplicaState.DROPPED)
 
 
 @dataclass(frozen=True, slots=True)
 class Node:
     """A node of the cluster. The address is empty if it runs in the controller's own process.
 
-    ``generation`` grows each time a leaf starts; 0 if it is unknown.
+    ``generation`` grows each time a leaf starts; 0 if it is unknown. Nodes of one ``zone`` may fail
+    together. A ``drained`` leaf takes no replicas.
     """
 
     node_id: str
@@ -227,11 +229,23 @@ class Node:
     address: str
     live: bool = True
     generation: int = 0
+    zone: str = ""
+    drained: bool = False
+    protocol: int = PROTOCOL
 
     @classmethod
     def from_proto(cls, message: catalog_pb2.Node) -> "Node":
         """The node in a snapshot or a heartbeat."""
-        return cls(message.node_id, message.role, message.address, message.live, message.generation)
+        return cls(
+            message.node_id,
+            message.role,
+            message.address,
+            message.live,
+            message.generation,
+            message.zone,
+            message.drained,
+            message.protocol,
+        )
 
     def to_proto(self) -> catalog_pb2.Node:
         """The node as a protobuf message."""
@@ -241,6 +255,9 @@ class Node:
             address=self.address,
             live=self.live,
             generation=self.generation,
+            zone=self.zone,
+            drained=self.drained,
+            protocol=self.protocol,
         )
 
 

@@ -1,1 +1,1 @@
-"""Who belongs to a cluster, and who owns which partition."""
+"""Who belongs to a cluster, who owns which partition, and the jobs that move replicas."""

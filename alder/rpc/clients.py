@@ -15,6 +15,7 @@ import grpc.aio
 from google.protobuf.descriptor import ServiceDescriptor
 
 from alder.contract.checkpoints import CheckpointClient
+from alder.contract.cluster import ClusterClient
 from alder.contract.fragment_answer import FragmentAnswer, Take, joined
 from alder.contract.interfaces import (
     CatalogClient,
@@ -27,11 +28,21 @@ from alder.contract.interfaces import (
 from alder.contract.push import serialized
 from alder.errors import DETAILS_KEY, AlderError, Reason, Unreachable, from_rpc_error
 from alder.rpc.methods import CHANNEL_OPTIONS, methods
-from alder.v1 import backup_pb2, catalog_pb2, leaf_pb2, log_pb2, proof_pb2, query_pb2, tailer_pb2
+from alder.v1 import (
+    backup_pb2,
+    catalog_pb2,
+    cluster_pb2,
+    leaf_pb2,
+    log_pb2,
+    proof_pb2,
+    query_pb2,
+    tailer_pb2,
+)
 
 Calls = dict[str, Callable[..., Any]]
 _PEERS: Final = {
     "Catalog": "the controller",
+    "Cluster": "the controller",
     "Log": "the controller",
     "Leaf": "the leaf",
     "Tailer": "the tailer",
@@ -53,6 +64,12 @@ def catalog_client(channel: grpc.aio.Channel) -> CatalogClient:
     """The controller at the other end."""
     calls = _calls(channel, catalog_pb2.DESCRIPTOR.services_by_name["Catalog"])
     return cast(CatalogClient, SimpleNamespace(**calls))
+
+
+def cluster_client(channel: grpc.aio.Channel) -> ClusterClient:
+    """The placement of replicas, by the controller at the other end."""
+    calls = _calls(channel, cluster_pb2.DESCRIPTOR.services_by_name["Cluster"])
+    return cast(ClusterClient, SimpleNamespace(**calls))
 
 
 def log_client(channel: grpc.aio.Channel) -> LogClient:

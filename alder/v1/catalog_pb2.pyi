@@ -14,6 +14,13 @@ class NodeRole(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     NODE_ROLE_TAILER: _ClassVar[NodeRole]
     NODE_ROLE_AGGREGATOR: _ClassVar[NodeRole]
 
+class ReplicaState(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
+    __slots__ = ()
+    REPLICA_STATE_SERVING: _ClassVar[ReplicaState]
+    REPLICA_STATE_JOINING: _ClassVar[ReplicaState]
+    REPLICA_STATE_DRAINING: _ClassVar[ReplicaState]
+    REPLICA_STATE_DROPPED: _ClassVar[ReplicaState]
+
 class DefinitionKind(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     __slots__ = ()
     DEFINITION_KIND_UNSPECIFIED: _ClassVar[DefinitionKind]
@@ -30,6 +37,10 @@ NODE_ROLE_UNSPECIFIED: NodeRole
 NODE_ROLE_LEAF: NodeRole
 NODE_ROLE_TAILER: NodeRole
 NODE_ROLE_AGGREGATOR: NodeRole
+REPLICA_STATE_SERVING: ReplicaState
+REPLICA_STATE_JOINING: ReplicaState
+REPLICA_STATE_DRAINING: ReplicaState
+REPLICA_STATE_DROPPED: ReplicaState
 DEFINITION_KIND_UNSPECIFIED: DefinitionKind
 DEFINITION_KIND_VIEW: DefinitionKind
 DEFINITION_KIND_QUERY: DefinitionKind
@@ -39,18 +50,24 @@ REBUILD_STEP_FINISH: RebuildStep
 REBUILD_STEP_ABORT: RebuildStep
 
 class Node(_message.Message):
-    __slots__ = ("node_id", "role", "address", "live", "generation")
+    __slots__ = ("node_id", "role", "address", "live", "generation", "zone", "drained", "protocol")
     NODE_ID_FIELD_NUMBER: _ClassVar[int]
     ROLE_FIELD_NUMBER: _ClassVar[int]
     ADDRESS_FIELD_NUMBER: _ClassVar[int]
     LIVE_FIELD_NUMBER: _ClassVar[int]
     GENERATION_FIELD_NUMBER: _ClassVar[int]
+    ZONE_FIELD_NUMBER: _ClassVar[int]
+    DRAINED_FIELD_NUMBER: _ClassVar[int]
+    PROTOCOL_FIELD_NUMBER: _ClassVar[int]
     node_id: str
     role: NodeRole
     address: str
     live: bool
     generation: int
-    def __init__(self, node_id: _Optional[str] = ..., role: _Optional[_Union[NodeRole, str]] = ..., address: _Optional[str] = ..., live: _Optional[bool] = ..., generation: _Optional[int] = ...) -> None: ...
+    zone: str
+    drained: bool
+    protocol: int
+    def __init__(self, node_id: _Optional[str] = ..., role: _Optional[_Union[NodeRole, str]] = ..., address: _Optional[str] = ..., live: _Optional[bool] = ..., generation: _Optional[int] = ..., zone: _Optional[str] = ..., drained: _Optional[bool] = ..., protocol: _Optional[int] = ...) -> None: ...
 
 class SourcePartition(_message.Message):
     __slots__ = ("partition", "name", "identity", "begin_offset", "skipped", "rules")
@@ -97,16 +114,32 @@ class Source(_message.Message):
     def __init__(self, name: _Optional[str] = ..., url: _Optional[str] = ..., topic_id: _Optional[str] = ..., partitions: _Optional[_Iterable[_Union[SourcePartition, _Mapping]]] = ..., paused: _Optional[bool] = ..., added_us: _Optional[int] = ..., listed: _Optional[bool] = ..., found_by: _Optional[str] = ...) -> None: ...
 
 class Shard(_message.Message):
-    __slots__ = ("shard", "slot_begin", "slot_end", "leaf")
+    __slots__ = ("shard", "slot_begin", "slot_end", "leaf", "other_leaves")
     SHARD_FIELD_NUMBER: _ClassVar[int]
     SLOT_BEGIN_FIELD_NUMBER: _ClassVar[int]
     SLOT_END_FIELD_NUMBER: _ClassVar[int]
     LEAF_FIELD_NUMBER: _ClassVar[int]
+    OTHER_LEAVES_FIELD_NUMBER: _ClassVar[int]
     shard: int
     slot_begin: int
     slot_end: int
     leaf: str
-    def __init__(self, shard: _Optional[int] = ..., slot_begin: _Optional[int] = ..., slot_end: _Optional[int] = ..., leaf: _Optional[str] = ...) -> None: ...
+    other_leaves: _containers.RepeatedScalarFieldContainer[str]
+    def __init__(self, shard: _Optional[int] = ..., slot_begin: _Optional[int] = ..., slot_end: _Optional[int] = ..., leaf: _Optional[str] = ..., other_leaves: _Optional[_Iterable[str]] = ...) -> None: ...
+
+class Replica(_message.Message):
+    __slots__ = ("shard", "slot_begin", "slot_end", "leaf", "state")
+    SHARD_FIELD_NUMBER: _ClassVar[int]
+    SLOT_BEGIN_FIELD_NUMBER: _ClassVar[int]
+    SLOT_END_FIELD_NUMBER: _ClassVar[int]
+    LEAF_FIELD_NUMBER: _ClassVar[int]
+    STATE_FIELD_NUMBER: _ClassVar[int]
+    shard: int
+    slot_begin: int
+    slot_end: int
+    leaf: str
+    state: ReplicaState
+    def __init__(self, shard: _Optional[int] = ..., slot_begin: _Optional[int] = ..., slot_end: _Optional[int] = ..., leaf: _Optional[str] = ..., state: _Optional[_Union[ReplicaState, str]] = ...) -> None: ...
 
 class IndexSetting(_message.Message):
     __slots__ = ("path", "kind")
@@ -141,7 +174,7 @@ class CollectionSettings(_message.Message):
     def __init__(self, cluster_by_paths: _Optional[_Iterable[str]] = ..., retain_us: _Optional[int] = ..., history_us: _Optional[int] = ..., indexes: _Optional[_Iterable[_Union[IndexSetting, _Mapping]]] = ..., version_path: _Optional[str] = ..., deleted_path: _Optional[str] = ..., merge: _Optional[bool] = ..., envelope: _Optional[str] = ..., transform_sql: _Optional[str] = ..., ordinal_bits: _Optional[int] = ...) -> None: ...
 
 class Collection(_message.Message):
-    __slots__ = ("name", "collection_id", "key_path", "time_path", "shard_by_path", "sources", "shards", "epoch", "settings", "topic", "rules")
+    __slots__ = ("name", "collection_id", "key_path", "time_path", "shard_by_path", "sources", "shards", "epoch", "settings", "topic", "rules", "replicas", "in_transit", "next_shard")
     NAME_FIELD_NUMBER: _ClassVar[int]
     COLLECTION_ID_FIELD_NUMBER: _ClassVar[int]
     KEY_PATH_FIELD_NUMBER: _ClassVar[int]
@@ -153,6 +186,9 @@ class Collection(_message.Message):
     SETTINGS_FIELD_NUMBER: _ClassVar[int]
     TOPIC_FIELD_NUMBER: _ClassVar[int]
     RULES_FIELD_NUMBER: _ClassVar[int]
+    REPLICAS_FIELD_NUMBER: _ClassVar[int]
+    IN_TRANSIT_FIELD_NUMBER: _ClassVar[int]
+    NEXT_SHARD_FIELD_NUMBER: _ClassVar[int]
     name: str
     collection_id: int
     key_path: str
@@ -164,7 +200,10 @@ class Collection(_message.Message):
     settings: CollectionSettings
     topic: str
     rules: int
-    def __init__(self, name: _Optional[str] = ..., collection_id: _Optional[int] = ..., key_path: _Optional[str] = ..., time_path: _Optional[str] = ..., shard_by_path: _Optional[str] = ..., sources: _Optional[_Iterable[_Union[Source, _Mapping]]] = ..., shards: _Optional[_Iterable[_Union[Shard, _Mapping]]] = ..., epoch: _Optional[int] = ..., settings: _Optional[_Union[CollectionSettings, _Mapping]] = ..., topic: _Optional[str] = ..., rules: _Optional[int] = ...) -> None: ...
+    replicas: int
+    in_transit: _containers.RepeatedCompositeFieldContainer[Replica]
+    next_shard: int
+    def __init__(self, name: _Optional[str] = ..., collection_id: _Optional[int] = ..., key_path: _Optional[str] = ..., time_path: _Optional[str] = ..., shard_by_path: _Optional[str] = ..., sources: _Optional[_Iterable[_Union[Source, _Mapping]]] = ..., shards: _Optional[_Iterable[_Union[Shard, _Mapping]]] = ..., epoch: _Optional[int] = ..., settings: _Optional[_Union[CollectionSettings, _Mapping]] = ..., topic: _Optional[str] = ..., rules: _Optional[int] = ..., replicas: _Optional[int] = ..., in_transit: _Optional[_Iterable[_Union[Replica, _Mapping]]] = ..., next_shard: _Optional[int] = ...) -> None: ...
 
 class QueryParameter(_message.Message):
     __slots__ = ("name", "default_sql")
@@ -225,7 +264,7 @@ class CatalogSnapshot(_message.Message):
     def __init__(self, revision: _Optional[int] = ..., collections: _Optional[_Iterable[_Union[Collection, _Mapping]]] = ..., nodes: _Optional[_Iterable[_Union[Node, _Mapping]]] = ..., definitions: _Optional[_Iterable[_Union[Definition, _Mapping]]] = ..., assignment: _Optional[int] = ..., origins: _Optional[_Iterable[_Union[Origin, _Mapping]]] = ...) -> None: ...
 
 class CreateCollectionRequest(_message.Message):
-    __slots__ = ("name", "key_path", "time_path", "shard_by_path", "shards", "source_urls", "log_partitions", "settings")
+    __slots__ = ("name", "key_path", "time_path", "shard_by_path", "shards", "source_urls", "log_partitions", "settings", "replicas")
     NAME_FIELD_NUMBER: _ClassVar[int]
     KEY_PATH_FIELD_NUMBER: _ClassVar[int]
     TIME_PATH_FIELD_NUMBER: _ClassVar[int]
@@ -234,6 +273,7 @@ class CreateCollectionRequest(_message.Message):
     SOURCE_URLS_FIELD_NUMBER: _ClassVar[int]
     LOG_PARTITIONS_FIELD_NUMBER: _ClassVar[int]
     SETTINGS_FIELD_NUMBER: _ClassVar[int]
+    REPLICAS_FIELD_NUMBER: _ClassVar[int]
     name: str
     key_path: str
     time_path: str
@@ -242,7 +282,8 @@ class CreateCollectionRequest(_message.Message):
     source_urls: _containers.RepeatedScalarFieldContainer[str]
     log_partitions: int
     settings: CollectionSettings
-    def __init__(self, name: _Optional[str] = ..., key_path: _Optional[str] = ..., time_path: _Optional[str] = ..., shard_by_path: _Optional[str] = ..., shards: _Optional[int] = ..., source_urls: _Optional[_Iterable[str]] = ..., log_partitions: _Optional[int] = ..., settings: _Optional[_Union[CollectionSettings, _Mapping]] = ...) -> None: ...
+    replicas: int
+    def __init__(self, name: _Optional[str] = ..., key_path: _Optional[str] = ..., time_path: _Optional[str] = ..., shard_by_path: _Optional[str] = ..., shards: _Optional[int] = ..., source_urls: _Optional[_Iterable[str]] = ..., log_partitions: _Optional[int] = ..., settings: _Optional[_Union[CollectionSettings, _Mapping]] = ..., replicas: _Optional[int] = ...) -> None: ...
 
 class CreateCollectionResponse(_message.Message):
     __slots__ = ("collection", "revision")
@@ -415,12 +456,14 @@ class ChangeSourcesResponse(_message.Message):
     def __init__(self, collection: _Optional[_Union[Collection, _Mapping]] = ..., revision: _Optional[int] = ...) -> None: ...
 
 class HeartbeatRequest(_message.Message):
-    __slots__ = ("node", "leaving")
+    __slots__ = ("node", "leaving", "revision_in_use")
     NODE_FIELD_NUMBER: _ClassVar[int]
     LEAVING_FIELD_NUMBER: _ClassVar[int]
+    REVISION_IN_USE_FIELD_NUMBER: _ClassVar[int]
     node: Node
     leaving: bool
-    def __init__(self, node: _Optional[_Union[Node, _Mapping]] = ..., leaving: _Optional[bool] = ...) -> None: ...
+    revision_in_use: int
+    def __init__(self, node: _Optional[_Union[Node, _Mapping]] = ..., leaving: _Optional[bool] = ..., revision_in_use: _Optional[int] = ...) -> None: ...
 
 class HeartbeatResponse(_message.Message):
     __slots__ = ("lease_ms", "revision")

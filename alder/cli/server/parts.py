@@ -21,7 +21,16 @@ from alder.contract.interfaces import CatalogClient, LogClient, TailerClient
 from alder.errors import AlderError, Reason
 from alder.rpc.clients import catalog_client, log_client, open_channel
 from alder.rpc.server import Server
-from alder.v1 import backup_pb2, catalog_pb2, leaf_pb2, log_pb2, proof_pb2, query_pb2, tailer_pb2
+from alder.v1 import (
+    backup_pb2,
+    catalog_pb2,
+    cluster_pb2,
+    leaf_pb2,
+    log_pb2,
+    proof_pb2,
+    query_pb2,
+    tailer_pb2,
+)
 
 GRACE_S: Final = 5.0
 SNAPSHOT_S_MAX: Final = 120.0
@@ -29,6 +38,7 @@ SNAPSHOT_S_MAX: Final = 120.0
 QUERY: Final = query_pb2.DESCRIPTOR.services_by_name["Query"]
 LOG: Final = log_pb2.DESCRIPTOR.services_by_name["Log"]
 CATALOG: Final = catalog_pb2.DESCRIPTOR.services_by_name["Catalog"]
+CLUSTER: Final = cluster_pb2.DESCRIPTOR.services_by_name["Cluster"]
 LEAF: Final = leaf_pb2.DESCRIPTOR.services_by_name["Leaf"]
 TAILER: Final = tailer_pb2.DESCRIPTOR.services_by_name["Tailer"]
 PROOF: Final = proof_pb2.DESCRIPTOR.services_by_name["Proof"]
@@ -77,7 +87,7 @@ async def announce(
     """Registers this node, which answers at ``address``, in the catalog."""
     host, _, port = address.rpartition(":")
     address = f"{config.advertise or host}:{port}"
-    node = Node(config.node_id, role, address, generation=generation)
+    node = Node(config.node_id, role, address, generation=generation, zone=config.zone)
     await follow(stack, catalog, node, lease)
 
 

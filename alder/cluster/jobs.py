@@ -1,0 +1,159 @@
+"""Jobs that change where replicas are, as values. ``protos/alder/v1/cluster.proto`` explains them.
+
+Moves, splits and merges are one thing here: an operation that puts replicas in the place of others.
+"""
+
+import enum
+from dataclasses import dataclass
+
+from alder.catalog.shards import Replica
+from alder.v1 import cluster_pb2
+
+
+class JobKind(enum.IntEnum):
+    """What a job is for."""
+
+    MOVE = cluster_pb2.JOB_KIND_MOVE
+    SPLIT = cluster_pb2.JOB_KIND_SPLIT
+    MERGE = cluster_pb2.JOB_KIND_MERGE
+    REBALANCE = cluster_pb2.JOB_KIND_REBALANCE
+    DRAIN = cluster_pb2.JOB_KIND_DRAIN
+    REPLICATE = cluster_pb2.JOB_KIND_REPLICATE
+
+
+class JobState(enum.IntEnum):
+    """Whether a job goes on."""
+
+    PLANNED = cluster_pb2.JOB_STATE_PLANNED
+    RUNNING = cluster_pb2.JOB_STATE_RUNNING
+    PAUSED = cluster_pb2.JOB_STATE_PAUSED
+    CANCELLING = cluster_pb2.JOB_STATE_CANCELLING
+    DONE = cluster_pb2.JOB_STATE_DONE
+    CANCELLED = cluster_pb2.JOB_STATE_CANCELLED
+    FAILED = cluster_pb2.JOB_STATE_FAILED
+
+
+class Step(enum.IntEnum):
+    """How far an operation is."""
+
+    WAITING = cluster_pb2.OPERATION_STEP_WAITING
+    COPYING = cluster_pb2.OPERATION_STEP_COPYING
+    CATCHING_UP = cluster_pb2.OPERATION_STEP_CATCHING_UP
+    VERIFYING = cluster_pb2.OPERATION_STEP_VERIFYING
+    DRAINING = cluster_pb2.OPERATION_STEP_DRAINING
+    DROPPING = cluster_pb2.OPERATION_STEP_DROPPING
+    DONE = cluster_pb2.OPERATION_STEP_DONE
+    UNDOING = cluster_pb2.OPERATION_STEP_UNDOING
+    UNDONE = cluster_pb2.OPERATION_STEP_UNDONE
+
+
+@dataclass(frozen=True, slots=True)
+class Operation:
+    """Puts the ``added`` replicas in the place of the ``removed`` ones, all or nothing."""
+
+    collection: str
+    collection_id: int
+    added: tuple[Replica, ...] = ()
+    removed: tuple[Replica, ...] = ()
+    size_bytes: int = 0
+    estimated_s: float = 0.0
+    serving_min: int = 0
+    step: Step = Step.WAITING
+    detail: str = ""
+
+    @classmethod
+    def from_proto(cls, message: cluster_pb2.Operation) -> "Operation":
+        """The operation in a job."""
+        return cls(
+            message.collection,
+            message.collection_id,
+            tuple(map(Replica.from_proto, message.added)),
+            tuple(map(Replica.from_proto, message.removed)),
+            message.size_bytes,
+            message.estimated_s,
+            message.serving_min,
+            Step(message.step),
+            message.detail,
+        )
+
+    def to_proto(self) -> cluster_pb2.Operation:
+        """The operation as a protobuf message."""
+        return cluster_pb2.Operation(
+            collection=self.collection,
+            collection_id=self.collection_id,
+            added=[one.to_proto() for one in self.added],
+            removed=[one.to_proto() for one in self.removed],
+            size_bytes=self.size_bytes,
+            estimated_s=self.estimated_s,
+            serving_min=self.serving_min,
+            step=cluster_pb2.OperationStep.Name(self.step),
+            detail=self.detail,
+        )
+
+    @property
+    def has_ended(self) -> bool:
+        """True once it is done or undone."""
+        return self.step in (Step.DONE, Step.UNDONE)
+
+    @property
+    def reshards(self) -> bool:
+        """True for a split or a merge."""
+        return len({one.shard for one in (*self.added, *self.removed)}) > 1
+
+
+@dataclass(frozen=True, slots=True)
+class Job:
+    """Operations that were asked for together. Until it is submitted, it is a plan."""
+
+    kind: JobKind
+    operations: tuple[Operation, ...] = ()
+    job_id: int = 0
+    plan_id: str = ""
+    state: JobState = JobState.PLANNED
+    drained_leaves: tuple[str, ...] = ()
+    min_serving: int = 1
+    max_concurrent: int = 1
+    estimated_s: float = 0.0
+    automatic: bool = False
+    created_us: int = 0
+    ended_us: int = 0
+
+    @classmethod
+    def from_proto(cls, message: cluster_pb2.Job) -> "Job":
+        """Raises ValueError for a kind, state or step that does not exist."""
+        return cls(
+            JobKind(message.kind),
+            tuple(map(Operation.from_proto, message.operations)),
+            message.job_id,
+            message.plan_id,
+            JobState(message.state),
+            tuple(message.drained_leaves),
+            message.min_serving,
+            message.max_concurrent,
+            message.estimated_s,
+            message.automatic,
+            message.created_us,
+            message.ended_us,
+        )
+
+    def to_proto(self) -> cluster_pb2.Job:
+        """The job as a protobuf message."""
+        return cluster_pb2.Job(
+            kind=cluster_pb2.JobKind.Name(self.kind),
+            operations=[one.to_proto() for one in self.operations],
+            job_id=self.job_id,
+            plan_id=self.plan_id,
+            state=cluster_pb2.JobState.Name(self.state),
+            drained_leaves=self.drained_leaves,
+            min_serving=self.min_serving,
+            max_concurrent=self.max_concurrent,
+            estimated_s=self.estimated_s,
+            automatic=self.automatic,
+            created_us=self.created_us,
+            ended_us=self.ended_us,
+        )
+
+    @property
+    def has_ended(self) -> bool:
+        """True once it is done, cancelled or failed."""
+        return self.state in (JobState.DONE, JobState.CANCELLED, JobState.FAILED)
