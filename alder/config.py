@@ -89,6 +89,9 @@ class NodeConfig:
     - ``metrics_port``: the port for Prometheus; 0 for none.
     - ``settings``: the settings of this kind of node.
     - ``zone``: nodes of one zone may fail together, so replicas are kept apart.
+    - ``catalog``: where several controllers keep the catalog; by default one has it in ``data``.
+    - ``log``: the Kafka brokers that keep appended records; by default the controller does.
+    - ``checkpoints``: where leaves keep checkpoints, from which new replicas start.
     """
 
     node_id: str
@@ -99,6 +102,9 @@ class NodeConfig:
     metrics_port: int = 0
     settings: Mapping[str, object] = field(default_factory=dict)
     zone: str = ""
+    catalog: str = ""
+    log: str = ""
+    checkpoints: str = ""
 
     def __post_init__(self) -> None:
         check_listen(self.listen)

@@ -9,6 +9,7 @@ import asyncio
 import logging
 import time
 from collections.abc import Callable
+from contextlib import suppress
 from typing import Any, Final, TypeVar
 
 import grpc.aio
@@ -34,6 +35,7 @@ logger = logging.getLogger(__name__)
 T = TypeVar("T")
 RECONNECT_DELAY_S: Final = 0.2
 OBSERVATIONS_PER_LEASE: Final = 10
+IN_USE_POLL_S: Final = 0.02
 
 
 class _Outage:
@@ -60,8 +62,14 @@ class CatalogFollower:
     """Follows the catalog. With a ``node``, it also registers it and renews its lease."""
 
     def __init__(
-        self, catalog: CatalogClient, node: Node | None = None, lease: Lease | None = None
+        self,
+        catalog: CatalogClient,
+        node: Node | None = None,
+        lease: Lease | None = None,
+        revision_in_use: Callable[[], int] | None = None,
     ) -> None:
+        """``revision_in_use``: of an aggregator, the oldest catalog that a query there goes by."""
+        self._revision_in_use = revision_in_use
         self.snapshot = Snapshot()
         self._catalog = catalog
         self._node = node
@@ -144,6 +152,8 @@ class CatalogFollower:
         while True:
             delay_s = RECONNECT_DELAY_S
             asked_s = self._lease.observe()
+            if self._revision_in_use is not None:
+                request.revision_in_use = self._revision_in_use()
             try:
                 response = await self._catalog.heartbeat(request, timeout_s=2)
                 self._lease.renewed(asked_s, response.lease_ms / 1_000)
@@ -153,7 +163,18 @@ class CatalogFollower:
                 pass  # Following the catalog fails as well, and says so.
             except AlderError as error:
                 outage.failed(error)
-            await asyncio.sleep(delay_s)
+            with suppress(TimeoutError):
+                async with asyncio.timeout(delay_s):
+                    await self._uses_newer_than(request.revision_in_use)
+
+    async def _uses_newer_than(self, revision: int) -> None:
+        """Returns when there is news for the controller, which waits for it to delete replicas."""
+        while self._revision_in_use is None or self.snapshot.revision <= revision:
+            await self.changed()
+        while True:
+            await asyncio.sleep(IN_USE_POLL_S)
+            if self._revision_in_use() > revision:
+                return
 
     async def _observe_lease(self) -> None:
         while True:
@@ -171,6 +192,7 @@ class Directory:
         self._follower = follower
         self._leaves: dict[str, LeafClient] = {}
         self._provers: dict[str, ProofClient] = {}
+        self._checkpoints: dict[str, CheckpointClient] = {}
         self._tailers: dict[str, TailerClient] = {}
         self._channels: dict[str, grpc.aio.Channel] = {}
         self._clients: dict[tuple[str, Callable[..., Any]], Any] = {}
@@ -179,6 +201,10 @@ class Directory:
         """Registers a leaf of this process, and the service that compares its shards."""
         self._leaves[node_id] = leaf
         self._provers[node_id] = prover
+
+    def add_checkpoints(self, node_id: str, checkpoints: CheckpointClient) -> None:
+        """Registers the checkpoints of a leaf of this process, or of the controller."""
+        self._checkpoints[node_id] = checkpoints
 
     def add_tailer(self, node_id: str, tailer: TailerClient) -> None:
         """Registers a tailer of this process."""
@@ -195,8 +221,9 @@ class Directory:
         return local if local is not None else self._remote(node_id, proof_client)
 
     def checkpoints(self, node_id: str) -> CheckpointClient:
-        """Of a leaf in another process. Raises AlderError(UNAVAILABLE) if there is no such leaf."""
-        return self._remote(node_id, checkpoint_client)
+        """Raises AlderError(UNAVAILABLE) if the catalog knows no such leaf."""
+        local = self._checkpoints.get(node_id)
+        return local if local is not None else self._remote(node_id, checkpoint_client)
 
     def tailer(self, node_id: str) -> TailerClient:
         """Raises AlderError(UNAVAILABLE) if the catalog knows no such tailer."""

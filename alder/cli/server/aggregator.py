@@ -9,6 +9,7 @@ from alder.backup.checkpoints import CheckpointRouter
 from alder.cli.server.parts import (
     CATALOG,
     CHECKPOINTS,
+    CLUSTER,
     LOG,
     PROOF,
     QUERY,
@@ -22,7 +23,7 @@ from alder.cli.server.parts import (
 from alder.cluster.membership import Directory
 from alder.config import NodeConfig, settings_from
 from alder.contract.checkpoints import CONTROLLER
-from alder.rpc.clients import checkpoint_client, open_channel
+from alder.rpc.clients import checkpoint_client, cluster_client, open_channel
 from alder.v1 import catalog_pb2
 
 SPILL: Final = "spill"
@@ -47,16 +48,15 @@ async def aggregator_node(stack: AsyncExitStack, config: NodeConfig) -> str:
     await start(stack, aggregator.start, aggregator.close)
     await metrics(stack, config)
     # A connection of its own, so that appends do not wait behind the chunks of a backup.
-    control = checkpoint_client(await stack.enter_async_context(open_channel(config.controller)))
-    checkpoints = CheckpointRouter(
-        lambda node_id: control if node_id == CONTROLLER else directory.checkpoints(node_id)
-    )
+    channel = await stack.enter_async_context(open_channel(config.controller))
+    directory.add_checkpoints(CONTROLLER, checkpoint_client(channel))
     services = {
         QUERY: aggregator,
         PROOF: aggregator.prover,
         LOG: log,
         CATALOG: catalog,
-        CHECKPOINTS: checkpoints,
+        CLUSTER: cluster_client(channel),
+        CHECKPOINTS: CheckpointRouter(directory.checkpoints),
     }
     address = await serve(stack, config.listen, services)
     await announce(stack, catalog, config, catalog_pb2.NODE_ROLE_AGGREGATOR, address)

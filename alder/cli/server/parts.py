@@ -63,9 +63,10 @@ async def follow(
     catalog: CatalogClient,
     node: Node | None = None,
     lease: Lease | None = None,
+    revision_in_use: Callable[[], int] | None = None,
 ) -> CatalogFollower:
     """A follower that knows the catalog; ``node`` is registered in it."""
-    follower = CatalogFollower(catalog, node, lease)
+    follower = CatalogFollower(catalog, node, lease, revision_in_use)
     await start(stack, follower.start, follower.stop)
     if not await follower.wait_until(lambda snapshot: snapshot.revision > 0, SNAPSHOT_S_MAX):
         raise AlderError(
@@ -83,12 +84,13 @@ async def announce(
     address: str,
     lease: Lease | None = None,
     generation: int = 0,
+    revision_in_use: Callable[[], int] | None = None,
 ) -> None:
     """Registers this node, which answers at ``address``, in the catalog."""
     host, _, port = address.rpartition(":")
     address = f"{config.advertise or host}:{port}"
     node = Node(config.node_id, role, address, generation=generation, zone=config.zone)
-    await follow(stack, catalog, node, lease)
+    await follow(stack, catalog, node, lease, revision_in_use)
 
 
 async def serve(
