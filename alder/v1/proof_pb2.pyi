@@ -20,7 +20,7 @@ class OffsetRange(_message.Message):
     def __init__(self, source: _Optional[str] = ..., partition: _Optional[int] = ..., begin_offset: _Optional[int] = ..., end_offset: _Optional[int] = ...) -> None: ...
 
 class DigestRequest(_message.Message):
-    __slots__ = ("collection", "collection_id", "shard", "at", "floor", "oldest_us", "ranges", "rows")
+    __slots__ = ("collection", "collection_id", "shard", "at", "floor", "oldest_us", "ranges", "rows", "leaf", "background")
     COLLECTION_FIELD_NUMBER: _ClassVar[int]
     COLLECTION_ID_FIELD_NUMBER: _ClassVar[int]
     SHARD_FIELD_NUMBER: _ClassVar[int]
@@ -29,6 +29,8 @@ class DigestRequest(_message.Message):
     OLDEST_US_FIELD_NUMBER: _ClassVar[int]
     RANGES_FIELD_NUMBER: _ClassVar[int]
     ROWS_FIELD_NUMBER: _ClassVar[int]
+    LEAF_FIELD_NUMBER: _ClassVar[int]
+    BACKGROUND_FIELD_NUMBER: _ClassVar[int]
     collection: str
     collection_id: int
     shard: int
@@ -37,7 +39,9 @@ class DigestRequest(_message.Message):
     oldest_us: int
     ranges: _containers.RepeatedCompositeFieldContainer[OffsetRange]
     rows: bool
-    def __init__(self, collection: _Optional[str] = ..., collection_id: _Optional[int] = ..., shard: _Optional[int] = ..., at: _Optional[_Union[_common_pb2.PositionVector, _Mapping]] = ..., floor: _Optional[_Union[_common_pb2.PositionVector, _Mapping]] = ..., oldest_us: _Optional[int] = ..., ranges: _Optional[_Iterable[_Union[OffsetRange, _Mapping]]] = ..., rows: _Optional[bool] = ...) -> None: ...
+    leaf: str
+    background: bool
+    def __init__(self, collection: _Optional[str] = ..., collection_id: _Optional[int] = ..., shard: _Optional[int] = ..., at: _Optional[_Union[_common_pb2.PositionVector, _Mapping]] = ..., floor: _Optional[_Union[_common_pb2.PositionVector, _Mapping]] = ..., oldest_us: _Optional[int] = ..., ranges: _Optional[_Iterable[_Union[OffsetRange, _Mapping]]] = ..., rows: _Optional[bool] = ..., leaf: _Optional[str] = ..., background: _Optional[bool] = ...) -> None: ...
 
 class RangeDigest(_message.Message):
     __slots__ = ("rows", "rows_digest", "deaths", "deaths_digest", "quarantined", "quarantined_digest")
@@ -124,7 +128,7 @@ class ProbeCondition(_message.Message):
     def __init__(self, path: _Optional[str] = ..., types: _Optional[_Iterable[str]] = ..., operator: _Optional[str] = ..., values_json: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class ProbeRequest(_message.Message):
-    __slots__ = ("collection", "collection_id", "shard", "at", "ranges", "conditions", "scan")
+    __slots__ = ("collection", "collection_id", "shard", "at", "ranges", "conditions", "scan", "leaf")
     COLLECTION_FIELD_NUMBER: _ClassVar[int]
     COLLECTION_ID_FIELD_NUMBER: _ClassVar[int]
     SHARD_FIELD_NUMBER: _ClassVar[int]
@@ -132,6 +136,7 @@ class ProbeRequest(_message.Message):
     RANGES_FIELD_NUMBER: _ClassVar[int]
     CONDITIONS_FIELD_NUMBER: _ClassVar[int]
     SCAN_FIELD_NUMBER: _ClassVar[int]
+    LEAF_FIELD_NUMBER: _ClassVar[int]
     collection: str
     collection_id: int
     shard: int
@@ -139,7 +144,8 @@ class ProbeRequest(_message.Message):
     ranges: _containers.RepeatedCompositeFieldContainer[OffsetRange]
     conditions: _containers.RepeatedCompositeFieldContainer[ProbeCondition]
     scan: bool
-    def __init__(self, collection: _Optional[str] = ..., collection_id: _Optional[int] = ..., shard: _Optional[int] = ..., at: _Optional[_Union[_common_pb2.PositionVector, _Mapping]] = ..., ranges: _Optional[_Iterable[_Union[OffsetRange, _Mapping]]] = ..., conditions: _Optional[_Iterable[_Union[ProbeCondition, _Mapping]]] = ..., scan: _Optional[bool] = ...) -> None: ...
+    leaf: str
+    def __init__(self, collection: _Optional[str] = ..., collection_id: _Optional[int] = ..., shard: _Optional[int] = ..., at: _Optional[_Union[_common_pb2.PositionVector, _Mapping]] = ..., ranges: _Optional[_Iterable[_Union[OffsetRange, _Mapping]]] = ..., conditions: _Optional[_Iterable[_Union[ProbeCondition, _Mapping]]] = ..., scan: _Optional[bool] = ..., leaf: _Optional[str] = ...) -> None: ...
 
 class ProbeAnswer(_message.Message):
     __slots__ = ("rows", "digest", "refused")
@@ -158,14 +164,16 @@ class ProbeResponse(_message.Message):
     def __init__(self, answers: _Optional[_Iterable[_Union[ProbeAnswer, _Mapping]]] = ...) -> None: ...
 
 class CheckStoredRequest(_message.Message):
-    __slots__ = ("collection", "collection_id", "shard")
+    __slots__ = ("collection", "collection_id", "shard", "leaf")
     COLLECTION_FIELD_NUMBER: _ClassVar[int]
     COLLECTION_ID_FIELD_NUMBER: _ClassVar[int]
     SHARD_FIELD_NUMBER: _ClassVar[int]
+    LEAF_FIELD_NUMBER: _ClassVar[int]
     collection: str
     collection_id: int
     shard: int
-    def __init__(self, collection: _Optional[str] = ..., collection_id: _Optional[int] = ..., shard: _Optional[int] = ...) -> None: ...
+    leaf: str
+    def __init__(self, collection: _Optional[str] = ..., collection_id: _Optional[int] = ..., shard: _Optional[int] = ..., leaf: _Optional[str] = ...) -> None: ...
 
 class CheckStoredResponse(_message.Message):
     __slots__ = ("blocks", "size_bytes", "damage")
