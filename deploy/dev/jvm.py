@@ -46,6 +46,16 @@ def prepared(
     missing = [tool for tool in ("java", "mvn") if shutil.which(tool) is None]
     if missing:
         raise ToolsMissing(f"{' and '.join(missing)} not found on the PATH")
+
+    def make(home: Path) -> None:
+        _fetch(home, artifacts)
+        further(home)
+
+    return cached(name, make)
+
+
+def cached(name: str, make: Callable[[Path], None]) -> Path:
+    """The directory ``name`` of the cache, which ``make`` creates once, under another name."""
     home = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache") / "alder" / name
     home.parent.mkdir(parents=True, exist_ok=True)
     with home.with_suffix(".lock").open("w") as lock:
@@ -53,8 +63,7 @@ def prepared(
         if not (home / "complete").exists():
             with tempfile.TemporaryDirectory(dir=home.parent) as scratch:
                 made = Path(scratch) / "made"
-                _fetch(made, artifacts)
-                further(made)
+                make(made)
                 (made / "complete").touch()
                 shutil.rmtree(home, ignore_errors=True)
                 made.rename(home)

@@ -1,0 +1,19 @@
+"""Programs from conda-forge, installed by micromamba once per version into the user's cache."""
+
+import shutil
+from pathlib import Path
+
+from jvm import ToolsMissing, cached, run
+
+
+def installed(package: str, version: str) -> Path:
+    """The directory with the programs of a package. Raises ToolsMissing and ServerError."""
+
+    def install(home: Path) -> None:
+        if shutil.which("micromamba") is None:
+            raise ToolsMissing("micromamba not found on the PATH")
+        line = ["micromamba", "create", "--yes", "--quiet", "--prefix", str(home)]
+        line += ["--override-channels", "--channel", "conda-forge", f"{package}={version}"]
+        run(line, home.parent, f"micromamba could not install {package}")
+
+    return cached(f"{package}-{version}", install) / "bin"
