@@ -24,6 +24,7 @@ from aggregator.quarantine import Quarantine
 from aggregator.statement.syntax import check_size
 from alder.cluster.membership import CatalogFollower
 from alder.contract.arrow_ipc import SMALL_BYTES, stream_pieces, to_bytes
+from alder.contract.cluster import ClusterClient
 from alder.contract.interfaces import CatalogClient, LogClient, NodeDirectory, QueryService
 from alder.errors import AlderError, Reason
 from alder.rpc.caller import CALLER
@@ -48,6 +49,7 @@ class Aggregator:
         settings: AggregatorSettings | None = None,
         *,
         catalog: CatalogClient,
+        cluster: ClusterClient | None = None,
         spill: Path | None = None,
         siblings: Sequence[QueryService] = (),
         wall_clock_us: Callable[[], int] = lambda: time.time_ns() // 1000,
@@ -56,10 +58,12 @@ class Aggregator:
         """``spill``: a directory for data that does not fit into memory; emptied at the start.
 
         ``siblings``: the aggregators in the other query processes of the same server.
+        ``cluster``: who places replicas; without it their number can't be changed here.
         """
         self._follower = follower
         self._directory = directory
         self._log = log
+        self._cluster = cluster
         self._settings = settings or AggregatorSettings()
         self._wall_clock_us = wall_clock_us
         self._new_query_id = new_query_id or _query_ids()
@@ -68,7 +72,7 @@ class Aggregator:
         self._gate = Gate(self._settings.admission, time.monotonic)
         self._accelerator = Accelerator(self._queries, directory, follower)
         self._server = Server(
-            self._queries, follower, log, self._running, catalog, self._accelerator
+            self._queries, follower, log, self._running, catalog, self._accelerator, cluster
         )
         self.prover = Prover(self._queries, directory)
         self._accelerating: asyncio.Task[None] | None = None
@@ -87,6 +91,12 @@ class Aggregator:
             await asyncio.gather(self._accelerating, return_exceptions=True)
         await self._queries.close()
 
+    def revision_in_use(self) -> int:
+        """The oldest revision of the catalog by which a query may still ask leaves."""
+        asking = (one for one in self._running.all() if one.progress.stage is not Stage.SENDING)
+        revisions = (one.progress.revision for one in asking)
+        return min(revisions, default=self._follower.snapshot.revision)
+
     async def execute(
         self, request: query_pb2.ExecuteRequest, timeout_s: float | None = None
     ) -> AsyncGenerator[query_pb2.ExecuteResponse, None]:
@@ -100,6 +110,7 @@ class Aggregator:
         client = CALLER.get()
         leaves_until_s = time.monotonic() + limit_s * LEAVES_SHARE
         run = Run(self._query_id(request), request, request.sql, leaves_until_s)
+        run.progress.revision = self._follower.snapshot.revision
         with (
             logged(run, client),
             self._running.listed(run.query_id, run.sql, client, run.progress) as query,
@@ -162,9 +173,13 @@ class Aggregator:
     ) -> query_pb2.StatusResponse:
         """The catalog, and the reports of all nodes that answer."""
         limit_s = min(self._limit(timeout_s), 5.0)
-        return await status.status(
-            self._follower.snapshot, self._directory, self._log, self._wall_clock_us(), limit_s
+        snapshot, now_us = self._follower.snapshot, self._wall_clock_us()
+        response, problems = await asyncio.gather(
+            status.status(snapshot, self._directory, self._log, now_us, limit_s),
+            status.replica_problems(self._cluster, limit_s),
         )
+        response.problems.extend(problems)
+        return response
 
     async def list_queries(
         self, request: query_pb2.ListQueriesRequest, timeout_s: float | None = None

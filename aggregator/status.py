@@ -9,10 +9,11 @@ from aggregator.execution.staleness import lag_of
 from aggregator.statement.names import Names
 from alder.catalog.model import LOG_SOURCE, Collection, Snapshot
 from alder.catalog.positions import PartitionKey, PositionVector, cut
+from alder.contract.cluster import ClusterClient
 from alder.contract.health import LOG_PART, problem_of
 from alder.contract.interfaces import LogClient, NodeDirectory
 from alder.errors import AlderError, Reason
-from alder.v1 import catalog_pb2, leaf_pb2, log_pb2, query_pb2, tailer_pb2
+from alder.v1 import catalog_pb2, cluster_pb2, common_pb2, leaf_pb2, log_pb2, query_pb2, tailer_pb2
 
 T = TypeVar("T")
 
@@ -45,7 +46,7 @@ async def status(
     ``now_us``: the current time, from which the age of waiting records is computed.
     """
     leaf_ids = [node.node_id for node in snapshot.live_nodes(catalog_pb2.NODE_ROLE_LEAF)]
-    owners = {shard.leaf for one in snapshot.collections.values() for shard in one.shards}
+    owners = {leaf for one in snapshot.collections.values() for leaf in one.shards_by_leaf()}
     leaf_ids = sorted({*leaf_ids, *owners})
     tailer_ids = [node.node_id for node in snapshot.live_nodes(catalog_pb2.NODE_ROLE_TAILER)]
 
@@ -70,11 +71,12 @@ async def status(
         if answer is None
     ]
     down = [node.node_id for node in snapshot.nodes.values() if not node.live]
-    described = [answer for answer in leaves if answer is not None]
+    by_leaf = {name: one for name, one in zip(leaf_ids, leaves, strict=True) if one is not None}
+    described = list(by_leaf.values())
     working = [answer for answer in tailers if answer is not None]
     lags = []
     for collection, end in zip(collections, ends, strict=True):
-        lags += _lags(collection, described, working, end, now_us)
+        lags += _lags(collection, by_leaf, working, end, now_us)
     # A copy that is being built has the log of the collection that serves.
     of_logs = {
         one.log_topic: end.problem
@@ -89,6 +91,17 @@ async def status(
         unreachable=sorted({*silent, *down}),
         problems=[*of_logs.values(), *(one for leaf in described for one in leaf.problems)],
     )
+
+
+async def replica_problems(
+    cluster: ClusterClient | None, timeout_s: float
+) -> list[common_pb2.Problem]:
+    """Shards with too few replicas, or with replicas that differ; none without a controller."""
+    if cluster is None:
+        return []
+    request = cluster_pb2.DescribeClusterRequest()
+    answer = await _attempt(cluster.describe_cluster(request, timeout_s=timeout_s), timeout_s)
+    return [] if answer is None else list(answer.problems)
 
 
 async def log_ends(
@@ -118,16 +131,18 @@ async def _offsets(
 
 def _lags(
     collection: Collection,
-    leaves: list[leaf_pb2.DescribeLeafResponse],
+    leaves: dict[str, leaf_pb2.DescribeLeafResponse],
     tailers: list[tailer_pb2.DescribeTailerResponse],
     log_ends: log_pb2.OffsetsResponse,
     now_us: int,
 ) -> list[query_pb2.SourceLag]:
+    # Any serving replica may answer the next query, so the slowest counts.
+    serving = collection.shards_by_leaf()
     vectors = [
         PositionVector.from_proto(shard.positions)
-        for leaf in leaves
+        for name, leaf in leaves.items()
         for shard in leaf.shards
-        if shard.collection == collection.name
+        if shard.collection == collection.name and shard.shard in serving.get(name, ())
     ]
     at = cut(vectors) if vectors else PositionVector()
     reports = {

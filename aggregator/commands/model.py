@@ -12,6 +12,7 @@ from aggregator.execution.queries import Queries
 from aggregator.protection.running import Running
 from alder.cluster.membership import CatalogFollower
 from alder.contract.arrow_ipc import SQL_TYPE_KEY
+from alder.contract.cluster import ClusterClient
 from alder.contract.interfaces import CatalogClient, LogClient
 from alder.sql.tokens import Token
 from alder.v1 import query_pb2
@@ -36,6 +37,7 @@ class Server:
     running: Running
     catalog: CatalogClient
     accelerator: Accelerator
+    cluster: ClusterClient | None
 
 
 @dataclass(frozen=True, slots=True)

@@ -10,6 +10,7 @@ from aggregator.commands import (
     describe,
     diff,
     explain,
+    replicas,
     running,
     saved_queries,
     views,
@@ -27,6 +28,7 @@ _PARSERS: Final[Sequence[Parse]] = (
     saved_queries.parse,
     definitions.parse,
     diff.parse,
+    replicas.parse,
 )
 
 

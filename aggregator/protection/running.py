@@ -28,11 +28,15 @@ class Stage(enum.StrEnum):
 
 @dataclass(slots=True)
 class Progress:
-    """How far a query is, and how much leaves have sent for it so far."""
+    """How far a query is, and how much leaves have sent for it so far.
+
+    ``revision``: that of the catalog when it began; it uses no older one.
+    """
 
     stage: Stage = Stage.WAITING
     rows_gathered: int = 0
     size_bytes_gathered: int = 0
+    revision: int = 0
 
 
 @dataclass(slots=True)

@@ -1,0 +1,55 @@
+"""``ALTER COLLECTION NAME SET REPLICAS N``: how many replicas each shard is to have."""
+
+import re
+from collections.abc import Sequence
+from dataclasses import dataclass
+from typing import ClassVar, Final
+
+from aggregator.commands.definitions import wait_for_revision
+from aggregator.commands.model import Answer, Server
+from aggregator.commands.parsing import Words
+from aggregator.execution.model import Run
+from alder.errors import AlderError, Reason
+from alder.sql.tokens import Token
+from alder.v1 import cluster_pb2
+
+_FORM: Final = "ALTER COLLECTION NAME SET REPLICAS N"
+_COUNT: Final = re.compile(r"[1-9][0-9]{0,8}")
+
+
+@dataclass(frozen=True, slots=True)
+class SetReplicas:
+    """Sets the number. The controller adds or drops replicas in the background."""
+
+    always_runs: ClassVar[bool] = True
+    name: str
+    replicas: int
+
+    async def run(self, run: Run, server: Server) -> Answer:
+        """One row: the name and the number."""
+        if server.cluster is None:
+            raise AlderError(
+                Reason.UNSUPPORTED, "this server keeps one replica of each shard; start a cluster"
+            )
+        name = (await server.queries.collection(self.name)).name
+        request = cluster_pb2.SetReplicasRequest(collection=name, replicas=self.replicas)
+        response = await server.cluster.set_replicas(request, timeout_s=server.queries.left_s(run))
+        await wait_for_revision(server, run, response.revision)
+        columns = [("name", "VARCHAR"), ("replicas", "INTEGER")]
+        return Answer.of_rows(columns, [(name, self.replicas)])
+
+
+def parse(sql: str, first: Sequence[Token]) -> SetReplicas | None:
+    """The command in a text; None if it is something else."""
+    if [token.word for token in first[:2]] != ["ALTER", "COLLECTION"]:
+        return None
+    words = Words(sql, _FORM)
+    words.expect("ALTER", "COLLECTION")
+    name = words.name()
+    words.expect("SET", "REPLICAS")
+    words.take("=")
+    count = words.next().text
+    if not _COUNT.fullmatch(count):
+        raise AlderError(Reason.SYNTAX, f"write {_FORM}, where N is a number such as 1, 2 or 3")
+    words.end()
+    return SetReplicas(name, int(count))
