@@ -26,6 +26,7 @@ class LazyCommand:
     help: str
 
 
+_CLUSTER: Final = "alder.cli.commands.cluster"
 COMMANDS: Final[Mapping[str, LazyCommand]] = {
     "serve": LazyCommand("alder.cli.commands.serve", "Run everything on this machine."),
     "collection": LazyCommand(
@@ -47,10 +48,18 @@ COMMANDS: Final[Mapping[str, LazyCommand]] = {
     "log": LazyCommand("alder.cli.commands.log", "Show the log, or go on after it lost records."),
     "backup": LazyCommand("alder.cli.commands.backup", "Create, list and restore backups."),
     "shard": LazyCommand("alder.cli.commands.shard", "Look into the files of a shard."),
+    "shards": LazyCommand(f"{_CLUSTER}.placement", "Show where the replicas of shards are."),
+    "nodes": LazyCommand(f"{_CLUSTER}.placement", "Show, undrain or remove nodes."),
+    "move": LazyCommand(f"{_CLUSTER}.planning", "Move a replica to another leaf."),
+    "split": LazyCommand(f"{_CLUSTER}.planning", "Make two shards of one."),
+    "merge": LazyCommand(f"{_CLUSTER}.planning", "Make one shard of two."),
+    "rebalance": LazyCommand(f"{_CLUSTER}.planning", "Move replicas until the leaves are even."),
+    "drain": LazyCommand(f"{_CLUSTER}.planning", "Move all replicas off some leaves."),
+    "jobs": LazyCommand(f"{_CLUSTER}.jobs", "List, pause, resume, cancel and wait for jobs."),
     "leaf": LazyCommand("alder.cli.commands.node", "Run a leaf of a cluster."),
     "tailer": LazyCommand("alder.cli.commands.node", "Run a tailer of a cluster."),
     "aggregator": LazyCommand("alder.cli.commands.node", "Run an aggregator of a cluster."),
-    "controller": LazyCommand("alder.cli.commands.node", "Run the controller of a cluster."),
+    "controller": LazyCommand("alder.cli.commands.node", "Run a controller of a cluster."),
 }
 
 

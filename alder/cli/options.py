@@ -1,6 +1,7 @@
 """Options and output that several commands use: --server, tables for people, JSON for programs."""
 
 import dataclasses
+import enum
 import sys
 from collections.abc import Callable, Iterable, Sequence
 from pathlib import Path
@@ -107,8 +108,10 @@ def print_json(value: object) -> None:
 def plain(value: object) -> object:
     """Converts a value to types that JSON has.
 
-    Dataclasses become dicts, and positions become ``{"source/partition": offset}``.
+    Dataclasses become dicts, numbered states words, and positions ``{"source/partition": offset}``.
     """
+    if isinstance(value, enum.IntEnum):
+        return value.name.lower()
     if isinstance(value, PositionVector):
         return {f"{source}/{number}": at for (source, number), at in value.offsets.items()}
     if dataclasses.is_dataclass(value) and not isinstance(value, type):

@@ -7,6 +7,7 @@ an :class:`alder.errors.AlderError`, whose ``reason`` says why the call failed.
 
 from typing import Final
 
+from alder.client.cluster.calls import Cluster
 from alder.client.connection import Connection, connect
 from alder.client.cursor import Cursor
 from alder.client.documents import TruncatedDocument
@@ -48,6 +49,7 @@ from alder.client.values import (
     Timestamp,
     TimestampFromTicks,
 )
+from alder.cluster.jobs import Job, JobState
 
 apilevel: Final = "2.0"
 threadsafety: Final = 2
@@ -60,6 +62,7 @@ __all__ = [
     "ROWID",
     "STRING",
     "Binary",
+    "Cluster",
     "ClusterStatus",
     "CollectionDescription",
     "CollectionInfo",
@@ -73,6 +76,8 @@ __all__ = [
     "IntegrityError",
     "InterfaceError",
     "InternalError",
+    "Job",
+    "JobState",
     "NotSupportedError",
     "OperationalError",
     "PartitionLag",

@@ -27,6 +27,9 @@ _SCHEME: Final = "alder://"
 _READING_METHODS: Final = frozenset(
     {
         "Catalog.watch",
+        "Cluster.describe_cluster",
+        "Cluster.list_jobs",
+        "Cluster.plan_job",
         "Log.offsets",
         "Query.describe_collection",
         "Query.list_quarantine",

@@ -17,6 +17,7 @@ from alder.client import errors
 from alder.client.appends import Appends
 from alder.client.calls import checked_count
 from alder.client.channel import Channel, resolve_target
+from alder.client.cluster.calls import Cluster
 from alder.client.conversion.tables import Table
 from alder.client.cursor import Cursor
 from alder.client.documents import Document, Target
@@ -87,6 +88,11 @@ class Connection(QuarantineCalls):
         An argument of a single call takes precedence over the setting.
         """
         return self._settings
+
+    @property
+    def cluster(self) -> Cluster:
+        """Where replicas are, and the jobs that move, split and merge them."""
+        return Cluster(self._open_channel)
 
     def change(self, changes: Iterable[Change]) -> None:
         """Changes the settings. Cursors call this for SET and RESET."""
@@ -188,6 +194,7 @@ class Connection(QuarantineCalls):
         time_path: str = "",
         shard_by_path: str = "",
         shards: int | None = None,
+        replicas: int | None = None,
         source_urls: Sequence[str] = (),
         log_partitions: int | None = None,
         settings: CollectionSettings | None = None,
@@ -201,8 +208,8 @@ class Connection(QuarantineCalls):
         with the same key. ``time_path``: the field with the event time. ``shard_by_path``:
         documents with the same value in this field are stored in the same shard. ``source_urls``:
         files (``file://``, with wildcards) or Kafka topics (``kafka://host:port/topic``) to read
-        documents from. ``shards`` and ``log_partitions``: how many; None for the server's default.
-        ``settings``: how documents are stored.
+        documents from. ``shards``, ``replicas`` of each shard and ``log_partitions``: how many;
+        None for the server's default. ``settings``: how documents are stored.
         """
         request = catalog_pb2.CreateCollectionRequest(
             name=name,
@@ -210,11 +217,17 @@ class Connection(QuarantineCalls):
             time_path=time_path,
             shard_by_path=shard_by_path,
             shards=checked_count("shards", shards),
+            replicas=checked_count("replicas", replicas),
             source_urls=source_urls,
             log_partitions=checked_count("log_partitions", log_partitions),
             settings=None if settings is None else settings.to_proto(),
         )
         response = self._open_channel().unary("Catalog.create_collection", request, timeout_s)
+        if request.replicas > 1 and not response.collection.replicas:
+            raise errors.NotSupportedError(
+                Reason.UNSUPPORTED,
+                f"{name} was created with one replica: the server is too old for more; upgrade it",
+            )
         return Collection.from_proto(response.collection)
 
     def rebuild(

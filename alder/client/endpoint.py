@@ -20,7 +20,7 @@ from alder.client.errors import Error, OperationalError, as_client_error
 from alder.config import SERVER_VARIABLE
 from alder.errors import DETAILS_KEY, Reason, from_rpc_error
 from alder.rpc.methods import CHANNEL_OPTIONS, methods
-from alder.v1 import catalog_pb2, log_pb2, query_pb2
+from alder.v1 import catalog_pb2, cluster_pb2, log_pb2, query_pb2
 
 # Measured: a small query answers in half the time without gRPC's thread per response stream.
 _OPTIONS: Final = (*CHANNEL_OPTIONS, (ChannelOptions.SingleThreadedUnaryStream, 1))
@@ -64,7 +64,12 @@ class Endpoint:
         self._channel = grpc.insecure_channel(address, options=list(options.items()))
         self._calls: dict[str, Any] = {}
         self._uploads: dict[str, Any] = {}
-        for module, name in ((query_pb2, "Query"), (log_pb2, "Log"), (catalog_pb2, "Catalog")):
+        for module, name in (
+            (query_pb2, "Query"),
+            (log_pb2, "Log"),
+            (catalog_pb2, "Catalog"),
+            (cluster_pb2, "Cluster"),
+        ):
             self._add(module.DESCRIPTOR.services_by_name[name])
 
     def unary(self, method: str, request: Message, timeout_s: float | None) -> Any:

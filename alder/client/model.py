@@ -343,6 +343,11 @@ class Problem:
     state: str
     message: str
 
+    @classmethod
+    def from_proto(cls, message: common_pb2.Problem) -> "Problem":
+        """The entry of a server's answer."""
+        return cls(message.collection, message.part, message.state, message.message)
+
 
 @dataclass(frozen=True, slots=True)
 class ClusterStatus:
@@ -376,16 +381,26 @@ class ClusterStatus:
             ),
             lags=tuple(PartitionLag.from_proto(lag) for lag in message.lags),
             unreachable=tuple(message.unreachable),
-            problems=tuple(
-                Problem(one.collection, one.part, one.state, one.message)
-                for one in message.problems
-            ),
+            problems=tuple(map(Problem.from_proto, message.problems)),
         )
 
+    def replicas(self, collection: str) -> dict[tuple[int, str], ShardState]:
+        """All replicas on the leaves that answered, also those in transit, by shard and leaf."""
+        known = ((leaf.node_id, one) for leaf in self.leaves for one in leaf.shards)
+        return {(one.shard, leaf): one for leaf, one in known if one.collection == collection}
+
     def shards(self, collection: str) -> list[ShardState]:
-        """The shards of a collection on the leaves that answered."""
-        known = (shard for leaf in self.leaves for shard in leaf.shards)
-        return [shard for shard in known if shard.collection == collection]
+        """Each serving shard that answered, once: by its sound replica that has read furthest."""
+        replicas, entry = self.replicas(collection), self.catalog.collections.get(collection)
+        serving = (
+            [replicas[key] for leaf in shard.leaves if (key := (shard.shard, leaf)) in replicas]
+            for shard in (entry.shards if entry else ())
+        )
+        return [
+            max(some, key=lambda one: (not one.damage, sum(one.positions.offsets.values())))
+            for some in serving
+            if some
+        ]
 
     def progress(self) -> list[PartitionProgress]:
         """What the tailers that answered say about their partitions."""

@@ -63,6 +63,7 @@ def collection() -> None:
 @click.option("--time", metavar="PATH", help="Event time (default: when the log got the event).")
 @click.option("--shard-by", metavar="PATH", help="Equal values of this path share a shard.")
 @click.option("--shards", type=click.IntRange(1, 4096), help="Number of shards.")
+@click.option("--replicas", type=click.IntRange(1), help="Copies of each shard, on as many leaves.")
 @click.option(
     "--source",
     "sources",
@@ -116,6 +117,7 @@ def create(
     time: str | None,
     shard_by: str | None,
     shards: int | None,
+    replicas: int | None,
     sources: tuple[str, ...],
     partitions: int | None,
     cluster_by: str | None,
@@ -136,6 +138,7 @@ def create(
             time_path=time or "",
             shard_by_path=shard_by or "",
             shards=shards,
+            replicas=replicas,
             source_urls=list(map(checked_url, sources)),
             log_partitions=partitions,
             settings=CollectionSettings(
@@ -151,7 +154,10 @@ def create(
             ),
         )
         count = len(made.shards)
-        click.echo(f"created {made.name} with {count} shard{'s' if count != 1 else ''}")
+        copies = f" of {made.replicas} replicas" if made.replicas > 1 else ""
+        click.echo(f"created {made.name} with {count} shard{'s' if count != 1 else ''}{copies}")
+        if (placed := min(len(shard.leaves) for shard in made.shards)) < made.replicas:
+            click.echo(f"each has {placed} until there are more leaves", err=True)
         warn_of_missing_topics(connection, made, sources)
 
 
@@ -166,18 +172,19 @@ def list_(form: str, server: str | None) -> None:
         print_json([_as_json(entry) for entry in found])
         return
     print_table(
-        ("name", "key", "time", "shards", "sources"),
+        ("name", "key", "time", "shards", "replicas", "sources"),
         (
             (
                 entry.name,
                 entry.key_path,
                 entry.time_path,
                 len(entry.shards),
+                entry.replicas,
                 ", ".join(source.shown_url for source in entry.sources),
             )
             for entry in found
         ),
-        right=("shards",),
+        right=("shards", "replicas"),
     )
 
 
@@ -217,6 +224,7 @@ def show(name: str, form: str, server: str | None) -> None:
             ("transform", entry.settings.transform_sql),
             ("rules", _rules_text(entry.rules)),
             ("shards", len(entry.shards)),
+            ("replicas", entry.replicas),
             ("sources", ", ".join(source.shown_url for source in entry.sources)),
         ),
     )
@@ -263,6 +271,7 @@ def _as_json(entry: Collection) -> dict[str, object]:
         "shard_by": entry.shard_by_path or None,
         "settings": plain(entry.settings),
         "shards": [plain(shard) for shard in entry.shards],
+        "replicas": entry.replicas,
         "sources": [
             {
                 "name": source.name,

@@ -69,7 +69,7 @@ def _finishing(connection: Connection, name: str, collection_id: int) -> Iterato
         if silent := _silent_leaves(state, name):
             yield f"waiting for {', '.join(silent)}: no answer; see `alder status`"
         else:
-            target, at = _cut(state, name), _cut(connection.status(), next_name(name))
+            target, at = _cut(state, name), _cut_of_all(connection.status(), next_name(name))
             if target is None:
                 # The old copy can't tell what it had, so the new one must have all there is now.
                 target = ends = _ends(state, next_name(name)) if ends is None else ends
@@ -81,10 +81,11 @@ def _finishing(connection: Connection, name: str, collection_id: int) -> Iterato
 
 
 def _silent_leaves(state: ClusterStatus, name: str) -> list[str]:
-    """The leaves that have shards of the old or the new copy, and did not answer."""
+    """The leaves of those shards of the old or the new copy for which no leaf answered."""
     copies = map(state.catalog.collections.get, (name, next_name(name)))
-    needed = {shard.leaf for copy in copies if copy is not None for shard in copy.shards}
-    return sorted(needed - {leaf.node_id for leaf in state.leaves})
+    answered = {leaf.node_id for leaf in state.leaves}
+    holders = (shard.leaves for copy in copies if copy is not None for shard in copy.shards)
+    return sorted({leaf for leaves in holders if answered.isdisjoint(leaves) for leaf in leaves})
 
 
 def _cut(state: ClusterStatus, name: str) -> PositionVector | None:
@@ -94,6 +95,13 @@ def _cut(state: ClusterStatus, name: str) -> PositionVector | None:
     if collection is None or len(shards) < len(collection.shards):
         return None
     return cut([shard.positions for shard in shards])
+
+
+def _cut_of_all(state: ClusterStatus, name: str) -> PositionVector | None:
+    """Like :func:`_cut`, but by the slowest sound replicas, since a query may be sent to any."""
+    if _cut(state, name) is None:
+        return None
+    return cut(one.positions for one in state.replicas(name).values() if not one.damage)
 
 
 def _ends(state: ClusterStatus, name: str) -> PositionVector | None:

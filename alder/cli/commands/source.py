@@ -221,30 +221,34 @@ def _first_offsets(connection: Connection, name: str, chosen: Source) -> dict[in
 
 
 def _standing_still(connection: Connection, collection: Collection) -> ClusterStatus:
-    """Waits until every shard knows of the pause, so that positions don't change any more.
+    """Waits until every replica knows of the pause, so that positions don't change any more.
 
+    One that is away may have read what the others would skip, so all have to answer.
     Returns the state of the cluster. Raises AlderError(UNAVAILABLE) if this takes too long.
     """
     deadline = time.monotonic() + STAND_STILL_S_MAX
     while True:
         state = connection.status()
-        told = [one for one in state.shards(collection.name) if one.epoch >= collection.epoch]
-        if len(told) == len(collection.shards):
+        replicas = state.replicas(collection.name)
+        told = {key for key, one in replicas.items() if one.epoch >= collection.epoch}
+        fed = state.catalog.collections.get(collection.name, collection).fed_replicas()
+        silent = sorted({one.leaf for one in fed if (one.shard, one.leaf) not in told})
+        if not silent:
             return state
         if time.monotonic() > deadline:
             raise AlderError(
                 Reason.UNAVAILABLE,
-                f"only {len(told)} of {len(collection.shards)} shards of {collection.name} tell "
-                "where they stand; see `alder status`",
+                f"replicas of {collection.name} on {', '.join(silent)} do not tell "
+                "where they stand; see `alder shards`",
             )
         time.sleep(POLL_S)
 
 
 def _positions(state: ClusterStatus, name: str) -> PositionVector:
-    """For each partition, the position of the shard that has read furthest."""
+    """For each partition, the position of the replica that has read furthest."""
     furthest = PositionVector()
-    for shard in state.shards(name):
-        furthest = furthest.merged(shard.positions)
+    for replica in state.replicas(name).values():
+        furthest = furthest.merged(replica.positions)
     return furthest
 
 

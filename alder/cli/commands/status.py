@@ -11,9 +11,9 @@ from alder.cli.connecting import connect
 from alder.cli.options import plain, print_json, print_table, server_option
 from alder.cli.source_table import behind, print_sources, source_rows
 from alder.client import ClusterStatus
+from alder.client.cluster.model import role_name
 from alder.client.model import Problem
 from alder.contract.source_state import problems
-from alder.v1 import catalog_pb2
 
 TIMEOUT_S: Final = 30.0
 
@@ -34,6 +34,7 @@ def status(form: str, partitions: bool, server: str | None) -> None:
 
     The lag of a source in time: all records that were appended longer ago are there; "?" where it
     is not known. The newest record is the last one that all shards have, by its time in the log.
+    Rows and segments are those of one replica of each shard, disk is what all replicas take.
     """
     with connect(server) as connection:
         state = connection.status(timeout_s=TIMEOUT_S)
@@ -48,7 +49,12 @@ def _print(state: ClusterStatus, partitions: bool) -> None:
     print_table(
         ("node", "role", "address", "state"),
         (
-            (node.node_id, _role(node.role), node.address or "(in process)", _state(state, node))
+            (
+                node.node_id,
+                role_name(node.role),
+                node.address or "(in process)",
+                _state(state, node),
+            )
             for node in sorted(state.catalog.nodes.values(), key=lambda node: node.node_id)
         ),
     )
@@ -77,7 +83,7 @@ def _print(state: ClusterStatus, partitions: bool) -> None:
                 behind(sources[name]),
                 f"{state.quarantined(name):,}",
                 sum(shard.segments for shard in state.shards(name)),
-                f"{sum(shard.disk_bytes for shard in state.shards(name)) / 1e6:,.1f}",
+                f"{sum(one.disk_bytes for one in state.replicas(name).values()) / 1e6:,.1f}",
             )
             for name in names
         ),
@@ -103,8 +109,9 @@ def _print(state: ClusterStatus, partitions: bool) -> None:
         ),
         right=("MB", "of MB", "hits", "misses", "evictions"),
     )
-    for damaged in (s for name in names for s in state.shards(name) if s.damage):
-        click.echo(f"{damaged.collection}/{damaged.shard} is damaged: {damaged.damage}")
+    for leaf in state.leaves:
+        for one in (shard for shard in leaf.shards if shard.damage):
+            click.echo(f"{one.collection}/{one.shard} is damaged: {one.damage} (on {leaf.node_id})")
     for reports in [[one] for one in state.progress()] if partitions else [state.progress()]:
         for line in problems(reports).values():
             click.echo(line)
@@ -130,17 +137,13 @@ def _state(state: ClusterStatus, node: Node) -> str:
     return "live" if node.live else "gone"
 
 
-def _role(role: catalog_pb2.NodeRole) -> str:
-    return catalog_pb2.NodeRole.Name(role).removeprefix("NODE_ROLE_").lower()
-
-
 def _as_json(state: ClusterStatus) -> dict[str, object]:
     return {
         "revision": state.catalog.revision,
         "nodes": [
             {
                 "node_id": node.node_id,
-                "role": _role(node.role),
+                "role": role_name(node.role),
                 "address": node.address,
                 "live": node.live,
             }
@@ -150,6 +153,7 @@ def _as_json(state: ClusterStatus) -> dict[str, object]:
             {
                 "name": name,
                 "shards": len(collection.shards),
+                "replicas": collection.replicas,
                 "rows": state.rows(name),
                 "lag_records": state.lag_records(name),
                 "quarantined": state.quarantined(name),

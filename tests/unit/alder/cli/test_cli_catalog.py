@@ -58,8 +58,8 @@ def test_create_with_every_option(server: tuple[str, Model], model: Model) -> No
 def test_list_and_show(server: tuple[str, Model]) -> None:
     listed = run(server, "collection", "list").stdout.splitlines()
     assert [line.split() for line in listed] == [
-        ["name", "key", "time", "shards", "sources"],
-        ["gh", "1", "log"],
+        ["name", "key", "time", "shards", "replicas", "sources"],
+        ["gh", "1", "1", "log"],
     ]
     (entry,) = json.loads(run(server, "collection", "list", "--format", "json").stdout)
     assert (entry["name"], entry["key"], len(entry["shards"])) == ("gh", None, 1)

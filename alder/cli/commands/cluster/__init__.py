@@ -1,0 +1,1 @@
+"""Commands that show where replicas are, and move, split and merge them."""

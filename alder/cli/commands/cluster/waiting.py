@@ -1,0 +1,105 @@
+"""Waits for a job with progress on stderr, and tells its outcome by the exit code."""
+
+import math
+from typing import Final
+
+import click
+
+from alder.cli.commands.cluster import job_text
+from alder.cli.errors import CommandError, one_line
+from alder.cli.options import Function, print_json
+from alder.client import Cluster, OperationalError
+from alder.cluster.jobs import Job, JobState, Step
+from alder.errors import Reason
+
+EXIT_CODES: Final = (
+    "Exit codes: 0 done, or submitted if the command does not wait; 1 an error; 3 the job failed "
+    "or was cancelled; 4 the timeout is over, and the job goes on."
+)
+
+
+class JobNotDone(CommandError):
+    """The job failed or was cancelled."""
+
+    exit_code = 3
+
+
+class JobGoesOn(CommandError):
+    """The time is over, and the job is not known to have ended."""
+
+    exit_code = 4
+
+
+def _seconds(context: click.Context, option: click.Parameter, value: float | None) -> float | None:
+    if value is not None and math.isnan(value):
+        raise click.BadParameter("nan is no time")
+    return value
+
+
+def timeout_option(function: Function) -> Function:
+    """Adds ``--timeout`` as the parameter ``timeout_s``."""
+    return click.option(
+        "--timeout",
+        "timeout_s",
+        metavar="SECONDS",
+        type=click.FloatRange(0),
+        callback=_seconds,
+        help="Wait for the job, but no longer than this; it goes on then.",
+    )(function)
+
+
+def wait_for(cluster: Cluster, job: Job | int, timeout_s: float | None, form: str) -> None:
+    """Prints the job as it was last seen, and raises unless it is done."""
+    progress = _Progress(job if isinstance(job, Job) else None)
+    try:
+        ended = cluster.wait(job, timeout_s, progress.tell)
+    except OperationalError as error:
+        if error.reason is not Reason.DEADLINE:
+            raise
+        if progress.job is not None:
+            print_state(progress.job, form)
+        raise JobGoesOn(error.message) from error
+    report(ended, form)
+
+
+def report(job: Job, form: str) -> None:
+    """Prints the state of a job, and raises if it failed or was cancelled."""
+    print_state(job, form)
+    if job.state is JobState.CANCELLED:
+        raise JobNotDone(f"job {job.job_id} was cancelled")
+    if job.state is JobState.FAILED:
+        undone = (one for one in job.operations if one.step is Step.UNDONE and one.detail)
+        reasons = dict.fromkeys(one.detail for one in undone)
+        raise JobNotDone(f"job {job.job_id} failed: {'; '.join(reasons)}")
+
+
+def print_state(job: Job, form: str) -> None:
+    """One line for people, the whole job for programs."""
+    if form == "json":
+        print_json(job_text.as_json(job))
+    else:
+        click.echo(job_text.state_text(job))
+
+
+class _Progress:
+    """Writes each line when it becomes true, and not again while it stays so."""
+
+    def __init__(self, job: Job | None) -> None:
+        self.job = job
+        self._told: set[str] = set()
+
+    def tell(self, news: Job | OperationalError) -> None:
+        if isinstance(news, Job):
+            self.job = news
+            lines = [
+                f"{job_text.operation_text(one)}: {job_text.step_text(one)}"
+                for one in news.operations
+                if one.step is not Step.WAITING or one.detail
+            ]
+            lines += [] if news.has_ended else [job_text.state_text(news)]
+        else:
+            lines = [*self._told, f"still waiting: {news.message}"]
+        for line in lines:
+            if line not in self._told:
+                click.echo(one_line(line), err=True)
+        self._told = set(lines)

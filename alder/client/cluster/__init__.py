@@ -1,0 +1,1 @@
+"""``connection.cluster``: where replicas are, and the jobs that change it."""

@@ -1,0 +1,243 @@
+"""Lists shards and nodes; plans, submits and follows jobs.
+
+A plan is a job that is not submitted: making one changes nothing.
+"""
+
+import time
+from collections.abc import Callable, Iterable
+from typing import Any, Final
+
+from google.protobuf.message import Message
+
+from alder.client.calls import checked_count
+from alder.client.channel import Channel, deadline_of
+from alder.client.cluster.model import MEASURES, ClusterDescription, NodeInfo, ShardInfo
+from alder.client.errors import OperationalError, ProgrammingError
+from alder.cluster.jobs import Job
+from alder.errors import Reason
+from alder.v1 import cluster_pb2
+
+CALL_S_MAX: Final = 30.0
+POLL_S: Final = 1.0
+RETRY_S: Final = 0.2
+_ANSWER_S_MAX: Final = 5.0
+"""A controller that takes longer to list one job may have been replaced."""
+_PASSING: Final = frozenset({Reason.UNAVAILABLE, Reason.DEADLINE, Reason.OVERLOADED})
+
+
+class Cluster:
+    """The cluster of a connection. Every method that fails raises a subclass of Error.
+
+    ``by`` is what is made even among the leaves: "replicas", "bytes", "rows" or "load".
+    ``min_serving``: no replica that answers is given up while that leaves its shard fewer.
+    ``max_concurrent``: operations at a time. None is the controller's default.
+    """
+
+    def __init__(self, open_channel: Callable[[], Channel]) -> None:
+        self._open_channel = open_channel
+
+    def describe(self) -> ClusterDescription:
+        """Shards, nodes, problems, and what the controller does by itself, at one moment."""
+        request = cluster_pb2.DescribeClusterRequest()
+        return ClusterDescription.from_proto(self._call("describe_cluster", request))
+
+    def shards(self, collection: str | None = None) -> list[ShardInfo]:
+        """The shards of a collection, or of all, with their replicas."""
+        found = [one for one in self.describe().shards if collection in (None, one.collection)]
+        if collection is not None and not found:
+            raise ProgrammingError(
+                Reason.UNKNOWN_COLLECTION, f"there is no collection {collection!r}"
+            )
+        return found
+
+    def nodes(self) -> list[NodeInfo]:
+        """All nodes, also those that are down."""
+        return list(self.describe().nodes)
+
+    def plan_move(self, collection: str, shard: int, to: str, from_leaf: str = "") -> Job:
+        """Plans to take a replica to the leaf ``to``; by default that of the fullest leaf."""
+        request = _about_shards(cluster_pb2.JOB_KIND_MOVE, collection, shard)
+        request.to_leaf = to
+        request.from_leaves.extend([from_leaf] if from_leaf else [])
+        return self._plan(request)
+
+    def plan_split(self, collection: str, shard: int) -> Job:
+        """Plans to make two shards of one. They get new numbers."""
+        return self._plan(_about_shards(cluster_pb2.JOB_KIND_SPLIT, collection, shard))
+
+    def plan_merge(self, collection: str, a: int, b: int) -> Job:
+        """Plans to make one shard of two whose slots are neighbours."""
+        return self._plan(_about_shards(cluster_pb2.JOB_KIND_MERGE, collection, a, b))
+
+    def plan_rebalance(
+        self,
+        *,
+        by: str = "replicas",
+        min_serving: int | None = None,
+        max_concurrent: int | None = None,
+    ) -> Job:
+        """Plans the moves that even out the leaves; there may be none."""
+        rules = _rules(by, min_serving, max_concurrent)
+        return self._plan(cluster_pb2.PlanJobRequest(kind=cluster_pb2.JOB_KIND_REBALANCE, **rules))
+
+    def plan_drain(
+        self,
+        leaves: str | Iterable[str],
+        to: str = "",
+        *,
+        by: str = "replicas",
+        min_serving: int | None = None,
+        max_concurrent: int | None = None,
+    ) -> Job:
+        """Plans to empty leaves, onto ``to`` or all others. They then take no more replicas."""
+        request = cluster_pb2.PlanJobRequest(
+            kind=cluster_pb2.JOB_KIND_DRAIN,
+            from_leaves=[leaves] if isinstance(leaves, str) else leaves,
+            to_leaf=to,
+            **_rules(by, min_serving, max_concurrent),
+        )
+        return self._plan(request)
+
+    def submit(self, plan: Job) -> Job:
+        """Begins exactly this plan, or fails with CONFLICT if it is out of date.
+
+        A plan becomes one job, however often it is sent. So it is sent again for 30 seconds
+        while no controller answers.
+        """
+        deadline_s = deadline_of(CALL_S_MAX)
+        while True:
+            try:
+                return Job.from_proto(self._call("submit_job", plan.to_proto()))
+            except OperationalError as error:
+                if error.reason not in _PASSING or time.monotonic() >= deadline_s:
+                    raise
+            time.sleep(RETRY_S)
+
+    def wait(
+        self,
+        job: Job | int,
+        timeout_s: float | None = None,
+        progress: Callable[[Job | OperationalError], None] = lambda _: None,
+    ) -> Job:
+        """Returns the job once it has ended: its ``state`` is DONE, FAILED or CANCELLED.
+
+        Waiting goes on while no server or controller answers. After ``timeout_s`` it fails with
+        DEADLINE, and the job goes on. ``progress`` gets the job about once a second, or the error
+        that came in its place.
+        """
+        deadline_s = deadline_of(timeout_s)
+        request = cluster_pb2.ListJobsRequest(job_id=_id_of(job))
+        while True:
+            wait_s = min(max(deadline_s - time.monotonic(), 0), POLL_S)
+            request.wait_ms = round(wait_s * 1_000)
+            try:
+                (found,) = self._listed(request, wait_s + _ANSWER_S_MAX)
+            except OperationalError as error:
+                if error.reason not in _PASSING:
+                    raise
+                progress(error)
+                state = f"its state is unknown: {error.message}"
+                time.sleep(RETRY_S)
+            else:
+                progress(found)
+                if found.has_ended:
+                    return found
+                state = f"it is still {found.state.name.lower()}"
+            if time.monotonic() >= deadline_s:
+                raise OperationalError(
+                    Reason.DEADLINE, f"waited {timeout_s:g} s for job {request.job_id}; {state}"
+                )
+
+    def jobs(self) -> list[Job]:
+        """Jobs that run, and the newest of those that ended; oldest first."""
+        return self._listed(cluster_pb2.ListJobsRequest())
+
+    def job(self, job: Job | int) -> Job:
+        """A job as it is now."""
+        return self._listed(cluster_pb2.ListJobsRequest(job_id=_id_of(job)))[0]
+
+    def pause(self, job: Job | int) -> Job:
+        """Lets no operation of a job begin, or put its new replicas to work."""
+        return self._change_job(job, cluster_pb2.JOB_STATE_PAUSED)
+
+    def resume(self, job: Job | int) -> Job:
+        """Lets a paused job go on."""
+        return self._change_job(job, cluster_pb2.JOB_STATE_RUNNING)
+
+    def cancel(self, job: Job | int) -> Job:
+        """Begins to undo the operations whose new replicas do not answer yet; others stay."""
+        return self._change_job(job, cluster_pb2.JOB_STATE_CANCELLING)
+
+    def set_replicas(self, collection: str, replicas: int) -> None:
+        """Sets how many replicas each shard is to have. The controller makes the jobs."""
+        count = checked_count("replicas", replicas)
+        request = cluster_pb2.SetReplicasRequest(collection=collection, replicas=count)
+        self._call("set_replicas", request)
+
+    def undrain(self, leaf: str) -> None:
+        """Lets a drained leaf take replicas again."""
+        change = cluster_pb2.NODE_CHANGE_UNDRAIN
+        self._call("change_node", cluster_pb2.ChangeNodeRequest(node_id=leaf, change=change))
+
+    def remove_node(self, node_id: str) -> None:
+        """Forgets a node that is down and has no replicas."""
+        change = cluster_pb2.NODE_CHANGE_REMOVE
+        self._call("change_node", cluster_pb2.ChangeNodeRequest(node_id=node_id, change=change))
+
+    def set_auto_balance(
+        self,
+        enabled: bool,
+        *,
+        by: str = "replicas",
+        min_serving: int | None = None,
+        max_concurrent: int | None = None,
+    ) -> None:
+        """Says whether the controller rebalances and splits by itself."""
+        rules = _rules(by, min_serving, max_concurrent)
+        self._call("set_auto_balance", cluster_pb2.AutoBalance(enabled=enabled, **rules))
+
+    def _plan(self, request: cluster_pb2.PlanJobRequest) -> Job:
+        return Job.from_proto(self._call("plan_job", request))
+
+    def _listed(
+        self, request: cluster_pb2.ListJobsRequest, timeout_s: float = CALL_S_MAX
+    ) -> list[Job]:
+        return list(map(Job.from_proto, self._call("list_jobs", request, timeout_s).jobs))
+
+    def _change_job(self, job: Job | int, state: cluster_pb2.JobState) -> Job:
+        request = cluster_pb2.ChangeJobRequest(job_id=_id_of(job), state=state)
+        return Job.from_proto(self._call("change_job", request))
+
+    def _call(self, method: str, request: Message, timeout_s: float = CALL_S_MAX) -> Any:
+        return self._open_channel().unary(f"Cluster.{method}", request, timeout_s)
+
+
+def _id_of(job: Job | int) -> int:
+    job_id = job.job_id if isinstance(job, Job) else job
+    if not 0 < job_id < 1 << 63:
+        raise ProgrammingError(
+            Reason.INVALID_ARGUMENT,
+            f"there is no job {job_id}; a plan gets its number when it is submitted",
+        )
+    return job_id
+
+
+def _about_shards(
+    kind: cluster_pb2.JobKind, collection: str, *shards: int
+) -> cluster_pb2.PlanJobRequest:
+    for shard in shards:
+        if not 0 <= shard < 1 << 31:
+            raise ProgrammingError(Reason.INVALID_ARGUMENT, f"{collection} has no shard {shard}")
+    return cluster_pb2.PlanJobRequest(kind=kind, collection=collection, shards=shards)
+
+
+def _rules(by: str, min_serving: int | None, max_concurrent: int | None) -> dict[str, Any]:
+    if by not in MEASURES:
+        raise ProgrammingError(
+            Reason.INVALID_ARGUMENT, f"by must be one of {', '.join(MEASURES)}, not {by!r}"
+        )
+    return {
+        "by": MEASURES[by],
+        "min_serving": checked_count("min_serving", min_serving),
+        "max_concurrent": checked_count("max_concurrent", max_concurrent),
+    }
