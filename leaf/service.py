@@ -19,6 +19,7 @@ from alder.contract.interfaces import MakeDocumentColumns
 from alder.contract.push import PushFields
 from alder.runtime.lanes import Workers
 from alder.v1 import common_pb2, leaf_pb2, quarantine_pb2
+from leaf.calls.activity import Activity
 from leaf.calls.checkpoint import CheckpointCalls
 from leaf.calls.fragment import FragmentCalls, fragment_tools
 from leaf.calls.index_check import IndexCheckCalls
@@ -26,6 +27,7 @@ from leaf.calls.proof import ProofCalls
 from leaf.calls.push import PushCalls
 from leaf.calls.quarantine import QuarantineCalls
 from leaf.calls.readiness import Readiness
+from leaf.calls.replicas import ReplicaCalls
 from leaf.calls.responses import (
     describe_caches,
     describe_shard,
@@ -82,20 +84,19 @@ class Leaf:
         )
         self._readiness = Readiness(node_id, self._shards, follower, settings)
         self._workers = WorkerProcesses(settings.seal_workers, directory, seal_executor)
-        self._create_background_work(
-            history, disk_free_bytes or (lambda: shutil.disk_usage(directory).free)
-        )
+        self._disk_free_bytes = disk_free_bytes or (lambda: shutil.disk_usage(directory).free)
+        self._create_background_work(history)
         self._create_calls()
         self._tasks: list[asyncio.Task[None]] = []
 
-    def _create_background_work(self, history: History, disk_free_bytes: Callable[[], int]) -> None:
+    def _create_background_work(self, history: History) -> None:
         shards, threads, settings = self._shards, self._maintenance_threads, self._settings
         changed = self._readiness.changed
         self._repair = Repair(shards, history, threads, settings.repair_retry_s, changed)
         suspect = self._repair.suspect
         self._refills = Refills(shards, history, threads, settings.sync_interval_s)
         self._maintenance = Maintenance(
-            shards, self._workers, threads, settings, disk_free_bytes, changed, suspect
+            shards, self._workers, threads, settings, self._disk_free_bytes, changed, suspect
         )
         self._view_partials = ViewPartialsBuilder(
             shards, self._follower, self._tools, settings, suspect
@@ -104,6 +105,10 @@ class Leaf:
     def _create_calls(self) -> None:
         shards, readiness, repair = self._shards, self._readiness, self._repair
         queries, tools, settings = self._query_threads, self._tools, self._settings
+        activity = Activity()
+        self._replicas = ReplicaCalls(
+            shards, readiness, activity, self._directory, self._disk_free_bytes, settings
+        )
         self._pushes = PushCalls(
             self._node_id,
             shards,
@@ -111,11 +116,12 @@ class Leaf:
             self._maintenance,
             repair,
             self._apply_threads,
+            activity,
             settings,
         )
         self._quarantine = QuarantineCalls(shards, readiness, self._apply_threads)
         self._fragments = FragmentCalls(
-            shards, readiness, repair.on_error, self._query_workers, tools, settings
+            shards, readiness, repair.on_error, self._query_workers, tools, activity, settings
         )
         self._index_checks = IndexCheckCalls(shards, readiness, repair, queries, tools, settings)
         self.prover = ProofCalls(shards, readiness, repair, queries, tools)
@@ -151,8 +157,9 @@ class Leaf:
             self._readiness.changed()
 
     def open_shards(self) -> Mapping[ShardKey, Shard]:
-        """The shards that are open now, for a publisher."""
-        return self._shards.all()
+        """The open shards that queries may name, for a publisher."""
+        joins = self._shards.placement.joins
+        return {key: shard for key, shard in self._shards.all().items() if not joins(key)}
 
     def watch(self, changed: Callable[[], object]) -> None:
         """Has a function called after each push, seal and merge, and when shards come or go."""
@@ -200,7 +207,7 @@ class Leaf:
     ) -> AsyncIterator[leaf_pb2.FragmentResponse]:
         """Runs a fragment at a cut, and streams its answer.
 
-        Raises AlderError: NOT_OWNER for another epoch or a shard that is not here, UNAVAILABLE
+        Raises AlderError: NOT_OWNER for a shard that is not here, UNAVAILABLE
         where a shard does not reach the cut in time, DEADLINE, and what
         :func:`leaf.query.executor.run_fragment` raises.
         """
@@ -249,7 +256,7 @@ class Leaf:
     async def describe(
         self, request: leaf_pb2.DescribeLeafRequest, timeout_s: float | None = None
     ) -> leaf_pb2.DescribeLeafResponse:
-        """Sizes and state of the shards and caches here. A damaged shard is given to the repair."""
+        """Sizes and state of caches and serving shards. A damaged one is given to the repair."""
         collections = self._follower.snapshot.collections.values()
         names = {collection.collection_id: collection.name for collection in collections}
         epochs = {
@@ -257,7 +264,8 @@ class Leaf:
             for one in collections
         }
         ids = {name: number for number, name in names.items()}
-        with self._shards.using(list(self._shards.all())) as shards:
+        serving = list(filter(self._shards.placement.serves, self._shards.all()))
+        with self._shards.using(serving) as shards:
             descriptions = await uninterrupted(
                 self._query_threads,
                 lambda: [
@@ -282,8 +290,14 @@ class Leaf:
             problems=self.problems(),
         )
 
+    async def replicas(
+        self, request: leaf_pb2.ReplicasRequest, timeout_s: float | None = None
+    ) -> leaf_pb2.ReplicasResponse:
+        """State and size of all replicas here. Raises AlderError(UNAVAILABLE)."""
+        return await self._replicas.report(request)
+
     def problems(self) -> list[common_pb2.Problem]:
-        """What is wrong with the replicas here."""
+        """What is wrong with the serving replicas here."""
         return self._repair.problems(self._node_id)
 
     async def check_index(

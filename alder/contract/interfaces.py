@@ -60,6 +60,13 @@ class DocumentColumns(Protocol):
         """
         ...
 
+    def slot_texts(self, rows: pa.Table) -> pa.Array:
+        """The texts whose hashes are the slots of rows: their keys, or else ``shard_by`` values.
+
+        The rows have ``_doc`` and their stored columns. Null for a row without such a value.
+        """
+        ...
+
 
 class MakeDocumentColumns(Protocol):
     """Makes :class:`DocumentColumns` for a shard."""
@@ -209,6 +216,10 @@ class LeafClient(PushClient, Protocol):
     async def keep_partials(
         self, request: leaf_pb2.KeepPartialsRequest, timeout_s: float | None = None
     ) -> leaf_pb2.KeepPartialsResponse: ...
+
+    async def replicas(
+        self, request: leaf_pb2.ReplicasRequest, timeout_s: float | None = None
+    ) -> leaf_pb2.ReplicasResponse: ...
 
 
 class TailerClient(Protocol):

@@ -587,19 +587,21 @@ class KeepPartialsResponse(_message.Message):
     def __init__(self, segments_ready: _Optional[int] = ..., segments_total: _Optional[int] = ...) -> None: ...
 
 class ReplicasRequest(_message.Message):
-    __slots__ = ("revision", "collection_id", "with_digests", "wait_ms")
+    __slots__ = ("revision", "collection_id", "with_digests", "wait_ms", "with_fragments")
     REVISION_FIELD_NUMBER: _ClassVar[int]
     COLLECTION_ID_FIELD_NUMBER: _ClassVar[int]
     WITH_DIGESTS_FIELD_NUMBER: _ClassVar[int]
     WAIT_MS_FIELD_NUMBER: _ClassVar[int]
+    WITH_FRAGMENTS_FIELD_NUMBER: _ClassVar[int]
     revision: int
     collection_id: int
     with_digests: bool
     wait_ms: int
-    def __init__(self, revision: _Optional[int] = ..., collection_id: _Optional[int] = ..., with_digests: _Optional[bool] = ..., wait_ms: _Optional[int] = ...) -> None: ...
+    with_fragments: bool
+    def __init__(self, revision: _Optional[int] = ..., collection_id: _Optional[int] = ..., with_digests: _Optional[bool] = ..., wait_ms: _Optional[int] = ..., with_fragments: _Optional[bool] = ...) -> None: ...
 
 class ReplicaReport(_message.Message):
-    __slots__ = ("collection_id", "shard", "open", "incomplete", "failure", "positions", "rows", "disk_bytes", "load")
+    __slots__ = ("collection_id", "shard", "open", "incomplete", "failure", "positions", "rows", "disk_bytes", "load", "digest", "recent_pushes")
     COLLECTION_ID_FIELD_NUMBER: _ClassVar[int]
     SHARD_FIELD_NUMBER: _ClassVar[int]
     OPEN_FIELD_NUMBER: _ClassVar[int]
@@ -609,6 +611,8 @@ class ReplicaReport(_message.Message):
     ROWS_FIELD_NUMBER: _ClassVar[int]
     DISK_BYTES_FIELD_NUMBER: _ClassVar[int]
     LOAD_FIELD_NUMBER: _ClassVar[int]
+    DIGEST_FIELD_NUMBER: _ClassVar[int]
+    RECENT_PUSHES_FIELD_NUMBER: _ClassVar[int]
     collection_id: int
     shard: int
     open: bool
@@ -618,14 +622,30 @@ class ReplicaReport(_message.Message):
     rows: int
     disk_bytes: int
     load: float
-    def __init__(self, collection_id: _Optional[int] = ..., shard: _Optional[int] = ..., open: _Optional[bool] = ..., incomplete: _Optional[str] = ..., failure: _Optional[str] = ..., positions: _Optional[_Union[_common_pb2.PositionVector, _Mapping]] = ..., rows: _Optional[int] = ..., disk_bytes: _Optional[int] = ..., load: _Optional[float] = ...) -> None: ...
+    digest: bytes
+    recent_pushes: _containers.RepeatedCompositeFieldContainer[PushDigest]
+    def __init__(self, collection_id: _Optional[int] = ..., shard: _Optional[int] = ..., open: _Optional[bool] = ..., incomplete: _Optional[str] = ..., failure: _Optional[str] = ..., positions: _Optional[_Union[_common_pb2.PositionVector, _Mapping]] = ..., rows: _Optional[int] = ..., disk_bytes: _Optional[int] = ..., load: _Optional[float] = ..., digest: _Optional[bytes] = ..., recent_pushes: _Optional[_Iterable[_Union[PushDigest, _Mapping]]] = ...) -> None: ...
+
+class PushDigest(_message.Message):
+    __slots__ = ("source", "partition", "from_offset", "added")
+    SOURCE_FIELD_NUMBER: _ClassVar[int]
+    PARTITION_FIELD_NUMBER: _ClassVar[int]
+    FROM_OFFSET_FIELD_NUMBER: _ClassVar[int]
+    ADDED_FIELD_NUMBER: _ClassVar[int]
+    source: str
+    partition: int
+    from_offset: int
+    added: bytes
+    def __init__(self, source: _Optional[str] = ..., partition: _Optional[int] = ..., from_offset: _Optional[int] = ..., added: _Optional[bytes] = ...) -> None: ...
 
 class ReplicasResponse(_message.Message):
-    __slots__ = ("replicas", "disk_free_bytes", "disk_total_bytes")
+    __slots__ = ("replicas", "disk_free_bytes", "disk_total_bytes", "fragments")
     REPLICAS_FIELD_NUMBER: _ClassVar[int]
     DISK_FREE_BYTES_FIELD_NUMBER: _ClassVar[int]
     DISK_TOTAL_BYTES_FIELD_NUMBER: _ClassVar[int]
+    FRAGMENTS_FIELD_NUMBER: _ClassVar[int]
     replicas: _containers.RepeatedCompositeFieldContainer[ReplicaReport]
     disk_free_bytes: int
     disk_total_bytes: int
-    def __init__(self, replicas: _Optional[_Iterable[_Union[ReplicaReport, _Mapping]]] = ..., disk_free_bytes: _Optional[int] = ..., disk_total_bytes: _Optional[int] = ...) -> None: ...
+    fragments: _containers.RepeatedCompositeFieldContainer[Fragment]
+    def __init__(self, replicas: _Optional[_Iterable[_Union[ReplicaReport, _Mapping]]] = ..., disk_free_bytes: _Optional[int] = ..., disk_total_bytes: _Optional[int] = ..., fragments: _Optional[_Iterable[_Union[Fragment, _Mapping]]] = ...) -> None: ...

@@ -1,9 +1,9 @@
 """The calls of a query: where shards stand, and a fragment over them.
 
-Each collection that a fragment reads is read in the epoch and at the cut that the call names for it
-(I4, I6). All shards stay open until the answer is made. If one is missing or is being built again,
-the call fails, because an answer without its rows would be wrong (I5). If one turns out to be
-damaged, the repair is told.
+Each collection that a fragment reads is read from the shards and at the cut that the call names for
+it (I4, I6). A shard has the same slots in every epoch, so the caller's may be any. All shards stay
+open until the answer is made. If one is missing or is being built again, the call fails, because an
+answer without its rows would be wrong (I5). If one turns out to be damaged, the repair is told.
 """
 
 import asyncio
@@ -12,6 +12,7 @@ import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, nullcontext
 from dataclasses import dataclass
+from functools import partial
 from typing import TypeVar
 
 from alder.catalog.model import Collection
@@ -21,6 +22,7 @@ from alder.errors import AlderError
 from alder.runtime.lanes import Workers
 from alder.runtime.logs.queries import QUERY_ID, level_of
 from alder.v1 import leaf_pb2
+from leaf.calls.activity import Activity
 from leaf.calls.readiness import Readiness
 from leaf.calls.responses import fragment_answer, positions_response
 from leaf.engine.duckdb_pool import Cancellation, Engine
@@ -58,6 +60,7 @@ class FragmentCalls:
         on_error: Callable[[AlderError, Sequence[ShardKey]], AlderError],
         workers: Workers,
         tools: FragmentTools,
+        activity: Activity,
         settings: LeafSettings,
     ) -> None:
         """``on_error`` is told the error of a call on some shards, and gives the one to raise."""
@@ -66,6 +69,7 @@ class FragmentCalls:
         self._on_error = on_error
         self._workers = workers
         self._tools = tools
+        self._activity = activity
         self._settings = settings
 
     async def positions(
@@ -160,12 +164,14 @@ class FragmentCalls:
         readiness = self._readiness
         cut = None if requested.latest else PositionVector.from_proto(requested.at)
         keys = await readiness.wait_for_shards(requested.collection_id, requested.shards)
-        await readiness.wait_for(
-            lambda: readiness.knows_epoch(requested), self._settings.follow_wait_s
-        )
-        collection = readiness.collection(requested.collection, requested.collection_id)
-        if collection is None or collection.epoch != requested.epoch:
+        named = partial(readiness.collection, requested.collection, requested.collection_id)
+        await readiness.wait_for(lambda: named() is not None, self._settings.follow_wait_s)
+        collection = named()
+        # Without their numbers, only the epoch says which shards are meant.
+        if collection is None or not (requested.shards or collection.epoch == requested.epoch):
             raise readiness.not_owner(requested.collection)
+        # Before the wait, so that the caller can turn to another replica at once.
+        check_complete({key: shard for key in keys if (shard := self._shards.get(key))})
         if cut is not None:
             both = cut if except_at is None else cut.merged(except_at)
             await readiness.wait_for_cut(keys, both, timeout_s)
@@ -198,21 +204,23 @@ class FragmentCalls:
 
         def answer(cancellation: Cancellation) -> T:
             requested = RequestedGroups.from_proto(request.groups)
-            result = run_fragment(
-                views,
-                fragment,
-                own.cut,
-                own.collection.keyed,
-                self._tools,
-                cancellation,
-                mode,
-                requested,
-                stored,
-                except_at,
-                joined,
-            )
-            return respond(result)
+            with self._activity.working_on(shards):
+                result = run_fragment(
+                    views,
+                    fragment,
+                    own.cut,
+                    own.collection.keyed,
+                    self._tools,
+                    cancellation,
+                    mode,
+                    requested,
+                    stored,
+                    except_at,
+                    joined,
+                )
+                return respond(result)
 
+        self._activity.note(request)
         return await in_turn(self._workers, answer, timeout_s)
 
 

@@ -13,6 +13,7 @@ from alder.contract.push import PushFields
 from alder.errors import AlderError, Reason
 from alder.runtime.latency import LATENCIES, Timed
 from alder.v1 import leaf_pb2
+from leaf.calls.activity import Activity
 from leaf.calls.readiness import Readiness
 from leaf.node.maintenance import Maintenance
 from leaf.node.open_shards import ShardKey, Shards
@@ -34,6 +35,7 @@ class PushCalls:
         maintenance: Maintenance,
         repair: Repair,
         threads: Executor,
+        activity: Activity,
         settings: LeafSettings,
     ) -> None:
         """``threads`` are those on which pushes are applied."""
@@ -43,6 +45,7 @@ class PushCalls:
         self._maintenance = maintenance
         self._repair = repair
         self._threads = threads
+        self._activity = activity
         self._settings = settings
         self._epochs_in_use: dict[int, list[int]] = defaultdict(list)
         """The epochs of the pushes that are being applied, by collection."""
@@ -53,9 +56,7 @@ class PushCalls:
         self._readiness.check_open()
         self._maintenance.check_disk_room()
         await self._readiness.wait_for(
-            lambda: (
-                self._readiness.knows_epoch(request) and all(self._shards.get(key) for key in keys)
-            ),
+            lambda: self._readiness.knows_epoch(request) and not any(map(self._is_opening, keys)),
             self._settings.follow_wait_s,
         )
         with LATENCIES.timing(Timed.PUSH_WAIT):
@@ -71,6 +72,12 @@ class PushCalls:
         """The oldest epoch of a push that is still being applied; ``epoch`` if none is older."""
         return min([epoch, *self._epochs_in_use[collection_id]])
 
+    def _is_opening(self, key: ShardKey) -> bool:
+        """False also for a replica that takes long, since the other parts would wait with it."""
+        shards = self._shards
+        absent = shards.is_unbuilt(key) or key in shards.placement.dropped
+        return not (shards.get(key) or absent or shards.refusal([key]))
+
     async def _apply(self, request: PushFields, keys: list[ShardKey]) -> leaf_pb2.ApplyResponse:
         collection = self._readiness.collection(request.collection, request.collection_id)
         with self._shards.using(keys) as shards:
@@ -80,10 +87,13 @@ class PushCalls:
             assignment = self._readiness.assignment
             epochs = self._epochs_in_use[request.collection_id]
             epochs.append(epoch)
+
+            def apply() -> leaf_pb2.ApplyResponse:
+                with self._activity.working_on(shards):
+                    return apply_all(request, shards, epoch, assignment)
+
             try:
-                return await uninterrupted(
-                    self._threads, lambda: apply_all(request, shards, epoch, assignment)
-                )
+                return await uninterrupted(self._threads, apply)
             except AlderError as error:
                 raise self._repair.on_error(error, keys) from error
             finally:

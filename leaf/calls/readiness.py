@@ -2,8 +2,8 @@
 
 Callers may learn of a change in the catalog before this leaf does. A restarted leaf may be behind a
 cut that it told before. So a call waits a little. If the wait ends in vain, the call is refused,
-and its caller is told what to do next. No call ever runs on another epoch, other shards or another
-cut than it named (I4, I6).
+and its caller is told what to do next. No call ever runs on other shards or another cut than it
+named (I4, I6).
 
 Nothing is polled: whatever may end a wait calls :meth:`Readiness.changed`. Everything here runs on
 the event loop.
@@ -17,7 +17,6 @@ from alder.catalog.positions import PositionVector
 from alder.contract.push import PushFields
 from alder.errors import AlderError, Reason
 from alder.runtime.signal import Signal
-from alder.v1 import leaf_pb2
 from leaf.node.open_shards import Follower, ShardKey
 from leaf.node.served import ServedShards
 from leaf.settings import LeafSettings
@@ -61,9 +60,7 @@ class Readiness:
         """The newest assignment of partitions to tailers that this leaf knows."""
         return self._follower.snapshot.assignment
 
-    def knows_epoch(
-        self, request: PushFields | leaf_pb2.FragmentRequest | leaf_pb2.JoinedRows
-    ) -> bool:
+    def knows_epoch(self, request: PushFields) -> bool:
         """True if this leaf knows the epoch of the request, or a later one."""
         collection = self.collection(request.collection, request.collection_id)
         return collection is not None and collection.epoch >= request.epoch
@@ -86,14 +83,14 @@ class Readiness:
         return self._shards.refusal(keys) or self.not_owner(collection)
 
     async def wait_for_shards(self, collection_id: int, numbers: Sequence[int]) -> list[ShardKey]:
-        """The keys of these shards of a collection; without numbers, of all that are open here.
+        """The keys of these shards of a collection; without numbers, of all that serve here.
 
         Waits for shards that are about to open. They may still be missing afterwards.
         """
         keys = [(collection_id, number) for number in numbers]
         await self.wait_for(
             lambda: (
-                all(self._shards.get(key) for key in keys)
+                all(self._shards.get(key) or self._shards.refusal([key]) for key in keys)
                 and bool(keys or self._shards.of_collection(collection_id))
             ),
             self._settings.follow_wait_s,

@@ -14,7 +14,8 @@ from typing import Final
 
 from alder.runtime.signal import Signal
 from leaf.following import wire
-from leaf.following.updates import Edition, Published, UpdateRequest, update_for
+from leaf.following.chosen_replicas import chosen
+from leaf.following.updates import Edition, UpdateRequest, update_for
 from leaf.node.open_shards import ShardKey
 from leaf.shard.shard import Shard
 
@@ -55,7 +56,7 @@ class Publisher:
     def publish(self) -> int:
         """Makes a new edition if anything has changed. Returns the newest version."""
         last, revision = self._edition, self._revision()
-        shards = {key: Published.of(shard) for key, shard in self._shards() if not shard.missing}
+        shards = chosen(self._shards(), last.shards)
         if (
             revision != last.revision
             or len(shards) != len(last.shards)

@@ -17,6 +17,7 @@ from alder.errors import AlderError, Reason
 from alder.runtime.lanes import Workers
 from alder.runtime.store.options import StoreMemory
 from alder.v1 import leaf_pb2
+from leaf.calls.activity import Activity
 from leaf.calls.fragment import FragmentCalls, fragment_tools
 from leaf.calls.readiness import Readiness
 from leaf.calls.responses import describe_caches
@@ -55,6 +56,7 @@ class FollowingLeaves:
             lambda error, _: error,
             self._workers,
             self._tools,
+            Activity(),
             settings,
         )
 
@@ -109,7 +111,7 @@ class _FollowingLeaf:
     async def positions(
         self, request: leaf_pb2.PositionsRequest, timeout_s: float | None = None
     ) -> leaf_pb2.PositionsResponse:
-        if self._here.has(request.collection_id, request.shards):
+        if request.shards and self._here.has(request.collection_id, request.shards):
             return await self._here.calls.positions(request, timeout_s)
         return await self._applying.positions(request, timeout_s)
 
@@ -122,7 +124,7 @@ class _FollowingLeaf:
     ) -> FragmentAnswer:
         here, joined = self._here, request.joined
         own = request.collection_id, request.shards
-        if here.has(*own) and here.has(joined.collection_id, joined.shards):
+        if request.shards and here.has(*own) and here.has(joined.collection_id, joined.shards):
             try:
                 answer = await here.calls.answer(request, take, timeout_s, unfinished)
             except AlderError as error:

@@ -210,22 +210,24 @@ class Maintenance:
     async def _merge_segments(self, key: ShardKey) -> None:
         with self._shards.using([key]) as shards:
             for shard in shards.values():
-                call = partial(self._merge_on_thread, shard)
+                call = partial(self._merge_on_thread, key, shard)
                 try:
                     await asyncio.get_running_loop().run_in_executor(self._merge_thread, call)
                 except AlderError as error:
+                    if self._shards.get(key) is not shard:
+                        return
                     logger.error("segments of shard %s could not be merged: %s", key, error)
                     self._merge_from_s[key] = self._clock() + MERGE_RETRY_S
                     if error.reason is Reason.CORRUPT:
                         self._suspect(key)
 
-    def _merge_on_thread(self, shard: Shard) -> None:
+    def _merge_on_thread(self, key: ShardKey, shard: Shard) -> None:
         shard.compaction.purge()
         plan = shard.compaction.begin()
         if plan is None:
             return
         try:
-            with self._workers.merging() as compute:
+            with self._workers.merging(lambda: self._shards.get(key) is shard) as compute:
                 shard.compaction.merge(plan, compute)
         finally:
             shard.compaction.end(plan)

@@ -1,6 +1,7 @@
 """The open shards of a leaf: opens those that the catalog places here, and closes the others.
 
 Replicas that the catalog dropped are deleted. Those that it never placed here are kept, unused.
+One that joins is opened once it is built.
 
 Whoever works with a shard holds it through :meth:`Shards.using`; it is closed only when nobody does
 any more. A damaged shard is emptied, and tailers fill it again, if its sources still have their
@@ -12,33 +13,30 @@ Everything here runs on the event loop; worker threads open and close.
 
 import asyncio
 import logging
-import shutil
+import os
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from concurrent.futures import Executor
 from contextlib import contextmanager
 from dataclasses import dataclass, field
 from functools import partial
 from pathlib import Path
-from typing import Protocol
+from typing import Protocol, TypeVar
 
 from alder.catalog.model import Collection, Snapshot
-from alder.catalog.origins import Origins
-from alder.catalog.positions import PositionVector
 from alder.contract.health import State
 from alder.contract.interfaces import MakeDocumentColumns
 from alder.errors import AlderError, Reason
 from alder.runtime.store.failures import store_failure
-from alder.runtime.store.options import StoreMemory
-from leaf.node import replica_directory
 from leaf.node.log_reach import History, WholeHistory, beyond_repair
-from leaf.segment.page_cache import CacheUsage, PageCache
+from leaf.node.placement import Placement
+from leaf.node.placement import ShardKey as ShardKey
+from leaf.node.replica_stores import ReplicaStores
+from leaf.segment.page_cache import CacheUsage
 from leaf.settings import LeafSettings
-from leaf.shard.recovery import past_of
 from leaf.shard.shard import Shard
 
 logger = logging.getLogger(__name__)
-ShardKey = tuple[int, int]
-"""Collection id and shard number."""
+T = TypeVar("T")
 _OpenFunction = Callable[[Path, Collection, int], Shard]
 """Opens a shard. The number is the newest generation in which the shard may have answered."""
 
@@ -59,7 +57,6 @@ class Follower(Protocol):
 @dataclass(slots=True)
 class _OpenShard:
     shard: Shard
-    path: Path
     users: int = 0
     unused: asyncio.Event = field(default_factory=asyncio.Event)
 
@@ -77,30 +74,29 @@ class Shards:
         documents: MakeDocumentColumns | None = None,
     ) -> None:
         self._node_id = node_id
-        self._directory = directory
-        self._settings = settings
-        self._cache = PageCache(settings.cache_bytes)
+        self._stores = ReplicaStores(directory, settings, documents)
         self._executor = executor
-        self._memory = StoreMemory(settings.block_cache_bytes, settings.write_buffers_bytes)
         self._history = history or WholeHistory()
-        self._documents = documents
+        self.placement = Placement()
+        self.revision = 0
+        """That of the catalog which was last followed to the end."""
         self._open: dict[ShardKey, _OpenShard] = {}
-        self._owned: Mapping[ShardKey, Collection] = {}
-        self._origins = Origins()
-        self._kept: set[Path] = set()
-        """Replicas that this catalog has no place for, and has not dropped or could not remove."""
         self._refusals: dict[ShardKey, AlderError] = {}
+        self._unbuilt: set[ShardKey] = set()
+        self._drops: dict[ShardKey, asyncio.Task[None]] = {}
+        self._deleted: set[ShardKey] = set()
         self._changing = asyncio.Lock()
-        self.generation = 0
-        """Grows with each start of the leaf; known once the catalog is followed."""
         self._answered_in: dict[ShardKey, int] = {}
         """The newest generation in which each shard may have answered; none for one that is new."""
-        self._reached: dict[Path, PositionVector] = {}
-        """Where shards stood that were closed after a failed write, and may come back with less."""
+
+    @property
+    def generation(self) -> int:
+        """Grows with each start of the leaf; known once the catalog is followed."""
+        return self._stores.generation
 
     def cache_usage(self) -> CacheUsage:
         """Usage of the cache of decoded pages, which all shards share."""
-        return self._cache.usage()
+        return self._stores.cache.usage()
 
     def get(self, key: ShardKey) -> Shard | None:
         """The shard, if it is open."""
@@ -108,8 +104,9 @@ class Shards:
         return None if found is None else found.shard
 
     def of_collection(self, collection_id: int) -> list[int]:
-        """The numbers of the open shards of a collection, ascending."""
-        return sorted(shard for owner, shard in self._open if owner == collection_id)
+        """The numbers of the open shards of a collection that serve, ascending."""
+        keys = (key for key in self._open if key[0] == collection_id)
+        return sorted(key[1] for key in keys if self.placement.serves(key))
 
     def all(self) -> dict[ShardKey, Shard]:
         """Every open shard."""
@@ -131,11 +128,19 @@ class Shards:
 
     def collection(self, key: ShardKey) -> Collection | None:
         """The collection of a shard; None if the catalog does not place it here."""
-        return self._owned.get(key)
+        return self.placement.fed.get(key)
 
     def owned(self) -> Mapping[ShardKey, Collection]:
         """The shards that the catalog places here, open or not."""
-        return self._owned
+        return self.placement.fed
+
+    def is_unbuilt(self, key: ShardKey) -> bool:
+        """True for a joining replica of which nothing is here yet."""
+        return key in self._unbuilt
+
+    def undeleted(self) -> set[ShardKey]:
+        """Dropped replicas of which something may be left."""
+        return self.placement.dropped.keys() - self._deleted
 
     def refusal(self, keys: Iterable[ShardKey]) -> AlderError | None:
         """Why one of these shards could not be opened; None if all could."""
@@ -151,80 +156,97 @@ class Shards:
         if not snapshot.revision:
             return
         async with self._changing:
-            before, self._origins = self._origins, snapshot.origins
-            earlier, self._owned = self._owned, _owned(snapshot, self._node_id)
+            stores, earlier = self._stores, self.placement
+            now = self.placement = Placement.of(snapshot, self._node_id)
+            stores.origins = snapshot.origins
             # Looking through the directories of all shards takes long, and most changes drop none.
-            look = not earlier or bool(self._kept or earlier.keys() - self._owned.keys())
+            look = not earlier.fed or bool(stores.kept or earlier.replicas - now.replicas.keys())
             if not self.generation:
                 node = snapshot.nodes.get(self._node_id)
                 last = 0 if node is None else node.generation
-                self.generation = last + 1
-                self._answered_in = dict.fromkeys(self._owned, last)
+                stores.generation = last + 1
+                self._answered_in = dict.fromkeys(now.fed, last)
+            self._deleted &= now.dropped.keys()
+            self._unbuilt = set(filter(now.joins, self._unbuilt))
+            self._drop_undeleted()
             for key in list(self._open):
-                if key not in self._owned or self._origins.contradict(before, key[0]):
+                if key not in now.fed or stores.origins.contradict(
+                    earlier.snapshot.origins, key[0]
+                ):
                     self._answered_in.pop(key, None)
-                    await self._close(key)
+                    await self._close(self._open.pop(key))
                     look = True
             if look:
-                loop = asyncio.get_running_loop()
                 try:
-                    await loop.run_in_executor(self._executor, self._remove_unowned, self._owned)
+                    await self._on_thread(partial(stores.remove_unplaced, now))
                 except OSError as error:
                     logger.warning("dropped replicas can't be looked for now: %s", error)
             await self._add_missing()
+            self.revision = snapshot.revision
 
     async def open_missing(self) -> None:
-        """Tries again to open what belongs here and is not open."""
+        """Tries again to open what belongs here and is not open, and to delete what is dropped."""
         async with self._changing:
+            self._drop_undeleted()
             await self._add_missing()
 
     async def reopen(self, key: ShardKey) -> None:
         """Closes a shard once it is unused, and opens it again."""
         async with self._changing:
-            if entry := self._open.get(key):
-                await self._close(key)
-                self._reached[entry.path] = entry.shard.view.positions
-                await self._add(key, self._open_shard)
+            if entry := self._open.pop(key, None):
+                await self._close(entry)
+                self._stores.reached[entry.shard.path] = entry.shard.view.positions
+                await self._add(key, self._stores.open)
 
     async def rebuild(self, key: ShardKey) -> None:
         """Empties a shard once it is unused. It answers again once it has all its rows back."""
         async with self._changing:
-            if key in self._open:
-                await self._close(key)
-                await self._add(key, self._empty_shard)
+            if entry := self._open.pop(key, None):
+                await self._close(entry)
+                await self._add(key, self._stores.empty)
+
+    async def install(self, key: ShardKey, copy: Path) -> None:
+        """Makes a directory the replica of a shard, in the place of what is there."""
+        async with self._changing:
+            if entry := self._open.pop(key, None):
+                await self._close(entry)
+            await self._add(key, partial(self._stores.install, copy))
+            self._unbuilt.discard(key)
 
     async def close(self) -> None:
         """Closes every shard once it is unused."""
         async with self._changing:
-            self._owned = {}
+            self.placement = Placement()
             for key in list(self._open):
-                await self._close(key)
+                await self._close(self._open.pop(key))
+        await asyncio.gather(*self._drops.values())
 
     async def _add_missing(self) -> None:
-        self._refusals = {key: why for key, why in self._refusals.items() if key in self._owned}
-        for key in self._owned:
-            if key not in self._open:
-                await self._add(key, self._open_shard)
+        fed = self.placement.fed
+        self._refusals = {key: why for key, why in self._refusals.items() if key in fed}
+        for key, collection in fed.items():
+            if key in self._open or key in self._unbuilt or key in self._drops:
+                continue
+            exists = partial(os.path.exists, self._stores.path(collection, key[1]))
+            if self.placement.joins(key) and not await self._on_thread(exists):
+                self._unbuilt.add(key)
+            else:
+                await self._add(key, self._stores.open)
 
     async def _add(self, key: ShardKey, open_function: _OpenFunction) -> None:
-        collection = self._owned.get(key)
+        collection = self.collection(key)
         if collection is None:
             return
-        path = self._path(collection.log_topic, key)
+        path = self._stores.path(collection, key[1])
         last = self._answered_in.get(key, 0)
-        loop = asyncio.get_running_loop()
         try:
             try:
-                shard = await loop.run_in_executor(
-                    self._executor, open_function, path, collection, last
-                )
+                shard = await self._on_thread(partial(open_function, path, collection, last))
             except AlderError as error:
                 if error.reason is not Reason.CORRUPT:
                     raise
                 await self._check_history(path, collection, error)
-                shard = await loop.run_in_executor(
-                    self._executor, self._empty_shard, path, collection, last
-                )
+                shard = await self._on_thread(partial(self._stores.empty, path, collection, last))
         except (AlderError, OSError) as error:
             if key not in self._refusals:
                 logger.error("shard %d of %s does not open: %s", key[1], collection.name, error)
@@ -234,7 +256,7 @@ class Shards:
             return
         self._refusals.pop(key, None)
         self._answered_in[key] = self.generation
-        self._open[key] = _OpenShard(shard, path)
+        self._open[key] = _OpenShard(shard)
 
     async def _check_history(self, path: Path, collection: Collection, error: AlderError) -> None:
         try:
@@ -253,115 +275,34 @@ class Shards:
             ) from error
         logger.error("the replica %s is built again from the log: %s", path, error)
 
-    def _open_shard(self, path: Path, collection: Collection, last: int) -> Shard:
-        replica_directory.install_successor(path)
-        shard = self._create_shard(path, collection)
-        try:
-            replica_directory.check_partitions(path, shard.identities, collection)
-            self._open_in_generation(shard, path, last)
-        except AlderError:
-            shard.close()
-            raise
-        return shard
+    def _drop_undeleted(self) -> None:
+        for key in self.undeleted() - self._drops.keys():
+            drop = self._drop(key, self.placement.dropped[key], self._open.pop(key, None))
+            self._drops[key] = asyncio.create_task(drop, name=f"leaf-drop-{key}")
 
-    def _empty_shard(self, path: Path, collection: Collection, last: int) -> Shard:
-        """Replaces a replica; how far it was is on disk before anything of it is deleted."""
-        past = past_of(path)
-        successor = self._create_shard(replica_directory.new_successor(path), collection)
+    async def _drop(self, key: ShardKey, collection: Collection, entry: _OpenShard | None) -> None:
+        """Runs beside other changes, which must not wait for the replica's last query or merge."""
+        path = self._stores.path(collection, key[1])
         try:
-            successor.completeness.go_on_from(past)
+            if entry is not None:
+                await self._close(entry)
+            async with self._changing:
+                await self._on_thread(partial(self._stores.drop, path, collection))
+                self._deleted.add(key)
+        except (AlderError, OSError) as error:
+            logger.warning("%s can't be removed now: %s", path, error)
         finally:
-            successor.close()
-        replica_directory.delete(path)
-        return self._open_shard(path, collection, last)
+            del self._drops[key]
 
-    def _open_in_generation(self, shard: Shard, path: Path, last: int) -> None:
-        if not shard.completeness.open_in(self.generation, last):
-            logger.error(
-                "%s is not the replica that answered last; it is filled again from its "
-                "sources, and does not answer until then",
-                path,
-            )
-        if path in self._reached:
-            shard.completeness.reach_again(self._reached[path])
-            del self._reached[path]
-
-    def _create_shard(self, path: Path, collection: Collection) -> Shard:
-        documents = None
-        if collection.builds_on_earlier:
-            if self._documents is None:
-                raise AlderError(Reason.UNSUPPORTED, "this leaf can't apply patches")
-            documents = partial(self._documents, collection)
-        origin = self._origins.of(collection.collection_id)
-        replica_directory.check_origin(path, origin)
-        shard = Shard(
-            path,
-            collection.collection_id,
-            collection.keyed,
-            self._settings,
-            self._cache,
-            self._memory,
-            collection=collection.settings,
-            documents=documents,
-        )
-        replica_directory.note_origin(path, origin)
-        return shard
-
-    async def _close(self, key: ShardKey) -> None:
-        """Closes a shard. Rows that can't be written any more are read again from the log."""
-        entry = await self._wait_until_unused(key)
-        try:
-            await asyncio.get_running_loop().run_in_executor(self._executor, entry.shard.close)
-        except AlderError as error:
-            logger.error("shard %s did not close well: %s", key, error)
-
-    async def _wait_until_unused(self, key: ShardKey) -> _OpenShard:
-        entry = self._open.pop(key)
+    async def _close(self, entry: _OpenShard) -> None:
+        """Closes a shard once it is unused. Rows that can't be written are read again later."""
         while entry.users:
             entry.unused.clear()
             await entry.unused.wait()
-        return entry
-
-    def _remove_unowned(self, owned: Mapping[ShardKey, Collection]) -> None:
-        """Deletes replicas that the catalog dropped; keeps those that it never placed here."""
-        expected = {self._path(collection.log_topic, key) for key, collection in owned.items()}
-        for parent in filter(Path.is_dir, self._directory.iterdir()):
-            collection_id = parent.name.partition("-")[0]
-            if not collection_id.isdecimal():
-                continue
-            for path in filter(Path.is_dir, parent.iterdir()):
-                if replica_directory.is_deleted(path):
-                    shutil.rmtree(path, ignore_errors=True)
-                elif replica_directory.replaced(path) not in expected:
-                    self._remove_or_keep(path, self._origins.of(int(collection_id)))
-            if not any(parent.iterdir()):
-                parent.rmdir()
-
-    def _remove_or_keep(self, path: Path, origin: int) -> None:
         try:
-            if origin and replica_directory.noted_origin(path) == str(origin):
-                logger.info("removing %s, which the catalog does not place here any more", path)
-                replica_directory.delete(path)
-            elif path not in self._kept:
-                self._kept.add(path)
-                logger.warning(
-                    "%s is kept, but not used: the catalog does not name it, and does not say that "
-                    "it dropped it; put the catalog.sqlite back that was in use with it, or delete "
-                    "this directory if it is not needed",
-                    path,
-                )
-        except (AlderError, OSError) as error:
-            self._kept.add(path)
-            logger.warning("%s can't be removed: %s", path, error)
+            await self._on_thread(entry.shard.close)
+        except AlderError as error:
+            logger.error("%s did not close well: %s", entry.shard.path, error)
 
-    def _path(self, collection: str, key: ShardKey) -> Path:
-        return self._directory / f"{key[0]}-{collection}" / f"{key[1]}"
-
-
-def _owned(snapshot: Snapshot, node_id: str) -> dict[ShardKey, Collection]:
-    return {
-        (collection.collection_id, entry.shard): collection
-        for collection in snapshot.collections.values()
-        for entry in collection.shards
-        if entry.leaf == node_id
-    }
+    async def _on_thread(self, call: Callable[[], T]) -> T:
+        return await asyncio.get_running_loop().run_in_executor(self._executor, call)

@@ -82,7 +82,7 @@ class Repair:
         return [
             problem_of(collection.name, f"shard {key[1]} on {node_id}", error)
             for key, collection in self._shards.owned().items()
-            if (error := self._problem(key))
+            if self._shards.placement.serves(key) and (error := self._problem(key))
         ]
 
     async def drain(self) -> None:

@@ -86,17 +86,18 @@ class WorkerProcesses:
             await loop.run_in_executor(threads, partial(path.unlink, missing_ok=True))
 
     @contextmanager
-    def merging(self) -> Iterator[Compute]:
+    def merging(self, wanted: Callable[[], bool] = lambda: True) -> Iterator[Compute]:
         """A process for one merge. The thread that merges calls it for each part of the merge.
 
-        Such a call raises AlderError(UNAVAILABLE) if the process died, or after :meth:`stop`.
+        Such a call raises AlderError(UNAVAILABLE) if the process died, after :meth:`stop`, and
+        once the merge is not ``wanted`` any more.
         """
         if self._given_executor is not None:
-            yield _ProcessCompute(self._given_executor, self._stopping)
+            yield _ProcessCompute(self._given_executor, self._stopping, wanted)
             return
         context = multiprocessing.get_context("spawn")
         with ProcessPoolExecutor(1, context, _begin_merge_worker) as executor:
-            yield _ProcessCompute(executor, self._stopping)
+            yield _ProcessCompute(executor, self._stopping, wanted)
 
     def stop(self) -> None:
         """Breaks off merges that run."""
@@ -144,13 +145,18 @@ class WorkerProcesses:
 class _ProcessCompute:
     """Runs functions of a merge in a process: a :class:`leaf.segment.merge_job.Compute`."""
 
-    def __init__(self, executor: Executor, stopping: threading.Event) -> None:
+    def __init__(
+        self, executor: Executor, stopping: threading.Event, wanted: Callable[[], bool]
+    ) -> None:
         self._executor = executor
         self._stopping = stopping
+        self._wanted = wanted
 
     def __call__(self, function: Callable[P, T], *args: P.args, **kwargs: P.kwargs) -> T:
         if self._stopping.is_set():
             raise AlderError(Reason.UNAVAILABLE, "the leaf is stopping; it merges when it is back")
+        if not self._wanted():
+            raise AlderError(Reason.UNAVAILABLE, "the shard is being closed")
         try:
             return self._executor.submit(function, *args, **kwargs).result()
         except BrokenExecutor as error:

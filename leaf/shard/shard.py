@@ -30,6 +30,7 @@ from leaf.segment.page_cache import PageCache
 from leaf.settings import LeafSettings
 from leaf.shard.compaction import Compaction
 from leaf.shard.completeness import Completeness
+from leaf.shard.digest_history import DigestHistory
 from leaf.shard.quarantine import Position, Quarantine
 from leaf.shard.recovery import open_replica
 from leaf.shard.redrive import check_redrive
@@ -89,6 +90,7 @@ class Shard:
         self._replica = ReplicaState(store, segments, recovered.manifest, view)
         self._writer = StoreWriter(self._replica, recovered.streams, keyed, clock)
         self.completeness = Completeness(self._replica, recovered.rebuild_to)
+        self.digests = DigestHistory(self._replica, clock)
         self._patches: Patches | UnsentValues | None = None
         if documents is not None:
             read = partial(store.get_many, keyspace.LIVING)
@@ -305,6 +307,7 @@ class Shard:
         with self._replica.lock:
             self._acceptance = self._acceptance.informed(epoch, assignment, push)
             check_redrive(self._acceptance, push)
+            self.digests.note_redrive()
             refused = self._settling.redrive(push, parsed, settled, waiting, overflow)
         self.sync()
         return refused
@@ -363,6 +366,7 @@ class Shard:
             self._writer.write(write_set)
             record, view = write_set.record, self._with_rows(write_set)
         self._writer.set_record(stream, record)
+        self.digests.note_push(push, view.counters.digest)
         self._acceptance, self._replica.view = state, view
 
     def _parsed(self, rows: bytes | memoryview, push: PushHeader) -> PushedRows | None:

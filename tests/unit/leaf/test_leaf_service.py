@@ -245,9 +245,13 @@ def test_queries_at_the_same_time_see_their_own_rows(tmp_path: Path) -> None:
     with_leaf(tmp_path, body)
 
 
-def test_only_the_current_epoch_is_answered(tmp_path: Path) -> None:
+def test_named_shards_are_answered_in_any_epoch(tmp_path: Path) -> None:
     async def body(leaf: Leaf, catalog: StillCatalog) -> None:
-        for wrong in [{"epoch": 2}, {"shards": (1,)}, {"collection_id": 5}]:
+        await leaf.apply(push({0: rows_bytes({0: {"a": 1}})}, 0, 1))
+        for epoch in (0, 2):
+            table, _ = await ask(leaf, "SELECT count(*) n FROM rows", epoch=epoch)
+            assert table.to_pylist() == [{"n": 1}]
+        for wrong in [{"epoch": 2, "shards": ()}, {"shards": (1,)}, {"collection_id": 5}]:
             with pytest.raises(AlderError) as raised:
                 await ask(leaf, "SELECT 1", **wrong)
             assert raised.value.reason is Reason.NOT_OWNER

@@ -18,7 +18,7 @@ from alder.errors import AlderError, Reason
 from alder.runtime.store.rocksdb import Store
 from alder.v1 import catalog_pb2, leaf_pb2, log_pb2
 from leaf.format import keyspace
-from leaf.node import open_shards, replica_directory
+from leaf.node import replica_directory, replica_stores
 from leaf.node.log_reach import SourceHistory
 from leaf.node.refill import target_of
 from leaf.service import Leaf
@@ -224,7 +224,7 @@ def damage(directory: Path) -> None:
 
 
 STEPS = {
-    "the past is read": (open_shards, "past_of"),
+    "the past is read": (replica_stores, "past_of"),
     "the new one knows how far": (Completeness, "go_on_from"),
     "the old one is deleted": (replica_directory, "delete"),
     "the new one is in its place": (replica_directory, "install_successor"),

@@ -1,0 +1,43 @@
+"""Compares the digests of two replicas of a shard while both take pushes.
+
+A digest is a sum over rows, so taking off what the latest pushes added gives the digest at earlier
+positions. Partitions add up independently, so each can be taken back on its own.
+"""
+
+from collections import defaultdict
+from typing import Final
+
+from alder.catalog.positions import PartitionKey, PositionVector
+from alder.v1.leaf_pb2 import ReplicaReport
+
+DIGEST_BYTES: Final = 16
+
+
+def agree(one: ReplicaReport, other: ReplicaReport) -> bool | None:
+    """Whether the replicas have the same rows, at the newest positions that both can tell of.
+
+    None if there are no such positions; later reports may have some.
+    """
+    if not one.digest or not other.digest:
+        return None
+    ours, theirs = _added_since(one), _added_since(other)
+    difference = int.from_bytes(one.digest) - int.from_bytes(other.digest)
+    for key in ours.keys() | theirs.keys():
+        common = max(ours[key].keys() & theirs[key].keys(), default=None)
+        if common is None:
+            return None
+        difference -= ours[key][common] - theirs[key][common]
+    return not difference % (1 << 8 * DIGEST_BYTES)
+
+
+def _added_since(report: ReplicaReport) -> dict[PartitionKey, dict[int, int]]:
+    """For each partition, by offset, what its rows from that offset on added to the digest."""
+    since: dict[PartitionKey, dict[int, int]] = defaultdict(lambda: {0: 0})
+    for key, offset in PositionVector.from_proto(report.positions).offsets.items():
+        since[key] = {offset: 0}
+    sums: dict[PartitionKey, int] = defaultdict(int)
+    for push in reversed(report.recent_pushes):
+        key = push.source, push.partition
+        sums[key] += int.from_bytes(push.added)
+        since[key][push.from_offset] = sums[key]
+    return since

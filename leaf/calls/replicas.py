@@ -1,0 +1,79 @@
+"""Reports a leaf's replicas: to the controller, which moves them, and to leaves that copy them."""
+
+import asyncio
+import shutil
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass
+from pathlib import Path
+
+from alder.errors import AlderError, Reason
+from alder.runtime.store.failures import store_failure
+from alder.v1.leaf_pb2 import ReplicaReport, ReplicasRequest, ReplicasResponse
+from leaf.calls.activity import Activity
+from leaf.calls.readiness import Readiness
+from leaf.node.open_shards import ShardKey, Shards
+from leaf.settings import LeafSettings
+from leaf.shard.shard import Shard
+
+
+@dataclass(frozen=True, slots=True)
+class ReplicaCalls:
+    """Reads no store, and waits for no query."""
+
+    shards: Shards
+    readiness: Readiness
+    activity: Activity
+    directory: Path
+    disk_free_bytes: Callable[[], int]
+    settings: LeafSettings
+
+    async def report(self, request: ReplicasRequest) -> ReplicasResponse:
+        """Raises AlderError(UNAVAILABLE) if the leaf stops, or does not know the revision yet."""
+        self.readiness.check_open()
+        shards, wait_for = self.shards, self.readiness.wait_for
+        if not await wait_for(
+            lambda: shards.revision >= request.revision, self.settings.follow_wait_s
+        ):
+            raise AlderError(
+                Reason.UNAVAILABLE,
+                f"the leaf has not followed the catalog to revision {request.revision} yet",
+            )
+        if building := list(filter(shards.is_unbuilt, self._keys(request))):
+            await wait_for(lambda: not all(map(shards.is_unbuilt, building)), request.wait_ms / 1e3)
+        keys = self._keys(request)
+        response = ReplicasResponse(replicas=map(self._report, keys))
+        if request.with_fragments:
+            response.fragments.extend(self.activity.fragments(request.collection_id))
+        opened = {key: shard for key in keys if (shard := shards.get(key))}
+        await asyncio.to_thread(self._measure, response, opened, request.with_digests)
+        return response
+
+    def _keys(self, request: ReplicasRequest) -> list[ShardKey]:
+        keys = (*self.shards.owned(), *self.shards.undeleted())
+        return sorted(key for key in keys if request.collection_id in (0, key[0]))
+
+    def _report(self, key: ShardKey) -> ReplicaReport:
+        report = ReplicaReport(collection_id=key[0], shard=key[1], load=self.activity.load(key))
+        if shard := self.shards.get(key):
+            report.open, report.incomplete = True, shard.missing
+            report.positions.CopyFrom(shard.view.positions.to_proto())
+            report.rows = shard.view.rows_stored
+        elif refusal := self.shards.refusal([key]):
+            report.incomplete = f"does not open: {refusal.message}"
+        else:
+            report.incomplete = "is being opened" if key in self.shards.owned() else "is dropped"
+        return report
+
+    def _measure(
+        self, response: ReplicasResponse, opened: Mapping[ShardKey, Shard], with_digests: bool
+    ) -> None:
+        for report in response.replicas:
+            if shard := opened.get((report.collection_id, report.shard)):
+                report.disk_bytes = shard.size_bytes()
+                if with_digests:
+                    shard.digests.add_to(report)
+        try:
+            response.disk_free_bytes = self.disk_free_bytes()
+            response.disk_total_bytes = shutil.disk_usage(self.directory).total
+        except OSError as error:
+            raise store_failure(self.directory, "read", error) from error

@@ -1,0 +1,169 @@
+"""The replicas in a leaf's directory: opens, empties, replaces and deletes them.
+
+Calls block, run one at a time, and raise AlderError or OSError. ``last`` is always the newest
+generation in which the replica may have answered.
+"""
+
+import logging
+import shutil
+from functools import partial
+from pathlib import Path
+
+from alder.backup.objects import make_directory, sync
+from alder.catalog.model import Collection
+from alder.catalog.origins import Origins
+from alder.catalog.positions import PositionVector
+from alder.contract.health import State, state_of
+from alder.contract.interfaces import MakeDocumentColumns
+from alder.errors import AlderError, Reason
+from alder.runtime.store.options import StoreMemory
+from leaf.node import replica_directory
+from leaf.node.placement import Placement
+from leaf.segment.page_cache import PageCache
+from leaf.settings import LeafSettings
+from leaf.shard.recovery import past_of
+from leaf.shard.shard import Shard
+
+logger = logging.getLogger(__name__)
+
+
+class ReplicaStores:
+    """The stores of one leaf, and the caches that they share."""
+
+    def __init__(
+        self, directory: Path, settings: LeafSettings, documents: MakeDocumentColumns | None
+    ) -> None:
+        self._directory = directory
+        self._settings = settings
+        self._documents = documents
+        self._memory = StoreMemory(settings.block_cache_bytes, settings.write_buffers_bytes)
+        self.cache = PageCache(settings.cache_bytes)
+        self.origins = Origins()
+        self.generation = 0
+        self.kept: set[Path] = set()
+        """Replicas that this catalog has no place for, and has not dropped or could not remove."""
+        self.reached: dict[Path, PositionVector] = {}
+        """Where shards stood that were closed after a failed write, and may come back with less."""
+
+    def path(self, collection: Collection, shard: int) -> Path:
+        """The directory of a replica."""
+        return self._directory / f"{collection.collection_id}-{collection.log_topic}" / f"{shard}"
+
+    def open(self, path: Path, collection: Collection, last: int) -> Shard:
+        """Opens or creates a replica."""
+        replica_directory.install_successor(path)
+        shard = self._create_shard(path, collection)
+        try:
+            replica_directory.check_partitions(path, shard.identities, collection)
+            self._open_in_generation(shard, path, last)
+        except AlderError:
+            shard.close()
+            raise
+        return shard
+
+    def empty(self, path: Path, collection: Collection, last: int) -> Shard:
+        """Replaces a replica; how far it was is on disk before anything of it is deleted."""
+        past = past_of(path)
+        successor = self._create_shard(replica_directory.new_successor(path), collection)
+        try:
+            successor.completeness.go_on_from(past)
+        finally:
+            successor.close()
+        replica_directory.delete(path)
+        return self.open(path, collection, last)
+
+    def install(self, copy: Path, path: Path, collection: Collection, last: int) -> Shard:
+        """Puts a finished copy in the place of a replica, which need not exist."""
+        make_directory(path.parent)
+        copy.rename(replica_directory.new_successor(path))
+        if path.exists():
+            replica_directory.delete(path)
+        replica_directory.install_successor(path)
+        sync(path.parent)
+        return self.open(path, collection, last)
+
+    def drop(self, path: Path, collection: Collection) -> None:
+        """Deletes all that is there of a replica, unless another catalog placed it here (I10)."""
+        try:
+            replica_directory.check_origin(path, self.origins.of(collection.collection_id))
+        except AlderError as error:
+            if state_of(error) == State.FOREIGN:
+                return
+            raise
+        self.reached.pop(path, None)
+        replica_directory.new_successor(path)
+        if path.exists():
+            logger.info("removing %s, which the catalog has dropped", path)
+            replica_directory.delete(path)
+            sync(path.parent)
+
+    def _open_in_generation(self, shard: Shard, path: Path, last: int) -> None:
+        if not shard.completeness.open_in(self.generation, last):
+            logger.error(
+                "%s is not the replica that answered last; it is filled again from its "
+                "sources, and does not answer until then",
+                path,
+            )
+        if path in self.reached:
+            shard.completeness.reach_again(self.reached[path])
+            del self.reached[path]
+
+    def _create_shard(self, path: Path, collection: Collection) -> Shard:
+        documents = None
+        if collection.builds_on_earlier:
+            if self._documents is None:
+                raise AlderError(Reason.UNSUPPORTED, "this leaf can't apply patches")
+            documents = partial(self._documents, collection)
+        origin = self.origins.of(collection.collection_id)
+        replica_directory.check_origin(path, origin)
+        shard = Shard(
+            path,
+            collection.collection_id,
+            collection.keyed,
+            self._settings,
+            self.cache,
+            self._memory,
+            collection=collection.settings,
+            documents=documents,
+        )
+        replica_directory.note_origin(path, origin)
+        return shard
+
+    def remove_unplaced(self, placement: Placement) -> None:
+        """Deletes the replicas of collections that were dropped.
+
+        One of a living collection is kept: the catalog may be an older copy, which does not know
+        that the shard was moved here.
+        """
+        named = {**placement.fed, **placement.dropped}
+        expected = {self.path(collection, key[1]) for key, collection in named.items()}
+        living = {one.collection_id for one in placement.snapshot.collections.values()}
+        for parent in filter(Path.is_dir, self._directory.iterdir()):
+            collection_id = parent.name.partition("-")[0]
+            if not collection_id.isdecimal():
+                continue
+            dropped_by = 0 if int(collection_id) in living else self.origins.of(int(collection_id))
+            for path in filter(Path.is_dir, parent.iterdir()):
+                if replica_directory.is_deleted(path):
+                    shutil.rmtree(path, ignore_errors=True)
+                elif replica_directory.replaced(path) not in expected:
+                    self._remove_or_keep(path, dropped_by)
+            if not any(parent.iterdir()):
+                parent.rmdir()
+
+    def _remove_or_keep(self, path: Path, origin: int) -> None:
+        try:
+            if origin and replica_directory.noted_origin(path) == str(origin):
+                logger.info("removing %s, which the catalog does not place here any more", path)
+                replica_directory.delete(path)
+            elif path not in self.kept:
+                self.kept.add(path)
+                logger.warning(
+                    "%s is kept, but not used: the catalog does not name it, and does not say that "
+                    "it dropped it; put the catalog.sqlite back that was in use with it, or delete "
+                    "this directory if it is not needed",
+                    path,
+                )
+        except (AlderError, OSError) as error:
+            self.kept.add(path)
+            logger.warning("%s can't be removed: %s", path, error)

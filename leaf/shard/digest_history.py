@@ -1,0 +1,53 @@
+"""What the latest pushes added to a replica's digest; see :mod:`alder.contract.replica_digests`."""
+
+import math
+from collections import deque
+from collections.abc import Callable
+from typing import Final
+
+from alder.contract.replica_digests import DIGEST_BYTES
+from alder.v1.leaf_pb2 import ReplicaReport
+from leaf.rows.digests import MODULUS
+from leaf.rows.push_acceptance import PushHeader
+from leaf.shard.state import ReplicaState
+
+PUSHES_MAX: Final = 256
+REDRIVE_QUIET_S: Final = 3.0
+"""A redrive reaches replicas one by one and moves no position, so that they differ for a moment."""
+
+
+class DigestHistory:
+    """Kept in memory only. Whoever notes something holds the replica's lock."""
+
+    def __init__(self, replica: ReplicaState, clock: Callable[[], float]) -> None:
+        self._replica = replica
+        self._clock = clock
+        self._pushes: deque[tuple[str, int, int, int]] = deque(maxlen=PUSHES_MAX)
+        self._redriven_s = -math.inf
+
+    def note_push(self, push: PushHeader, digest: int) -> None:
+        """Notes a push and the digest after it, before the view has it."""
+        if push.to_offset > push.from_offset:
+            added = (digest - self._replica.view.counters.digest) % MODULUS
+            self._pushes.append((push.source, push.partition, push.from_offset, added))
+
+    def note_redrive(self) -> None:
+        """Forgets all pushes, since rows may have been added to any of them."""
+        self._pushes.clear()
+        self._redriven_s = self._clock()
+
+    def add_to(self, report: ReplicaReport) -> None:
+        """Sets positions, digest and recent pushes of one moment. Blocks."""
+        with self._replica.lock:
+            view, pushes = self._replica.view, list(self._pushes)
+        if self._clock() - self._redriven_s < REDRIVE_QUIET_S:
+            return
+        report.positions.CopyFrom(view.positions.to_proto())
+        report.digest = view.counters.digest.to_bytes(DIGEST_BYTES)
+        for source, partition, from_offset, added in pushes:
+            report.recent_pushes.add(
+                source=source,
+                partition=partition,
+                from_offset=from_offset,
+                added=added.to_bytes(DIGEST_BYTES),
+            )
