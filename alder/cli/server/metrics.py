@@ -1,20 +1,22 @@
 """Metrics for Prometheus: latencies, the progress of tailers, Python and the process.
 
 The values are collected only when Prometheus asks for them. They come from the same source as the
-output of ``alder status``, so both always agree.
+output of ``alder status``, so both always agree. The same port answers probes.
 """
 
 import asyncio
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Callable, Coroutine, Iterable, Iterator, Mapping, Sequence
 from contextlib import AsyncExitStack
 from itertools import groupby
 from typing import Final
+from wsgiref.types import StartResponse, WSGIApplication, WSGIEnvironment
 
 from prometheus_client import (
     GC_COLLECTOR,
     PLATFORM_COLLECTOR,
     PROCESS_COLLECTOR,
     CollectorRegistry,
+    make_wsgi_app,
     start_http_server,
 )
 from prometheus_client.core import (
@@ -35,6 +37,8 @@ from alder.v1 import tailer_pb2
 
 SCRAPE_S_MAX: Final = 5.0
 _LABELS: Final = ("collection", "source", "partition")
+Probes = Mapping[str, Callable[[], Coroutine[None, None, list[str]]]]
+"""By their paths. Each returns why it fails; nothing if it does not."""
 
 
 async def serve_metrics(
@@ -43,6 +47,7 @@ async def serve_metrics(
     port: int,
     tailers: Sequence[TailerClient],
     keepers: Sequence[Keeper] = (),
+    probes: Probes | None = None,
 ) -> None:
     """Serves HTTP on a port until the stack ends; nothing for port 0. Raises OSError."""
     if not port:
@@ -53,6 +58,7 @@ async def serve_metrics(
     for collector in (LatencyMetrics(), PROCESS_COLLECTOR, PLATFORM_COLLECTOR, GC_COLLECTOR):
         registry.register(collector)
     server, thread = start_http_server(port, host, registry)
+    server.set_app(_with_probes(make_wsgi_app(registry), probes or {}))
 
     def close() -> None:
         server.shutdown()
@@ -60,6 +66,24 @@ async def serve_metrics(
         thread.join()
 
     stack.push_async_callback(asyncio.to_thread, close)
+
+
+def _with_probes(metrics: WSGIApplication, probes: Probes) -> WSGIApplication:
+    loop = asyncio.get_running_loop()
+
+    def answer(request: WSGIEnvironment, respond: StartResponse) -> Iterable[bytes]:
+        probe = probes.get(request["PATH_INFO"])
+        if probe is None:
+            return metrics(request, respond)
+        try:
+            reasons = asyncio.run_coroutine_threadsafe(probe(), loop).result(SCRAPE_S_MAX)
+        except TimeoutError:
+            reasons = ["the process is too busy to answer"]
+        status = "503 Service Unavailable" if reasons else "200 OK"
+        respond(status, [("Content-Type", "text/plain; charset=utf-8")])
+        return [f"{line}\n".encode() for line in reasons or ["ok"]]
+
+    return answer
 
 
 class LatencyMetrics(Collector):

@@ -1,0 +1,119 @@
+"""Whether a leaf has caught up, for whoever restarts leaves one after the other.
+
+A replica is measured against the other replicas of its shard, not against its sources: the question
+is whether it can take their place. So when a source, the tailers or the controller are away, or all
+are slow alike, no leaf turns unready. Nothing in Alder goes by the answer: an unready leaf is fed.
+"""
+
+import asyncio
+import time
+from collections import deque
+from collections.abc import Callable, Mapping
+from functools import reduce
+from typing import Final
+
+from alder.catalog.positions import PositionVector
+from alder.cluster.membership import CatalogFollower
+from alder.contract.interfaces import NodeDirectory
+from alder.errors import AlderError
+from alder.v1 import leaf_pb2
+
+ANSWER_S_MAX: Final = 1.5
+ShardKey = tuple[int, int]
+"""The id of a collection, and the number of a shard."""
+Reports = Mapping[ShardKey, leaf_pb2.ReplicaReport]
+
+
+class Lead:
+    """Where the other replicas of a shard were seen to stand, and when."""
+
+    def __init__(self) -> None:
+        self._seen: deque[tuple[float, PositionVector]] = deque()
+
+    def saw(self, now_s: float, others: list[leaf_pb2.ReplicaReport]) -> None:
+        """Notes the furthest positions among those that can answer."""
+        sound = [PositionVector.from_proto(one.positions) for one in others if not _fault(one)]
+        if sound:
+            self._seen.append((now_s, reduce(PositionVector.merged, sound)))
+
+    def at(self, time_s: float) -> PositionVector:
+        """What was last seen by this time, or else first seen. It forgets what came before."""
+        while len(self._seen) > 1 and self._seen[1][0] <= time_s:
+            self._seen.popleft()
+        return self._seen[0][1] if self._seen else PositionVector()
+
+
+class Readiness:
+    """The probes of a leaf. Each returns why it fails, and works only when it is asked."""
+
+    def __init__(
+        self,
+        node_id: str,
+        follower: CatalogFollower,
+        directory: NodeDirectory,
+        lag_s: float,
+        monotonic_s: Callable[[], float] = time.monotonic,
+    ) -> None:
+        self.probes = {"/started": self.started, "/ready": self.ready}
+        self._node_id = node_id
+        self._follower = follower
+        self._directory = directory
+        self._lag_s = lag_s
+        self._monotonic_s = monotonic_s
+        self._leads: dict[ShardKey, Lead] = {}
+        self._has_started = False
+
+    async def started(self) -> list[str]:
+        """Fails until the leaf has caught up once.
+
+        Replicas that can't be opened don't count: a restart would not mend them, and stop the rest.
+        """
+        behind = [] if self._has_started else (await self._look())[0]
+        self._has_started |= not behind
+        return behind
+
+    async def ready(self) -> list[str]:
+        """Fails while a serving replica lags or can't answer."""
+        behind, faults = await self._look()
+        return behind + faults
+
+    async def _look(self) -> tuple[list[str], list[str]]:
+        snapshot, now_s = self._follower.snapshot, self._monotonic_s()
+        shards = {
+            (collection.collection_id, shard.shard): (f"{name}/{shard.shard}", shard.leaves)
+            for name, collection in snapshot.collections.items()
+            for shard in collection.shards
+            if self._node_id in shard.leaves
+        }
+        peers = {leaf for _, leaves in shards.values() for leaf in leaves} - {self._node_id}
+        answers = await asyncio.gather(*map(self._reports, peers))
+        # Asked last, so that what has come in meanwhile does not count as lag.
+        own = await self._reports(self._node_id)
+        if own is None:
+            return [f"{self._node_id} is not live in the catalog, or does not answer"], []
+        self._leads = {key: self._leads.get(key) or Lead() for key in shards}
+        behind, faults = [], []
+        for key, (name, _) in shards.items():
+            self._leads[key].saw(now_s, [one[key] for one in answers if one and key in one])
+            due = self._leads[key].at(now_s - self._lag_s)
+            report = own.get(key, leaf_pb2.ReplicaReport())
+            if report.open and not PositionVector.from_proto(report.positions).reaches(due):
+                behind.append(f"{name}: it is behind its other replicas")
+            elif fault := _fault(report):
+                faults.append(f"{name}: {fault}")
+        return behind, faults
+
+    async def _reports(self, leaf: str) -> Reports | None:
+        node = self._follower.snapshot.nodes.get(leaf)
+        if node is None or not node.live:
+            return None
+        try:
+            client = self._directory.leaf(leaf)
+            answer = await client.replicas(leaf_pb2.ReplicasRequest(), ANSWER_S_MAX)
+        except AlderError:
+            return None
+        return {(one.collection_id, one.shard): one for one in answer.replicas}
+
+
+def _fault(report: leaf_pb2.ReplicaReport) -> str:
+    return report.incomplete or ("" if report.open else "it is not open")
