@@ -92,7 +92,7 @@ class ProofCalls:
             reader = RangeReader(
                 view, at or view.positions, floor, ranges, cancellation.check, request.rows
             )
-            return _digests(view, floor, reader.read(shard.quarantine.between))
+            return _digests(view, reader.read(shard.quarantine.between))
 
         key = (request.collection_id, request.shard)
         wanted = at or PositionVector()
@@ -190,7 +190,8 @@ def ranges_of(messages: Sequence[proof_pb2.OffsetRange]) -> list[Range]:
     ]
 
 
-def _digests(view: ShardView, floor: Floor, report: RangeReport) -> proof_pb2.DigestResponse:
+def _digests(view: ShardView, report: RangeReport) -> proof_pb2.DigestResponse:
+    floor = Floor.of(view)
     return proof_pb2.DigestResponse(
         positions=view.positions.to_proto(),
         floor=floor.positions.to_proto(),

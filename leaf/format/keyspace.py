@@ -148,14 +148,24 @@ def tombstone_key(number: int) -> bytes:
     return TOMBSTONE_PREFIX + _U64.pack(number)
 
 
+def quarantine_prefix(stream: int) -> bytes:
+    """How the keys of a stream's quarantined records begin."""
+    return _U32.pack(stream)
+
+
 def quarantine_key(stream: int, offset: int) -> bytes:
     """The key of a quarantined record."""
-    return _U32.pack(stream) + _U64.pack(offset)
+    return quarantine_prefix(stream) + _U64.pack(offset)
 
 
 def settled_key(stream: int, place: int) -> bytes:
     """The key that says whether a record in quarantine, or one document of it, was settled."""
     return SETTLED_PREFIX + quarantine_key(stream, place)
+
+
+def settled_place(key: bytes) -> tuple[int, int]:
+    """The inverse of :func:`settled_key`."""
+    return _U32.unpack_from(key, len(SETTLED_PREFIX))[0], number_of(key[-_U64.size :])
 
 
 def encode_stream(record: StreamRecord) -> bytes:

@@ -73,6 +73,15 @@ def parsed(entries: Sequence[bytes | None], stream: int) -> KnownKeys:
     return KnownKeys(lasts, mine, (lengths > 0) & ~mine, entries)
 
 
+def all_versions(entries: Sequence[bytes]) -> tuple[Versions, NDArray[np.int64]]:
+    """The versions in some entries, and the place of each one's entry. Raises CORRUPT."""
+    counts, rests = np.divmod(np.fromiter(map(len, entries), np.int64), _VERSION.size)
+    if rests.any():
+        raise AlderError(Reason.CORRUPT, "an entry of the key map is cut off")
+    versions = np.frombuffer(b"".join(entries), dtype=">i8").astype(np.int64).reshape(-1, 3)
+    return versions, np.repeat(np.arange(len(entries)), counts)
+
+
 def encoded(lasts: Versions) -> list[bytes]:
     """The entries of keys that one stream has."""
     data, size = lasts.astype(">i8").tobytes(), _VERSION.size

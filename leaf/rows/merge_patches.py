@@ -31,6 +31,10 @@ from leaf.rows.pushed_rows import QUARANTINE_SCHEMA, PushedRows
 _NUMBER: Final = struct.Struct(">q")
 _STREAM: Final = struct.Struct(">I")
 _FIELD: Final = b'":'
+_UNWRITABLE: Final = "the document that the patch makes can't be written"
+_TOO_LARGE: Final = "with the patch its document has"
+REFUSALS: Final = (_UNWRITABLE, _TOO_LARGE)
+"""How the reasons begin for which a patch goes to the quarantine of its key's shard."""
 Json: TypeAlias = "bool | orjson.Fragment | str | list[Json] | dict[str, Json] | None"
 _DECODER: Final = json.JSONDecoder(parse_int=orjson.Fragment, parse_float=orjson.Fragment)
 
@@ -90,9 +94,14 @@ class Patches:
         return Patched(made, refused, living, overflow)
 
 
+def name_prefix(stream: int) -> bytes:
+    """What comes before the key in the names of a stream's documents."""
+    return _STREAM.pack(stream)
+
+
 def stored_names(stream: int, keys: pa.Array) -> list[bytes]:
     """Under which names the documents of keys are stored that a stream has made."""
-    prefix = _STREAM.pack(stream)
+    prefix = name_prefix(stream)
     return [prefix + name for name in keys.cast(pa.binary()).to_pylist()]
 
 
@@ -189,18 +198,16 @@ def _text(document: Json, limits: DocumentColumns) -> bytes:
     try:
         text = orjson.dumps(document)
     except orjson.JSONEncodeError as error:
-        raise _RefusedError(
-            f"the document that the patch makes can't be written: {error}"
-        ) from error
+        raise _RefusedError(f"{_UNWRITABLE}: {error}") from error
     if len(text) > limits.size_bytes_max:
         raise _RefusedError(
-            f"with the patch its document has {len(text)} bytes, which exceeds the limit of "
+            f"{_TOO_LARGE} {len(text)} bytes, which exceeds the limit of "
             f"{limits.size_bytes_max} bytes; remove fields from it first"
         )
     # Colons within texts make this too large at most.
     if text.count(_FIELD) > limits.fields_max and (found := _fields(document)) > limits.fields_max:
         raise _RefusedError(
-            f"with the patch its document has {found} fields, which exceeds the limit of "
+            f"{_TOO_LARGE} {found} fields, which exceeds the limit of "
             f"{limits.fields_max}; remove some first"
         )
     return text

@@ -3,7 +3,7 @@
 Blocks are read from the store when they are needed, checked, and kept decoded in the leaf's cache.
 """
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from functools import cached_property
 from typing import Final
@@ -235,6 +235,16 @@ class Segment:
     def documents(self, zone: int) -> pa.Array:
         """The documents of all rows of a zone, for less than by their numbers. Raises CORRUPT."""
         return self._documents.zone(zone)
+
+    def tables(self) -> Iterator[pa.Table]:
+        """All rows with all their columns, a zone at a time. Raises AlderError(CORRUPT)."""
+        for zone in range(len(self.zones("_birth"))):
+            columns = {
+                name: self._pages.zone(name, zone)
+                for name, meta in self._meta.columns.items()
+                if name not in (DOCUMENTS, TEMPLATES) and not meta.zones[zone].empty
+            }
+            yield pa.table({**columns, DOCUMENTS: self.documents(zone)})
 
     def whole(self, name: str) -> WholeColumn:
         """A column it has, all of it, kept as long as there is room. Raises CORRUPT."""

@@ -1,0 +1,115 @@
+"""Compares what two sets of replicas store, before one takes the place of the other.
+
+Digests are sums over rows, so those of two halves add up to that of the whole. Replicas remove
+expired rows at different times; all leave out what any of them may have removed.
+"""
+
+import asyncio
+from collections.abc import Iterator, Sequence
+from typing import Final
+
+from alder.catalog.model import Collection
+from alder.catalog.positions import PositionVector, cut
+from alder.catalog.shards import Replica
+from alder.contract.interfaces import NodeDirectory
+from alder.errors import AlderError, Reason
+from alder.v1.proof_pb2 import DigestRequest, DigestResponse, OffsetRange, RangeDigest
+
+ASK_S_MAX: Final = 10.0
+SCAN_S_MIN: Final = 120.0
+ROWS_PER_S_MIN: Final = 2_000
+"""A scan gives way to queries and waits for other scans, so it gets much time."""
+_MODULUS: Final = 1 << 128
+
+
+async def difference(
+    directory: NodeDirectory,
+    collection: Collection,
+    old: Sequence[Replica],
+    new: Sequence[Replica],
+    at: PositionVector,
+) -> str:
+    """What differs in the rows, deaths and quarantine at some positions; empty if nothing does.
+
+    ``old`` and ``new`` each have the same slots once, and have reached ``at``. Raises AlderError if
+    it can't be told now.
+    """
+    replicas = [*old, *new]
+    request = DigestRequest(collection=collection.name, collection_id=collection.collection_id)
+    states = await _ask(directory, replicas, request, ASK_S_MAX)
+    floor, oldest_us = _latest_floor(states)
+    floor = cut([floor, at])
+    ranges = [
+        OffsetRange(source=source, partition=partition, end_offset=end)
+        for (source, partition), end in sorted(at.offsets.items())
+    ]
+    scan = DigestRequest(
+        at=at.to_proto(),
+        floor=floor.to_proto(),
+        oldest_us=oldest_us,
+        ranges=ranges,
+        background=True,
+    )
+    request.MergeFrom(scan)
+    timeout_s = SCAN_S_MIN + sum(state.rows_born for state in states) / ROWS_PER_S_MIN
+    answers = await _ask(directory, replicas, request, timeout_s)
+    for replica, answer in zip(replicas, answers, strict=True):
+        if answer.damaged:
+            return f"shard {replica.shard} on {replica.leaf} is damaged: {answer.damaged[0].what}"
+    found = next(_differences(ranges, answers[: len(old)], answers[len(old) :]), "")
+    floor_now, oldest_now_us = _latest_floor(answers)
+    if found and (not floor.reaches(floor_now) or oldest_now_us != oldest_us):
+        raise AlderError(Reason.UNAVAILABLE, "rows expired while the replicas were compared")
+    return found
+
+
+async def _ask(
+    directory: NodeDirectory, replicas: Sequence[Replica], request: DigestRequest, timeout_s: float
+) -> list[DigestResponse]:
+    async def ask(replica: Replica) -> DigestResponse:
+        own = DigestRequest(shard=replica.shard, leaf=replica.leaf)
+        own.MergeFrom(request)
+        return await directory.prover(replica.leaf).digest(own, timeout_s)
+
+    calls = [asyncio.create_task(ask(replica)) for replica in replicas]
+    try:
+        return await asyncio.gather(*calls)
+    finally:
+        for call in calls:
+            call.cancel()
+        await asyncio.gather(*calls, return_exceptions=True)
+
+
+def _latest_floor(answers: Sequence[DigestResponse]) -> tuple[PositionVector, int | None]:
+    """From which positions and event time on no replica has removed anything."""
+    floor = PositionVector()
+    for answer in answers:
+        floor = floor.merged(PositionVector.from_proto(answer.floor))
+    return floor, max((one.oldest_us for one in answers if one.HasField("oldest_us")), default=None)
+
+
+def _differences(
+    ranges: Sequence[OffsetRange], old: Sequence[DigestResponse], new: Sequence[DigestResponse]
+) -> Iterator[str]:
+    for place, one in enumerate(ranges):
+        before, after = (_sums([answer.ranges[place] for answer in side]) for side in (old, new))
+        for what, (count, digest) in after.items():
+            if (count, digest) != before[what]:
+                yield (
+                    f"the {what} of {one.source}/{one.partition} before offset {one.end_offset} "
+                    f"differ: the old replicas have {before[what][0]:,}, the new ones {count:,} "
+                    "with another digest"
+                )
+
+
+def _sums(parts: Sequence[RangeDigest]) -> dict[str, tuple[int, int]]:
+    """The number and the digest of each kind of thing."""
+    kinds = {
+        "rows": [(one.rows, one.rows_digest) for one in parts],
+        "tombstones": [(one.deaths, one.deaths_digest) for one in parts],
+        "quarantined records": [(one.quarantined, one.quarantined_digest) for one in parts],
+    }
+    return {
+        what: (sum(count for count, _ in found), sum(int(one, 16) for _, one in found) % _MODULUS)
+        for what, found in kinds.items()
+    }

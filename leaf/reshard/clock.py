@@ -1,0 +1,52 @@
+"""The log time that a new shard begins with (:mod:`leaf.rows.retention`): that of its parents.
+
+The child's own rows could make it an earlier time. Rows that had expired would then be in answers
+again, as far as they were not removed yet. With the next row that it gets, the child has the same
+time as a shard that was fed from the start.
+"""
+
+from collections.abc import Iterable, Sequence
+from dataclasses import replace
+
+import numpy as np
+
+from leaf.reshard.parent import Parent
+from leaf.rows.retention import StepStart
+from leaf.rows.row_ids import places_of
+
+
+def step_starts(parents: Sequence[Parent]) -> list[tuple[StepStart, ...]]:
+    """For each stream of the child, where its steps begin."""
+    count = len(parents[0].child.streams)
+    before_history: list[list[StepStart]] = [[] for _ in range(count)]
+    in_history: list[list[StepStart]] = [[] for _ in range(count)]
+    whole_from = np.zeros(count, dtype=np.int64)
+    for parent in parents:
+        time, ends = parent.view.log_time, places_of(parent.ends)
+        floors = places_of(time.floor())
+        for stream, starts, floor, end in zip(
+            parent.numbers, time.streams, floors, ends, strict=True
+        ):
+            before_history[stream] += (one for one in starts if one.place < floor)
+            in_history[stream] += (
+                one for one in starts if floor <= one.place <= max(floor, end - 1)
+            )
+        if parent.rows_removed:
+            np.maximum.at(whole_from, parent.numbers, floors)
+    joined = [_rising(old + new) for old, new in zip(before_history, in_history, strict=True)]
+    floors = places_of(replace(parents[0].view.log_time, streams=tuple(joined)).floor())
+    # History must not reach back to cuts of which a parent has removed rows.
+    for stream in np.flatnonzero(floors < whole_from).tolist():
+        first = int(whole_from[stream])
+        later = [replace(one, place=max(one.place, first)) for one in in_history[stream]]
+        joined[stream] = _rising(before_history[stream] + later)
+    return joined
+
+
+def _rising(starts: Iterable[StepStart]) -> tuple[StepStart, ...]:
+    """Those at which the time moves on."""
+    found: list[StepStart] = []
+    for start in sorted(starts, key=lambda one: (one.place, -one.step)):
+        if not found or start.step > found[-1].step:
+            found.append(start)
+    return tuple(found)

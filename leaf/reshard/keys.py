@@ -1,0 +1,170 @@
+"""Copies what a shard keeps about keys: the key map, tombstones, and documents that patches made.
+
+A tombstone names no key, and deletions are no rows. But within a stream every version of a key is
+deleted by exactly one other, except the last, which the key map has (:mod:`leaf.rows.upserts`).
+Forwards, that chain leads from a tombstone to its key. Backwards, it leads to the version that a
+key had at earlier positions, which takes a parent back to where the other one stands.
+"""
+
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+from itertools import accumulate, compress, pairwise
+
+import numpy as np
+import pyarrow as pa
+
+from alder.catalog.slots import slots_of_keys
+from leaf.format import keyspace
+from leaf.reshard.parent import Parent, too_far_apart
+from leaf.reshard.writer import ChildWriter
+from leaf.rows import key_map
+from leaf.rows.key_map import ROW_ID, TIME_US, Version, Versions
+from leaf.rows.merge_patches import KeyDocument, name_prefix
+from leaf.rows.row_ids import RowIds, streams_of
+from leaf.rows.tombstones import TombstoneBlock, is_member
+from leaf.snapshot.selection import SelectedRows, parts_of, stored_column
+from leaf.snapshot.view import ShardView
+
+
+@dataclass(frozen=True, slots=True)
+class _Earlier:
+    """The last version of a key in a stream at the child's positions; None if it had none.
+
+    ``may_be_removed``: if it has no row, that does not prove that it is a deletion.
+    """
+
+    version: Version | None
+    may_be_removed: bool
+
+
+class KeyCopier:
+    """Copies the child's keys from one parent."""
+
+    def __init__(self, parent: Parent, writer: ChildWriter) -> None:
+        self._parent = parent
+        self._writer = writer
+        every = TombstoneBlock.merged([TombstoneBlock.of_rows([]), *parent.view.tombstones.blocks])
+        self._tombstones = every.chosen(
+            parent.in_cut(every.deleted) & parent.in_cut(every.deleted_by)
+        )
+        ahead = _chains(every.chosen(~parent.in_cut(every.deleted_by)))
+        self._replaced = {
+            by: Version(row_id, number, time_us)
+            for row_id, by, time_us, number in np.stack(ahead.columns, axis=1).tolist()
+            if row_id < by
+        }
+        """The version that each one after the child's positions has replaced."""
+        self._taken_back: dict[int, dict[bytes, _Earlier]] = {}
+        """By stream, the keys that changed after the child's positions."""
+
+    def copy(self, rows: RowIds) -> None:
+        """``rows`` are those that the child has got from this parent."""
+        parent, writer, every = self._parent, self._writer, self._tombstones
+        chunks = map(self._copy_entries, parent.chunks(keyspace.KEYS))
+        lasts = np.concatenate([np.empty(0, dtype=np.int64), *chunks])
+        # Expiry breaks chains, but only of tombstones that are of no use without their rows.
+        mine = every.chosen(np.isin(every.deleted, rows) | np.isin(_chain_ends(every), lasts))
+        deleted, deleted_by = map(parent.renumbered, (mine.deleted, mine.deleted_by))
+        writer.add_tombstones(TombstoneBlock(deleted, deleted_by, mine.times, mine.numbers))
+        np.maximum.at(writer.log_times_us, streams_of(deleted), mine.times)
+        versions = np.concatenate([lasts, mine.deleted])
+        writer.add_deletions(parent.renumbered(np.setdiff1d(versions, rows)))
+        for stream in range(len(parent.view.streams)):
+            self._copy_documents(stream)
+
+    def _inherited(self, by_key: Mapping[bytes, bytes]) -> dict[bytes, bytes]:
+        return dict(compress(by_key.items(), self._parent.hands_down(slots_of_keys(by_key))))
+
+    def _copy_entries(self, chunk: Mapping[bytes, bytes]) -> RowIds:
+        """Copies the child's part of some entries of the key map. Returns their row ids."""
+        entries = self._inherited(chunk)
+        keys = list(entries)
+        versions, owners = key_map.all_versions(list(entries.values()))
+        for owner in np.unique(owners[~self._parent.in_cut(versions[:, ROW_ID])]).tolist():
+            if earlier := self._take_back(keys[owner], entries.pop(keys[owner])):
+                entries[keys[owner]] = earlier
+        versions, _ = key_map.all_versions(list(entries.values()))
+        lasts = versions[:, ROW_ID].copy()
+        versions[:, ROW_ID] = self._parent.renumbered(lasts)
+        streams = streams_of(versions[:, ROW_ID])
+        np.maximum.at(self._writer.log_times_us, streams, versions[:, TIME_US])
+        self._writer.put(keyspace.KEYS, _with_versions(entries, versions))
+        return lasts
+
+    def _take_back(self, key: bytes, entry: bytes) -> bytes:
+        """The entry as it was at the child's positions."""
+        parent, lasts = self._parent, key_map.decode(entry)
+        can_expire = parent.view.log_time.retain_us > 0 or len(lasts) > 1
+        earlier = {}
+        for stream, last in lasts.items():
+            version: Version | None = last
+            while version is not None and version.row_id >= parent.ends[stream]:
+                version = self._replaced.get(version.row_id)
+            if version is not last:
+                found = _Earlier(version, can_expire and parent.rows_removed > 0)
+                self._taken_back.setdefault(stream, {})[key] = found
+            if version is not None:
+                earlier[stream] = version
+        return key_map.encode(earlier)
+
+    def _copy_documents(self, stream: int) -> None:
+        """Copies the documents that the next patches of a stream build on."""
+        old, new = name_prefix(stream), name_prefix(int(self._parent.numbers[stream]))
+        taken_back = self._taken_back.get(stream, {})
+        for chunk in self._parent.chunks(keyspace.LIVING, old):
+            values = self._inherited({name[len(old) :]: value for name, value in chunk.items()})
+            changed = {key: taken_back[key] for key in values.keys() & taken_back.keys()}
+            wanted = [one.version.row_id for one in changed.values() if one.version]
+            texts = _documents(self._parent.view, wanted) if wanted else {}
+            values |= {key: _document(one, texts).value() for key, one in changed.items()}
+            self._writer.put(keyspace.LIVING, {new + key: value for key, value in values.items()})
+
+
+def _chains(tombstones: TombstoneBlock) -> TombstoneBlock:
+    """The tombstones that stay within a stream."""
+    return tombstones.chosen(streams_of(tombstones.deleted) == streams_of(tombstones.deleted_by))
+
+
+def _chain_ends(tombstones: TombstoneBlock) -> RowIds:
+    """For each tombstone, the last version of its key in the stream of the one that deletes."""
+    links = _chains(tombstones)
+    if not len(links):
+        return tombstones.deleted_by
+
+    def followed(row_ids: RowIds, targets: RowIds) -> RowIds:
+        places = np.minimum(np.searchsorted(links.deleted, row_ids), len(links) - 1)
+        return np.where(links.deleted[places] == row_ids, targets[places], row_ids)
+
+    # Each round doubles the distance that a link spans.
+    ends = links.deleted_by
+    while not np.array_equal(further := followed(ends, ends), ends):
+        ends = further
+    return followed(tombstones.deleted_by, ends)
+
+
+def _with_versions(entries: Mapping[bytes, bytes], versions: Versions) -> dict[bytes, bytes]:
+    """The entries with other versions, each with as many as it has."""
+    data = versions.astype(">i8").tobytes()
+    bounds = pairwise(accumulate(map(len, entries.values()), initial=0))
+    return {key: data[begin:end] for key, (begin, end) in zip(entries, bounds, strict=True)}
+
+
+def _documents(view: ShardView, row_ids: Sequence[int]) -> dict[int, bytes]:
+    """The documents of those of some rows that are stored."""
+    wanted = np.sort(row_ids)
+    found: dict[int, bytes] = {}
+    for part in parts_of(view):
+        stored = part.row_ids()
+        if len(rows := np.flatnonzero(is_member(stored, wanted))):
+            texts = stored_column(SelectedRows(part, rows), "_doc").cast(pa.binary())
+            found.update(zip(stored[rows].tolist(), texts.to_pylist(), strict=True))
+    return found
+
+
+def _document(earlier: _Earlier, texts: Mapping[int, bytes]) -> KeyDocument:
+    if earlier.version is None:
+        return KeyDocument()
+    text = texts.get(earlier.version.row_id)
+    if text is None and earlier.may_be_removed:
+        raise too_far_apart("a key changed between them whose earlier document may have expired")
+    return KeyDocument(earlier.version.number, text)

@@ -1,0 +1,110 @@
+"""A parent: a shard that has some of the new shard's slots, and which part of it is wanted."""
+
+from collections.abc import Iterator
+from dataclasses import dataclass
+from functools import cached_property
+from typing import Final
+
+import numpy as np
+from numpy.typing import NDArray
+
+from alder.catalog.positions import PositionVector
+from alder.errors import AlderError, Reason
+from alder.runtime.store.rocksdb import Store, prefix_end
+from leaf.rows.row_ids import PLACE_BITS, RowIds, Streams, cut_ends, places_of, streams_of
+from leaf.rows.tombstones import Mask, before
+from leaf.snapshot.view import ShardView
+
+CHUNK_ENTRIES_MAX: Final = 16_384
+CHUNK_BYTES_MAX: Final = 8 << 20
+Slots = NDArray[np.int32]
+
+
+@dataclass(frozen=True, slots=True)
+class Child:
+    """The new shard. It begins at the positions ``at``, which every parent has reached."""
+
+    slots: range
+    streams: Streams
+    at: PositionVector
+
+
+@dataclass(frozen=True)
+class Parent:
+    """An opened checkpoint. Row ids are the parent's, unless they were :meth:`renumbered`."""
+
+    store: Store
+    view: ShardView
+    slots: range
+    child: Child
+
+    @cached_property
+    def numbers(self) -> NDArray[np.int64]:
+        """For each of its streams, the number that the child has for it."""
+        numbers = {key: number for number, key in enumerate(self.child.streams)}
+        return np.asarray([numbers[key] for key in self.view.streams], dtype=np.int64)
+
+    @cached_property
+    def ends(self) -> RowIds:
+        """For each stream, the first row id that the child will get from the log."""
+        return cut_ends(self.view.streams, self.child.at)
+
+    @property
+    def inherited(self) -> range:
+        """The slots that the child takes from it."""
+        mine, wanted = self.slots, self.child.slots
+        return range(max(mine.start, wanted.start), min(mine.stop, wanted.stop))
+
+    @property
+    def rows_removed(self) -> int:
+        """Rows that expiry has removed from it, or from its own parents."""
+        return self.view.counters.rows_born - self.view.rows_stored
+
+    def in_cut(self, row_ids: RowIds) -> Mask:
+        """True for the row ids before the child's positions."""
+        return before(row_ids, self.ends)
+
+    def renumbered(self, row_ids: RowIds) -> RowIds:
+        """The ids that the child has for these rows."""
+        return self.numbers[streams_of(row_ids)] << PLACE_BITS | places_of(row_ids)
+
+    def hands_down(self, slots: Slots) -> Mask:
+        """True for the slots that are the child's. Raises AlderError(INTERNAL) for foreign ones."""
+        if not _within(slots, self.slots).all():
+            raise AlderError(
+                Reason.INTERNAL,
+                f"the shard of slots {self.slots.start} to {self.slots.stop - 1} has rows of other "
+                "slots, which a split would lose; alder verify names them",
+            )
+        return _within(slots, self.inherited)
+
+    def share(self, count: int) -> int:
+        """The child's part of something whose slots are unknown. The parts of siblings add up."""
+        begin, end = (at - self.slots.start for at in (self.inherited.start, self.inherited.stop))
+        return count * end // len(self.slots) - count * begin // len(self.slots)
+
+    def chunks(self, family: str, prefix: bytes = b"") -> Iterator[dict[bytes, bytes]]:
+        """The entries of a column family whose keys have a prefix, some at a time."""
+        chunk: dict[bytes, bytes] = {}
+        size_bytes = 0
+        for key, value in self.store.scan(family, prefix, prefix_end(prefix)):
+            chunk[key] = value
+            size_bytes += len(key) + len(value)
+            if len(chunk) >= CHUNK_ENTRIES_MAX or size_bytes >= CHUNK_BYTES_MAX:
+                yield chunk
+                chunk, size_bytes = {}, 0
+        if chunk:
+            yield chunk
+
+
+def too_far_apart(why: str) -> AlderError:
+    """The error for a parent that can't be taken back to the positions of the other."""
+    return AlderError(
+        Reason.UNAVAILABLE,
+        f"the checkpoints of the shards to merge are too far apart: {why}; newer ones are tried; "
+        "if this lasts, pause the sources of the collection until the merge is done",
+    )
+
+
+def _within(slots: Slots, wanted: range) -> Mask:
+    return (slots >= wanted.start) & (slots < wanted.stop)

@@ -1,0 +1,73 @@
+"""Copies the child's records in quarantine, and what users have done about them."""
+
+from collections.abc import Sequence
+from itertools import compress
+
+import numpy as np
+import pyarrow as pa
+
+from alder.catalog.slots import slots_of_offsets
+from alder.v1 import common_pb2
+from leaf.format import keyspace
+from leaf.format.keyspace import StreamRecord
+from leaf.reshard.parent import Parent, Slots, too_far_apart
+from leaf.reshard.slots import SlotFinder
+from leaf.reshard.writer import ChildWriter
+from leaf.rows.merge_patches import REFUSALS
+from leaf.rows.row_ids import places_of
+
+
+def copy_redriven(parent: Parent, writer: ChildWriter) -> None:
+    """Copies all marks of redriven rows: a shard looks only at those of rows that it is sent."""
+    ends = places_of(parent.ends)
+    for chunk in parent.chunks(keyspace.META, keyspace.SETTLED_PREFIX):
+        marks = {}
+        for key, mark in chunk.items():
+            stream, place = keyspace.settled_place(key)
+            if place >= ends[stream]:
+                raise too_far_apart("a record between them was dropped or redriven")
+            if mark == keyspace.REDRIVEN:
+                marks[keyspace.settled_key(int(parent.numbers[stream]), place)] = mark
+        writer.put(keyspace.META, marks)
+
+
+def copy_quarantine(parent: Parent, finder: SlotFinder, writer: ChildWriter) -> None:
+    """Copies the records that wait, and the dropped ones with their marks."""
+    bits = parent.view.streams.ordinal_bits
+    for stream, key in enumerate(parent.view.streams):
+        number, named = int(parent.numbers[stream]), StreamRecord(*key, identity="")
+        for chunk in parent.chunks(keyspace.QUARANTINE, keyspace.quarantine_prefix(stream)):
+            records = [keyspace.decode_quarantined(named, *entry) for entry in chunk.items()]
+            offsets = np.asarray([record.offset for record in records], dtype=np.int64)
+            slots = _homes(parent, finder, records, slots_of_offsets(*key, offsets))
+            mine = parent.hands_down(slots) & (offsets < parent.child.at[key])
+            kept = offsets[mine].tolist()
+            keys = (keyspace.quarantine_key(number, offset) for offset in kept)
+            values = compress(chunk.values(), mine)
+            writer.put(keyspace.QUARANTINE, dict(zip(keys, values, strict=True)))
+            asked = [keyspace.settled_key(stream, offset << bits) for offset in kept]
+            marks = zip(kept, parent.store.get_many(keyspace.META, asked), strict=True)
+            dropped = {
+                keyspace.settled_key(number, offset << bits): keyspace.DROPPED
+                for offset, mark in marks
+                if mark == keyspace.DROPPED
+            }
+            writer.put(keyspace.META, dropped)
+            writer.quarantined += len(kept) - len(dropped)
+
+
+def _homes(
+    parent: Parent,
+    finder: SlotFinder,
+    records: Sequence[common_pb2.QuarantinedRecord],
+    slots: Slots,
+) -> Slots:
+    """The slots of records: those of their offsets, but a refused patch waits with its key.
+
+    Where the key is not in the patch, any slot of the parent will do, so that one child has it.
+    """
+    patches = [n for n, record in enumerate(records) if record.reason.startswith(REFUSALS)]
+    if patches:
+        texts = pa.array([records[n].value for n in patches], pa.string())
+        slots[patches] = finder.of_documents(pa.table({"_doc": texts}), slots[patches])
+    return slots.clip(parent.slots.start, parent.slots.stop - 1)

@@ -1,0 +1,53 @@
+"""Copies the child's rows, dead ones too. Columns stay as they are: texts lack some types."""
+
+from collections.abc import Iterator
+
+import numpy as np
+import pyarrow as pa
+
+from leaf.reshard.parent import Parent
+from leaf.reshard.slots import SlotFinder
+from leaf.reshard.writer import ChildWriter
+from leaf.rows.retention import LogTime
+from leaf.rows.row_ids import RowIds
+from leaf.rows.tombstones import Mask
+from leaf.snapshot.view import ShardView
+
+
+def copy_rows(parent: Parent, finder: SlotFinder, writer: ChildWriter) -> RowIds:
+    """Returns the parent's ids of the rows that were copied."""
+    view = parent.view
+    copied = [np.empty(0, dtype=np.int64)]
+    late_unseen = view.counters.rows_late
+    for table in _tables(view):
+        row_ids = table.column("_birth").to_numpy()
+        mine = parent.in_cut(row_ids)
+        if parent.inherited != parent.slots:
+            mine &= parent.hands_down(finder.of_rows(view.streams, table))
+        if view.counters.rows_late:
+            late = _came_late(view.log_time, table)
+            late_unseen -= int(late.sum())
+            writer.rows_late += int(late[mine].sum())
+        if mine.any():
+            copied.append(row_ids[mine])
+            rows = table.drop_columns("_birth").filter(pa.array(mine))
+            writer.add_rows(rows.add_column(0, "_birth", pa.array(parent.renumbered(copied[-1]))))
+    writer.rows_late += parent.share(max(0, late_unseen))
+    if parent.rows_removed:
+        # A later merge has to know that rows may be missing, however few.
+        writer.rows_removed += max(1, parent.share(parent.rows_removed))
+    return np.concatenate(copied)
+
+
+def _tables(view: ShardView) -> Iterator[pa.Table]:
+    for segment in view.segments:
+        yield from segment.tables()
+    for chunk in view.tail:
+        yield chunk.table
+
+
+def _came_late(log_time: LogTime, rows: pa.Table) -> Mask:
+    times, log_times = (
+        rows.column(name).cast(pa.int64()).to_numpy() for name in ("_time", "_log_time")
+    )
+    return log_time.late(times, log_times // log_time.step_us)

@@ -1,0 +1,56 @@
+"""The slots of stored rows. No row keeps its slot, so it is found again as the tailer found it."""
+
+from functools import cached_property
+
+import numpy as np
+import pyarrow as pa
+
+from alder.catalog.model import Collection
+from alder.catalog.slots import slots_of_keys, slots_of_offsets
+from alder.contract.interfaces import DocumentColumns, MakeDocumentColumns
+from alder.errors import AlderError, Reason
+from leaf.reshard.parent import Slots
+from leaf.rows.row_ids import RowIds, Streams, streams_of
+
+
+class SlotFinder:
+    """Finds slots by the rules of one collection."""
+
+    def __init__(self, collection: Collection, documents: MakeDocumentColumns | None) -> None:
+        self._collection = collection
+        self._make_documents = documents
+
+    def of_rows(self, streams: Streams, rows: pa.Table) -> Slots:
+        """By key, else by the ``shard_by`` value, else by offset."""
+        if self._collection.keyed:
+            return _of_texts(rows.column("_key").combine_chunks())
+        slots = _of_offsets(streams, rows.column("_birth").to_numpy())
+        return self.of_documents(rows, slots) if self._collection.shard_by_path else slots
+
+    def of_documents(self, rows: pa.Table, otherwise: Slots) -> Slots:
+        """By the key or ``shard_by`` value in each document, where it has one."""
+        texts = self._documents.slot_texts(rows)
+        slots = otherwise.copy()
+        slots[texts.is_valid().to_numpy(zero_copy_only=False)] = _of_texts(texts.drop_null())
+        return slots
+
+    @cached_property
+    def _documents(self) -> DocumentColumns:
+        if self._make_documents is None:
+            raise AlderError(Reason.UNSUPPORTED, "this leaf can't read values out of documents")
+        return self._make_documents(self._collection, ())
+
+
+def _of_offsets(streams: Streams, row_ids: RowIds) -> Slots:
+    slots = np.zeros(len(row_ids), dtype=np.int32)
+    numbers = streams_of(row_ids)
+    for stream in np.unique(numbers):
+        mine = numbers == stream
+        slots[mine] = slots_of_offsets(*streams[stream], streams.offsets_of(row_ids[mine]))
+    return slots
+
+
+def _of_texts(texts: pa.Array) -> Slots:
+    encoded = texts.cast(pa.binary()).dictionary_encode()
+    slots: Slots = slots_of_keys(encoded.dictionary.to_pylist())[encoded.indices.to_numpy()]
+    return slots

@@ -1,0 +1,101 @@
+"""Fills the store of a new shard. Nothing is logged: a store that is not finished is deleted."""
+
+import threading
+from collections.abc import Mapping
+
+import numpy as np
+import pyarrow as pa
+
+from alder.catalog.model import CollectionSettings
+from alder.runtime.store.rocksdb import Store
+from leaf.format import keyspace
+from leaf.format.keyspace import Counters, Manifest, SegmentEntry
+from leaf.rows.digests import combined, group_sums, origins, row_hashes, seeds_of
+from leaf.rows.row_ids import RowIds, Streams, places_of, streams_of
+from leaf.rows.tombstones import TombstoneBlock
+from leaf.segment.builder import seal
+from leaf.segment.files import BlockWriter
+from leaf.settings import LeafSettings
+from leaf.shard.expiry import TOMBSTONES_PER_BLOCK
+
+
+class ChildWriter:
+    """Takes what the child inherits, with the child's row ids, and counts it."""
+
+    def __init__(
+        self, store: Store, streams: Streams, kept: CollectionSettings, settings: LeafSettings
+    ) -> None:
+        self.rows_removed = 0
+        self.rows_late = 0
+        self.quarantined = 0
+        self.log_times_us = np.full(len(streams), np.iinfo(np.int64).min)
+        """For each stream, the latest time of a version of a key."""
+        self._store = store
+        self._origins = origins(streams)
+        self._kept = kept
+        self._settings = settings
+        self._digest = 0
+        self._tombstone_next = 0
+        self._segments: list[SegmentEntry] = []
+        self._unsealed: list[pa.Table] = []
+        self._unsealed_rows = self._unsealed_bytes = 0
+
+    def put(self, family: str, entries: Mapping[bytes, bytes]) -> None:
+        """Writes entries as they are."""
+        batch = self._store.batch()
+        batch.put_all(family, entries)
+        self._store.write_unlogged(batch)
+
+    def add_rows(self, rows: pa.Table) -> None:
+        """Adds at least one row, and seals what has gathered if that makes a segment."""
+        self._add_to_digest(rows.column("_birth").to_numpy(), rows.column("_doc"))
+        self._unsealed.append(rows)
+        self._unsealed_rows += rows.num_rows
+        self._unsealed_bytes += rows.nbytes
+        limits = self._settings
+        if self._unsealed_rows >= limits.seal_rows or self._unsealed_bytes >= limits.seal_bytes:
+            self._seal()
+
+    def add_deletions(self, row_ids: RowIds) -> None:
+        """Deletions are not stored, but they are in the digest."""
+        self._add_to_digest(row_ids, pa.chunked_array([pa.nulls(len(row_ids), pa.string())]))
+
+    def add_tombstones(self, tombstones: TombstoneBlock) -> None:
+        """Adds any number of tombstones."""
+        for begin in range(0, len(tombstones), TOMBSTONES_PER_BLOCK):
+            some = (column[begin : begin + TOMBSTONES_PER_BLOCK] for column in tombstones.columns)
+            key = keyspace.tombstone_key(self._tombstone_next)
+            self.put(keyspace.META, {key: keyspace.encode_tombstones(TombstoneBlock(*some))})
+            self._tombstone_next += 1
+
+    def finish(self, records: Mapping[bytes, bytes]) -> None:
+        """Writes the rest, and these records. Until then the store can't be opened as a replica."""
+        if self._unsealed:
+            self._seal()
+        self._store.flush_all()
+        counters = Counters(
+            rows_born=sum(entry.rows for entry in self._segments) + self.rows_removed,
+            quarantined=self.quarantined,
+            tombstone_next=self._tombstone_next,
+            digest=self._digest,
+            rows_late=self.rows_late,
+        )
+        manifest = Manifest(segment_next=len(self._segments), segments=tuple(self._segments))
+        own = {
+            keyspace.COUNTERS_KEY: keyspace.encode_counters(counters),
+            keyspace.MANIFEST_KEY: keyspace.encode_manifest(manifest),
+            keyspace.FORMAT_KEY: keyspace.LEAF_FORMAT,
+        }
+        self.put(keyspace.META, {**records, **own})
+
+    def _add_to_digest(self, row_ids: RowIds, documents: pa.ChunkedArray) -> None:
+        seeds = seeds_of(places_of(row_ids), self._origins[streams_of(row_ids)])
+        sums = group_sums(row_hashes(seeds, documents), np.zeros_like(row_ids), 1)
+        self._digest = combined(self._digest, *sums)
+
+    def _seal(self) -> None:
+        sealed = seal(self._unsealed, self._kept.cluster_by_paths, self._kept.indexes)
+        writer = BlockWriter(self._store, len(self._segments), threading.RLock())
+        writer.put(sealed.blocks)
+        self._segments.append(SegmentEntry(writer.segment, sealed.rows, writer.finish()))
+        self._unsealed, self._unsealed_rows, self._unsealed_bytes = [], 0, 0

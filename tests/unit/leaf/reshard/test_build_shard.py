@@ -1,0 +1,270 @@
+"""A shard that a split or merge has made is what a shard that was fed from the start is (I1)."""
+
+import json
+from dataclasses import replace
+from datetime import date
+from decimal import Decimal
+from pathlib import Path
+from random import Random
+from typing import Any
+
+import pyarrow as pa
+import pytest
+from leaf_model import content, rows_bytes
+from reshard_model import ALL, HIGH, LOW, STRIDE, Fed, Record, World
+from shard_model import put
+
+from alder.catalog.model import DEBEZIUM, RULES_NEWEST, Collection, CollectionSettings
+from alder.catalog.positions import PositionVector
+from alder.catalog.slots import slot_of_key
+from alder.errors import AlderError, Reason
+from leaf.rows.push_acceptance import PushHeader
+from leaf.shard.quarantine import Page
+from leaf.verify.range_digests import Floor
+
+SECOND = 1_000_000
+PARTITIONS = 3
+KEYS = [f"key {n * n}" for n in range(12)]
+LOW_KEY, HIGH_KEY = (next(k for k in KEYS if slot_of_key(k.encode()) in s) for s in (LOW, HIGH))
+VALUES = [1, "1", 1.0, 2.5, True, None, 'é"\n', {"b": 1, "a": 2}, [1], 10**20, "2026-01-01"]
+TWICE = "SELECT (_doc->>'k') || i AS k, _doc->'n' AS n FROM _input, unnest([1, 2]) AS t(i)"
+
+
+def collection_of(key: str = "", shard_by: str = "", **kept: Any) -> Collection:
+    return Collection(
+        "c", 1, key, "t", shard_by, settings=CollectionSettings(**kept), rules=RULES_NEWEST
+    )
+
+
+KINDS = {
+    "events": collection_of(),
+    "shard by": collection_of(shard_by="by", cluster_by_paths=("k",)),
+    "first rules": replace(collection_of(shard_by="by"), rules=0),
+    "keys": collection_of("k", deleted_path="gone", cluster_by_paths=("n",)),
+    "versions": collection_of("k", version_path="n"),
+    "patches": collection_of("k", merge=True),
+    "patches with versions": collection_of("k", merge=True, version_path="n"),
+    "changes": collection_of("k", envelope=DEBEZIUM),
+    "transformed": collection_of(transform_sql=TWICE, ordinal_bits=8),
+    "transformed keys": collection_of("k", transform_sql=TWICE, ordinal_bits=8),
+    "retained": collection_of(retain_us=3 * SECOND, history_us=2 * SECOND),
+    "history": collection_of("k", history_us=2 * SECOND),
+}
+
+
+def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
+    if "seed" in metafunc.fixturenames:
+        chosen, long = (metafunc.config.getoption(name) for name in ("--seed", "--long"))
+        metafunc.parametrize("seed", range(20 if long else 1) if chosen is None else [chosen])
+
+
+def some_record(chance: Random, collection: Collection, now_s: int) -> Record:
+    key = chance.choice(KEYS)
+    if chance.random() < 0.1:
+        return now_s, "", "{broken"
+    if collection.keyed and chance.random() < 0.15:
+        return now_s, key, ""
+    document = {
+        "k": key,
+        "n": now_s + chance.randrange(4),
+        "t": now_s - chance.choice([0, 0, 1, 9]),
+        "by": chance.choice(VALUES),
+        "gone": chance.random() < 0.1,
+        chance.choice("abc"): chance.choice([None, 7, "x" * 180, "__debezium_unavailable_value"]),
+    }
+    change = {"op": "u", "before": None, "after": document, "source": {}}
+    return now_s, "", json.dumps(change if collection.settings.envelope else document)
+
+
+def stored(fed: Fed) -> dict[str, object]:
+    """All that a shard keeps, whatever its segments and its numbers of streams are."""
+    view = fed.shard.view
+    named = view.streams.format_ids
+    tables = [table for segment in view.segments for table in segment.tables()]
+    rows = [
+        (row_id, {name: v for name, v in row.items() if v is not None and name != "_birth"})
+        for table in [*tables, *(chunk.table for chunk in view.tail)]
+        for row_id, row in zip(named(table["_birth"].to_numpy()), table.to_pylist(), strict=True)
+    ]
+    tombstones = [
+        one
+        for b in view.tombstones.blocks
+        for one in zip(named(b.deleted), named(b.deleted_by), b.times, b.numbers, strict=True)
+    ]
+    return {
+        "rows": sorted(rows),
+        "tombstones": sorted(tombstones),
+        "counters": replace(view.counters, block_next=0, tombstone_next=0),
+    }
+
+
+def assert_alike(made: Fed, expected: Fed, chance: Random) -> None:
+    view, other = made.shard.view, expected.shard.view
+    assert not made.shard.missing
+    assert (view.positions, view.leader_epochs) == (other.positions, other.leader_epochs)
+    assert view.schema.in_order() == other.schema.in_order()
+    assert all(types <= view.schema.fields[path] for path, types in other.schema.fields.items())
+    page = Page(1_000, 1_000)
+    assert made.shard.quarantine.page(page) == expected.shard.quarantine.page(page)
+    assert content(view) == content(other)
+    if not view.log_time.step_us:
+        assert stored(made) == stored(expected)
+    elif not view.log_time.retain_us:
+        cut = some_cut(chance, made, expected)
+        assert content(view, cut) == content(other, cut)
+
+
+def some_cut(chance: Random, *shards: Fed) -> PositionVector:
+    """One in the history of all."""
+    floors = [Floor.of(one.shard.view).positions for one in shards]
+    ends = shards[0].shard.view.positions.offsets
+    return PositionVector({k: chance.randint(max(f[k] for f in floors), ends[k]) for k in ends})
+
+
+@pytest.mark.parametrize("kind", KINDS)
+def test_splits_and_merges_leave_no_trace(
+    tmp_path: Path, kind: str, seed: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("leaf.reshard.parent.CHUNK_ENTRIES_MAX", 5)
+    monkeypatch.setattr("leaf.reshard.writer.TOMBSTONES_PER_BLOCK", 50)
+    chance, clock = Random(f"{kind} {seed}"), iter(range(100, 200))
+
+    def go_on(*shards: Fed, lagging: bool = False) -> None:
+        now_s = next(clock)
+        for partition in range(PARTITIONS):
+            world.append(partition, [some_record(chance, KINDS[kind], now_s) for _ in range(25)])
+        for one in shards:
+            world.feed(one, chance.sample(range(PARTITIONS), PARTITIONS - lagging))
+            if chance.random() < 0.4:
+                one.compact()
+
+    with World(tmp_path, KINDS[kind]) as world:
+        shards = [world.empty(LOW), world.empty(HIGH)]
+        for _ in range(2):
+            go_on(*shards)
+            go_on(*shards, lagging=True)
+            merged = world.child(ALL, *shards)
+            go_on(merged)
+            middle = chance.randrange(1800, 2300)
+            shards = [world.child(slots, merged) for slots in (ALL[:middle], ALL[middle:])]
+            for cut in (None, some_cut(chance, merged)):
+                halves = [row for one in shards for row in content(one.shard.view, cut)]
+                assert sorted(halves) == content(merged.shard.view, cut)
+        go_on(merged, *shards)
+        for one in (merged, *shards):
+            assert content(one.shard.view)
+            assert_alike(one, world.from_start(one.slots), chance)
+
+
+def put_at(now_s: int, key: str, **fields: object) -> Record:
+    return now_s, "", json.dumps({"k": key, **fields})
+
+
+def refusal(world: World, slots: range, *parents: Fed) -> AlderError:
+    with pytest.raises(AlderError) as raised:
+        world.child(slots, *parents)
+    return raised.value
+
+
+def test_typed_values_keep_their_types_and_slots_across_zones(tmp_path: Path) -> None:
+    numbers = range(9_000)
+    days = [date(2026, 1, 1 + n % 28) for n in numbers]
+    prices = [Decimal(n) / 100 if n > 8_500 else None for n in numbers]
+    with World(tmp_path, collection_of(shard_by="day")) as world:
+        world.append(0, pa.table({"day": days, "price": prices}))
+        parent = world.from_start(ALL)
+        parent.compact()
+        assert_alike(world.child(LOW, parent), world.from_start(LOW), Random(0))
+
+
+def test_a_merge_begins_where_both_have_been_and_answers_from_where_either_has(
+    tmp_path: Path,
+) -> None:
+    with World(tmp_path, KINDS["keys"]) as world:
+        low = world.child(LOW, world.empty(ALL))
+        world.append(0, [put_at(1, LOW_KEY), put_at(1, HIGH_KEY)])
+        world.feed(low)
+        for partition in (0, 1):
+            world.append(partition, [put_at(2, HIGH_KEY)])
+        merged = world.child(ALL, low, world.from_start(HIGH))
+        assert str(merged.shard.view.positions) == f"log/0:{2 * STRIDE}, log/1:0"
+        assert merged.shard.view.leader_epochs == {("log", 0): 0, ("log", 1): -1}
+        assert set(merged.shard.identities.values()) == {"t"}
+        assert merged.shard.missing
+        assert_alike(world.feed(merged), world.from_start(ALL), Random(0))
+
+
+def test_a_log_time_that_goes_back_after_a_split_does_not_reorder_versions(tmp_path: Path) -> None:
+    with World(tmp_path, KINDS["keys"]) as world:
+        world.append(0, [put_at(9, LOW_KEY)])
+        world.append(1, [put_at(5, LOW_KEY)])
+        child = world.child(LOW, world.from_start(ALL))
+        world.append(0, [put_at(1, LOW_KEY)])
+        assert_alike(world.feed(child), world.from_start(LOW), Random(0))
+
+
+def test_expired_rows_stay_expired_in_a_child_without_new_rows(tmp_path: Path) -> None:
+    with World(tmp_path, collection_of("k", retain_us=10 * SECOND)) as world:
+        world.append(0, [put_at(1, LOW_KEY), put_at(50, HIGH_KEY, t=2), put_at(60, HIGH_KEY)])
+        parent = world.from_start(ALL)
+        low, high = (world.child(slots, parent).shard.view for slots in (LOW, HIGH))
+        assert (low.rows_stored, content(low)) == (1, [])
+        assert (low.counters.rows_late, high.counters.rows_late) == (0, 1)
+
+
+def test_a_merge_refuses_cuts_of_which_a_parent_has_removed_rows(tmp_path: Path) -> None:
+    with World(tmp_path, KINDS["history"]) as world:
+        world.append(0, [put_at(99, LOW_KEY), *(put_at(n, HIGH_KEY) for n in range(20))])
+        low, high = world.from_start(LOW), world.from_start(HIGH)
+        high.compact()
+        assert high.shard.view.rows_stored < 20
+        merged = world.child(ALL, low, world.child(HIGH, high))
+        assert Floor.of(merged.shard.view) == Floor.of(high.shard.view)
+
+
+def test_a_parent_is_not_taken_back_beyond_its_history(tmp_path: Path) -> None:
+    with World(tmp_path, KINDS["history"]) as world:
+        world.append(0, [put_at(0, HIGH_KEY)])
+        low = world.from_start(LOW)
+        world.append(0, [put_at(n, HIGH_KEY) for n in range(20)])
+        error = refusal(world, ALL, low, world.from_start(HIGH))
+        assert (error.reason, "history" in error.message) == (Reason.UNAVAILABLE, True)
+
+
+def test_an_expired_document_is_not_taken_for_a_deleted_one(tmp_path: Path) -> None:
+    with World(tmp_path, collection_of("k", merge=True, retain_us=10 * SECOND)) as world:
+        other = next(k for k in KEYS if k != HIGH_KEY and slot_of_key(k.encode()) in HIGH)
+        world.append(0, [put_at(1, HIGH_KEY, a=1), *(put_at(n, other) for n in (2, 3, 50, 60))])
+        low, high = world.from_start(LOW), world.from_start(HIGH)
+        high.compact()
+        world.append(0, [put_at(60, HIGH_KEY, b=2)])
+        assert "may have expired" in refusal(world, ALL, low, world.feed(high)).message
+        merged = world.child(ALL, world.feed(low), high)
+        assert json.loads(content(merged.shard.view)[-1][2]) == {"k": HIGH_KEY, "a": 1, "b": 2}
+
+
+def test_dropped_records_stay_dropped_and_redriven_ones_are_not_applied_again(
+    tmp_path: Path,
+) -> None:
+    deletion = PushHeader(1, 1, "log", 0, "t", 0, 1), 1, rows_bytes({0: None}, {0: LOW_KEY}), [0]
+    with World(tmp_path, KINDS["keys"]) as world:
+        world.append(0, [(1, "", "{")] * 30)
+        parent = world.from_start(ALL)
+        parent.shard.redrive(*deletion, b"", False)
+        parent.shard.drop_quarantined([("log", 0, n * STRIDE) for n in range(1, 30, 2)])
+        low, high = (world.child(slots, parent) for slots in (LOW, HIGH))
+        assert "dropped or redriven" in refusal(world, ALL, low, world.empty(HIGH)).message
+        merged = world.child(ALL, low, high)
+        merged.shard.redrive(*deletion, b"", False)
+        assert len(merged.shard.quarantine.page(Page(99, 9, dropped=True))) == 15
+        assert_alike(merged, parent, Random(0))
+
+
+def test_checkpoints_that_do_not_fit_are_refused(tmp_path: Path) -> None:
+    with World(tmp_path, KINDS["keys"]) as world:
+        world.append(0, [put_at(1, LOW_KEY)])
+        low, high = world.from_start(LOW), world.empty(HIGH)
+        put(high.shard, {}, 0, 1, identity="another")
+        assert refusal(world, ALL, low).reason is Reason.INVALID_ARGUMENT
+        assert refusal(world, ALL, low, high).reason is Reason.IDENTITY_CHANGED
+        assert "other slots" in refusal(world, HIGH[:9], Fed(HIGH, low.shard)).message
