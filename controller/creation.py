@@ -1,14 +1,19 @@
 """The change that a new collection makes in the catalog. Without I/O."""
 
 from collections.abc import Sequence
+from typing import Final
 
 from alder.catalog.model import RULES_NEWEST, Collection, CollectionSettings, Snapshot
 from alder.errors import AlderError, Reason
 from alder.v1 import catalog_pb2, log_pb2
 from controller import requests
 from controller.changes import CatalogState, Change, PutCollection
-from controller.placement import place_shards, shards_per_leaf
+from controller.nodes import check_upgraded
+from controller.placement.new_shards import open_leaves, place_shards
 from controller.settings import ControllerSettings
+
+_SPREAD_MAX: Final = 16
+"""Each further leaf costs every query a call, which pays only for large collections."""
 
 
 def created(
@@ -26,7 +31,10 @@ def created(
             Reason.LIMIT,
             f"there are {len(collections)} collections, the limit; drop some first",
         )
-    leaves = live_leaves(state.snapshot)
+    shards = request.shards or settings.shards_default or _spread(state.snapshot)
+    replicas = request.replicas or settings.replicas_default
+    if replicas > 1:
+        check_upgraded(state.snapshot)
     collection = Collection(
         name=request.name,
         collection_id=state.next_collection_id,
@@ -35,21 +43,13 @@ def created(
         shard_by_path=request.shard_by_path,
         settings=CollectionSettings.from_proto(request.settings),
         sources=requests.sources(request.source_urls, topic.topic_id, topic.partitions),
-        shards=place_shards(
-            request.shards or settings.shards_default,
-            leaves,
-            shards_per_leaf(collections.values()),
-        ),
+        shards=place_shards(state.snapshot, shards, replicas),
+        replicas=replicas,
         rules=RULES_NEWEST,
     )
     return (PutCollection(collection),)
 
 
-def live_leaves(snapshot: Snapshot) -> list[str]:
-    """The leaves that can take shards. Raises AlderError(UNAVAILABLE) if there is none."""
-    leaves = [node.node_id for node in snapshot.live_nodes(catalog_pb2.NODE_ROLE_LEAF)]
-    if not leaves:
-        raise AlderError(
-            Reason.UNAVAILABLE, "no leaf is live to take the shards; start a leaf and try again"
-        )
-    return leaves
+def _spread(snapshot: Snapshot) -> int:
+    """One shard for each leaf that has a process of its own."""
+    return min(sum(bool(one.address) for one in open_leaves(snapshot)), _SPREAD_MAX) or 1

@@ -13,7 +13,8 @@ from collections.abc import Callable
 from contextlib import suppress
 from typing import Final, NamedTuple
 
-from alder.catalog.model import LOG_SOURCE, Collection, Shard, Snapshot
+from alder.catalog.model import LOG_SOURCE, Collection, Snapshot
+from alder.catalog.shards import Replica, ReplicaState
 from alder.contract.health import State, state_of
 from alder.contract.interfaces import PushDirectory
 from alder.errors import AlderError, Reason, Unreachable
@@ -79,7 +80,7 @@ class LogGuard:
         ends = {one.number: one.bounds.end for one in topic.partitions} if topic else {}
         shards = Counter((one.partition, one.offset) for one in positions)
         return {
-            number: offset + (count < len(collection.shards))
+            number: offset + (count < len(_replicas(collection)))
             for (number, offset), count in sorted(shards.items())
             if offset > ends.get(number, 0)
         }
@@ -124,9 +125,9 @@ class LogGuard:
     async def _positions(
         self, collection: Collection, silent: dict[str, AlderError]
     ) -> list[_Position]:
-        """Of all shards. ``silent`` collects leaves that hang, so that each is waited for once."""
+        """Of all replicas. ``silent`` collects leaves that hang, to wait for each only once."""
         found: list[_Position] = []
-        for shard in collection.shards:
+        for shard in _replicas(collection):
             try:
                 if shard.leaf in silent:
                     raise silent[shard.leaf].with_traceback(None)
@@ -147,7 +148,7 @@ class LogGuard:
             found += [_Position(e.partition, s.end, UNKNOWN) for e in entries for s in e.skipped]
         return found
 
-    async def _ask(self, collection: Collection, shard: Shard) -> leaf_pb2.ShardPositions:
+    async def _ask(self, collection: Collection, shard: Replica) -> leaf_pb2.ShardPositions:
         request = leaf_pb2.PositionsRequest(
             collection=collection.name,
             collection_id=collection.collection_id,
@@ -167,6 +168,11 @@ def topic_of(collection: Collection) -> TopicSpec:
     """The topic that the catalog expects in the log."""
     source = collection.source(LOG_SOURCE)
     return TopicSpec(collection.log_topic, uuid.UUID(source.topic_id), len(source.partitions))
+
+
+def _replicas(collection: Collection) -> list[Replica]:
+    """One that is joining may not be open; it serves only if it has the rows of these."""
+    return [one for one in collection.fed_replicas() if one.state is not ReplicaState.JOINING]
 
 
 def _read_up_to(collection: Collection, shard: leaf_pb2.ShardPositions) -> list[_Position]:

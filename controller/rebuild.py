@@ -13,7 +13,7 @@ from alder.catalog.sources import SkippedRange, SourcePartition
 from alder.errors import AlderError, Reason
 from alder.v1 import log_pb2
 from controller.changes import CatalogState, Change, PutCollection, RemoveCollection
-from controller.placement import place_shards, shards_per_leaf
+from controller.placement.new_shards import place_shards
 from controller.requests import check_transformed
 
 
@@ -57,7 +57,7 @@ def check_serves(collection: Collection) -> None:
 
 
 def begun(
-    state: CatalogState, serving: Collection, settings: CollectionSettings, leaves: Sequence[str]
+    state: CatalogState, serving: Collection, settings: CollectionSettings
 ) -> Sequence[Change]:
     """Adds the collection to build, unless it exists already.
 
@@ -79,14 +79,13 @@ def begun(
             )
         return ()
     check_transformed(settings)
-    shards = place_shards(
-        len(serving.shards), leaves, shards_per_leaf(state.snapshot.collections.values())
-    )
     built = replace(
         serving,
         name=next_name(serving.name),
         collection_id=state.next_collection_id,
-        shards=shards,
+        shards=place_shards(state.snapshot, len(serving.shards), serving.replicas),
+        in_transit=(),
+        next_shard=0,
         epoch=1,
         settings=settings,
         topic=serving.name,

@@ -25,6 +25,7 @@ from alder.v1 import catalog_pb2
 from controller.settings import ControllerSettings
 
 PERIOD_US_MIN: Final = 60_000_000
+REPLICAS_MAX: Final = 16
 CLUSTER_BY_MAX: Final = 8
 INDEX_SETTINGS_MAX: Final = 1_000
 TEXT_CHARACTERS_MAX: Final = 4_096
@@ -41,6 +42,7 @@ def check_create(
         raise AlderError(
             Reason.INVALID_ARGUMENT, f"a collection has 1 to {SLOTS} shards, not {request.shards}"
         )
+    check_replicas(request.replicas or settings.replicas_default)
     if request.log_partitions < 0:
         raise AlderError(Reason.INVALID_ARGUMENT, "a topic has at least 1 partition")
     for what, path in (
@@ -66,6 +68,14 @@ def check_create(
     _check_period("history reaches back", request.settings.history_us)
     check_source_count(len(request.source_urls), settings)
     check_urls(request.source_urls)
+
+
+def check_replicas(replicas: int) -> None:
+    """Raises AlderError(INVALID_ARGUMENT) if a shard can't have so many."""
+    if not 1 <= replicas <= REPLICAS_MAX:
+        raise AlderError(
+            Reason.INVALID_ARGUMENT, f"a shard has 1 to {REPLICAS_MAX} replicas, not {replicas}"
+        )
 
 
 def _check_keyed(request: catalog_pb2.CreateCollectionRequest) -> None:

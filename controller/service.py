@@ -18,19 +18,23 @@ from alder.catalog.model import (
     Snapshot,
     next_name,
 )
-from alder.contract.interfaces import LogClient, PushDirectory, SourceReach
+from alder.contract.interfaces import LogClient, NodeDirectory, PushDirectory, SourceReach
 from alder.contract.log_reach import missing_in_log
 from alder.errors import AlderError, Reason
 from alder.sql.transformation import ordinal_bits_of
 from alder.v1 import catalog_pb2, log_pb2
 from controller import definitions, rebuild, requests, sources
 from controller.catalog import Catalog, Decision
-from controller.changes import CatalogState, Change, PutCollection, PutNode, RemoveCollection
-from controller.creation import created, live_leaves
+from controller.changes import CatalogState, Change, PutCollection, RemoveCollection
+from controller.creation import created
+from controller.jobs.service import Cluster
+from controller.jobs.survey import Survey
 from controller.liveness import Liveness
 from controller.log import EmbeddedLog
 from controller.log_guard import LogGuard
+from controller.nodes import announced
 from controller.partitions import registered
+from controller.placement.new_shards import check_open_leaf
 from controller.settings import ControllerSettings
 
 _ANSWER_MARGIN_S: Final = 0.1
@@ -56,6 +60,8 @@ class Controller:
         self._defining = asyncio.Lock()
         self._reach: SourceReach | None = None
         self._guard: LogGuard | None = None
+        self._monotonic_s = monotonic_s
+        self._revisions_in_use: dict[str, int] = {}
         self.checkpoint = self._catalog.checkpoint
 
     async def guard_log(self, log: EmbeddedLog, directory: PushDirectory) -> None:
@@ -69,6 +75,11 @@ class Controller:
         Without it, a rebuild assumes that they have.
         """
         self._reach = reach
+
+    def cluster(self, directory: NodeDirectory, reach: SourceReach) -> Cluster:
+        """What moves replicas. Start it after the controller, and close it before."""
+        survey = Survey(directory, self._log, reach, self._revisions_in_use, self._monotonic_s)
+        return Cluster(self._catalog, survey, self._settings.placement)
 
     @property
     def snapshot(self) -> Snapshot:
@@ -272,28 +283,15 @@ class Controller:
         if not self._catalog.is_open:
             self._catalog.check_open()
         node = replace(Node.from_proto(request.node), live=not request.leaving)
-        if not node.node_id or not node.role:
-            raise AlderError(Reason.INVALID_ARGUMENT, "a node needs an id and a role")
-        if max(len(node.node_id), len(node.address)) > requests.TEXT_CHARACTERS_MAX:
-            raise AlderError(Reason.LIMIT, "the id or the address of the node is too long")
-        nodes = self.snapshot.nodes
-        if node.node_id in nodes:
-            # Nodes of earlier versions send no generation. Keep the known one: leaves need it to
-            # recognise outdated copies of shards.
-            newest = max(node.generation, nodes[node.node_id].generation)
-            node = replace(node, generation=newest)
-        elif len(nodes) >= self._settings.nodes_max:
-            raise AlderError(Reason.LIMIT, f"the catalog knows {len(nodes)} nodes, the limit")
+        nodes_max = self._settings.nodes_max
+        is_news = announced(self.snapshot, node, nodes_max)
+        self._revisions_in_use[node.node_id] = request.revision_in_use
         if request.leaving:
             self._liveness.end(node.node_id)
         else:
             self._liveness.renew([node.node_id])
-        if nodes.get(node.node_id) != node:
-            await self._catalog.change(
-                lambda state: (
-                    () if state.snapshot.nodes.get(node.node_id) == node else (PutNode(node),)
-                )
-            )
+        if is_news:
+            await self._catalog.change(lambda state: announced(state.snapshot, node, nodes_max))
         return catalog_pb2.HeartbeatResponse(
             lease_ms=round(self._settings.lease_s * 1000), revision=self.snapshot.revision
         )
@@ -361,11 +359,10 @@ class Controller:
         await self._wait_for_leaf(timeout_s)
 
         def decide(state: CatalogState) -> Sequence[Change]:
-            leaves = live_leaves(state.snapshot)
             now = self._collection(state, request.name)
             sources.check_none_paused(now)
             settings = replace(now.settings, transform_sql=transform_sql, ordinal_bits=ordinal_bits)
-            return rebuild.begun(state, rebuild.without_lost(now, offsets), settings, leaves)
+            return rebuild.begun(state, rebuild.without_lost(now, offsets), settings)
 
         return decide
 
@@ -392,4 +389,4 @@ class Controller:
                     self._catalog.check_open()
                     await self._catalog.changed()
         except TimeoutError:
-            live_leaves(self.snapshot)  # raises
+            check_open_leaf(self.snapshot)

@@ -4,11 +4,28 @@ from dataclasses import dataclass
 
 
 @dataclass(frozen=True, slots=True)
+class PlacementSettings:
+    """When and where replicas are moved; ``docs/settings.md`` explains each."""
+
+    grace_s: float = 300.0
+    retry_s: float = 60.0
+    audit_interval_s: float = 30.0
+    disk_reserve_bytes: int = 1 << 30
+    copy_bytes_per_second: int = 100 << 20
+    dead_band: float = 0.2
+    auto_interval_s: float = 300.0
+    split_bytes: int = 16 << 30
+    split_load: float = 0.5
+
+
+@dataclass(frozen=True, slots=True)
 class ControllerSettings:
     """Times in seconds. The limits keep a snapshot well within one gRPC message."""
 
     lease_s: float = 3.0
-    shards_default: int = 1
+    leader_lease_s: float = 3.0
+    shards_default: int = 0
+    replicas_default: int = 1
     log_partitions_default: int = 4
     collections_max: int = 1_000
     sources_max: int = 64
@@ -19,3 +36,4 @@ class ControllerSettings:
     files_max: int = 100_000
     nodes_max: int = 10_000
     snapshot_bytes_max: int = 48 << 20
+    placement: PlacementSettings = PlacementSettings()

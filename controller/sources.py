@@ -13,6 +13,7 @@ from dataclasses import replace
 from typing import Final
 
 from alder.catalog.model import Collection, next_name
+from alder.catalog.shards import ReplicaState
 from alder.catalog.sources import SkippedRange, Source, SourcePartition
 from alder.errors import AlderError, Reason
 from alder.v1 import catalog_pb2
@@ -107,6 +108,12 @@ def _check_seekable(
             Reason.CONFLICT,
             f"the source {source.name} is being read; pause it first with "
             f"`alder source {collection.name} pause {source.name}`",
+        )
+    if any(one.state is not ReplicaState.DROPPED for one in collection.in_transit):
+        raise AlderError(
+            Reason.CONFLICT,
+            f"replicas of {collection.name} are on their way; wait for that or cancel it, see "
+            "`alder jobs list`",
         )
     if epoch != collection.epoch:
         raise AlderError(Reason.CONFLICT, f"{collection.name} was changed meanwhile; seek again")

@@ -195,6 +195,11 @@ class Collection:
         """The topic of the embedded log that this collection reads."""
         return self.topic or self.name
 
+    @property
+    def unused_shard(self) -> int:
+        """The number for the next shard that a split or merge makes."""
+        return max(self.next_shard, *(one.shard + 1 for one in self.shards))
+
     def source(self, name: str) -> Source:
         """The source of that name. Raises KeyError if there is none."""
         for source in self.sources:

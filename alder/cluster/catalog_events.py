@@ -20,7 +20,9 @@ def _of_nodes(before: Snapshot, after: Snapshot) -> Iterator[str]:
     """Nodes that come. Only the leases tell whether one that went has stopped or failed."""
     for name, node in after.nodes.items():
         known = before.nodes.get(name)
-        if node.live and node.address and node != known:
+        if known is not None and node.drained != known.drained:
+            yield f"node {name} takes {'no more replicas' if node.drained else 'replicas again'}"
+        elif node.live and node.address and node != known:
             yield f"node {name} {'has joined' if known is None else 'is back'} at {node.address}"
 
 

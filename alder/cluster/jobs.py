@@ -91,6 +91,21 @@ class Operation:
         )
 
     @property
+    def replicas(self) -> tuple[Replica, ...]:
+        """The new and the old ones."""
+        return *self.added, *self.removed
+
+    @property
+    def is_running(self) -> bool:
+        """True if it has begun and not ended."""
+        return self.step is not Step.WAITING and not self.has_ended
+
+    @property
+    def is_undecided(self) -> bool:
+        """True while it can still end with the old replicas or with the new ones."""
+        return self.step < Step.DRAINING
+
+    @property
     def has_ended(self) -> bool:
         """True once it is done or undone."""
         return self.step in (Step.DONE, Step.UNDONE)
@@ -98,7 +113,7 @@ class Operation:
     @property
     def reshards(self) -> bool:
         """True for a split or a merge."""
-        return len({one.shard for one in (*self.added, *self.removed)}) > 1
+        return len({one.shard for one in self.replicas}) > 1
 
 
 @dataclass(frozen=True, slots=True)

@@ -86,8 +86,10 @@ NODE_CHANGE_UNDRAIN: NodeChange
 NODE_CHANGE_REMOVE: NodeChange
 
 class DescribeClusterRequest(_message.Message):
-    __slots__ = ()
-    def __init__(self) -> None: ...
+    __slots__ = ("only_problems",)
+    ONLY_PROBLEMS_FIELD_NUMBER: _ClassVar[int]
+    only_problems: bool
+    def __init__(self, only_problems: _Optional[bool] = ...) -> None: ...
 
 class DescribeClusterResponse(_message.Message):
     __slots__ = ("catalog", "leaves", "auto_balance", "problems")

@@ -10,7 +10,17 @@ import grpc.aio
 
 from aggregator.service import Aggregator
 from alder.cli.server.aggregator import SPILL
-from alder.cli.server.parts import CATALOG, CHECKPOINTS, LOG, PROOF, QUERY, follow, serve, start
+from alder.cli.server.parts import (
+    CATALOG,
+    CHECKPOINTS,
+    CLUSTER,
+    LOG,
+    PROOF,
+    QUERY,
+    follow,
+    serve,
+    start,
+)
 from alder.cli.server.standalone import TAILER_ID, Standalone, remove_leftovers
 from alder.cluster.membership import CatalogFollower, Directory
 from alder.errors import AlderError, Reason, Unreachable
@@ -53,6 +63,7 @@ async def query_process(
     stack.callback(remove_leftovers, server.data, name)
     applying = siblings.channel(stack, APPLYING)
     catalog = wrapped(clients.catalog_client(applying), _passing_on)
+    cluster = wrapped(clients.cluster_client(applying), _passing_on)
     log = wrapped(clients.log_client(applying), _passing_on)
     follower = await follow(stack, catalog)
     leaves = FollowingLeaves(name, siblings.sockets / UPDATES, follower, settings.leaf)
@@ -70,6 +81,7 @@ async def query_process(
         log,
         settings.aggregator,
         catalog=catalog,
+        cluster=cluster,
         spill=server.data / SPILL / name,
         siblings=[clients.query_client(channel) for channel in others],
     )
@@ -81,6 +93,7 @@ async def query_process(
         PROOF: aggregator.prover,
         LOG: log,
         CATALOG: catalog,
+        CLUSTER: cluster,
         CHECKPOINTS: clients.checkpoint_client(siblings.channel(stack, APPLYING)),
     }
     await serve(stack, server.listen, services, shared_port=True)

@@ -12,7 +12,17 @@ from functools import partial
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
-from alder.cli.server.parts import CATALOG, CHECKPOINTS, LEAF, LOG, PROOF, TAILER, serve, start
+from alder.cli.server.parts import (
+    CATALOG,
+    CHECKPOINTS,
+    CLUSTER,
+    LEAF,
+    LOG,
+    PROOF,
+    TAILER,
+    serve,
+    start,
+)
 from alder.cli.server.query_process import APPLYING, UPDATES, Siblings, query_process
 from alder.cli.server.shares import share_of
 from alder.cli.server.standalone import Standalone, ingest_parts, remove_leftovers
@@ -68,6 +78,7 @@ async def _applying_process(server: Standalone, siblings: Siblings, stack: Async
         LOG: parts.log,
         CHECKPOINTS: parts.checkpoints,
         CATALOG: wrapped(parts.controller, telling),
+        CLUSTER: wrapped(parts.cluster, telling),
         TAILER: wrapped(parts.tailer, telling),
     }
     await serve(stack, siblings.address(APPLYING), services)

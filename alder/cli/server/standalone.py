@@ -16,13 +16,24 @@ from alder.catalog.model import Node
 from alder.cli.server.aggregator import SPILL
 from alder.cli.server.controller import control_checkpoints, control_plane
 from alder.cli.server.metrics import serve_metrics
-from alder.cli.server.parts import CATALOG, CHECKPOINTS, LOG, PROOF, QUERY, follow, serve, start
+from alder.cli.server.parts import (
+    CATALOG,
+    CHECKPOINTS,
+    CLUSTER,
+    LOG,
+    PROOF,
+    QUERY,
+    follow,
+    serve,
+    start,
+)
 from alder.cluster.lease import Lease
 from alder.cluster.membership import CatalogFollower, Directory
 from alder.cluster.source_reach import TailersReach
 from alder.contract.checkpoints import CONTROLLER
 from alder.contract.interfaces import CatalogClient
 from alder.v1 import catalog_pb2
+from controller.jobs.service import Cluster
 from controller.log import EmbeddedLog, InProcessLogReader, LogSettings
 from controller.service import Controller
 from controller.settings import ControllerSettings
@@ -80,6 +91,7 @@ class IngestParts:
     leaves: Mapping[str, Leaf]
     tailer: Tailer
     checkpoints: CheckpointRouter
+    cluster: Cluster
 
 
 async def standalone(server: Standalone, stack: AsyncExitStack) -> str:
@@ -93,6 +105,7 @@ async def standalone(server: Standalone, stack: AsyncExitStack) -> str:
         log,
         server.settings.aggregator,
         catalog=catalog,
+        cluster=parts.cluster,
         spill=server.data / SPILL,
     )
     await start(stack, aggregator.start, aggregator.close)
@@ -101,6 +114,7 @@ async def standalone(server: Standalone, stack: AsyncExitStack) -> str:
         PROOF: aggregator.prover,
         LOG: log,
         CATALOG: catalog,
+        CLUSTER: parts.cluster,
         CHECKPOINTS: parts.checkpoints,
     }
     address = await serve(stack, server.listen, services)
@@ -131,6 +145,7 @@ async def ingest_parts(stack: AsyncExitStack, server: Standalone) -> IngestParts
             documents=merged_documents(settings.tailer.decode),
         )
         directory.add_leaf(node.node_id, leaf, leaf.prover)
+        directory.add_checkpoints(node.node_id, leaf.checkpoints)
         await start(stack, leaf.start, leaf.close)
         await follow(stack, catalog, replace(node, generation=leaf.generation))
     await controller.guard_log(log, directory)
@@ -141,12 +156,16 @@ async def ingest_parts(stack: AsyncExitStack, server: Standalone) -> IngestParts
     directory.add_tailer(node.node_id, tailer)
     await start(stack, tailer.start, tailer.close)
     await follow(stack, catalog, node, lease)
+    cluster = controller.cluster(directory, reach)
+    await start(stack, cluster.start, cluster.close)
     host = server.listen.rpartition(":")[0]
-    await serve_metrics(stack, host, server.metrics_port, [tailer], [log, *leaves.values()])
+    await serve_metrics(
+        stack, host, server.metrics_port, [tailer], [log, cluster, *leaves.values()]
+    )
     nodes = {name: leaf.checkpoints for name, leaf in leaves.items()}
     nodes[CONTROLLER] = await control_checkpoints(stack, data, controller, log)
     checkpoints = CheckpointRouter(nodes.get)
-    return IngestParts(controller, log, follower, directory, leaves, tailer, checkpoints)
+    return IngestParts(controller, log, follower, directory, leaves, tailer, checkpoints, cluster)
 
 
 def remove_leftovers(data: Path, process: str = "") -> None:

@@ -1,6 +1,5 @@
-"""The controller's pure parts: placement, numbering, leases, changes, names."""
+"""The controller's pure parts: numbering, leases, changes, names."""
 
-from collections import Counter
 from dataclasses import replace
 
 import pytest
@@ -15,41 +14,9 @@ from alder.v1 import catalog_pb2
 from controller.changes import CatalogState, PutCollection, PutNode, RemoveCollection
 from controller.leases import Leases
 from controller.partitions import registered_files, registered_topic
-from controller.placement import place_shards, shards_per_leaf
 from controller.rebuild import begun, finished
 from controller.requests import check_create, sources, unknown_collection
 from controller.settings import ControllerSettings
-
-LEAVES = st.lists(st.sampled_from([f"leaf{n}" for n in range(9)]), min_size=1, unique=True)
-
-
-@given(
-    st.integers(1, 300), LEAVES, st.dictionaries(st.sampled_from(["leaf0", "leaf3"]), st.just(7))
-)
-def test_placement_covers_all_slots_and_evens_out(
-    shards: int, leaves: list[str], loads: dict[str, int]
-) -> None:
-    placed = place_shards(shards, leaves, loads)
-    assert [shard.shard for shard in placed] == list(range(shards))
-    assert [shard.slot_begin for shard in placed] == [0, *(s.slot_end for s in placed[:-1])]
-    assert placed[-1].slot_end == SLOTS
-    after = Counter(shard.leaf for shard in placed)
-    totals = {leaf: loads.get(leaf, 0) + after[leaf] for leaf in leaves}
-    for leaf in after:
-        assert totals[leaf] <= min(totals.values()) + 1, "it was not the least loaded"
-    assert place_shards(shards, reversed(leaves), loads) == placed
-
-
-def test_placement_needs_a_leaf() -> None:
-    with pytest.raises(ValueError, match="leaf"):
-        place_shards(1, [], {})
-
-
-def test_load_is_counted_over_collections() -> None:
-    shards = (Shard(0, 0, 1, "a"), Shard(1, 1, 2, "b"), Shard(2, 2, 3, "a"))
-    collections = [Collection("x", 1, shards=shards), Collection("y", 2, shards=shards[:1])]
-    assert shards_per_leaf(collections) == {"a": 3, "b": 1}
-
 
 FILES = st.lists(
     st.builds(SourcePartition, st.just(0), st.text("abcdef", min_size=1, max_size=2), st.just("i")),
@@ -276,7 +243,8 @@ def test_a_collection_keeps_its_rules_until_it_is_rebuilt() -> None:
     serving = Collection.from_proto(message)
     assert serving.rules == 0
     state = CatalogState(Snapshot(collections={"x": serving}), 2)
-    state = state.applied(begun(state, serving, serving.settings, ["a"]))
+    state = state.applied([PutNode(Node("a", catalog_pb2.NODE_ROLE_LEAF, ""))])
+    state = state.applied(begun(state, serving, serving.settings))
     assert state.snapshot.collections["x"].rules == 0
     state = state.applied(finished(state, serving, 2))
     rebuilt = state.snapshot.collections["x"]

@@ -58,15 +58,21 @@ class Server:
 
 
 @asynccontextmanager
-async def running(data: Path, leaves: int = 1) -> AsyncIterator[Server]:
+async def running(
+    data: Path, leaves: int = 1, settings: StandaloneSettings = SETTINGS
+) -> AsyncIterator[Server]:
     """Engines are not warmed up and a thread seals, since that is most of a start."""
     async with AsyncExitStack() as stack:
         stack.enter_context(patch("leaf.node.maintenance.MERGE_RETRY_S", TICK_S))
         leaf = partial(Leaf, seal_executor=stack.enter_context(ThreadPoolExecutor(1)))
         with patch("alder.cli.server.standalone.Leaf", leaf), patch("leaf.service.warm_up", id):
-            parts = await ingest_parts(stack, Standalone(data, "127.0.0.1:0", leaves, SETTINGS, 0))
+            parts = await ingest_parts(stack, Standalone(data, "127.0.0.1:0", leaves, settings, 0))
         aggregator = Aggregator(
-            parts.follower, parts.directory, parts.log, catalog=parts.controller
+            parts.follower,
+            parts.directory,
+            parts.log,
+            catalog=parts.controller,
+            cluster=parts.cluster,
         )
         stack.push_async_callback(aggregator.close)
         yield Server(parts, aggregator)

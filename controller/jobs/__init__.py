@@ -1,0 +1,1 @@
+"""Carries out moves, splits and merges, as state machines that are stored in the catalog."""

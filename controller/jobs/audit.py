@@ -1,0 +1,86 @@
+"""Tells which shards lack replicas, and compares the digests of replicas all along (I1)."""
+
+import asyncio
+import logging
+from collections.abc import Iterator
+from itertools import combinations
+
+from alder.catalog.model import Collection, Shard
+from alder.contract.digests import totals_compare
+from alder.contract.health import State
+from alder.contract.replica_digests import agree
+from alder.v1 import common_pb2, leaf_pb2
+from controller.catalog import Catalog
+from controller.jobs.survey import Survey
+from controller.placement.reports import Reports
+
+logger = logging.getLogger(__name__)
+
+
+class Audit:
+    """It only tells: digests don't say which of two replicas is right (I9)."""
+
+    def __init__(self, catalog: Catalog, survey: Survey, interval_s: float) -> None:
+        self._catalog = catalog
+        self._survey = survey
+        self._interval_s = interval_s
+        self._differing: set[tuple[int, int, str, str]] = set()
+        """Collection id, shard, and two leaves."""
+
+    async def run_forever(self) -> None:
+        """Works until cancelled."""
+        while True:
+            await asyncio.sleep(self._interval_s)
+            snapshot = self._catalog.state.snapshot
+            for one in filter(totals_compare, snapshot.collections.values()):
+                shards = [shard for shard in one.shards if shard.other_leaves]
+                asked = leaf_pb2.ReplicasRequest(collection_id=one.collection_id, with_digests=True)
+                leaves = (leaf for shard in shards for leaf in shard.leaves)
+                reports = await self._survey.reports(snapshot, asked, leaves)
+                for shard in shards:
+                    self._compare(one, shard, reports)
+
+    def problems(self) -> list[common_pb2.Problem]:
+        """What is wrong with the replicas of shards, as far as no single leaf can know it."""
+        return [
+            common_pb2.Problem(
+                collection=name, part=f"shard {shard.shard}", state=state, message=message
+            )
+            for name, collection in self._catalog.state.snapshot.collections.items()
+            for shard in collection.shards
+            for state, message in self._of_shard(collection, shard)
+        ]
+
+    def _compare(self, collection: Collection, shard: Shard, reports: Reports) -> None:
+        owner = collection.collection_id
+        leaves = [one.leaf for one in shard.replicas if reports.answers(owner, one)]
+        for one, other in combinations(sorted(leaves), 2):
+            key = owner, shard.shard, one, other
+            verdict = agree(reports.of(owner, shard.on(one)), reports.of(owner, shard.on(other)))
+            if verdict:
+                self._differing.discard(key)
+            elif verdict is False and key not in self._differing:
+                self._differing.add(key)
+                logger.error("%s", _differ(collection, shard, one, other))
+
+    def _of_shard(self, collection: Collection, shard: Shard) -> Iterator[tuple[State, str]]:
+        nodes = self._catalog.state.snapshot.nodes
+        live = sum(nodes[leaf].live for leaf in shard.leaves)
+        if live < collection.replicas > 1:
+            yield (
+                State.UNDER_REPLICATED,
+                f"{live} of {collection.replicas} replicas are on live leaves; start the leaves "
+                "that are down or add some, and see `alder jobs list`",
+            )
+        for one, other in combinations(sorted(shard.leaves), 2):
+            if (collection.collection_id, shard.shard, one, other) in self._differing:
+                yield State.DIVERGED, _differ(collection, shard, one, other)
+
+
+def _differ(collection: Collection, shard: Shard, one: str, other: str) -> str:
+    name = collection.name
+    return (
+        f"the replicas of {name}/{shard.shard} on {one} and {other} have different rows; repeat a "
+        f"redrive that broke off, or else let `alder verify {name}` tell which is wrong, stop its "
+        "leaf and delete its directory"
+    )

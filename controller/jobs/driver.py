@@ -1,0 +1,126 @@
+"""Drives one operation: observes, lets :mod:`controller.jobs.steps` decide, and commits."""
+
+import asyncio
+import logging
+import time
+from collections.abc import Sequence
+from typing import Final
+
+from alder.catalog.positions import PositionVector, cut
+from alder.cluster.jobs import Step
+from alder.errors import AlderError
+from alder.v1 import leaf_pb2
+from controller.catalog import Catalog
+from controller.changes import CatalogState, Change
+from controller.jobs.shard_map import collection_of, serving
+from controller.jobs.steps import Observed, Running
+from controller.jobs.stored_digests import difference
+from controller.jobs.survey import Survey
+from controller.placement.reports import Reports
+
+logger = logging.getLogger(__name__)
+PAUSE_S_MIN: Final = 0.02
+PAUSE_S_MAX: Final = 1.0
+"""A new replica has caught up when it is where the old ones were before the last pause."""
+_BUILD_WAIT_MS: Final = 1_000
+
+
+class StepDriver:
+    """Takes an operation from one step to the next."""
+
+    def __init__(
+        self, catalog: Catalog, survey: Survey, grace_s: float, job_id: int, index: int
+    ) -> None:
+        self._catalog = catalog
+        self._survey = survey
+        self._grace_s = grace_s
+        self._job_id = job_id
+        self._index = index
+        self._step = catalog.state.jobs[job_id].operations[index].step
+        self._revision = catalog.state.snapshot.revision
+        self._earlier: PositionVector | None = None
+        self._ends: PositionVector | None = None
+        self._difference: str | None = None
+        self.waits_for = ""
+
+    async def run(self) -> None:
+        """Returns once the operation has left its step."""
+        pause_s = PAUSE_S_MIN
+        while running := self._running(self._catalog.state):
+            began_s = time.monotonic()
+            try:
+                await self._decide(await self._observe(running))
+            except AlderError as error:
+                self.waits_for = error.message
+            except Exception:
+                logger.exception("a step of job %d failed, and is tried again", self._job_id)
+            await asyncio.sleep(began_s + pause_s - time.monotonic())
+            pause_s = min(pause_s * 1.5, PAUSE_S_MAX)
+
+    def _running(self, state: CatalogState) -> Running | None:
+        job = state.jobs.get(self._job_id)
+        if job is None or job.operations[self._index].step is not self._step:
+            return None
+        collection = collection_of(state.snapshot, job.operations[self._index])
+        return Running(state.snapshot, collection, job, self._index) if collection else None
+
+    async def _decide(self, seen: Observed) -> None:
+        def decide(state: CatalogState) -> Sequence[Change]:
+            if (running := self._running(state)) is None:
+                return ()
+            _, self.waits_for = running.next_step(seen)
+            return running.changes(seen)
+
+        await self._catalog.change(decide)
+
+    async def _observe(self, running: Running) -> Observed:
+        if self._step is Step.DRAINING:
+            readers = self._survey.readers_before(running.snapshot, self._revision)
+            return Observed(Reports({}), readers=readers)
+        reports = await self._ask_leaves(running)
+        if self._step not in (Step.CATCHING_UP, Step.VERIFYING):
+            return Observed(reports)
+        if self._is_orphaned(running):
+            self._ends = self._ends or await self._survey.ends(running.collection)
+            return Observed(reports, self._ends, orphaned=True)
+        if self._step is Step.VERIFYING and running.compares_rows and self._difference is None:
+            self._difference = await self._compare_rows(running, reports)
+            reports = await self._ask_leaves(running)
+        now = running.served_cut(reports)
+        target = now and (self._earlier or now)
+        self._earlier, self._ends = now, None
+        return Observed(reports, target, difference=self._difference)
+
+    async def _ask_leaves(self, running: Running) -> Reports:
+        operation = running.operation
+        request = leaf_pb2.ReplicasRequest(
+            collection_id=operation.collection_id,
+            with_digests=self._step is Step.VERIFYING,
+            wait_ms=_BUILD_WAIT_MS if self._step is Step.COPYING else 0,
+        )
+        asked = operation.removed if self._step is Step.DROPPING else operation.added
+        if self._step in (Step.CATCHING_UP, Step.VERIFYING):
+            asked += tuple(serving(running.collection, operation))
+        return await self._survey.reports(running.snapshot, request, (one.leaf for one in asked))
+
+    def _is_orphaned(self, running: Running) -> bool:
+        """True if all old replicas are lost, or were down already when the job was asked for."""
+        age_s = time.time() - running.job.created_us / 1e6
+        lost_after_s = min(self._grace_s, max(age_s, 0))
+        down_s = self._survey.down_s(self._catalog.state.snapshot)
+        old = serving(running.collection, running.operation)
+        if running.operation.reshards:
+            return False
+        return all(down_s.get(one.leaf, -1) >= lost_after_s for one in old)
+
+    async def _compare_rows(self, running: Running, reports: Reports) -> str | None:
+        """Compares one replica of each old shard with the first of each new one."""
+        old = [*{one.shard: one for one in running.answering(reports)}.values()]
+        new = [*{one.shard: one for one in reversed(running.operation.added)}.values()]
+        collection = running.collection
+        are_there = all(reports.answers(collection.collection_id, one) for one in new)
+        if not are_there or running.served_cut(reports) is None:
+            return None
+        self.waits_for = "the rows of old and new replicas are being compared"
+        at = cut(running.positions(reports, one) for one in (*old, *new))
+        return await difference(self._survey.directory, collection, old, new, at)

@@ -1,0 +1,87 @@
+"""Runs the jobs that the catalog has, whichever controller began them."""
+
+import asyncio
+import logging
+import time
+from collections.abc import Awaitable, Callable
+from contextlib import suppress
+from dataclasses import replace
+from typing import Final
+
+from alder.cluster.jobs import Job, Step
+from alder.errors import AlderError
+from alder.runtime.logs.repeats import ALWAYS
+from controller.catalog import Catalog
+from controller.jobs.driver import StepDriver
+from controller.jobs.scheduling import scheduled
+from controller.jobs.survey import Survey
+
+logger = logging.getLogger(__name__)
+TICK_S: Final = 1.0
+
+
+async def after_each_change(catalog: Catalog, work: Callable[[], Awaitable[None]]) -> None:
+    """Does the work whenever the catalog has changed, and at least once in a tick, for ever."""
+    while True:
+        before = catalog.state
+        try:
+            await work()
+        except AlderError as error:
+            logger.warning("replicas can't be looked after for now: %s", error)
+        except Exception:
+            logger.exception("looking after replicas failed, and is tried again")
+        if catalog.state is before:
+            with suppress(TimeoutError):
+                async with asyncio.timeout(TICK_S):
+                    await catalog.changed()
+
+
+class JobRunner:
+    """Keeps one task for each operation that is under way."""
+
+    def __init__(self, catalog: Catalog, survey: Survey, grace_s: float) -> None:
+        self._catalog = catalog
+        self._survey = survey
+        self._grace_s = grace_s
+        self._drivers: dict[tuple[int, int, Step], tuple[StepDriver, asyncio.Task[None]]] = {}
+        self._logged = {job.job_id: job.state for job in catalog.state.jobs.values()}
+
+    async def run_forever(self) -> None:
+        """Works until cancelled."""
+        async with asyncio.TaskGroup() as tasks:
+            await after_each_change(self._catalog, lambda: self._follow(tasks))
+
+    def described(self, job: Job) -> Job:
+        """The job with what its operations wait for, which is not stored."""
+        operations = list(job.operations)
+        for (job_id, index, step), (driver, _) in self._drivers.items():
+            if job_id == job.job_id and (one := operations[index]).step is step:
+                operations[index] = replace(one, detail=one.detail or driver.waits_for)
+        return replace(job, operations=tuple(operations))
+
+    async def _follow(self, tasks: asyncio.TaskGroup) -> None:
+        down_s = self._survey.down_s(self._catalog.state.snapshot)
+        lost = {leaf for leaf, seconds in down_s.items() if seconds >= self._grace_s}
+        await self._catalog.change(lambda state: scheduled(state, lost, time.time_ns() // 1_000))
+        jobs = self._catalog.state.jobs
+        running = {
+            (job.job_id, index, one.step)
+            for job in jobs.values()
+            for index, one in enumerate(() if job.has_ended else job.operations)
+            if one.is_running
+        }
+        for key in self._drivers.keys() - running:
+            self._drivers.pop(key)[1].cancel()
+        for key in running - self._drivers.keys():
+            driver = StepDriver(self._catalog, self._survey, self._grace_s, *key[:2])
+            self._drivers[key] = driver, tasks.create_task(driver.run())
+        for job in jobs.values():
+            if self._logged.get(job.job_id) is not job.state:
+                _log(job)
+        self._logged = {job.job_id: job.state for job in jobs.values()}
+
+
+def _log(job: Job) -> None:
+    why = next((f": {one.detail}" for one in job.operations if one.step is Step.UNDONE), "")
+    kind, state = job.kind.name.lower(), job.state.name.lower()
+    logger.info("job %d (%s): %s%s", job.job_id, kind, state, why, extra=ALWAYS)

@@ -1,0 +1,98 @@
+"""Begins operations, gives them up, and ends jobs, by the catalog alone. Without I/O."""
+
+from collections.abc import Container, Iterator, Sequence
+from dataclasses import replace
+from typing import Final
+
+from alder.catalog.model import Collection, Snapshot
+from alder.cluster.jobs import Job, JobKind, JobState, Operation, Step
+from alder.errors import AlderError, Reason
+from controller.changes import CatalogState, Change, PutCollection, PutJob, RemoveJob
+from controller.jobs.shard_map import at_step, collection_of, without
+
+ENDED_JOBS_MAX: Final = 100
+
+
+def scheduled(state: CatalogState, lost: Container[str], now_us: int) -> Sequence[Change]:
+    """The next changes, of one job; none if there is nothing to do.
+
+    ``lost``: leaves that have been down for longer than the grace period.
+    """
+    for job in state.jobs.values():
+        if job.has_ended:
+            continue
+        if all(one.has_ended for one in job.operations):
+            return list(_ended(state, job, now_us))
+        if changes := _advanced(state.snapshot, job, lost):
+            return changes
+    return ()
+
+
+def steered(job: Job, wanted: int) -> Sequence[Change]:
+    """Pauses, resumes or cancels a job. Raises AlderError(INVALID_ARGUMENT, CONFLICT)."""
+    if wanted not in (JobState.PAUSED, JobState.RUNNING, JobState.CANCELLING):
+        raise AlderError(Reason.INVALID_ARGUMENT, "a job can be paused, resumed or cancelled")
+    if job.state == wanted or (job.state, wanted) == (JobState.CANCELLED, JobState.CANCELLING):
+        return ()
+    if job.has_ended or job.state is JobState.CANCELLING:
+        raise AlderError(
+            Reason.CONFLICT, f"job {job.job_id} can't be changed: it is {job.state.name.lower()}"
+        )
+    return (PutJob(replace(job, state=JobState(wanted))),)
+
+
+def _advanced(snapshot: Snapshot, job: Job, lost: Container[str]) -> Sequence[Change]:
+    free = job.max_concurrent - sum(one.is_running for one in job.operations)
+    operations = list(job.operations)
+    changed: dict[int, Collection] = {}
+    for index, one in enumerate(job.operations):
+        if one.has_ended:
+            continue
+        collection = changed.get(one.collection_id) or collection_of(snapshot, one)
+        if collection is None:
+            operations[index] = replace(one, step=Step.DONE, detail="the collection is gone")
+            continue
+        if why := _given_up(snapshot, job, one, lost):
+            step = Step.UNDOING if one.is_running else Step.UNDONE
+        elif free > 0 and job.state is JobState.RUNNING and _can_begin(collection, one):
+            step, free = Step.COPYING, free - 1
+        else:
+            continue
+        operations[index] = replace(one, step=step, detail=why)
+        changed[one.collection_id] = at_step(collection, one, step)
+    after = replace(job, operations=tuple(operations))
+    return () if after == job else (PutJob(after), *map(PutCollection, changed.values()))
+
+
+def _can_begin(collection: Collection, operation: Operation) -> bool:
+    """Not before a leaf has deleted the replica of the same shard that it had earlier."""
+    return operation.step is Step.WAITING and without(collection, operation.added) == collection
+
+
+def _given_up(snapshot: Snapshot, job: Job, operation: Operation, lost: Container[str]) -> str:
+    """Why an operation is to be undone; empty if it goes on."""
+    if not operation.is_undecided:
+        return ""
+    if job.state is JobState.CANCELLING:
+        return "it was cancelled"
+    # These would stand in the way of the job that replaces a lost replica.
+    blocks_repair = (job.state is JobState.PAUSED and not job.automatic) or operation.reshards
+    for replica in operation.replicas if blocks_repair else operation.added:
+        if replica.leaf in lost:
+            return f"{replica.leaf} is lost"
+    if job.kind is JobKind.REPLICATE and operation.added:
+        for replica in operation.removed:
+            if snapshot.nodes[replica.leaf].live:
+                return f"{replica.leaf} is back"
+    return ""
+
+
+def _ended(state: CatalogState, job: Job, now_us: int) -> Iterator[Change]:
+    outcome = JobState.DONE
+    if any(one.step is Step.UNDONE for one in job.operations):
+        outcome = JobState.CANCELLED if job.state is JobState.CANCELLING else JobState.FAILED
+    yield PutJob(replace(job, state=outcome, ended_us=now_us))
+    # The newest job stays, so that its number is not given again.
+    newest = max(state.jobs)
+    ended = sorted((one.ended_us, one.job_id) for one in state.jobs.values() if one.has_ended)
+    yield from (RemoveJob(old) for _, old in ended[: 1 - ENDED_JOBS_MAX] if old != newest)

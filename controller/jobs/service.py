@@ -1,0 +1,171 @@
+"""Implements :class:`alder.contract.cluster.ClusterClient`; its proto file says what calls do."""
+
+import asyncio
+import secrets
+import time
+from collections.abc import Sequence
+from contextlib import suppress
+from dataclasses import replace
+
+from alder.cluster.jobs import Job, JobKind
+from alder.errors import AlderError, Reason
+from alder.v1 import cluster_pb2
+from controller import nodes, requests
+from controller.catalog import Catalog, Decision
+from controller.changes import CatalogState, Change, PutAutoBalance, PutCollection
+from controller.jobs.audit import Audit
+from controller.jobs.runner import JobRunner
+from controller.jobs.scheduling import steered
+from controller.jobs.submission import job_of_plan, submitted
+from controller.jobs.survey import Survey
+from controller.jobs.upkeep import Upkeep
+from controller.placement.forecast import forecast
+from controller.placement.layout import Layout
+from controller.placement.requested import plan
+from controller.settings import PlacementSettings
+
+
+class Cluster:
+    """Use between :meth:`start` and :meth:`close`, while the catalog is open."""
+
+    def __init__(self, catalog: Catalog, survey: Survey, settings: PlacementSettings) -> None:
+        self._catalog = catalog
+        self._survey = survey
+        self._settings = settings
+        self._runner = JobRunner(catalog, survey, settings.grace_s)
+        self._audit = Audit(catalog, survey, settings.audit_interval_s)
+        self.problems = self._audit.problems
+
+    async def start(self) -> None:
+        """Goes on with the jobs that the catalog has."""
+        parts = self._runner, self._audit, Upkeep(self._catalog, self._survey, self._settings)
+        self._tasks = [asyncio.create_task(part.run_forever()) for part in parts]
+
+    async def close(self) -> None:
+        """Leaves all jobs where they are."""
+        for task in self._tasks:
+            task.cancel()
+        await asyncio.gather(*self._tasks, return_exceptions=True)
+
+    async def describe_cluster(
+        self, request: cluster_pb2.DescribeClusterRequest, timeout_s: float | None = None
+    ) -> cluster_pb2.DescribeClusterResponse:
+        """Asks all leaves, unless only the problems are wanted."""
+        self._catalog.check_open()
+        if request.only_problems:
+            return cluster_pb2.DescribeClusterResponse(problems=self.problems())
+        state = self._catalog.state
+        return cluster_pb2.DescribeClusterResponse(
+            catalog=state.snapshot.to_proto(),
+            auto_balance=state.auto_balance,
+            problems=self.problems(),
+            leaves=(await self._survey.reports(state.snapshot)).by_leaf,
+        )
+
+    async def plan_job(
+        self, request: cluster_pb2.PlanJobRequest, timeout_s: float | None = None
+    ) -> cluster_pb2.Job:
+        """Raises AlderError with the reason if what is asked for can't be done."""
+        self._catalog.check_open()
+        state = self._catalog.state
+        _check_options(request)
+        nodes.check_upgraded(state.snapshot)
+        reports = await self._survey.reports(state.snapshot)
+
+        def planned() -> Job:
+            layout = Layout(state, reports, self._settings, request.by)
+            plan(layout, request)
+            kind = JobKind(request.kind)
+            job = forecast(layout, kind, request.min_serving, request.max_concurrent)
+            drained = tuple(request.from_leaves) if kind is JobKind.DRAIN else ()
+            return replace(job, plan_id=secrets.token_hex(8), drained_leaves=drained)
+
+        return (await asyncio.to_thread(planned)).to_proto()
+
+    async def submit_job(
+        self, request: cluster_pb2.Job, timeout_s: float | None = None
+    ) -> cluster_pb2.Job:
+        """Raises as :func:`controller.jobs.submission.submitted`."""
+        try:
+            planned = replace(Job.from_proto(request), automatic=False)
+        except ValueError as error:
+            raise AlderError(Reason.INVALID_ARGUMENT, f"this is no plan: {error}") from error
+        state = await self._change(lambda now: submitted(now, planned, time.time_ns() // 1_000))
+        job = job_of_plan(state, planned)
+        assert job is not None
+        return job.to_proto()
+
+    async def list_jobs(
+        self, request: cluster_pb2.ListJobsRequest, timeout_s: float | None = None
+    ) -> cluster_pb2.ListJobsResponse:
+        """Raises AlderError(INVALID_ARGUMENT) for a job that is not known."""
+        self._catalog.check_open()
+        with suppress(TimeoutError):
+            async with asyncio.timeout(request.wait_ms / 1_000):
+                while request.job_id and not _job(self._catalog.state, request.job_id).has_ended:
+                    await self._catalog.changed()
+                    self._catalog.check_open()
+        jobs = (
+            job for job in self._catalog.state.jobs.values() if request.job_id in (0, job.job_id)
+        )
+        return cluster_pb2.ListJobsResponse(
+            jobs=[self._runner.described(job).to_proto() for job in jobs]
+        )
+
+    async def change_job(
+        self, request: cluster_pb2.ChangeJobRequest, timeout_s: float | None = None
+    ) -> cluster_pb2.Job:
+        """Raises AlderError(INVALID_ARGUMENT, CONFLICT)."""
+        state = await self._change(lambda now: steered(_job(now, request.job_id), request.state))
+        return state.jobs[request.job_id].to_proto()
+
+    async def set_replicas(
+        self, request: cluster_pb2.SetReplicasRequest, timeout_s: float | None = None
+    ) -> cluster_pb2.ClusterChanged:
+        """Also of a copy that is being rebuilt. Raises AlderError."""
+        requests.check_replicas(request.replicas)
+
+        def decide(state: CatalogState) -> Sequence[Change]:
+            nodes.check_upgraded(state.snapshot)
+            known = state.snapshot.collections
+            copies = [one for one in known.values() if one.log_topic == request.collection]
+            if not copies:
+                raise requests.unknown_collection(request.collection, known)
+            return [PutCollection(replace(one, replicas=request.replicas)) for one in copies]
+
+        return await self._changed(decide)
+
+    async def change_node(
+        self, request: cluster_pb2.ChangeNodeRequest, timeout_s: float | None = None
+    ) -> cluster_pb2.ClusterChanged:
+        """Raises AlderError(INVALID_ARGUMENT, CONFLICT)."""
+        return await self._changed(lambda state: nodes.changed(state, request))
+
+    async def set_auto_balance(
+        self, request: cluster_pb2.AutoBalance, timeout_s: float | None = None
+    ) -> cluster_pb2.ClusterChanged:
+        """Raises AlderError(INVALID_ARGUMENT)."""
+        _check_options(request)
+        return await self._changed(lambda _: (PutAutoBalance(request),))
+
+    async def _change(self, decide: Decision) -> CatalogState:
+        self._catalog.check_open()
+        return await self._catalog.change(decide)
+
+    async def _changed(self, decide: Decision) -> cluster_pb2.ClusterChanged:
+        return cluster_pb2.ClusterChanged(revision=(await self._change(decide)).snapshot.revision)
+
+
+def _job(state: CatalogState, job_id: int) -> Job:
+    if job_id not in state.jobs:
+        raise AlderError(
+            Reason.INVALID_ARGUMENT, f"there is no job {job_id}; see `alder jobs list`"
+        )
+    return state.jobs[job_id]
+
+
+def _check_options(request: cluster_pb2.PlanJobRequest | cluster_pb2.AutoBalance) -> None:
+    if min(request.min_serving, request.max_concurrent) < 0:
+        raise AlderError(
+            Reason.INVALID_ARGUMENT, "min_serving and max_concurrent can't be negative"
+        )

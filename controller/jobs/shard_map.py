@@ -1,0 +1,73 @@
+"""What each step of an operation makes of its collection. Without I/O.
+
+A step and its shard map are written in one commit. Only the step to DRAINING changes who serves, so
+whoever is killed and whenever, either all old replicas serve or all new ones.
+"""
+
+from collections.abc import Iterable
+from dataclasses import replace
+
+from alder.catalog.model import Collection, Shard, Snapshot
+from alder.catalog.shards import Replica, ReplicaState
+from alder.cluster.jobs import Operation, Step
+
+
+def collection_of(snapshot: Snapshot, operation: Operation) -> Collection | None:
+    """None once it is dropped. The end of a rebuild gives it another name."""
+    named = snapshot.collections.get(operation.collection)
+    if named and named.collection_id == operation.collection_id:
+        return named
+    known = snapshot.collections.values()
+    return next((one for one in known if one.collection_id == operation.collection_id), None)
+
+
+def at_step(collection: Collection, operation: Operation, step: Step) -> Collection:
+    """The collection once the operation has gone on to a step."""
+    match step:
+        case Step.COPYING:
+            return _marked(collection, operation.added, ReplicaState.JOINING)
+        case Step.DRAINING:
+            return _marked(
+                switched(collection, operation), operation.removed, ReplicaState.DRAINING
+            )
+        case Step.DROPPING:
+            return _marked(collection, operation.removed, ReplicaState.DROPPED)
+        case Step.UNDOING:
+            return _marked(collection, operation.added, ReplicaState.DROPPED)
+    return collection
+
+
+def switched(collection: Collection, operation: Operation) -> Collection:
+    """The collection in which the new replicas serve, and the old ones don't."""
+    numbers = {one.shard for one in operation.replicas}
+    shards = [one for one in collection.shards if one.shard not in numbers]
+    staying = [one for one in serving(collection, operation) if one not in operation.removed]
+    for number in numbers:
+        if replicas := [one for one in (*staying, *operation.added) if one.shard == number]:
+            first, others = replicas[0], tuple(one.leaf for one in replicas[1:])
+            shards.append(Shard(number, first.slot_begin, first.slot_end, first.leaf, others))
+    return replace(
+        without(collection, operation.added),
+        shards=tuple(sorted(shards, key=lambda one: one.slot_begin)),
+        epoch=collection.epoch + 1,
+    )
+
+
+def serving(collection: Collection, operation: Operation) -> list[Replica]:
+    """All replicas that serve the slots of an operation."""
+    numbers = {one.shard for one in operation.replicas}
+    return [one for shard in collection.shards if shard.shard in numbers for one in shard.replicas]
+
+
+def without(collection: Collection, replicas: Iterable[Replica]) -> Collection:
+    """The collection in which these replicas are not in transit."""
+    gone = {(one.shard, one.leaf) for one in replicas}
+    others = (one for one in collection.in_transit if (one.shard, one.leaf) not in gone)
+    return replace(collection, in_transit=tuple(others))
+
+
+def _marked(
+    collection: Collection, replicas: tuple[Replica, ...], state: ReplicaState
+) -> Collection:
+    marked = (replace(one, state=state) for one in replicas)
+    return replace(collection, in_transit=(*without(collection, replicas).in_transit, *marked))

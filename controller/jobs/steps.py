@@ -1,0 +1,183 @@
+"""The state machine of an operation that has begun. Without I/O.
+
+    COPYING -> CATCHING_UP -> VERIFYING -> DRAINING -> DROPPING -> DONE
+       '-------------'------------'-> UNDOING -> UNDONE
+
+The step is all that is stored. Everything else is observed anew, so any controller can go on.
+"""
+
+from collections import Counter
+from collections.abc import Sequence
+from dataclasses import dataclass, replace
+from functools import reduce
+
+from alder.catalog.model import Collection, Snapshot
+from alder.catalog.positions import PositionVector, cut
+from alder.catalog.shards import Replica
+from alder.cluster.jobs import Job, JobState, Operation, Step
+from alder.contract.digests import totals_compare
+from alder.contract.replica_digests import agree
+from controller.changes import Change, PutCollection, PutJob
+from controller.jobs.shard_map import at_step, serving, switched, without
+from controller.placement.reports import Reports
+
+Outcome = tuple[Step, str]
+"""The next step, or the same one; and what it waits for, or why it is undone."""
+
+
+@dataclass(frozen=True, slots=True)
+class Observed:
+    """What was found out for one decision.
+
+    ``target``: where the old replicas stood a moment ago; None if they don't answer. ``orphaned``:
+    they are all lost, and the target is where the sources ended. ``difference``: between the stored
+    rows of the old and new replicas, if they are compared; empty for none, None before it is known.
+    ``readers``: aggregators that may still use the old shard map.
+    """
+
+    reports: Reports
+    target: PositionVector | None = None
+    orphaned: bool = False
+    difference: str | None = None
+    readers: Sequence[str] = ()
+
+
+@dataclass(frozen=True, slots=True)
+class Running:
+    """An operation in one state of the catalog."""
+
+    snapshot: Snapshot
+    collection: Collection
+    job: Job
+    index: int
+
+    @property
+    def operation(self) -> Operation:
+        """The operation."""
+        return self.job.operations[self.index]
+
+    @property
+    def compares_rows(self) -> bool:
+        """True if stored rows have to be read, because running digests can't be compared."""
+        operation = self.operation
+        return operation.reshards or bool(operation.added and not totals_compare(self.collection))
+
+    def answering(self, reports: Reports) -> list[Replica]:
+        """The replicas that serve its slots and can answer."""
+        old = serving(self.collection, self.operation)
+        return [one for one in old if reports.answers(self.collection.collection_id, one)]
+
+    def positions(self, reports: Reports, replica: Replica) -> PositionVector:
+        """Where a replica stands."""
+        return PositionVector.from_proto(
+            reports.of(self.collection.collection_id, replica).positions
+        )
+
+    def served_cut(self, reports: Reports) -> PositionVector | None:
+        """The newest cut that queries can read of its slots; None if a shard does not answer."""
+        told: dict[int, list[PositionVector]] = {
+            one.shard: [] for one in serving(self.collection, self.operation)
+        }
+        for one in self.answering(reports):
+            told[one.shard].append(self.positions(reports, one))
+        if not all(told.values()):
+            return None
+        return cut(reduce(PositionVector.merged, vectors) for vectors in told.values())
+
+    def next_step(self, seen: Observed) -> Outcome:
+        """What follows from an observation that was made in the present step."""
+        step = self.operation.step
+        if self.operation.is_undecided:
+            return self._building(seen)
+        if step is Step.DRAINING:
+            if seen.readers:
+                return step, f"queries on {seen.readers[0]} still use the old replicas"
+            return Step.DROPPING, ""
+        # A leaf that is down deletes its replica when it is back.
+        for one in self._dropped:
+            is_live = self.snapshot.nodes[one.leaf].live
+            if is_live and not seen.reports.is_deleted(self.collection.collection_id, one):
+                return step, f"{self._name(one)} is being deleted"
+        return Step.DONE if step is Step.DROPPING else Step.UNDONE, self.operation.detail
+
+    def changes(self, seen: Observed) -> Sequence[Change]:
+        """The commit for :meth:`next_step`; none while it waits."""
+        step, detail = self.next_step(seen)
+        if step is self.operation.step:
+            return ()
+        operations = list(self.job.operations)
+        operations[self.index] = replace(self.operation, step=step, detail=detail)
+        after = at_step(self.collection, self.operation, step)
+        if operations[self.index].has_ended:
+            owner = after.collection_id
+            after = without(after, (r for r in self._dropped if seen.reports.is_deleted(owner, r)))
+        return PutJob(replace(self.job, operations=tuple(operations))), PutCollection(after)
+
+    def _building(self, seen: Observed) -> Outcome:
+        step = self.operation.step
+        told = {r: seen.reports.of(self.collection.collection_id, r) for r in self.operation.added}
+        for one, report in told.items():
+            if report.failure:
+                return Step.UNDOING, f"{self._name(one)} can't be built: {report.failure}"
+        for one, report in told.items():
+            if not report.open or (report.incomplete and step is not Step.COPYING):
+                return step, f"{self._name(one)} {report.incomplete}"
+        if step is Step.COPYING:
+            return Step.CATCHING_UP, ""
+        if seen.target is None:
+            return step, "no old replica answers, to compare the new one with"
+        for one in told:
+            if not self.positions(seen.reports, one).reaches(seen.target):
+                return step, f"{self._name(one)} has not caught up; see alder status if this lasts"
+        if step is Step.CATCHING_UP:
+            return Step.VERIFYING, ""
+        return self._verified(seen) or self._switch(seen.reports, seen.target)
+
+    def _verified(self, seen: Observed) -> Outcome | None:
+        """None if digests let the new replicas serve."""
+        if seen.orphaned:
+            return None
+        if seen.difference:
+            return Step.UNDOING, f"the digests differ: {seen.difference}"
+        if self.compares_rows and seen.difference is None:
+            return Step.VERIFYING, "the rows of old and new replicas are being compared"
+        owner, reports = self.collection.collection_id, seen.reports
+        for one in self.operation.added:
+            witnesses = self._witnesses(one, reports)
+            verdicts = [agree(reports.of(owner, one), reports.of(owner, w)) for w in witnesses]
+            if False in verdicts:
+                other = witnesses[verdicts.index(False)].leaf
+                return Step.UNDOING, f"the digests differ: of {self._name(one)} and on {other}"
+            if True not in verdicts:
+                return Step.VERIFYING, f"{self._name(one)} has no positions in common with another"
+        return None
+
+    def _witnesses(self, new: Replica, reports: Reports) -> list[Replica]:
+        """With whom a new replica is compared. One that leaves may do so because it is wrong."""
+        if self.compares_rows:
+            return [one for one in self.operation.added if one.shard == new.shard][:1]
+        old = self.answering(reports)
+        return [one for one in old if one not in self.operation.removed] or old
+
+    def _switch(self, reports: Reports, target: PositionVector) -> Outcome:
+        if self.job.state is not JobState.RUNNING:
+            return Step.VERIFYING, "the job is paused"
+        after = replace(self, collection=switched(self.collection, self.operation))
+        ready = Counter(
+            one.shard
+            for one in after.answering(reports)
+            if self.positions(reports, one).reaches(target)
+        )
+        gives_up = set(self.operation.removed) & set(self.answering(reports))
+        needed = self.job.min_serving if gives_up else 1
+        if min(ready.values(), default=0) < needed:
+            return Step.VERIFYING, f"fewer than {needed} replicas would answer"
+        return Step.DRAINING, ""
+
+    @property
+    def _dropped(self) -> tuple[Replica, ...]:
+        operation = self.operation
+        return operation.removed if operation.step is Step.DROPPING else operation.added
+
+    def _name(self, replica: Replica) -> str:
+        return f"{self.collection.name}/{replica.shard} on {replica.leaf}"

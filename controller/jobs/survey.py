@@ -1,0 +1,75 @@
+"""Finds out how the cluster is: what leaves have, who is down, where sources end."""
+
+import asyncio
+from collections.abc import Callable, Iterable, Mapping
+from contextlib import suppress
+from dataclasses import dataclass, field
+from typing import Final
+
+from alder.catalog.model import LOG_SOURCE, Collection, Snapshot
+from alder.catalog.positions import PositionVector
+from alder.contract.interfaces import LogClient, NodeDirectory, SourceReach
+from alder.errors import AlderError, Reason
+from alder.v1 import catalog_pb2, leaf_pb2, log_pb2
+from controller.placement.reports import Reports
+
+ASK_TIMEOUT_S: Final = 5.0
+
+
+@dataclass(slots=True)
+class Survey:
+    """``revisions_in_use``: what each aggregator said in its last heartbeat."""
+
+    directory: NodeDirectory
+    log: LogClient
+    reach: SourceReach
+    revisions_in_use: Mapping[str, int]
+    monotonic_s: Callable[[], float]
+    _down_since_s: dict[str, float] = field(default_factory=dict)
+
+    async def reports(
+        self,
+        snapshot: Snapshot,
+        request: leaf_pb2.ReplicasRequest | None = None,
+        leaves: Iterable[str] | None = None,
+    ) -> Reports:
+        """Asks the live ones of these leaves, or of all, once they know the snapshot."""
+        asked = request or leaf_pb2.ReplicasRequest()
+        asked.revision = snapshot.revision
+        answers: dict[str, leaf_pb2.ReplicasResponse] = {}
+
+        async def ask(leaf: str) -> None:
+            node = snapshot.nodes[leaf]
+            if node.live and node.role == catalog_pb2.NODE_ROLE_LEAF:
+                with suppress(AlderError):
+                    answers[leaf] = await self.directory.leaf(leaf).replicas(asked, ASK_TIMEOUT_S)
+
+        await asyncio.gather(*map(ask, snapshot.nodes if leaves is None else set(leaves)))
+        return Reports(answers)
+
+    def down_s(self, snapshot: Snapshot) -> dict[str, float]:
+        """For how long nodes are down, as far as this controller saw. Give the newest snapshot."""
+        now_s = self.monotonic_s()
+        self._down_since_s = {
+            name: self._down_since_s.get(name, now_s)
+            for name, node in snapshot.nodes.items()
+            if not node.live
+        }
+        return {name: now_s - since_s for name, since_s in self._down_since_s.items()}
+
+    def readers_before(self, snapshot: Snapshot, revision: int) -> list[str]:
+        """The aggregators whose queries may go by an older revision of the catalog."""
+        live = snapshot.live_nodes(catalog_pb2.NODE_ROLE_AGGREGATOR)
+        return [one.node_id for one in live if self.revisions_in_use.get(one.node_id, 0) < revision]
+
+    async def ends(self, collection: Collection) -> PositionVector:
+        """Where all sources end now. Raises AlderError if that is not known."""
+        asked = log_pb2.OffsetsRequest(topic=collection.log_topic)
+        log = await self.log.offsets(asked, ASK_TIMEOUT_S)
+        ends = {(LOG_SOURCE, one.partition): one.end_offset for one in log.partitions}
+        if len(collection.sources) > 1:
+            ends = {**(await self.reach.ends(collection, ASK_TIMEOUT_S)).offsets, **ends}
+        read = [(s.name, one.partition) for s in collection.sources for one in s.current_partitions]
+        for name, number in set(read) - ends.keys():
+            raise AlderError(Reason.UNAVAILABLE, f"where {name}/{number} ends is not known yet")
+        return PositionVector({key: ends[key] for key in read})

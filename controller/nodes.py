@@ -1,0 +1,108 @@
+"""The changes that nodes, and requests about them, make in the catalog. Without I/O."""
+
+from collections.abc import Sequence
+from dataclasses import replace
+
+from alder.catalog.model import Node, Snapshot
+from alder.errors import AlderError, Reason
+from alder.v1 import catalog_pb2, cluster_pb2
+from controller.changes import CatalogState, Change, PutCollection, PutNode, RemoveNode
+from controller.requests import TEXT_CHARACTERS_MAX
+
+
+def announced(snapshot: Snapshot, node: Node, nodes_max: int) -> Sequence[Change]:
+    """What a heartbeat changes. Raises AlderError(INVALID_ARGUMENT, LIMIT, UNSUPPORTED)."""
+    if not node.node_id or not node.role:
+        raise AlderError(Reason.INVALID_ARGUMENT, "a node needs an id and a role")
+    if max(map(len, (node.node_id, node.address, node.zone))) > TEXT_CHARACTERS_MAX:
+        raise AlderError(Reason.LIMIT, "the id, the address or the zone of the node is too long")
+    if not node.protocol and node.live and has_replicas(snapshot):
+        raise AlderError(
+            Reason.UNSUPPORTED,
+            f"{node.node_id} runs a release that knows of no replicas, and this cluster has some; "
+            "upgrade it",
+        )
+    known = snapshot.nodes.get(node.node_id)
+    if known is None:
+        if len(snapshot.nodes) >= nodes_max:
+            raise AlderError(
+                Reason.LIMIT, f"the catalog knows {len(snapshot.nodes)} nodes, the limit"
+            )
+        return (PutNode(replace(node, drained=False)),)
+    # Nodes of earlier versions send no generation. Keep the known one: leaves need it to
+    # recognise outdated copies of shards.
+    node = replace(node, generation=max(node.generation, known.generation), drained=known.drained)
+    return () if node == known else (PutNode(node),)
+
+
+def changed(state: CatalogState, request: cluster_pb2.ChangeNodeRequest) -> Sequence[Change]:
+    """Undrains or forgets a node. Raises AlderError(INVALID_ARGUMENT, CONFLICT)."""
+    name = request.node_id
+    for job in state.jobs.values():
+        leaves = {one.leaf for operation in job.operations for one in operation.replicas}
+        in_the_way = (
+            job.drained_leaves if request.change == cluster_pb2.NODE_CHANGE_UNDRAIN else leaves
+        )
+        if not job.has_ended and name in in_the_way:
+            raise AlderError(
+                Reason.CONFLICT, f"job {job.job_id} is at {name}; wait for it or cancel it first"
+            )
+    if request.change == cluster_pb2.NODE_CHANGE_UNDRAIN:
+        return (PutNode(replace(found_leaf(state.snapshot, name), drained=False)),)
+    if request.change != cluster_pb2.NODE_CHANGE_REMOVE:
+        raise AlderError(Reason.INVALID_ARGUMENT, f"say what to do with {name}")
+    return _removed(state.snapshot, name)
+
+
+def _removed(snapshot: Snapshot, name: str) -> Sequence[Change]:
+    if name not in snapshot.nodes:
+        raise AlderError(Reason.INVALID_ARGUMENT, f"there is no node {name!r}; see `alder nodes`")
+    changes: list[Change] = [RemoveNode(name)]
+    for collection in snapshot.collections.values():
+        if any(one.leaf == name for one in collection.fed_replicas()):
+            raise AlderError(
+                Reason.CONFLICT,
+                f"{name} has replicas of {collection.name}; run `alder drain {name}` first",
+            )
+        others = tuple(one for one in collection.in_transit if one.leaf != name)
+        if others != collection.in_transit:
+            changes.append(PutCollection(replace(collection, in_transit=others)))
+    if snapshot.nodes[name].live:
+        raise AlderError(Reason.CONFLICT, f"{name} is running; stop it first")
+    return changes
+
+
+def has_replicas(snapshot: Snapshot) -> bool:
+    """True if a shard has more than one replica, or one is on its way."""
+    return any(
+        one.in_transit or any(shard.other_leaves for shard in one.shards)
+        for one in snapshot.collections.values()
+    )
+
+
+def check_upgraded(snapshot: Snapshot) -> None:
+    """Raises AlderError(UNSUPPORTED) while a node runs that would not feed or keep replicas."""
+    if old := [name for name, one in snapshot.nodes.items() if one.live and not one.protocol]:
+        raise AlderError(
+            Reason.UNSUPPORTED,
+            f"{min(old)} runs a release that knows of no replicas; upgrade all nodes first",
+        )
+
+
+def found_leaf(snapshot: Snapshot, name: str) -> Node:
+    """Raises AlderError(INVALID_ARGUMENT) if there is no such leaf."""
+    node = snapshot.nodes.get(name)
+    if node is None or node.role != catalog_pb2.NODE_ROLE_LEAF:
+        raise AlderError(Reason.INVALID_ARGUMENT, f"there is no leaf {name!r}; see `alder nodes`")
+    return node
+
+
+def check_takes_replicas(snapshot: Snapshot, name: str) -> None:
+    """Raises AlderError(INVALID_ARGUMENT, CONFLICT) unless this is a live leaf, and not drained."""
+    node = found_leaf(snapshot, name)
+    if node.drained or not node.live:
+        raise AlderError(
+            Reason.CONFLICT,
+            f"{name} is {'drained' if node.live else 'down'}, and takes no replicas; see "
+            "`alder nodes`",
+        )

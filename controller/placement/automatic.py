@@ -1,0 +1,86 @@
+"""Plans what the controller does by itself.
+
+``resting`` are the shards, by collection id and number, for which that was just tried in vain.
+"""
+
+from collections.abc import Container, Mapping
+from contextlib import suppress
+from typing import Final
+
+from alder.catalog.model import Snapshot
+from alder.cluster.jobs import JobKind
+from alder.errors import AlderError
+from alder.v1 import catalog_pb2, cluster_pb2
+from controller.placement.layout import Layout, Placed
+from controller.placement.rebalance import rebalance
+from controller.placement.requested import split
+
+ShardKeys = Container[tuple[int, int]]
+_GAPS_MIN: Final = {
+    cluster_pb2.MEASURE_BYTES: 64 << 20,
+    cluster_pb2.MEASURE_ROWS: 100_000,
+    cluster_pb2.MEASURE_LOAD: 0.1,
+}
+"""In a cluster that is nearly empty or idle, any dead band relative to the mean is within noise."""
+
+
+def lost_leaves(snapshot: Snapshot, down_s: Mapping[str, float], grace_s: float) -> set[str]:
+    """The leaves whose replicas are to be made anew.
+
+    None while most leaves are down: then the network is more likely at fault than they are, and
+    the rest could not hold everything.
+    """
+    if not down_s:
+        return set()
+    serving = {leaf for one in snapshot.collections.values() for leaf in one.shards_by_leaf()}
+    down = serving & down_s.keys()
+    if len(down) > len(snapshot.live_nodes(catalog_pb2.NODE_ROLE_LEAF)):
+        return set()
+    return {leaf for leaf in down if down_s[leaf] >= grace_s}
+
+
+def replicate(layout: Layout, lost: set[str], resting: ShardKeys) -> None:
+    """Gives each shard as many replicas as it should have; those with the fewest come first."""
+    shards = [one for key, one in layout.shards.items() if not (one.resharded or key in resting)]
+    for placed in sorted(shards, key=lambda one: len(set(one.leaves) - lost)):
+        wanted = placed.collection.replicas
+        if not placed.busy:
+            while len(placed.leaves) > wanted:
+                layout.move(placed, _least_needed(layout, placed), "")
+        gone = [leaf for leaf in placed.leaves if leaf in lost and placed.can_leave(leaf)]
+        for source in gone + [""] * (wanted - len(placed.leaves)):
+            if target := layout.best_target(placed, source):
+                layout.move(placed, source, target)
+
+
+def balance(layout: Layout, resting: ShardKeys) -> JobKind:
+    """Plans moves, or else the split of one shard that is too large or too busy."""
+    rebalance(layout, _GAPS_MIN.get(layout.by, 0))
+    if layout.operations:
+        return JobKind.REBALANCE
+    for key, placed in sorted(layout.shards.items(), key=lambda one: -one[1].weight):
+        if key not in resting and _is_too_much(layout, placed):
+            with suppress(AlderError):
+                split(layout, placed)
+                break
+    return JobKind.SPLIT
+
+
+def _is_too_much(layout: Layout, placed: Placed) -> bool:
+    """Halves of a busy shard only help while there are leaves to spread them over."""
+    collection, settings = placed.collection, layout.settings
+    can_spread = len(collection.shards) * collection.replicas < 2 * len(layout.room_bytes) > 2
+    is_hot = layout.by == cluster_pb2.MEASURE_LOAD and placed.load > settings.split_load
+    return placed.size_bytes > settings.split_bytes or (is_hot and can_spread)
+
+
+def _least_needed(layout: Layout, placed: Placed) -> str:
+    return max(
+        placed.leaves,
+        key=lambda leaf: (
+            not layout.reports.answers(placed.collection.collection_id, placed.shard.on(leaf)),
+            leaf not in layout.room_bytes,
+            layout.in_zone(placed, layout.zone(leaf), leaf),
+            layout.weights[leaf],
+        ),
+    )

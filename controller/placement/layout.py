@@ -1,0 +1,155 @@
+"""The cluster as it will be once all jobs have ended, and the operations that a plan adds."""
+
+from collections import Counter, defaultdict
+from collections.abc import Iterator
+from dataclasses import dataclass
+
+from alder.catalog.model import Collection, Shard
+from alder.cluster.jobs import Operation
+from alder.v1 import cluster_pb2
+from controller.changes import CatalogState
+from controller.placement.new_shards import open_leaves
+from controller.placement.reports import Reports
+from controller.settings import PlacementSettings
+
+
+@dataclass(slots=True, eq=False)
+class Placed:
+    """A shard in a layout. Size, load and ``weight`` are those of one replica.
+
+    ``leaves`` will serve it. On the ``busy`` ones a job or the plan adds or removes a replica.
+    """
+
+    collection: Collection
+    shard: Shard
+    size_bytes: int
+    load: float
+    weight: float
+    leaves: list[str]
+    busy: set[str]
+    resharded: bool = False
+
+    @property
+    def name(self) -> str:
+        """The shard in messages."""
+        return f"{self.collection.name}/{self.shard.shard}"
+
+    def can_leave(self, leaf: str) -> bool:
+        """True if nothing else is to happen to its replica on a leaf."""
+        return not self.resharded and leaf not in self.busy
+
+
+class Layout:
+    """Changes as a plan grows."""
+
+    def __init__(
+        self,
+        state: CatalogState,
+        reports: Reports,
+        settings: PlacementSettings,
+        by: cluster_pb2.Measure = cluster_pb2.MEASURE_UNSPECIFIED,
+    ) -> None:
+        self.snapshot = state.snapshot
+        self.reports = reports
+        self.settings = settings
+        self.by = by
+        self.operations: list[Operation] = []
+        self.room_bytes = {
+            node.node_id: answer.disk_free_bytes - settings.disk_reserve_bytes
+            for node in open_leaves(state.snapshot)
+            if (answer := reports.by_leaf.get(node.node_id))
+        }
+        """Of the leaves that can take replicas. Room that a plan frees is not counted on."""
+        self.shards = {(one.collection.collection_id, one.shard.shard): one for one in self._all()}
+        self.weights: dict[str, float] = defaultdict(float)
+        self.on_leaf: dict[str, list[Placed]] = defaultdict(list)
+        self._of_collection: Counter[tuple[int, str]] = Counter()
+        for placed in self.shards.values():
+            for leaf in placed.shard.leaves:
+                self._put(placed, leaf)
+        for job in state.jobs.values():
+            for operation in () if job.has_ended else job.operations:
+                self._foresee(operation)
+
+    def add(self, operation: Operation) -> None:
+        """Adds an operation to the plan."""
+        self.operations.append(operation)
+        self._foresee(operation)
+
+    def move(self, placed: Placed, source: str, target: str) -> None:
+        """Plans a move; without a source one replica more, without a target one less."""
+        self.add(
+            Operation(
+                placed.collection.name,
+                placed.collection.collection_id,
+                added=(placed.shard.on(target),) if target else (),
+                removed=(placed.shard.on(source),) if source else (),
+                size_bytes=placed.size_bytes if target else 0,
+            )
+        )
+
+    def zone(self, leaf: str) -> str:
+        """The zone of a leaf. Leaves without one are in the same."""
+        return self.snapshot.nodes[leaf].zone
+
+    def in_zone(self, placed: Placed, zone: str, without: str) -> int:
+        """The replicas of a shard in a zone, but for the one on the leaf ``without``."""
+        return sum(self.zone(leaf) == zone for leaf in placed.leaves if leaf != without)
+
+    def of_collection(self, placed: Placed, leaf: str) -> int:
+        """How many replicas of the shard's collection a leaf has."""
+        return self._of_collection[placed.collection.collection_id, leaf]
+
+    def fits(self, placed: Placed, leaf: str) -> bool:
+        """True if the leaf can take a replica of the shard."""
+        has_one = leaf in placed.leaves or leaf in placed.busy
+        return not has_one and self.room_bytes.get(leaf, -1) >= placed.size_bytes
+
+    def best_target(self, placed: Placed, source: str) -> str:
+        """The emptiest leaf that has room, another zone first; empty if there is none."""
+        zones = Counter(self.zone(leaf) for leaf in placed.leaves if leaf != source)
+        ranked = [
+            (zones[self.zone(leaf)], self.weights[leaf], self.of_collection(placed, leaf), leaf)
+            for leaf in self.room_bytes
+            if self.fits(placed, leaf)
+        ]
+        return min(ranked)[-1] if ranked else ""
+
+    def _all(self) -> Iterator[Placed]:
+        for _, collection in sorted(self.snapshot.collections.items()):
+            for shard in collection.shards:
+                told = [self.reports.of(collection.collection_id, one) for one in shard.replicas]
+                size_bytes = max(one.disk_bytes for one in told)
+                load = sum(one.load for one in told) / len(told)
+                weight = {
+                    cluster_pb2.MEASURE_BYTES: size_bytes,
+                    cluster_pb2.MEASURE_ROWS: max(one.rows for one in told),
+                    cluster_pb2.MEASURE_LOAD: load,
+                }.get(self.by, 1)
+                yield Placed(collection, shard, size_bytes, load, weight, [], set())
+
+    def _foresee(self, operation: Operation) -> None:
+        if operation.has_ended:
+            return
+        is_to_come = operation.is_undecided
+        for replica in (*operation.added, *operation.removed):
+            if placed := self.shards.get((operation.collection_id, replica.shard)):
+                placed.busy.add(replica.leaf)
+                placed.resharded |= operation.reshards
+                if is_to_come and not operation.reshards:
+                    (self._put if replica in operation.added else self._take)(placed, replica.leaf)
+        for replica in operation.added if is_to_come else ():
+            if replica.leaf in self.room_bytes:
+                self.room_bytes[replica.leaf] -= operation.size_bytes // len(operation.added)
+
+    def _put(self, placed: Placed, leaf: str) -> None:
+        placed.leaves.append(leaf)
+        self.on_leaf[leaf].append(placed)
+        self.weights[leaf] += placed.weight
+        self._of_collection[placed.collection.collection_id, leaf] += 1
+
+    def _take(self, placed: Placed, leaf: str) -> None:
+        placed.leaves.remove(leaf)
+        self.on_leaf[leaf].remove(placed)
+        self.weights[leaf] -= placed.weight
+        self._of_collection[placed.collection.collection_id, leaf] -= 1

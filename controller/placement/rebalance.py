@@ -1,0 +1,75 @@
+"""Evens out the leaves with few moves: what is placed stays, unless a move narrows a gap.
+
+Replicas that share a zone without need move first. Then the fullest leaf gives to the emptiest,
+until they differ by one replica, or by no more than the dead band. No replica moves twice.
+"""
+
+from functools import cache
+
+from alder.v1 import cluster_pb2
+from controller.placement.layout import Layout, Placed
+
+
+def rebalance(layout: Layout, gap_min: float = 0.0) -> None:
+    """Plans the moves. Leaves that differ by ``gap_min`` or less count as even in any case."""
+    _spread_over_zones(layout)
+    leaves = list(layout.room_bytes)
+    band = 0.0
+    if leaves and layout.by != cluster_pb2.MEASURE_UNSPECIFIED:
+        mean = sum(layout.weights[leaf] for leaf in leaves) / len(leaves)
+        band = max(gap_min, layout.settings.dead_band * mean)
+    planned = -1
+    # A leaf that had nothing to give may have after the moves of others.
+    while planned < len(layout.operations):
+        planned, sources = len(layout.operations), set(leaves)
+        leaves.sort(key=layout.weights.__getitem__)
+        while sources:
+            fullest = next(leaf for leaf in reversed(leaves) if leaf in sources)
+            if _give_one(layout, fullest, leaves, band):
+                leaves.sort(key=layout.weights.__getitem__)
+            else:
+                sources.remove(fullest)
+
+
+def _spread_over_zones(layout: Layout) -> None:
+    zones = {layout.zone(leaf) for leaf in layout.room_bytes}
+    for placed in layout.shards.values() if len(zones) > 1 else ():
+        for leaf in sorted(placed.leaves, key=layout.weights.__getitem__, reverse=True):
+            beside = layout.in_zone(placed, layout.zone(leaf), leaf)
+            if beside and any(layout.in_zone(placed, zone, leaf) < beside for zone in zones):
+                target = layout.best_target(placed, leaf) if placed.can_leave(leaf) else ""
+                if target and layout.in_zone(placed, layout.zone(target), leaf) < beside:
+                    layout.move(placed, leaf, target)
+
+
+def _give_one(layout: Layout, source: str, emptiest_first: list[str], band: float) -> bool:
+    """Plans the best move from a leaf; False if none is worth it."""
+
+    @cache
+    def free_to_go(zone: str) -> list[Placed]:
+        return [
+            one
+            for one in layout.on_leaf[source]
+            if one.weight and one.can_leave(source)
+            if layout.in_zone(one, zone, source) <= layout.in_zone(one, layout.zone(source), source)
+        ]
+
+    lightest = min((one.weight for one in layout.on_leaf[source] if one.weight), default=0)
+    for target in emptiest_first:
+        gap = layout.weights[source] - layout.weights[target]
+        # A replica nearly as heavy as the gap would only turn it round.
+        weight_max = gap - band / 2
+        if gap <= band or lightest >= weight_max:
+            break
+        ranks = {
+            one: (
+                abs(one.weight - gap / 2),
+                layout.of_collection(one, target) - layout.of_collection(one, source),
+            )
+            for one in free_to_go(layout.zone(target))
+            if one.weight < weight_max and layout.fits(one, target)
+        }
+        if ranks:
+            layout.move(min(ranks, key=ranks.__getitem__), source, target)
+            return True
+    return False

@@ -1,0 +1,33 @@
+"""What leaves have told of their replicas."""
+
+from collections.abc import Mapping
+
+from alder.catalog.shards import Replica
+from alder.v1 import leaf_pb2
+
+
+class Reports:
+    """The answers of some leaves at one moment. A leaf that did not answer is missing."""
+
+    def __init__(self, by_leaf: Mapping[str, leaf_pb2.ReplicasResponse]) -> None:
+        self.by_leaf = by_leaf
+        self._by_replica = {
+            (one.collection_id, one.shard, leaf): one
+            for leaf, answer in by_leaf.items()
+            for one in answer.replicas
+        }
+
+    def of(self, collection_id: int, replica: Replica) -> leaf_pb2.ReplicaReport:
+        """The report of a replica; that of an empty, closed one if there is none."""
+        found = self._by_replica.get((collection_id, replica.shard, replica.leaf))
+        return found or leaf_pb2.ReplicaReport(incomplete="is not heard of")
+
+    def answers(self, collection_id: int, replica: Replica) -> bool:
+        """True if the replica can answer queries."""
+        report = self.of(collection_id, replica)
+        return report.open and not report.incomplete
+
+    def is_deleted(self, collection_id: int, replica: Replica) -> bool:
+        """True if its leaf says that nothing is left of a dropped replica."""
+        key = collection_id, replica.shard, replica.leaf
+        return replica.leaf in self.by_leaf and key not in self._by_replica

@@ -1,0 +1,139 @@
+"""Plans what a user asks for. Raises AlderError with the reason if it can't be done."""
+
+from collections.abc import Sequence
+from itertools import pairwise
+
+from alder.catalog.shards import Replica
+from alder.cluster.jobs import JobKind, Operation
+from alder.errors import AlderError, Reason
+from alder.v1 import cluster_pb2
+from controller.nodes import check_takes_replicas, found_leaf
+from controller.placement.layout import Layout, Placed
+from controller.placement.rebalance import rebalance
+from controller.requests import unknown_collection
+
+
+def plan(layout: Layout, request: cluster_pb2.PlanJobRequest) -> None:
+    """Adds the operations for a request to a layout."""
+    for leaf in filter(None, (*request.from_leaves, request.to_leaf)):
+        found_leaf(layout.snapshot, leaf)
+    match int(request.kind), [_found(layout, request.collection, one) for one in request.shards]:
+        case JobKind.MOVE, [placed] if request.to_leaf and len(request.from_leaves) <= 1:
+            _move(layout, placed, "".join(request.from_leaves), request.to_leaf)
+        case JobKind.SPLIT, [placed]:
+            split(layout, placed)
+        case JobKind.MERGE, [one, other]:
+            _merge(layout, *sorted((one, other), key=lambda placed: placed.shard.slot_begin))
+        case JobKind.DRAIN, [] if request.from_leaves:
+            _drain(layout, request.from_leaves, request.to_leaf)
+        case JobKind.REBALANCE, []:
+            rebalance(layout)
+        case _:
+            raise AlderError(
+                Reason.INVALID_ARGUMENT,
+                "a move takes one shard and a leaf, a split one shard, a merge two, a drain "
+                "leaves, and a rebalance none of these",
+            )
+
+
+def split(layout: Layout, placed: Placed) -> None:
+    """Plans two halves on the leaves of the shard, which need not send anything for that."""
+    begin, end = placed.shard.slot_begin, placed.shard.slot_end
+    if end - begin < 2:
+        raise AlderError(Reason.LIMIT, f"{placed.name} has only one slot, and can't be split")
+    _reshard(layout, [placed], (begin, (begin + end) // 2, end))
+
+
+def _merge(layout: Layout, first: Placed, second: Placed) -> None:
+    if first.shard.slot_end != second.shard.slot_begin:
+        raise AlderError(
+            Reason.INVALID_ARGUMENT,
+            f"{first.name} and {second.name} are no neighbours; `alder shards` shows their slots",
+        )
+    _reshard(layout, [first, second], (first.shard.slot_begin, second.shard.slot_end))
+
+
+def _reshard(layout: Layout, old: Sequence[Placed], bounds: Sequence[int]) -> None:
+    collection, size_bytes = old[0].collection, sum(one.size_bytes for one in old)
+    leaves = max(old, key=lambda one: (len(one.shard.leaves), one.size_bytes)).shard.leaves
+    for placed in old:
+        if placed.busy:
+            raise _busy(placed)
+    for leaf in leaves:
+        _check_room(layout, leaf, size_bytes)
+    added = tuple(
+        Replica(number, begin, end, leaf)
+        for number, (begin, end) in enumerate(pairwise(bounds), collection.unused_shard)
+        for leaf in leaves
+    )
+    removed = tuple(replica for one in old for replica in one.shard.replicas)
+    size_bytes *= len(leaves)
+    layout.add(Operation(collection.name, collection.collection_id, added, removed, size_bytes))
+
+
+def _move(layout: Layout, placed: Placed, source: str, target: str) -> None:
+    """A move that has been made already is no error, so that a script can be run again."""
+    leaves = placed.shard.leaves
+    if not placed.can_leave(target):
+        raise _busy(placed)
+    if target in leaves and source not in leaves:
+        return
+    if target in leaves or (source and source not in leaves):
+        raise AlderError(
+            Reason.INVALID_ARGUMENT,
+            f"{placed.name} is on {', '.join(leaves)}; move it from one of these to another leaf",
+        )
+    source = source or max(
+        leaves, key=lambda leaf: (layout.zone(leaf) == layout.zone(target), layout.weights[leaf])
+    )
+    if not placed.can_leave(source):
+        raise _busy(placed)
+    _check_room(layout, target, placed.size_bytes)
+    layout.move(placed, source, target)
+
+
+def _drain(layout: Layout, leaves: Sequence[str], wanted: str) -> None:
+    if wanted:
+        _check_room(layout, wanted, 0)
+    for leaf in leaves:
+        layout.room_bytes.pop(leaf, None)
+    for placed in layout.shards.values():
+        if placed.busy.intersection(leaves):
+            raise _busy(placed)
+    for leaf in leaves:
+        for placed in sorted(layout.on_leaf[leaf], key=lambda one: -one.weight):
+            target = wanted if layout.fits(placed, wanted) else layout.best_target(placed, leaf)
+            if not target:
+                raise AlderError(
+                    Reason.LIMIT,
+                    f"no leaf can take {placed.name} from {leaf}: the others have it already, "
+                    "lack room, are drained or down; add a leaf, or ask for fewer replicas",
+                )
+            layout.move(placed, leaf, target)
+
+
+def _found(layout: Layout, name: str, shard: int) -> Placed:
+    collection = layout.snapshot.collections.get(name)
+    if collection is None:
+        raise unknown_collection(name, layout.snapshot.collections)
+    if placed := layout.shards.get((collection.collection_id, shard)):
+        return placed
+    raise AlderError(Reason.INVALID_ARGUMENT, f"{name} has no shard {shard}; see `alder shards`")
+
+
+def _check_room(layout: Layout, leaf: str, size_bytes: int) -> None:
+    check_takes_replicas(layout.snapshot, leaf)
+    if leaf not in layout.room_bytes:
+        raise AlderError(Reason.UNAVAILABLE, f"{leaf} does not answer; see `alder nodes`")
+    if (lacking := size_bytes - layout.room_bytes[leaf]) > 0:
+        raise AlderError(
+            Reason.LIMIT,
+            f"{leaf} lacks {lacking:,} bytes on its disk for this; make room, or take another leaf",
+        )
+
+
+def _busy(placed: Placed) -> AlderError:
+    return AlderError(
+        Reason.CONFLICT,
+        f"another job is at {placed.name}; wait for it or cancel it, see `alder jobs list`",
+    )

@@ -1,0 +1,167 @@
+"""A catalog with leaves that are only numbers, for the pure parts of placement and jobs."""
+
+import random
+from collections import Counter
+from dataclasses import dataclass, replace
+
+from alder.catalog.model import Collection, Node, Snapshot
+from alder.catalog.positions import PositionVector
+from alder.catalog.shards import ReplicaState
+from alder.cluster.jobs import Job, JobKind, Step
+from alder.v1 import catalog_pb2, cluster_pb2, leaf_pb2
+from controller.changes import CatalogState, Change, PutCollection, PutNode
+from controller.jobs.scheduling import scheduled
+from controller.jobs.shard_map import collection_of
+from controller.jobs.steps import Observed, Running
+from controller.jobs.submission import submitted
+from controller.placement.automatic import replicate
+from controller.placement.forecast import forecast
+from controller.placement.layout import Layout
+from controller.placement.new_shards import place_shards
+from controller.placement.reports import Reports
+from controller.placement.requested import plan
+from controller.settings import PlacementSettings
+
+END = 10
+
+
+@dataclass
+class Copy:
+    """What a leaf has of a shard."""
+
+    offset: int = END
+    wrong: bool = False
+
+
+class ModelCluster:
+    """A leaf's zone is the first letter of its name."""
+
+    def __init__(self, *leaves: str) -> None:
+        self.state = CatalogState(Snapshot())
+        self.settings = PlacementSettings(disk_reserve_bytes=0)
+        self.disks: dict[str, dict[tuple[int, int], Copy]] = {}
+        self.free_bytes: dict[str, int] = {}
+        self.sizes: dict[int, int] = {}
+        """Bytes and rows by shard number; a hundredth of it is the load."""
+        self.lost: set[str] = set()
+        self.readers: list[str] = []
+        self.add(*leaves)
+
+    def commit(self, *changes: Change) -> None:
+        self.state = self.state.applied(changes)
+
+    def add(self, *leaves: str) -> None:
+        role = catalog_pb2.NODE_ROLE_LEAF
+        self.commit(*(PutNode(Node(one, role, "here", zone=one[0])) for one in leaves))
+        self.disks |= {one: {} for one in leaves}
+
+    def set_live(self, leaf: str, live: bool, lost: bool = False) -> None:
+        self.commit(PutNode(replace(self.state.snapshot.nodes[leaf], live=live)))
+        (self.lost.add if lost else self.lost.discard)(leaf)
+
+    def create(self, shards: int, replicas: int = 1, name: str = "t") -> Collection:
+        placed = place_shards(self.state.snapshot, shards, replicas)
+        made = Collection(name, self.state.next_collection_id, shards=placed, replicas=replicas)
+        self.commit(PutCollection(made))
+        for one in made.fed_replicas():
+            self.disks[one.leaf][made.collection_id, one.shard] = Copy()
+        return made
+
+    @property
+    def t(self) -> Collection:
+        return self.state.snapshot.collections["t"]
+
+    @property
+    def live(self) -> list[str]:
+        return [leaf for leaf in self.disks if self.state.snapshot.nodes[leaf].live]
+
+    def counts(self) -> Counter[str]:
+        known = self.state.snapshot.collections.values()
+        return Counter(replica.leaf for one in known for replica in one.fed_replicas())
+
+    def reports(self) -> Reports:
+        return Reports(
+            {
+                leaf: leaf_pb2.ReplicasResponse(
+                    replicas=[self._report(*key, copy) for key, copy in self.disks[leaf].items()],
+                    disk_free_bytes=self.free_bytes.get(leaf, 1 << 50),
+                )
+                for leaf in self.live
+            }
+        )
+
+    def _report(self, collection_id: int, shard: int, copy: Copy) -> leaf_pb2.ReplicaReport:
+        size = self.sizes.get(shard, 100)
+        return leaf_pb2.ReplicaReport(
+            collection_id=collection_id,
+            shard=shard,
+            open=True,
+            positions=PositionVector({("log", 0): copy.offset}).to_proto(),
+            digest=bytes([copy.offset, copy.wrong]),
+            disk_bytes=size,
+            rows=size,
+            load=size / 100,
+        )
+
+    def layout(self, by: int = 0) -> Layout:
+        return Layout(self.state, self.reports(), self.settings, by)
+
+    def plan(self, kind: JobKind, *shards: int, **options: object) -> Job:
+        request = cluster_pb2.PlanJobRequest(kind=kind, collection="t", shards=shards, **options)
+        layout = self.layout(request.by)
+        plan(layout, request)
+        job = forecast(layout, kind, request.min_serving, request.max_concurrent)
+        drained = tuple(request.from_leaves) if kind is JobKind.DRAIN else ()
+        return replace(job, drained_leaves=drained)
+
+    def plan_repair(self) -> Job:
+        layout = self.layout()
+        replicate(layout, self.lost, ())
+        return replace(forecast(layout, JobKind.REPLICATE), automatic=True)
+
+    def submit(self, job: Job) -> int:
+        revision = self.state.snapshot.revision
+        self.commit(*submitted(self.state, replace(job, plan_id=job.plan_id or str(revision)), 1))
+        return max(self.state.jobs)
+
+    def work(self, leaf: str, rng: random.Random | None = None) -> None:
+        """A leaf follows the catalog, and reads on a little. By chance it builds a wrong copy."""
+        for copy in self.disks[leaf].values():
+            copy.offset = min(END, copy.offset + END // 2)
+        for collection in self.state.snapshot.collections.values():
+            for one in (one for one in collection.in_transit if one.leaf == leaf):
+                key = collection.collection_id, one.shard
+                if one.state is ReplicaState.DROPPED:
+                    self.disks[leaf].pop(key, None)
+                elif key not in self.disks[leaf]:
+                    self.disks[leaf][key] = Copy(0, bool(rng and rng.random() < 0.15))
+
+    def control(self) -> None:
+        """A controller that remembers nothing takes each operation one step further at most."""
+        reports = self.reports()
+        for job in [one for one in self.state.jobs.values() if not one.has_ended]:
+            for index, operation in enumerate(job.operations):
+                snapshot = self.state.snapshot
+                if operation.is_running and (collection := collection_of(snapshot, operation)):
+                    running = Running(snapshot, collection, self.state.jobs[job.job_id], index)
+                    self.commit(*running.changes(self._observed(running, reports)))
+        while changes := scheduled(self.state, self.lost, self.state.snapshot.revision):
+            self.commit(*changes)
+
+    def _observed(self, running: Running, reports: Reports) -> Observed:
+        operation, difference = running.operation, None
+        if operation.reshards and operation.step is Step.VERIFYING:
+            firsts = {one.shard: one.leaf for one in reversed(operation.added)}
+            copies = [self.disks[leaf][operation.collection_id, n] for n, leaf in firsts.items()]
+            difference = "rows" if any(one.wrong for one in copies) else ""
+        return Observed(reports, running.served_cut(reports), False, difference, self.readers)
+
+    def run(self, rounds: int = 200) -> Job:
+        """Until all jobs have ended, or for so many rounds. Returns the newest job."""
+        for _ in range(rounds):
+            if all(job.has_ended for job in self.state.jobs.values()):
+                break
+            self.control()
+            for leaf in self.live:
+                self.work(leaf)
+        return self.state.jobs[max(self.state.jobs)]
