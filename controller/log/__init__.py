@@ -1,4 +1,4 @@
-"""The embedded log: partitioned, immutable, fsynced records on RocksDB.
+"""The log: partitioned, immutable records, fsynced on RocksDB or kept by Kafka (``kafka/``).
 
 Records are on disk before they are acknowledged. They are never rewritten, and their checksums are
 verified before they are served.

@@ -25,6 +25,9 @@ LOG_FORMAT: Final = 3
 """The version of the format of header and records. All versions have the checksum in the same
 place, so a block with a right checksum and another version is not damaged."""
 _WITHOUT_TYPES: Final = 2
+COMPRESSION: Final = "lz4"
+"""Blocks are compressed here and not by the store, because the store would decompress them while
+it holds the interpreter's lock. This also halves the write-ahead log."""
 PAYLOAD_BEGIN: Final = _HEADER.size + _CHECKSUM.size
 
 

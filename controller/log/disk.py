@@ -6,36 +6,30 @@ refused until the store has been opened again and has told what it has.
 
 import asyncio
 import logging
-import shutil
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
-from pathlib import Path
-from typing import Final, TypeVar
+from typing import TypeVar
 
 from alder.errors import AlderError, Reason
+from controller.log.place import Place, Recovered, Storage
 from controller.log.settings import LogSettings
-from controller.log.storage import LogStorage, Recovered
 
 logger = logging.getLogger(__name__)
-_READERS: Final = 2
 _Result = TypeVar("_Result")
 
 
 class LogDisk:
     """One thread writes, some read. Its user keeps writing, opening and closing apart."""
 
-    def __init__(
-        self, path: Path, settings: LogSettings, open_storage: Callable[[Path], LogStorage]
-    ) -> None:
+    def __init__(self, place: Place, settings: LogSettings) -> None:
         self.failure: AlderError | None = None
         """Why the store has to be opened again."""
         self.shortage: AlderError | None = None
         """Says that the disk has too little room for more records."""
-        self._path = path
+        self._place = place
         self._settings = settings
-        self._open_storage = open_storage
-        self._storage: LogStorage | None = None
+        self._storage: Storage | None = None
         self._writer = ThreadPoolExecutor(1, thread_name_prefix="log-writer")
 
     async def open(self) -> Recovered:
@@ -44,17 +38,15 @@ class LogDisk:
             self._storage, recovered = await self._on_writer(self._opened)
         except AlderError as error:
             raise self._with_cure(error) from error
-        self._readers = ThreadPoolExecutor(_READERS, thread_name_prefix="log-reader")
+        self._readers = ThreadPoolExecutor(self._place.readers, thread_name_prefix="log-reader")
         return recovered
 
     async def reopen(self) -> Recovered | None:
         """Tries to end a failure; None if its cause is still there."""
         try:
-            if self._storage is not None:
-                await self._on_writer(self._storage.check_in_place)
+            await self._on_writer(lambda: self._place.check_reopening(self._storage))
             with suppress(AlderError):
                 await self._close_store()
-            await self._on_writer(lambda: LogStorage.check_exists(self._path))
             recovered = await self.open()
         except AlderError as error:
             self._fail(error)
@@ -71,7 +63,7 @@ class LogDisk:
             logger.warning("the log did not close well: %s", error)
         self._writer.shutdown()
 
-    async def read(self, work: Callable[[LogStorage], _Result]) -> _Result:
+    async def read(self, work: Callable[[Storage], _Result]) -> _Result:
         """Does work that only reads. Raises AlderError(UNAVAILABLE, CORRUPT)."""
         try:
             loop = asyncio.get_running_loop()
@@ -81,7 +73,7 @@ class LogDisk:
                 raise
             raise self._with_cure(error) from error
 
-    async def write(self, work: Callable[[LogStorage], _Result]) -> _Result:
+    async def write(self, work: Callable[[Storage], _Result]) -> _Result:
         """Does work that writes. Raises AlderError(UNAVAILABLE, CORRUPT)."""
         if self.failure is not None:
             raise self.failure.with_traceback(None)
@@ -96,23 +88,21 @@ class LogDisk:
 
     async def measure_room(self) -> None:
         """Keeps the last room of the disk for the catalog, and for the store's own work."""
+        free_bytes_min = self._settings.disk_free_bytes_min
         try:
-            free = (await self._on_writer(lambda: shutil.disk_usage(self._path))).free
+            shortage = await self._on_writer(lambda: self._place.shortage(free_bytes_min))
         except OSError:
             return  # the next write tells why
-        if free >= self._settings.disk_free_bytes_min:
+        if not shortage:
             if self.shortage is not None:
                 logger.info("the disk of the log has room again")
             self.shortage = None
         elif self.shortage is None:
-            self.shortage = self._not_now(
-                f"less than {self._settings.disk_free_bytes_min >> 20} MiB are free on the disk of "
-                f"{self._path}; make room"
-            )
+            self.shortage = self._not_now(shortage)
             logger.error("%s", self.shortage)
 
-    def _opened(self) -> tuple[LogStorage, Recovered]:
-        storage = self._open_storage(self._path)
+    def _opened(self) -> tuple[Storage, Recovered]:
+        storage = self._place.open()
         try:
             return storage, storage.recover()
         except AlderError:
@@ -126,7 +116,7 @@ class LogDisk:
             await self._on_writer(self._readers.shutdown)
             await self._on_writer(storage.close)
 
-    def _open(self) -> LogStorage:
+    def _open(self) -> Storage:
         if self._storage is None:
             raise (self.failure or closed()).with_traceback(None)
         return self._storage
@@ -146,10 +136,7 @@ class LogDisk:
         if error.reason is not Reason.CORRUPT:
             return error
         return AlderError(
-            Reason.CORRUPT,
-            f"the log in {self._path} is damaged; with the server stopped, `alder log repair "
-            f"--data {self._path.parent}` saves what can be read ({error.message})",
-            **error.metadata,
+            Reason.CORRUPT, f"{self._place.cure()} ({error.message})", **error.metadata
         )
 
     async def _on_writer(self, work: Callable[[], _Result]) -> _Result:

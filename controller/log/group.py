@@ -5,8 +5,8 @@ from typing import Final
 
 from controller.log.appending import Payload, Submission
 from controller.log.history import Bounds, History
+from controller.log.place import PlacedBlock
 from controller.log.producers import Producer, Producers
-from controller.log.storage import PlacedBlock
 from controller.log.topics import Partition
 
 _JOINED_BYTES_MAX: Final = 1 << 20
@@ -51,7 +51,8 @@ class Group:
             for parts in _joined(payloads):
                 records = sum(part.records for part in parts)
                 first_us = timestamps(records)
-                blocks.append(PlacedBlock(spec, partition.number, offset, records, first_us, parts))
+                place = spec, partition.number, offset
+                blocks.append(PlacedBlock(*place, records, first_us, parts, self._generation))
                 offset += records
         return blocks
 

@@ -10,7 +10,8 @@ from typing import Final, NamedTuple
 import pyarrow as pa
 
 from alder.contract.log_records import FIXED_BYTES
-from controller.log.storage import PlacedBlock, as_answer, with_timestamps
+from controller.log.place import PlacedBlock
+from controller.log.records import as_answer, with_timestamps
 from controller.log.topics import TopicSpec
 
 KEPT_BYTES_MAX: Final = 8 << 20
@@ -55,7 +56,14 @@ class NewestBlocks:
         size_bytes_max: int,
         types: bool,
     ) -> memoryview | None:
-        """The same as ``LogStorage.read``; None unless whole blocks here have all, and it fits."""
+        """The same as ``LogStorage.read``; None unless whole blocks here have all, and it fits.
+
+        The first record of a block alone is given too: its time tells the lag of a shard.
+        """
+        first = self._blocks.get((topic.key, partition, offset))
+        if first is not None and size_bytes_max <= FIXED_BYTES:
+            record = first.table.slice(0, 1)
+            return as_answer([with_timestamps(record, first.first_timestamp_us, types)])
         room = min(size_bytes_max, ANSWER_BYTES_MAX)
         found: list[_Kept] = []
         while offset < end:

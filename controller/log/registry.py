@@ -11,7 +11,7 @@ from collections.abc import Iterable
 from alder.contract.health import State
 from alder.errors import AlderError, Reason
 from controller.log.disk import closed
-from controller.log.storage import StoredTopic
+from controller.log.place import StoredTopic
 from controller.log.topics import Partition, Topic
 
 logger = logging.getLogger(__name__)

@@ -23,11 +23,12 @@ from controller.log.committer import GroupCommitter
 from controller.log.disk import LogDisk
 from controller.log.history import Bounds
 from controller.log.newest_blocks import NewestBlocks
+from controller.log.place import Place
 from controller.log.producers import producer_key
 from controller.log.reading import Reads
 from controller.log.registry import Topics
 from controller.log.settings import LogSettings
-from controller.log.storage import LogStorage
+from controller.log.storage import LogDirectory
 from controller.log.topics import Topic, TopicSpec
 from controller.log.writing import Writes
 
@@ -40,23 +41,23 @@ _Result = TypeVar("_Result")
 
 
 class EmbeddedLog:
-    """The embedded log. Use between :meth:`start` and :meth:`close`, on one event loop."""
+    """A controller's log. Use between :meth:`start` and :meth:`close`, on one event loop."""
 
     def __init__(
         self,
-        path: Path,
+        place: Path | Place,
         clock_us: Callable[[], int],
         settings: LogSettings | None = None,
         new_id: Callable[[], uuid.UUID] = uuid.uuid4,
-        open_storage: Callable[[Path], LogStorage] = LogStorage,
     ) -> None:
-        """``clock_us`` gives microseconds since 1970 UTC; ``path`` is the store's directory."""
+        """``clock_us`` gives microseconds since 1970 UTC; a path is the store's directory."""
         self.topics = Topics()
         self.is_copy = False
         """True if the files are not those that were last compared with the shards."""
         self._settings = settings or LogSettings()
         self._new_id = new_id
-        self._disk = LogDisk(path, self._settings, open_storage)
+        self._place = LogDirectory(place) if isinstance(place, Path) else place
+        self._disk = LogDisk(self._place, self._settings)
         newest = NewestBlocks()
         self.reads = Reads(self.topics, self._disk, newest)
         self._writes = Writes(self.topics, self._disk, newest, clock_us)
@@ -223,14 +224,15 @@ class EmbeddedLog:
     async def confirm(self) -> None:
         """Notes that no shard is ahead of these files."""
         if self.is_copy:
-            await self._change(self._disk.write, LogStorage.confirm)
+            await self._change(lambda: self._disk.write(lambda store: store.confirm()))
             self.is_copy = False
 
     async def truncate_expired(self) -> None:
         """Removes records that are older than the retention of their topic, and idle producers."""
         await self._change(self._writes.forget_idle)
         for topic in list(self.topics.by_name.values()):
-            for partition in topic.partitions if topic.spec.retention_ms else ():
+            may_expire = topic.spec.retention_ms or self._place.removes_records
+            for partition in topic.partitions if may_expire else ():
                 until = await self._writes.expired_until(partition)
                 await self._change(self._writes.truncate, partition, until)
 

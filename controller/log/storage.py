@@ -1,30 +1,27 @@
-"""The log's store. Its calls block, so they belong on worker threads.
+"""The log's store on a disk. Its calls block, so they belong on worker threads.
 
 Only one thread writes; any may read. A write returns once it is on disk. Blocks, and the entries
 that describe topics, change in one batch where they belong together.
 """
 
 import os
+import shutil
 import struct
-from collections.abc import Generator, Mapping, Sequence
+from collections.abc import Callable, Generator, Mapping, Sequence
 from contextlib import closing
-from dataclasses import dataclass, replace
-from functools import cached_property
+from dataclasses import replace
 from pathlib import Path
-from typing import Final, NamedTuple
+from typing import Final
 
-import numpy as np
-import pyarrow as pa
-
-from alder.contract import arrow_ipc, log_records
-from alder.errors import AlderError
+from alder.contract import arrow_ipc
 from alder.runtime.store.failures import FIRST_FILE, gone
 from alder.runtime.store.options import FamilyOptions
 from alder.runtime.store.rocksdb import Store, prefix_end
 from controller.log import block as blocks
-from controller.log.appending import Payload
-from controller.log.block import Block, block_key, corrupt, partition_prefix
+from controller.log.block import block_key, corrupt, partition_prefix
 from controller.log.history import Bounds, History
+from controller.log.place import PlacedBlock, Recovered, Storage, StoredTopic
+from controller.log.records import read_blocks
 from controller.log.topics import TopicSpec
 
 _META: Final = "meta"
@@ -40,47 +37,6 @@ _PRODUCER: Final = b"producer/"
 _CONFIRMED: Final = b"confirmed"
 _TIMESTAMP: Final = b"timestamp"
 _INT64: Final = struct.Struct(">q")
-_COMPRESSION: Final = "lz4"
-"""Blocks are compressed here and not by the store, because the store would decompress them while
-it holds the interpreter's lock. This also halves the write-ahead log."""
-
-
-@dataclass(frozen=True)
-class PlacedBlock:
-    """A block to write, with its topic, partition, offsets and timestamps."""
-
-    topic: TopicSpec
-    partition: int
-    first_offset: int
-    records: int
-    first_timestamp_us: int
-    payloads: tuple[Payload, ...]
-
-    @cached_property
-    def table(self) -> pa.Table:
-        """The records of all payloads."""
-        return _joined([payload.table for payload in self.payloads])
-
-
-class StoredTopic(NamedTuple):
-    """A topic, with the bounds and the history of each partition."""
-
-    spec: TopicSpec
-    bounds: Sequence[Bounds]
-    histories: Sequence[History]
-
-
-@dataclass(frozen=True, slots=True)
-class Recovered:
-    """What a log has. ``next_timestamp_us`` is the lowest that is still free.
-
-    ``is_copy``: the files are not those of the last :meth:`LogStorage.confirm`.
-    """
-
-    topics: Sequence[StoredTopic]
-    producers: Mapping[bytes, bytes]
-    next_timestamp_us: int
-    is_copy: bool
 
 
 class LogStorage:
@@ -92,14 +48,11 @@ class LogStorage:
         A damaged write-ahead log is an error, because it may hold acknowledged records.
         """
         self._store = Store(path, FAMILIES, strict_wal=True)
-        self.checkpoint = self._store.checkpoint
         self.check_in_place = self._store.check_in_place
 
-    @staticmethod
-    def check_exists(path: Path) -> None:
-        """Raises AlderError(UNAVAILABLE) where opening would create an empty log."""
-        if not os.path.exists(path / FIRST_FILE):
-            raise gone(path)
+    def checkpoint(self, target: Path) -> None:
+        """Makes a new directory a copy of the store."""
+        self._store.checkpoint(target)
 
     def recover(self) -> Recovered:
         """Reads the topics, and the bounds of each partition from its last block.
@@ -150,15 +103,8 @@ class LogStorage:
             else:
                 batch.put(_META, _PRODUCER + key, entry)
         for placed in group:
-            block = Block(
-                placed.first_offset,
-                placed.records,
-                placed.first_timestamp_us,
-                arrow_ipc.to_bytes(placed.table, _COMPRESSION),
-                any(payload.has_types for payload in placed.payloads),
-            )
             key = block_key(placed.topic.key, placed.partition, placed.first_offset)
-            batch.put(BLOCKS, key, blocks.encode(key, block))
+            batch.put(BLOCKS, key, blocks.encode(key, placed.block()))
         self._store.write(batch, sync=True)
 
     def read(
@@ -170,40 +116,9 @@ class LogStorage:
         size_bytes_max: int,
         types: bool = False,
     ) -> memoryview:
-        """Records from ``offset`` on, before ``end``, as the Arrow stream of a ``ReadResponse``.
-
-        With ``types`` there is a column of types if any of these blocks has one.
-
-        They have at most ``size_bytes_max`` bytes, but there is at least one record. If a block is
-        damaged or missing, returns the records before it; raises AlderError(CORRUPT) if there are
-        none.
-        """
-        found: list[pa.Table] = []
-        next_offset = offset
-        room = size_bytes_max
+        """Records from ``offset`` on, before ``end``, as :func:`read_blocks` gives them."""
         with closing(self._blocks(topic, partition, offset, end)) as following:
-            for key, value in following:
-                try:
-                    table = _records(topic.name, partition, key, value, next_offset, types)
-                except AlderError:
-                    if found:
-                        break
-                    raise
-                ends = np.cumsum(log_records.stored_bytes(table))
-                count = int(np.searchsorted(ends, room, side="right"))
-                if not found:
-                    count = max(count, 1)
-                if count:
-                    found.append(table.slice(0, count))
-                    room -= int(ends[count - 1])
-                    next_offset += count
-                # Another block of this size would not fit, and to load it only to see that costs
-                # as much as to serve it.
-                if count < table.num_rows or room < int(ends[-1]):
-                    break
-        if not found:
-            raise corrupt(topic.name, partition, offset, "it is missing")
-        return as_answer(found)
+            return read_blocks(topic.name, partition, following, offset, size_bytes_max, types)
 
     def first_after(self, topic: TopicSpec, partition: int, bounds: Bounds, moment_us: int) -> int:
         """The first offset of a record later than a moment; ``bounds.end`` if there is none.
@@ -259,7 +174,7 @@ class LogStorage:
             block = blocks.decode(topic.name, *found)
             if block.first_offset < end < block.end_offset:
                 kept = arrow_ipc.from_bytes(block.payload).slice(0, end - block.first_offset)
-                payload = arrow_ipc.to_bytes(kept, _COMPRESSION)
+                payload = arrow_ipc.to_bytes(kept, blocks.COMPRESSION)
                 block = replace(block, records=kept.num_rows, payload=payload)
                 batch.put(BLOCKS, found[0], blocks.encode(found[0], block))
         self._store.write(batch, sync=True)
@@ -312,6 +227,43 @@ class LogStorage:
         yield from self._store.scan(BLOCKS, begin, block_key(topic.key, partition, end))
 
 
+class LogDirectory:
+    """The :class:`controller.log.place.Place` of a log on this machine."""
+
+    readers = 2
+    removes_records = False
+
+    def __init__(self, path: Path, open_storage: Callable[[Path], LogStorage] = LogStorage) -> None:
+        self._path = path
+        self._open_storage = open_storage
+
+    def open(self) -> LogStorage:
+        """Opens the store, or creates it."""
+        return self._open_storage(self._path)
+
+    def check_reopening(self, failed: Storage | None) -> None:
+        """Raises AlderError(UNAVAILABLE) where opening would give another log, or an empty one."""
+        if isinstance(failed, LogStorage):
+            failed.check_in_place()
+        if not os.path.exists(self._path / FIRST_FILE):
+            raise gone(self._path)
+
+    def shortage(self, free_bytes_min: int) -> str:
+        """Tells if the disk has less room. Raises OSError."""
+        if shutil.disk_usage(self._path).free >= free_bytes_min:
+            return ""
+        return (
+            f"less than {free_bytes_min >> 20} MiB are free on the disk of {self._path}; make room"
+        )
+
+    def cure(self) -> str:
+        """What to do about damage."""
+        return (
+            f"the log in {self._path} is damaged; with the server stopped, `alder log repair "
+            f"--data {self._path.parent}` saves what can be read"
+        )
+
+
 def topics_in(store: Store) -> list[TopicSpec]:
     """The topics in the store of a log."""
     return list(map(TopicSpec.from_json, _entries(store, _TOPIC).values()))
@@ -325,40 +277,3 @@ def producers_in(store: Store) -> dict[bytes, bytes]:
 def _entries(store: Store, prefix: bytes) -> dict[bytes, bytes]:
     found = store.scan(_META, prefix, prefix_end(prefix))
     return {key.removeprefix(prefix): value for key, value in found}
-
-
-def _records(
-    topic: str, partition: int, key: bytes, value: bytes, offset: int, types: bool
-) -> pa.Table:
-    """The records of a stored block from ``offset`` on, with their timestamps, then ``types``."""
-    block = blocks.decode(topic, key, value)
-    if not block.first_offset <= offset < block.end_offset:
-        raise corrupt(topic, partition, offset, "it is missing")
-    try:
-        table = arrow_ipc.from_bytes(block.payload)
-    except AlderError as error:
-        raise corrupt(topic, partition, block.first_offset, error.message) from error
-    schema = log_records.SCHEMA.append(log_records.TYPES) if block.has_types else log_records.SCHEMA
-    if table.num_rows != block.records or table.schema != schema:
-        raise corrupt(topic, partition, block.first_offset, "its records don't add up")
-    skipped = offset - block.first_offset
-    return with_timestamps(table.slice(skipped), block.first_timestamp_us + skipped, types)
-
-
-def with_timestamps(table: pa.Table, first_us: int, types: bool) -> pa.Table:
-    """Records of a block as they are read: with timestamps, and their types if ``types``."""
-    times = pa.array(np.arange(first_us, first_us + table.num_rows, dtype=np.int64))
-    wanted = table if types else table.select(log_records.SCHEMA.names)
-    return wanted.add_column(len(log_records.SCHEMA), log_records.TIMESTAMP, times)
-
-
-def as_answer(tables: Sequence[pa.Table]) -> memoryview:
-    """Consecutive records with timestamps as the Arrow stream of a ``ReadResponse``."""
-    return arrow_ipc.to_memory(_joined(tables))
-
-
-def _joined(tables: Sequence[pa.Table]) -> pa.Table:
-    if len(tables) == 1:
-        return tables[0]
-    # Records without types lack their column.
-    return pa.concat_tables(tables, promote_options="default").combine_chunks()

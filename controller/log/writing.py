@@ -14,9 +14,9 @@ from controller.log.disk import LogDisk
 from controller.log.group import Group
 from controller.log.history import Bounds, next_generation
 from controller.log.newest_blocks import NewestBlocks
+from controller.log.place import Recovered
 from controller.log.producers import Producers
 from controller.log.registry import Topics
-from controller.log.storage import Recovered
 from controller.log.topics import Partition, Topic, TopicSpec
 
 logger = logging.getLogger(__name__)

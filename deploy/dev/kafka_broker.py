@@ -21,6 +21,7 @@ VERSION: Final = "4.1.1"
 SCALA_VERSION: Final = "2.13"
 LOGGER_VERSION: Final = "1.7.36"
 _OPTIONS: Final = ("-Dorg.slf4j.simpleLogger.defaultLogLevel=warn",)
+LOOPBACK: Final = "127.0.0.1"
 USER: Final = "alder"
 GUEST: Final = "guest"
 _ACLS: Final = {
@@ -41,7 +42,7 @@ class Broker:
     With a ``password`` it also listens where SASL (PLAIN) lets :data:`USER` in, and
     :data:`GUEST`, who may do only what ACLs allow. With a ``key_store``, a PEM file with a key
     (PKCS #8) and its certificates, it also listens with TLS, and where there is a password too,
-    with both.
+    with both. With a ``host``, another address of this machine, :attr:`bootstrap` is there.
     """
 
     def __init__(
@@ -50,8 +51,11 @@ class Broker:
         port: int = 0,
         password: str = "",
         key_store: Path | None = None,
+        host: str = LOOPBACK,
     ) -> None:
         self.port = port or free_port()
+        self._host = host
+        self._local_port = self.port if host == LOOPBACK else free_port()
         self._tls_port = free_port()
         self._key_store = key_store
         self._login_port = free_port()
@@ -64,7 +68,7 @@ class Broker:
     @property
     def bootstrap(self) -> str:
         """host:port for clients."""
-        return f"127.0.0.1:{self.port}"
+        return f"{self._host}:{self.port}"
 
     @property
     def login_bootstrap(self) -> str:
@@ -100,10 +104,10 @@ class Broker:
         config = self._directory / "server.properties"
         further = self._further_listeners()
         config.write_text(
-            _properties(self.port, self._controller_port, self.log_directory, further)
+            _properties(self._local_port, self._controller_port, self.log_directory, further)
         )
         line = command(home, _OPTIONS, "kafka.Kafka", str(config))
-        self._process = start(line, self.port, self.output)
+        self._process = start(line, self._local_port, self.output)
 
     def kill(self) -> None:
         """kill -9, and waits until it is gone."""
@@ -141,18 +145,20 @@ class Broker:
         return self._process.wait()
 
     def _further_listeners(self) -> dict[str, str]:
-        """What is to be added for listeners with a login or TLS; nothing without them."""
-        wanted: dict[str, tuple[int, str]] = {}
+        """What is to be added for listeners with a host, a login or TLS; nothing without them."""
+        wanted: dict[str, tuple[str, str]] = {}
+        if self._host != LOOPBACK:
+            wanted["HOST"] = self.bootstrap, "PLAINTEXT"
         if self._password:
-            wanted["LOGIN"] = self._login_port, "SASL_PLAINTEXT"
+            wanted["LOGIN"] = self.login_bootstrap, "SASL_PLAINTEXT"
         if self._key_store is not None:
-            wanted["TLS"] = self._tls_port, "SSL"
+            wanted["TLS"] = self.tls_bootstrap, "SSL"
         if self._password and self._key_store is not None:
-            wanted["TLSLOGIN"] = self._tls_login_port, "SASL_SSL"
+            wanted["TLSLOGIN"] = self.tls_login_bootstrap, "SASL_SSL"
         if not wanted:
             return {}
-        open_to_all = f"PLAINTEXT://127.0.0.1:{self.port}"
-        listeners = [f"{name}://127.0.0.1:{port}" for name, (port, _) in wanted.items()]
+        open_to_all = f"PLAINTEXT://127.0.0.1:{self._local_port}"
+        listeners = [f"{name}://{address}" for name, (address, _) in wanted.items()]
         protocols = [f"{name}:{protocol}" for name, (_, protocol) in wanted.items()]
         module = "org.apache.kafka.common.security.plain.PlainLoginModule"
         entry = f'{module} required user_{USER}="{self._password}" user_{GUEST}="{self._password}";'
@@ -233,13 +239,14 @@ def main() -> None:
     """Runs a broker until SIGINT or SIGTERM."""
     parser = argparse.ArgumentParser(description="A Kafka broker on loopback, for development.")
     parser.add_argument("--port", type=int, default=9092, help="Port for clients.")
+    parser.add_argument("--host", default=LOOPBACK, help="Address for clients; it has no login.")
     parser.add_argument("--data", type=Path, help="Keeps topics here (default: for this run only).")
     options = parser.parse_args()
     # From within a wait for the process nobody can wait for its end.
     for number in (signal.SIGINT, signal.SIGTERM):
         signal.signal(number, lambda *_: sys.exit())
     with tempfile.TemporaryDirectory() as scratch:
-        broker = Broker(options.data or Path(scratch), options.port)
+        broker = Broker(options.data or Path(scratch), options.port, host=options.host)
         try:
             broker.start()
             print(f"kafka ready on {broker.bootstrap}", flush=True)

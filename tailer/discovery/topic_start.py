@@ -5,7 +5,8 @@ from collections.abc import Mapping
 
 from alder.catalog.kafka_url import AtOffsets, AtTime, TopicUrl
 from alder.catalog.sources import Source
-from tailer.sources.kafka.clients import KafkaClients, unreadable
+from alder.kafka.brokers import unreadable
+from tailer.sources.kafka.clients import KafkaClients
 
 
 def begin_offsets(

@@ -12,10 +12,11 @@ from alder.catalog.sources import Source
 from alder.contract.interfaces import CatalogClient
 from alder.contract.source_state import WHOLE_SOURCE
 from alder.errors import AlderError, Reason
+from alder.kafka.brokers import TopicMissing, unreadable
 from alder.v1 import catalog_pb2
 from tailer.discovery.topic_start import begin_offsets
 from tailer.settings import TailerSettings
-from tailer.sources.kafka.clients import KafkaClients, TopicMissing, unreadable
+from tailer.sources.kafka.clients import KafkaClients
 
 
 class TopicDiscovery:

@@ -1,114 +1,19 @@
-"""The connections of a tailer to Kafka: one consumer per partition, one admin client per cluster.
-
-Each partition has its own consumer, and so its own queue: a slow leaf delays only its partition.
-When the queue is full, fetching pauses and nothing is dropped. Consumers are assigned partitions
-and never join a group or commit an offset, because the leaves store how far a partition was read,
-together with the rows (I2).
-"""
-
-import asyncio
-import logging
-import threading
-from collections import defaultdict
-from collections.abc import Callable, Mapping
-from concurrent.futures import ThreadPoolExecutor
-from dataclasses import dataclass
-from typing import Final, TypeVar, TypeVarTuple
-
-from confluent_kafka import (
-    Consumer,
-    IsolationLevel,
-    KafkaError,
-    KafkaException,
-    TopicCollection,
-    TopicPartition,
-)
-from confluent_kafka.admin import AdminClient, ConfigResource, OffsetSpec
+"""The connections of a tailer to brokers and schema registries."""
 
 from alder.catalog.kafka_url import REGISTRY_FORMATS, TopicUrl
-from alder.errors import AlderError, Reason
+from alder.kafka.brokers import Brokers
 from tailer.settings import KafkaSettings
-from tailer.sources.kafka.client_errors import Complaints
-from tailer.sources.kafka.logins import Login, login_of
 from tailer.sources.kafka.plain_values import plain_values
 from tailer.sources.kafka.registry import SchemaRegistry
-from tailer.sources.kafka.shared_call import SharedCall
 from tailer.sources.kafka.values import SchemaKeys, ValueFormat, schema_values
 
-logger = logging.getLogger(__name__)
-FETCH_BYTES_MIN: Final = 64 << 10
-Property = str | int | float | bool
-T = TypeVar("T")
-Arguments = TypeVarTuple("Arguments")
-_CALLS_MAX: Final = 128
-_NEVER_MS: Final = 86_400_000
-_LOG_LEVEL: Final = 2
-"""librdkafka logs critical errors only, because calls that fail report connection errors."""
 
-
-class TopicMissing(AlderError):
-    """The brokers have answered that there is no such topic."""
-
-
-@dataclass(frozen=True, slots=True)
-class Topic:
-    """A topic as the brokers describe it now."""
-
-    topic_id: str
-    partitions: tuple[int, ...]
-
-
-class KafkaClients:
-    """Makes clients and asks about topics. For use from any thread.
-
-    Questions block, and raise AlderError(UNAVAILABLE) if the brokers don't answer them.
-    """
+class KafkaClients(Brokers):
+    """Brokers whose topics are sources. For use from any thread."""
 
     def __init__(self, settings: KafkaSettings) -> None:
-        self._settings = settings
-        self._admins: dict[str, AdminClient] = {}
-        self._complaints: defaultdict[str, Complaints] = defaultdict(Complaints)
-        self._lock = threading.Lock()
-        self._descriptions: dict[tuple[str, str], SharedCall[Topic]] = {}
-        self._threads = ThreadPoolExecutor(_CALLS_MAX, "kafka-admin")
-
-    @property
-    def settings(self) -> KafkaSettings:
-        """Limits and choices."""
-        return self._settings
-
-    async def in_thread(self, ask: Callable[[*Arguments], T], *arguments: *Arguments) -> T:
-        """Runs a call to brokers. If they are down, it blocks no thread that other work needs."""
-        return await asyncio.get_running_loop().run_in_executor(self._threads, ask, *arguments)
-
-    def consumer(self, url: TopicUrl, queue_bytes_max: int) -> Consumer:
-        """A consumer without an assignment, which reads ahead about ``queue_bytes_max`` bytes.
-
-        Raises AlderError(INVALID_ARGUMENT) for an invalid login.
-        """
-        fetch_bytes = max(queue_bytes_max // 2, FETCH_BYTES_MIN)
-        owned: dict[str, Property] = {
-            "enable.auto.commit": False,
-            "enable.auto.offset.store": False,
-            "auto.offset.reset": "error",
-            "isolation.level": "read_committed",
-            "enable.partition.eof": True,
-            "check.crcs": True,
-            "max.poll.interval.ms": _NEVER_MS,
-            "queued.max.messages.kbytes": max(queue_bytes_max >> 10, 1),
-            "fetch.message.max.bytes": fetch_bytes,
-            # The default lets a full queue run empty before the next fetch.
-            "fetch.queue.backoff.ms": 5,
-        }
-        login = login_of(self._settings.config_file, url.brokers)
-        properties = _properties(url, login, owned)
-        # The library needs the name of a group, and aborts the process if that is empty.
-        properties["group.id"] = properties.get("group.id") or "alder"
-        try:
-            heard = self._complaints[url.brokers].heard
-            return Consumer(properties, logger=logger, error_cb=heard)
-        except KafkaException as error:
-            raise _refused(url, login, error) from error
+        super().__init__(settings.config_file, settings.timeout_s)
+        self.settings = settings
 
     def formats(self, url: TopicUrl) -> tuple[ValueFormat, SchemaKeys | None]:
         """The formats of the topic's values and of its keys; the second is None for plain texts.
@@ -117,162 +22,9 @@ class KafkaClients:
         """
         values: ValueFormat
         if url.value_format in REGISTRY_FORMATS:
-            settings = self._settings
+            settings = self.settings
             registry = SchemaRegistry(url.registry, settings.config_file, settings.timeout_s)
             values = schema_values(url, registry)
         else:
             values = plain_values(url)
         return values, SchemaKeys(values) if url.keys == "schema" else None
-
-    def topic(self, url: TopicUrl) -> Topic:
-        """The topic as it is at this moment. Raises TopicMissing if there is none."""
-        shared = self._descriptions.setdefault((url.brokers, url.topic), SharedCall())
-        return shared.result(lambda: self._described(url))
-
-    def _described(self, url: TopicUrl) -> Topic:
-        asked = TopicCollection([url.topic])
-        try:
-            answers = self._admin(url).describe_topics(
-                asked, request_timeout=self._settings.timeout_s
-            )
-            described = answers[url.topic].result()
-            self._complaints[url.brokers].answered()
-        except KafkaException as error:
-            raise self.failure(url, error.args[0]) from error
-        return Topic(
-            str(described.topic_id), tuple(sorted(entry.id for entry in described.partitions))
-        )
-
-    def matching_topics(self, url: TopicUrl) -> list[str]:
-        """The topics that match a pattern, of those that the login may see; sorted."""
-        try:
-            listed = self._admin(url).list_topics(timeout=self._settings.timeout_s)
-        except KafkaException as error:
-            raise self.failure(url, error.args[0]) from error
-        self._complaints[url.brokers].answered()
-        return sorted(filter(url.matches, listed.topics))
-
-    def offsets_at(
-        self, url: TopicUrl, partitions: tuple[int, ...], time_ms: int
-    ) -> dict[int, int]:
-        """The first record of each partition with this timestamp or a later one, else its end."""
-        # Ask for the ends first, or a record that comes between the two calls is in neither.
-        ends = self.stable_offsets(url, partitions)
-        found = self._offsets(url, partitions, OffsetSpec.for_timestamp(time_ms))
-        return ends | {number: offset for number, offset in found.items() if offset >= 0}
-
-    def first_offsets(self, url: TopicUrl, partitions: tuple[int, ...]) -> dict[int, int]:
-        """The first offset that each partition still has."""
-        return self._offsets(url, partitions, OffsetSpec.earliest())
-
-    def end_offsets(self, url: TopicUrl, partitions: tuple[int, ...]) -> dict[int, int]:
-        """The offset after the last record of each partition (its high watermark)."""
-        return self._offsets(url, partitions, OffsetSpec.latest(), IsolationLevel.READ_UNCOMMITTED)
-
-    def stable_offsets(self, url: TopicUrl, partitions: tuple[int, ...]) -> dict[int, int]:
-        """Where each partition can be read up to: its end, or its first open transaction."""
-        return self._offsets(url, partitions, OffsetSpec.latest())
-
-    def _offsets(
-        self,
-        url: TopicUrl,
-        partitions: tuple[int, ...],
-        spec: OffsetSpec,
-        level: IsolationLevel = IsolationLevel.READ_COMMITTED,
-    ) -> dict[int, int]:
-        try:
-            answers = self._admin(url).list_offsets(
-                {TopicPartition(url.topic, number): spec for number in partitions},
-                isolation_level=level,
-                request_timeout=self._settings.timeout_s,
-            )
-            return {entry.partition: answer.result().offset for entry, answer in answers.items()}
-        except KafkaException as error:
-            raise self.failure(url, error.args[0]) from error
-
-    def is_compacted(self, url: TopicUrl) -> bool:
-        """Whether the topic is compacted: brokers keep only the newest records of each key."""
-        resource = ConfigResource(ConfigResource.Type.TOPIC, url.topic)
-        try:
-            (answer,) = (
-                self._admin(url)
-                .describe_configs([resource], request_timeout=self._settings.timeout_s)
-                .values()
-            )
-            return "compact" in str(answer.result()["cleanup.policy"].value)
-        except KafkaException as error:
-            raise self.failure(url, error.args[0], "DescribeConfigs") from error
-
-    def failure(self, url: TopicUrl, error: KafkaError, right: str = "Read") -> AlderError:
-        """What to say about a call that failed; ``right`` is the one that ACLs must give for it."""
-        match error.code():
-            case KafkaError.UNKNOWN_TOPIC_OR_PART:
-                why = "the brokers have no such topic; check its name, or create it"
-                return TopicMissing(Reason.UNAVAILABLE, unreadable(url, why).message)
-            case KafkaError.TOPIC_AUTHORIZATION_FAILED:
-                return unreadable(url, f"the login needs an ACL that allows {right} on this topic")
-            case KafkaError._TIMED_OUT | KafkaError._TRANSPORT | KafkaError._TIMED_OUT_QUEUE:
-                return unreadable(url, self._with_complaint(url, "no broker answers"))
-        return unreadable(url, self._with_complaint(url, error.str()))
-
-    def _with_complaint(self, url: TopicUrl, why: str) -> str:
-        complaints = self._complaints[url.brokers]
-        with self._lock:
-            admin = self._admins.get(url.brokers)
-        if admin is not None:
-            admin.poll(0)
-        if complaints.of_settings:
-            # Forget the client, so that the next one is made with the newest settings.
-            with self._lock:
-                self._admins.pop(url.brokers, None)
-        login = login_of(self._settings.config_file, url.brokers)
-        return login.without_secrets(complaints.beside(why))
-
-    def _admin(self, url: TopicUrl) -> AdminClient:
-        with self._lock:
-            known = self._admins.get(url.brokers)
-            if known is None:
-                login = login_of(self._settings.config_file, url.brokers)
-                heard = self._complaints[url.brokers].heard
-                try:
-                    known = AdminClient(_properties(url, login, {}), logger=logger, error_cb=heard)
-                except KafkaException as error:
-                    raise _refused(url, login, error) from error
-                self._admins[url.brokers] = known
-        return known
-
-
-def unreadable(url: TopicUrl, why: str) -> AlderError:
-    """The error for a topic that can't be read at this moment."""
-    return AlderError(
-        Reason.UNAVAILABLE, f"the topic {url.topic} at {url.brokers} can't be read: {why}"
-    )
-
-
-def _properties(url: TopicUrl, login: Login, owned: Mapping[str, Property]) -> dict[str, Property]:
-    """The properties of a client.
-
-    Raises AlderError(INVALID_ARGUMENT) if the login sets a property that Alder decides (``owned``).
-    """
-    base: dict[str, Property] = {
-        "bootstrap.servers": url.brokers,
-        "client.id": "alder",
-        "log_level": _LOG_LEVEL,
-        "reconnect.backoff.max.ms": 1_000,
-    }
-    decided = owned.keys() & login.properties.keys()
-    if decided:
-        raise AlderError(
-            Reason.INVALID_ARGUMENT,
-            f"the property {min(decided)} of the brokers {url.brokers} is decided by Alder; "
-            "leave it out",
-        )
-    return {**base, **login.properties, **owned}
-
-
-def _refused(url: TopicUrl, login: Login, error: KafkaException) -> AlderError:
-    why = login.without_secrets(str(error.args[0].str()))
-    return AlderError(
-        Reason.INVALID_ARGUMENT,
-        f"no client for the brokers {url.brokers} with these settings: {why}",
-    )

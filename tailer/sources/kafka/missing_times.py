@@ -11,7 +11,8 @@ import numpy as np
 from confluent_kafka import Consumer, TopicPartition
 
 from alder.catalog.kafka_url import TopicUrl
-from tailer.sources.kafka.clients import KafkaClients, unreadable
+from alder.kafka.brokers import unreadable
+from tailer.sources.kafka.clients import KafkaClients
 from tailer.sources.kafka.records import before_error, offsets_of, times_of
 from tailer.sources.model import TimesUs
 

@@ -22,7 +22,8 @@ from confluent_kafka import Consumer, KafkaError, KafkaException, Message, Topic
 from alder.catalog.kafka_url import TopicUrl
 from alder.catalog.sources import SourcePartition
 from alder.errors import AlderError, Reason
-from tailer.sources.kafka.clients import KafkaClients, unreadable
+from alder.kafka.brokers import unreadable
+from tailer.sources.kafka.clients import KafkaClients
 from tailer.sources.kafka.lost_offsets import Expired, judged
 from tailer.sources.kafka.missing_times import filled, time_before
 from tailer.sources.kafka.records import (

@@ -14,7 +14,8 @@ from alder.errors import AlderError, Reason
 from alder.runtime.store.rocksdb import Batch, Store
 from alder.v1 import log_pb2
 from controller.log import EmbeddedLog, InProcessLogReader, LogSettings
-from controller.log.storage import LogStorage, PlacedBlock
+from controller.log.place import PlacedBlock
+from controller.log.storage import LogDirectory, LogStorage
 
 
 class GatedStorage(LogStorage):
@@ -50,7 +51,7 @@ def use(path: Path, scenario: Scenario, **limits: int) -> None:
             return opened[-1]
 
         settings = LogSettings(**limits)
-        log = EmbeddedLog(path / "log", lambda: 1, settings, open_storage=open_storage)
+        log = EmbeddedLog(LogDirectory(path / "log", open_storage), lambda: 1, settings)
         await log.start()
         await log.create_topic(log_pb2.CreateTopicRequest(topic="t", partitions=1))
         try:

@@ -6,9 +6,9 @@ import pytest
 
 from alder.catalog.kafka_url import TopicUrl
 from alder.errors import AlderError
+from alder.kafka.logins import Login, login_of
 from tailer.settings import KafkaSettings
 from tailer.sources.kafka.clients import KafkaClients
-from tailer.sources.kafka.logins import Login, login_of
 
 URL = TopicUrl("a:9092,b:9092", "t")
 

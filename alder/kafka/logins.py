@@ -1,4 +1,4 @@
-"""How to reach the brokers of a URL: TLS and SASL settings, from a file of the tailer's operator.
+"""How to reach the brokers of a URL: TLS and SASL settings, from a file of the node's operator.
 
 The file is TOML. It has one table per list of brokers, named by that list as it is in URLs, with
 properties of librdkafka. A schema registry has a table named by its URL. A value ``env:NAME`` or
