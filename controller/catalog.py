@@ -9,9 +9,9 @@ import asyncio
 import secrets
 from collections.abc import AsyncIterator, Callable, Coroutine, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from functools import partial
+from functools import cache, partial
 from pathlib import Path
-from typing import Final, TypeVar
+from typing import Final, Protocol, TypeVar
 
 from alder.catalog.model import Snapshot
 from alder.catalog.snapshot_messages import SnapshotEncoder
@@ -27,12 +27,59 @@ _Result = TypeVar("_Result")
 Decision = Callable[[CatalogState], Sequence[Change]]
 
 
+class Store(Protocol):
+    """Where the catalog lasts. Methods raise AlderError; commits come one at a time."""
+
+    async def load(self) -> CatalogState:
+        """The newest state."""
+        ...
+
+    async def commit(self, expected: CatalogState, changes: Sequence[Change]) -> CatalogState:
+        """The state after the changes, once it is durable. CONFLICT: load, and try again."""
+        ...
+
+    async def checkpoint(self, target: Path) -> CatalogState:
+        """Makes a new SQLite file a copy of the catalog; returns what it has."""
+        ...
+
+    async def close(self) -> None:
+        """Ends its use."""
+        ...
+
+
+class _FileStore:
+    """Implements :class:`Store` with a file, on a thread of its own."""
+
+    def __init__(self, path: Path) -> None:
+        self._file = cache(partial(CatalogStore, path))
+        self._executor = ThreadPoolExecutor(1, thread_name_prefix="catalog")
+
+    async def load(self) -> CatalogState:
+        return await self._blocking(lambda: self._file().load())
+
+    async def commit(self, expected: CatalogState, changes: Sequence[Change]) -> CatalogState:
+        return await self._blocking(lambda: self._file().commit(expected, changes))
+
+    async def checkpoint(self, target: Path) -> CatalogState:
+        return await self._blocking(lambda: self._file().checkpoint(target))
+
+    async def close(self) -> None:
+        await self._blocking(lambda: self._file().close())
+        self._executor.shutdown()
+
+    async def _blocking(self, work: Callable[[], _Result]) -> _Result:
+        return await asyncio.get_running_loop().run_in_executor(self._executor, work)
+
+
 class Catalog:
     """Use between :meth:`begin` and :meth:`close`, on one event loop."""
 
-    def __init__(self, path: Path, snapshot_bytes_max: int, live: Callable[[str], bool]) -> None:
-        """``path`` is the store's file; ``live`` tells whether the node with an id is live."""
-        self._path = path
+    def __init__(
+        self, store: Path | Store, snapshot_bytes_max: int, live: Callable[[str], bool]
+    ) -> None:
+        """``store`` may be a file; ``live`` tells whether the node with an id is live."""
+        self._store = _FileStore(store) if isinstance(store, Path) else store
+        self._committing = asyncio.Lock()
         self._snapshot_bytes_max = snapshot_bytes_max
         self._live = live
         self._state = CatalogState(Snapshot())
@@ -51,9 +98,7 @@ class Catalog:
 
     async def load(self) -> CatalogState:
         """Opens the store and reads it. Raises AlderError(UNAVAILABLE, CORRUPT)."""
-        self._executor = ThreadPoolExecutor(1, thread_name_prefix="catalog")
-        self._store = await self._blocking(lambda: CatalogStore(self._path))
-        return await self._blocking(self._store.load)
+        return await self._store.load()
 
     async def begin(self, loaded: CatalogState) -> None:
         """Makes the loaded state the newest one, with a new revision and a new origin of ids.
@@ -63,13 +108,13 @@ class Catalog:
         """
         state = loaded.with_liveness(self._live)
         begun = (NewOrigin(1 + secrets.randbits(62)),)
-        self._publish(await self._blocking(lambda: self._store.commit(state, begun)))
+        self._publish(await self._store.commit(state, begun))
         self.is_open = self._takes_requests = True
 
     async def checkpoint(self, target: Path) -> Snapshot:
         """Makes a new file a copy of the catalog; returns what it has."""
         self.check_open()
-        return (await self._blocking(lambda: self._store.checkpoint(target))).snapshot
+        return (await self._store.checkpoint(target)).snapshot
 
     def drain(self) -> None:
         """Ends every watch, and refuses further requests of users."""
@@ -80,8 +125,7 @@ class Catalog:
         """Waits for the changes that are under way, and closes the store."""
         self.is_open = False
         await asyncio.gather(*self._changes, return_exceptions=True)
-        await self._blocking(self._store.close)
-        self._executor.shutdown()
+        await self._store.close()
 
     def check_open(self) -> None:
         """Raises AlderError(UNAVAILABLE) before :meth:`begin` and after :meth:`drain`."""
@@ -121,7 +165,12 @@ class Catalog:
 
         Raises AlderError(CONFLICT, LIMIT), and what ``decide`` raises.
         """
-        return await self.uninterrupted(self._commit(decide))
+
+        async def in_turn() -> CatalogState:
+            async with self._committing:
+                return await self._commit(decide)
+
+        return await self.uninterrupted(in_turn())
 
     async def uninterrupted(self, work: Coroutine[None, None, _Result]) -> _Result:
         """Does ``work`` to its end even if the caller is cancelled: memory and disk must agree."""
@@ -138,13 +187,11 @@ class Catalog:
                 return before
             self._check_size(before.applied(changes))
             try:
-                after = await self._blocking(partial(self._store.commit, before, changes))
+                after = await self._store.commit(before, changes)
             except AlderError as error:
                 if error.reason is not Reason.CONFLICT:
                     raise
-                if self._state is before:
-                    state = await self._blocking(self._store.load)
-                    self._publish(state.with_liveness(self._live))
+                self._publish((await self._store.load()).with_liveness(self._live))
                 continue
             self._publish(after)
             return after
@@ -166,6 +213,3 @@ class Catalog:
         self._state = state
         self._message = self._encoder.encode(state.snapshot)
         self._changed.notify()
-
-    async def _blocking(self, work: Callable[[], _Result]) -> _Result:
-        return await asyncio.get_running_loop().run_in_executor(self._executor, work)

@@ -159,12 +159,21 @@ class CatalogStore:
         with self._translated(), self._transaction("IMMEDIATE"):
             if self._numbers()[0] != expected.snapshot.revision:
                 raise AlderError(Reason.CONFLICT, "the catalog changed meanwhile; try again")
-            _, checksum = self._stored_checksum()
-            numbers = "catalog", 1, (following.snapshot.revision, following.next_collection_id)
-            for row in [*(row for one in changes for row in _rows(one, following)), numbers]:
-                checksum ^= self._put(*row)
-            self._put_checksum(checksum)
+            self._write(changes, following)
         return following
+
+    def fill(self, state: CatalogState) -> None:
+        """Gives a new file this state."""
+        everything: list[Change] = [
+            *map(PutCollection, state.snapshot.collections.values()),
+            *map(PutNode, state.snapshot.nodes.values()),
+            *map(PutDefinition, state.snapshot.definitions.values()),
+            *map(PutJob, state.jobs.values()),
+            PutAutoBalance(state.auto_balance),
+            NewOrigin(state.snapshot.origins.of(state.next_collection_id)),
+        ]
+        with self._translated(), self._transaction("IMMEDIATE"):
+            self._write(everything, state)
 
     def checkpoint(self, target: Path) -> CatalogState:
         """Makes a new file a copy of the catalog; returns what it has."""
@@ -178,6 +187,13 @@ class CatalogStore:
     def close(self) -> None:
         """Closes the file."""
         self._connection.close()
+
+    def _write(self, changes: Sequence[Change], following: CatalogState) -> None:
+        _, checksum = self._stored_checksum()
+        numbers = "catalog", 1, (following.snapshot.revision, following.next_collection_id)
+        for row in [*(row for one in changes for row in _rows(one, following)), numbers]:
+            checksum ^= self._put(*row)
+        self._put_checksum(checksum)
 
     def _numbers(self) -> tuple[int, int]:
         revision, next_collection_id = self._connection.execute(

@@ -27,6 +27,7 @@ from alder.rpc.clients import (
     proof_client,
     tailer_client,
 )
+from alder.rpc.methods import NODE_CHANNEL_OPTIONS
 from alder.runtime.logs.repeats import ALWAYS
 from alder.runtime.signal import Signal
 from alder.v1 import catalog_pb2
@@ -244,7 +245,7 @@ class Directory:
         key = node.address, client
         if key not in self._clients:
             if node.address not in self._channels:
-                self._channels[node.address] = open_channel(node.address)
+                self._channels[node.address] = open_channel(node.address, NODE_CHANNEL_OPTIONS)
             self._clients[key] = client(self._channels[node.address])
         made: T = self._clients[key]
         return made

@@ -7,7 +7,7 @@ here.
 
 import asyncio
 import re
-from collections.abc import AsyncIterator, Callable, Mapping
+from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from types import MappingProxyType, SimpleNamespace
 from typing import Any, Final, cast
 
@@ -55,9 +55,11 @@ _PREAMBLES: Final = re.compile(
 """What gRPC writes around the address and the cause."""
 
 
-def open_channel(address: str) -> grpc.aio.Channel:
+def open_channel(
+    address: str, options: Sequence[tuple[str, int | str]] = CHANNEL_OPTIONS
+) -> grpc.aio.Channel:
     """A channel to ``host:port``; it connects at its first use, and again after a failure."""
-    return grpc.aio.insecure_channel(address, options=CHANNEL_OPTIONS)
+    return grpc.aio.insecure_channel(address, options=options)
 
 
 def catalog_client(channel: grpc.aio.Channel) -> CatalogClient:

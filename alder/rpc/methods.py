@@ -27,6 +27,23 @@ CHANNEL_OPTIONS: Final[Sequence[tuple[str, int | str]]] = (
     # Or all channels of a program share one connection, and so one query process of a server.
     ("grpc.use_local_subchannel_pool", 1),
 )
+SILENCE_MS_MAX: Final = 5_000
+NODE_CHANNEL_OPTIONS: Final[Sequence[tuple[str, int | str]]] = tuple(
+    {
+        **dict(CHANNEL_OPTIONS),
+        # Servers close a connection whose pings are less than 10 s apart.
+        "grpc.keepalive_time_ms": 11_000,
+        "grpc.http2.max_pings_without_data": 0,
+        "grpc.http2.ping_timeout_ms": SILENCE_MS_MAX,
+        # Also limits how long TCP waits until what it has sent is acknowledged.
+        "grpc.keepalive_timeout_ms": SILENCE_MS_MAX,
+        "grpc.dns_min_time_between_resolutions_ms": 1_000,
+    }.items()
+)
+"""Between nodes, a silent connection is given up and made anew. TCP alone would try it again ever
+more rarely, and so stay silent for long after the network has healed."""
+LEADER_HEALTH: Final = "leader"
+"""The service in a health check that asks a controller whether it leads."""
 _WORD = re.compile(r"(?<!^)(?=[A-Z])")
 
 

@@ -18,7 +18,7 @@ from grpc_health.v1.health import aio as health_aio
 
 from alder.errors import DETAILS_KEY, AlderError, Reason
 from alder.rpc.caller import CALLER
-from alder.rpc.methods import CHANNEL_OPTIONS, Method, methods
+from alder.rpc.methods import CHANNEL_OPTIONS, LEADER_HEALTH, Method, methods
 from alder.runtime.logs.queries import QUERY_ID
 
 logger = logging.getLogger(__name__)
@@ -79,6 +79,11 @@ class Server:
     async def ready(self) -> None:
         """Reports SERVING from now on."""
         await self._health.set("", health_pb2.HealthCheckResponse.SERVING)
+
+    async def report_leading(self, leads: bool) -> None:
+        """Tells health checks whether this controller leads."""
+        status = health_pb2.HealthCheckResponse
+        await self._health.set(LEADER_HEALTH, status.SERVING if leads else status.NOT_SERVING)
 
     async def stop(self, grace_s: float) -> None:
         """Refuses new calls, lets running ones end within ``grace_s``, then cancels them."""

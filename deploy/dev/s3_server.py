@@ -29,6 +29,17 @@ _LOGGING: Final = """<configuration>
 """Without it, the server logs every buffer that it moves."""
 
 
+def environment_for(address: str) -> dict[str, str]:
+    """What a client of the server at ``host:port`` needs in its environment."""
+    return {
+        "AWS_ENDPOINT_URL": f"http://{address}",
+        "AWS_ALLOW_HTTP": "true",
+        "AWS_REGION": REGION,
+        "AWS_ACCESS_KEY_ID": ACCESS_KEY_ID,
+        "AWS_SECRET_ACCESS_KEY": SECRET_ACCESS_KEY,
+    }
+
+
 class S3Server:
     """One server whose buckets lie in ``directory``, which outlives kills and restarts."""
 
@@ -40,13 +51,7 @@ class S3Server:
     @property
     def environment(self) -> dict[str, str]:
         """What a client needs in its environment."""
-        return {
-            "AWS_ENDPOINT_URL": f"http://127.0.0.1:{self.port}",
-            "AWS_ALLOW_HTTP": "true",
-            "AWS_REGION": REGION,
-            "AWS_ACCESS_KEY_ID": ACCESS_KEY_ID,
-            "AWS_SECRET_ACCESS_KEY": SECRET_ACCESS_KEY,
-        }
+        return environment_for(f"127.0.0.1:{self.port}")
 
     def bucket(self, name: str) -> Path:
         """Makes a bucket; returns the directory of its objects."""

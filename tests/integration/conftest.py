@@ -10,6 +10,7 @@ from pathlib import Path
 from typing import Final, NoReturn
 
 import pytest
+from catalog_stores import etcd_program, seaweedfs_program
 from certificates import write_certificates
 from jvm import ToolsMissing
 from kafka_broker import Broker
@@ -59,6 +60,16 @@ def s3_server(tmp_path_factory: pytest.TempPathFactory) -> Iterator[S3Server]:
         yield server
     finally:
         server.kill()
+
+
+@pytest.fixture(scope="session")
+def catalog_stores() -> None:
+    """Installs etcd and SeaweedFS."""
+    try:
+        etcd_program()
+        seaweedfs_program()
+    except ToolsMissing as error:
+        pytest.skip(f"ELECTION{_SKIPPED}there is no etcd or SeaweedFS: {error}. Install it.")
 
 
 def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:

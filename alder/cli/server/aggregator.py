@@ -15,6 +15,7 @@ from alder.cli.server.parts import (
     QUERY,
     announce,
     controller_clients,
+    controllers_of,
     follow,
     metrics,
     serve,
@@ -23,7 +24,7 @@ from alder.cli.server.parts import (
 from alder.cluster.membership import Directory
 from alder.config import NodeConfig, settings_from
 from alder.contract.checkpoints import CONTROLLER
-from alder.rpc.clients import checkpoint_client, cluster_client, open_channel
+from alder.rpc.clients import checkpoint_client, cluster_client
 from alder.v1 import catalog_pb2
 
 SPILL: Final = "spill"
@@ -32,7 +33,9 @@ SPILL: Final = "spill"
 
 async def aggregator_node(stack: AsyncExitStack, config: NodeConfig) -> str:
     """Starts an aggregator; users reach the log and the catalog through it."""
-    catalog, log = controller_clients(stack, config)
+    controllers = controllers_of(stack, config)
+    catalog, log = controller_clients(stack, config, controllers)
+    cluster = controllers.client(CLUSTER, cluster_client)
     settings = settings_from(AggregatorSettings, config.settings, "settings")
     follower = await follow(stack, catalog)
     directory = Directory(follower)
@@ -43,21 +46,29 @@ async def aggregator_node(stack: AsyncExitStack, config: NodeConfig) -> str:
         log,
         settings,
         catalog=catalog,
+        cluster=cluster,
         spill=Path(config.data) / SPILL if config.data else None,
     )
     await start(stack, aggregator.start, aggregator.close)
     await metrics(stack, config)
-    # A connection of its own, so that appends do not wait behind the chunks of a backup.
-    channel = await stack.enter_async_context(open_channel(config.controller))
-    directory.add_checkpoints(CONTROLLER, checkpoint_client(channel))
+    directory.add_checkpoints(
+        CONTROLLER, controllers.client(CHECKPOINTS, checkpoint_client, bulk=True)
+    )
     services = {
         QUERY: aggregator,
         PROOF: aggregator.prover,
         LOG: log,
         CATALOG: catalog,
-        CLUSTER: cluster_client(channel),
+        CLUSTER: cluster,
         CHECKPOINTS: CheckpointRouter(directory.checkpoints),
     }
     address = await serve(stack, config.listen, services)
-    await announce(stack, catalog, config, catalog_pb2.NODE_ROLE_AGGREGATOR, address)
+    await announce(
+        stack,
+        catalog,
+        config,
+        catalog_pb2.NODE_ROLE_AGGREGATOR,
+        address,
+        revision_in_use=aggregator.revision_in_use,
+    )
     return f"alder aggregator {config.node_id} ready on {address}"

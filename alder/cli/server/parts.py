@@ -19,7 +19,8 @@ from alder.config import NodeConfig
 from alder.contract.health import Keeper
 from alder.contract.interfaces import CatalogClient, LogClient, TailerClient
 from alder.errors import AlderError, Reason
-from alder.rpc.clients import catalog_client, log_client, open_channel
+from alder.rpc.clients import catalog_client, log_client
+from alder.rpc.leader import Controllers
 from alder.rpc.server import Server
 from alder.v1 import (
     backup_pb2,
@@ -45,17 +46,19 @@ PROOF: Final = proof_pb2.DESCRIPTOR.services_by_name["Proof"]
 CHECKPOINTS: Final = backup_pb2.DESCRIPTOR.services_by_name["Checkpoints"]
 
 
+def controllers_of(stack: AsyncExitStack, config: NodeConfig) -> Controllers:
+    """The controllers that the file names."""
+    controllers = Controllers(config.controller)
+    stack.push_async_callback(controllers.close)
+    return controllers
+
+
 def controller_clients(
-    stack: AsyncExitStack, config: NodeConfig
+    stack: AsyncExitStack, config: NodeConfig, controllers: Controllers | None = None
 ) -> tuple[CatalogClient, LogClient]:
-    """The catalog and the log of the controller that the file names."""
-    if not config.controller:
-        raise AlderError(
-            Reason.INVALID_ARGUMENT, "controller must be set to the host:port of the controller"
-        )
-    channel = open_channel(config.controller)
-    stack.push_async_callback(channel.close)
-    return catalog_client(channel), log_client(channel)
+    """The catalog and the log that the file names."""
+    controllers = controllers or controllers_of(stack, config)
+    return controllers.client(CATALOG, catalog_client), controllers.client(LOG, log_client)
 
 
 async def follow(
@@ -98,9 +101,10 @@ async def serve(
     listen: str,
     services: Mapping[ServiceDescriptor, object],
     shared_port: bool = False,
+    server: Server | None = None,
 ) -> str:
     """Answers calls. Returns the address, with the port that was free where none is named."""
-    server = Server(shared_port)
+    server = server or Server(shared_port)
     for service, implementation in services.items():
         server.add(service, implementation)
     port = await server.start(listen)

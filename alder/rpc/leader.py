@@ -1,0 +1,284 @@
+"""Calls to whichever controller leads: how callers find it, and how the others refuse.
+
+Nothing runs in the background. A call that fails puts the leader in doubt, and the next call asks
+all controllers. Heartbeats have a time limit, so they also find out a leader that has gone silent;
+calls that still wait for that one are ended when its successor is found.
+"""
+
+import asyncio
+import enum
+import math
+import socket
+import time
+from collections.abc import AsyncIterable, AsyncIterator, Awaitable, Callable
+from contextlib import aclosing
+from functools import lru_cache, partial
+from types import SimpleNamespace
+from typing import Any, Final, TypeVar, cast
+
+import grpc.aio
+from google.protobuf.descriptor import ServiceDescriptor
+from grpc_health.v1 import health_pb2, health_pb2_grpc
+
+from alder.config import is_address
+from alder.errors import AlderError, Reason, Unreachable
+from alder.rpc.clients import open_channel
+from alder.rpc.methods import LEADER_HEALTH, NODE_CHANNEL_OPTIONS, methods
+
+ELECTION_WAIT_S: Final = 10.0
+"""How long a call waits for a leader while there are controllers that may become one."""
+_ASK_TIMEOUT_S: Final = 1.0
+_ASK_PAUSE_S: Final = 0.1
+_STANDBY: Final = "standby"
+"""In the metadata of a refusal: nothing was done, so the call can go to another controller."""
+_Client = TypeVar("_Client")
+_Method = Callable[[str], Callable[..., Any]]
+"""Gives a method of the controller at an address."""
+_READY: Final = grpc.ChannelConnectivity.READY
+
+
+class _Role(enum.Enum):
+    LEADER = enum.auto()
+    STANDBY = enum.auto()
+    """Or too slow to say so."""
+    ALONE = enum.auto()
+    """It takes part in no election."""
+    DOWN = enum.auto()
+
+
+_ROLES_OF_CODES: Final = {
+    grpc.StatusCode.NOT_FOUND: _Role.ALONE,
+    grpc.StatusCode.UNAVAILABLE: _Role.DOWN,
+}
+
+
+class _Limit:
+    """The time that a call has for all its attempts."""
+
+    def __init__(self, timeout_s: float | None) -> None:
+        self._timeout_s = timeout_s
+        self._begun_s = time.monotonic()
+
+    def left_s(self) -> float | None:
+        """None if the call has no limit."""
+        if self._timeout_s is None:
+            return None
+        return max(0.0, self._begun_s + self._timeout_s - time.monotonic())
+
+    async def pause_or_raise(self, error: AlderError) -> None:
+        """Raises the error unless it only says that a leader is missing, and there is time."""
+        wait_s = min(ELECTION_WAIT_S, math.inf if self._timeout_s is None else self._timeout_s)
+        waited_s = time.monotonic() - self._begun_s
+        if _STANDBY not in error.metadata or waited_s + 2 * _ASK_PAUSE_S > wait_s:
+            raise error
+        await asyncio.sleep(_ASK_PAUSE_S)
+
+
+def while_leading(
+    service: ServiceDescriptor, implementation: Callable[[], object | None], node_id: str
+) -> object:
+    """A service that passes calls on to ``implementation()``, and refuses them if that is None."""
+
+    def call(name: str, request: Any, timeout_s: float | None = None) -> Any:
+        leading = implementation()
+        if leading is None:
+            raise AlderError(
+                Reason.UNAVAILABLE,
+                f"controller {node_id} does not lead, and its log says why; other nodes have to "
+                "name all controllers",
+                **{_STANDBY: node_id},
+            )
+        return getattr(leading, name)(request, timeout_s=timeout_s)
+
+    return SimpleNamespace(**{one.name: partial(call, one.name) for one in methods(service)})
+
+
+class Controllers:
+    """The controllers of a cluster, as another node sees them. Use until :meth:`close`."""
+
+    def __init__(self, names: str) -> None:
+        """``names``: ``host:port``, or several with commas. A host may have several addresses."""
+        self._names = [name.strip() for name in names.split(",")]
+        if not names or (len(self._names) > 1 and not all(map(is_address, self._names))):
+            raise AlderError(
+                Reason.INVALID_ARGUMENT,
+                "controller must be set to the host:port of the controller, or of several with "
+                "commas between them",
+            )
+        self._leader = ""
+        self._in_doubt = True
+        self._search: asyncio.Task[AlderError | None] | None = None
+        self._waits: set[asyncio.Timeout] = set()
+        self._channels: dict[tuple[str, bool], grpc.aio.Channel] = {}
+
+    def client(
+        self,
+        service: ServiceDescriptor,
+        make: Callable[[grpc.aio.Channel], _Client],
+        bulk: bool = False,
+    ) -> _Client:
+        """A client whose calls go to the leader; ``make`` gives one for a single controller.
+
+        ``bulk``: with a connection of its own, so that other calls do not wait behind its data.
+        """
+        client_on = lru_cache(maxsize=1)(make)
+
+        def method(name: str, address: str) -> Any:
+            return getattr(client_on(self._channel(address, bulk)), name)
+
+        calls = {
+            one.name: partial(
+                self._stream if one.server_streaming else self._unary, partial(method, one.name)
+            )
+            for one in methods(service)
+        }
+        return cast(_Client, SimpleNamespace(**calls))
+
+    async def close(self) -> None:
+        """Closes every channel."""
+        if self._search is not None:
+            self._search.cancel()
+            await asyncio.wait([self._search])
+        for channel in self._channels.values():
+            await channel.close()
+
+    async def _unary(self, method: _Method, request: Any, timeout_s: float | None = None) -> Any:
+        limit = _Limit(timeout_s)
+        while True:
+            leader = await self._find(limit)
+            try:
+                return await self._from(leader, partial(method(leader), request, limit.left_s()))
+            except AlderError as error:
+                if isinstance(request, AsyncIterable):
+                    raise  # Sent again, it would lack the requests that were taken from it.
+                await limit.pause_or_raise(error)
+
+    async def _stream(
+        self, method: _Method, request: Any, timeout_s: float | None = None
+    ) -> AsyncIterator[Any]:
+        limit = _Limit(timeout_s)
+        while True:
+            leader = await self._find(limit)
+            try:
+                async with aclosing(method(leader)(request, limit.left_s())) as responses:
+                    while True:
+                        yield await self._from(leader, responses.__anext__)
+            except StopAsyncIteration:
+                return
+            except AlderError as error:
+                await limit.pause_or_raise(error)
+
+    async def _from(self, leader: str, answer: Callable[[], Awaitable[Any]]) -> Any:
+        """Waits for an answer as long as that controller counts as the leader."""
+        wait = asyncio.timeout(None if leader == self._leader else 0)
+        try:
+            async with wait:
+                self._waits.add(wait)
+                return await answer()
+        except TimeoutError:
+            raise Unreachable(
+                Reason.UNAVAILABLE,
+                f"the controller at {leader} was replaced before it answered; a change may have "
+                "been made or not, so look before you try again",
+            ) from None
+        except AlderError as error:
+            self._in_doubt |= error.reason in (Reason.UNAVAILABLE, Reason.DEADLINE)
+            raise
+        finally:
+            self._waits.discard(wait)
+
+    async def _find(self, limit: _Limit) -> str:
+        if not self._in_doubt and self._is_connected():
+            return self._leader
+        while True:
+            if self._search is None or self._search.done():
+                self._search = asyncio.create_task(self._ask_all())
+            search = self._search
+            await asyncio.wait([search], timeout=limit.left_s())
+            error = search.result() if search.done() else self._no_leader()
+            if error is None:
+                return self._leader
+            await limit.pause_or_raise(error)
+
+    async def _ask_all(self) -> AlderError | None:
+        """Notes the leader, or says why there is none."""
+        addresses = set().union(*await asyncio.gather(*map(_addresses, self._names)))
+        if len(addresses) == 1:
+            self._follow(addresses.pop())
+            return None
+        asked = [asyncio.create_task(self._ask(address)) for address in addresses]
+        roles = set()
+        try:
+            for answer in asyncio.as_completed(asked):
+                address, role = await answer
+                if role is _Role.ALONE and len(self._names) > 1:
+                    return _not_shared(address)
+                if role is _Role.ALONE and self._is_connected():
+                    address = self._leader  # The same controller, as with both ways to localhost.
+                if role in (_Role.LEADER, _Role.ALONE):
+                    self._follow(address)
+                    return None
+                roles.add(role)
+        finally:
+            for task in asked:
+                task.cancel()
+        if _Role.STANDBY in roles:
+            return self._no_leader()
+        message = f"the controller can't be reached ({', '.join(self._names)}); check that it runs"
+        return Unreachable(Reason.UNAVAILABLE, message)
+
+    async def _ask(self, address: str) -> tuple[str, _Role]:
+        health = health_pb2_grpc.HealthStub(self._channel(address))
+        request = health_pb2.HealthCheckRequest(service=LEADER_HEALTH)
+        try:
+            answer = await health.Check(request, timeout=_ASK_TIMEOUT_S)
+        except grpc.aio.AioRpcError as error:
+            return address, _ROLES_OF_CODES.get(error.code(), _Role.STANDBY)
+        return address, _Role.LEADER if answer.status == answer.SERVING else _Role.STANDBY
+
+    def _is_connected(self) -> bool:
+        return bool(self._leader) and self._channel(self._leader).get_state() is _READY
+
+    def _follow(self, leader: str) -> None:
+        if leader != self._leader:
+            for wait in self._waits:
+                if not wait.expired():
+                    wait.reschedule(0)
+        self._leader, self._in_doubt = leader, False
+
+    def _channel(self, address: str, bulk: bool = False) -> grpc.aio.Channel:
+        if (address, bulk) not in self._channels:
+            self._channels[address, bulk] = open_channel(address, NODE_CHANNEL_OPTIONS)
+        return self._channels[address, bulk]
+
+    def _no_leader(self) -> AlderError:
+        return Unreachable(
+            Reason.UNAVAILABLE,
+            f"no controller at {', '.join(self._names)} leads; check that they run, and can reach "
+            "the store of their catalog",
+            **{_STANDBY: "all"},
+        )
+
+
+async def _addresses(name: str) -> set[str]:
+    """The addresses of a name that has several; else the name, which gRPC then looks up."""
+    if not is_address(name):
+        return {name}
+    host, _, port = name.rpartition(":")
+    try:
+        async with asyncio.timeout(_ASK_TIMEOUT_S):
+            found = await asyncio.get_running_loop().getaddrinfo(
+                host.strip("[]"), None, type=socket.SOCK_STREAM
+            )
+    except (OSError, UnicodeError):
+        return {name}
+    hosts = {f"[{to[0]}]" if family == socket.AF_INET6 else to[0] for family, *_, to in found}
+    return {f"{one}:{port}" for one in hosts} if len(hosts) > 1 else {name}
+
+
+def _not_shared(address: str) -> AlderError:
+    return AlderError(
+        Reason.INVALID_ARGUMENT,
+        f"several controllers are named, but the one at {address} has a catalog of its own; name "
+        "only one, or give all the same catalog and a log on Kafka",
+    )

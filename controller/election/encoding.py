@@ -1,0 +1,67 @@
+"""The bytes in the shared store: a checksum, the version of the format, a compressed message."""
+
+from typing import Final, TypeVar
+
+import xxhash
+import zstandard
+from google.protobuf.message import Message
+
+from alder.catalog.model import Snapshot
+from alder.catalog.snapshot_messages import SnapshotEncoder
+from alder.cluster.jobs import Job
+from alder.errors import AlderError, Reason
+from alder.v1.election_pb2 import StoredCatalog
+from controller.changes import CatalogState
+
+SHARED_FORMAT: Final = 1
+_CHECKSUM_BYTES: Final = 8
+_Message = TypeVar("_Message", bound=Message)
+
+
+def encode(message: Message) -> bytes:
+    """The bytes to store."""
+    body = bytes([SHARED_FORMAT]) + zstandard.compress(message.SerializeToString(), 1)
+    return xxhash.xxh3_64_digest(body) + body
+
+
+def decode(kind: type[_Message], data: bytes, url: str) -> _Message:
+    """The message that was read at ``url``. Raises AlderError(CORRUPT, UNSUPPORTED)."""
+    checksum, body = data[:_CHECKSUM_BYTES], data[_CHECKSUM_BYTES:]
+    if not body or checksum != xxhash.xxh3_64_digest(body):
+        raise damaged(url, "its checksum does not match")
+    if body[0] != SHARED_FORMAT:
+        raise AlderError(
+            Reason.UNSUPPORTED,
+            f"the catalog {url} is stored in format {body[0]}, this program knows format "
+            f"{SHARED_FORMAT}; run the version that wrote it",
+        )
+    return kind.FromString(zstandard.decompress(body[1:]))
+
+
+def damaged(url: str, why: str) -> AlderError:
+    """The error for a catalog that is not as it was written."""
+    return AlderError(
+        Reason.CORRUPT,
+        f"the catalog {url} is damaged ({why}); stop all controllers, and see 'Put a catalog "
+        "back' in the manual",
+    )
+
+
+def encode_state(state: CatalogState, snapshots: SnapshotEncoder) -> bytes:
+    """The bytes of a whole catalog."""
+    return encode(
+        StoredCatalog(
+            snapshot=snapshots.encode(state.snapshot),
+            next_collection_id=state.next_collection_id,
+            jobs=[job.to_proto() for job in state.jobs.values()],
+            auto_balance=state.auto_balance,
+        )
+    )
+
+
+def decode_state(data: bytes, url: str) -> CatalogState:
+    """A whole catalog. Raises as :func:`decode`."""
+    stored = decode(StoredCatalog, data, url)
+    jobs = {job.job_id: Job.from_proto(job) for job in stored.jobs}
+    snapshot = Snapshot.from_proto(stored.snapshot)
+    return CatalogState(snapshot, stored.next_collection_id, jobs, stored.auto_balance)

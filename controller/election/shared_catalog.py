@@ -1,0 +1,144 @@
+"""The catalog in the shared store.
+
+A commit writes the whole catalog under new keys, and takes effect when the leader's record names
+them. Keys sort in the order of their commits, so those before the newest can always be deleted,
+even by a leader that does not know yet that it has been replaced.
+"""
+
+import asyncio
+import itertools
+import logging
+import re
+import secrets
+from collections.abc import Sequence
+from contextlib import closing
+from functools import partial
+from pathlib import Path
+from typing import Final
+
+from alder.catalog.model import Snapshot
+from alder.catalog.snapshot_messages import SnapshotEncoder
+from alder.errors import AlderError, Reason
+from alder.v1.election_pb2 import LeaderRecord
+from controller.changes import CatalogState, Change
+from controller.election.encoding import damaged, decode_state, encode, encode_state
+from controller.election.shared_store import VALUE_BYTES_MAX, SharedStore, retried
+from controller.election.term import LEADER_KEY, Term
+from controller.store import FIRST_REVISION, CatalogStore
+
+logger = logging.getLogger(__name__)
+PARTS: Final = "catalog"
+_PART: Final = re.compile(PARTS + r"/\d{12}-\d{12}-\d{4}")
+"""Term, commit and part. Other keys are not ours to delete."""
+_SWEEP_PAUSE_S: Final = 1.0
+
+
+class SharedCatalog:
+    """Implements :class:`controller.catalog.Store` for one term, with one commit at a time."""
+
+    def __init__(self, term: Term) -> None:
+        self._term = term
+        self._store = term.store
+        self._state = CatalogState(Snapshot(FIRST_REVISION))
+        self._snapshots = SnapshotEncoder()
+        self._commits = itertools.count()
+        self._committed = asyncio.Event()
+        self._sweeping: asyncio.Task[None] | None = None
+
+    async def load(self) -> CatalogState:
+        """The newest state. Raises AlderError(UNAVAILABLE, CORRUPT, UNSUPPORTED)."""
+        parts = []
+        for key in self._term.record.parts:
+            found = await retried(partial(self._store.get, key))
+            if found is None:
+                await self._term.renew()  # Raises if a successor may have deleted it.
+                raise damaged(self._store.url, f"{key} is missing")
+            parts.append(found.value)
+        if parts:
+            self._state = await asyncio.to_thread(decode_state, b"".join(parts), self._store.url)
+        return self._state
+
+    async def commit(self, expected: CatalogState, changes: Sequence[Change]) -> CatalogState:
+        """Returns the new state once it is stored. Raises AlderError(UNAVAILABLE)."""
+        self._term.check_holds()
+        following = expected.applied(changes)
+        data = await asyncio.to_thread(encode_state, following, self._snapshots)
+        name = f"{self._term.record.term:012}-{next(self._commits):012}"
+        await self._term.publish(await _put_parts(self._store, name, data))
+        self._state = following
+        self._committed.set()
+        self._sweeping = self._sweeping or asyncio.create_task(self._sweep_forever())
+        return following
+
+    async def checkpoint(self, target: Path) -> CatalogState:
+        """Writes the file that a single controller would have; returns what it has."""
+        state = self._state
+        await asyncio.to_thread(_write_file, target, state)
+        return state
+
+    async def close(self) -> None:
+        """Leaves what is still to be deleted to the next leader."""
+        if self._sweeping is not None:
+            self._sweeping.cancel()
+            await asyncio.wait([self._sweeping])
+
+    async def _sweep_forever(self) -> None:
+        while await self._committed.wait():
+            self._committed.clear()
+            try:
+                for key in await self._store.keys(PARTS):
+                    if _PART.fullmatch(key) and key < self._term.record.parts[0]:
+                        await self._store.delete(key)
+            except AlderError as error:
+                logger.warning("earlier versions of the catalog were not deleted: %s", error)
+            await asyncio.sleep(_SWEEP_PAUSE_S)
+
+
+async def import_file(path: Path, store: SharedStore) -> None:
+    """Makes the catalog in a file the first of an empty store, and renames the file.
+
+    Raises AlderError: CONFLICT if the store has a catalog, and why either can't be used.
+    """
+    read_record = partial(retried, partial(store.get, LEADER_KEY))
+    value = b""
+    if await read_record() is None:
+        data = encode_state(await asyncio.to_thread(_read_file, path), SnapshotEncoder())
+        parts = await _put_parts(store, f"{0:012}-{secrets.randbelow(10**12):012}", data)
+        value = encode(LeaderRecord(sequence=1, parts=parts))
+        await retried(partial(store.swap, LEADER_KEY, None, value))
+    found = await read_record()
+    if found is None or found.value != value:
+        raise AlderError(
+            Reason.CONFLICT,
+            f"there is a catalog in {path}, and one in {store.url}; to go on with the second, move "
+            "the file away; to go on with the file, stop all controllers, give them a catalog "
+            "with an unused prefix, and start this one first",
+        )
+    kept = await asyncio.to_thread(path.replace, f"{path}.imported")
+    logger.info("the catalog is in %s from now on; %s is not used any more", store.url, kept)
+
+
+async def _put_parts(store: SharedStore, name: str, data: bytes) -> list[str]:
+    keys = []
+    for number, begin in enumerate(range(0, len(data), VALUE_BYTES_MAX)):
+        keys.append(f"{PARTS}/{name}-{number:04}")
+        await retried(partial(_create, store, keys[-1], data[begin : begin + VALUE_BYTES_MAX]))
+    return keys
+
+
+async def _create(store: SharedStore, key: str, value: bytes) -> None:
+    if await store.swap(key, None, value) is None:
+        found = await store.get(key)
+        if found is None or found.value != value:
+            raise AlderError(Reason.UNAVAILABLE, f"{store.url} refused to store {key}; try again")
+
+
+def _read_file(path: Path) -> CatalogState:
+    with closing(CatalogStore(path)) as file:
+        return file.load()
+
+
+def _write_file(path: Path, state: CatalogState) -> None:
+    with closing(CatalogStore(path)) as file:
+        file.fill(state)
+    Path(f"{path}-journal").unlink(missing_ok=True)

@@ -1,0 +1,83 @@
+"""What controllers need of the store that they share, and the check that a store provides it."""
+
+import asyncio
+import secrets
+from collections.abc import Awaitable, Callable
+from dataclasses import dataclass
+from typing import Final, Protocol, TypeVar
+
+from alder.errors import AlderError, Reason
+
+VALUE_BYTES_MAX: Final = 512 << 10
+"""Well below the 1.5 MiB that etcd takes in one request."""
+RETRY_S: Final = 0.1
+_RETRIES: Final = 5
+_RACERS: Final = 4
+_Result = TypeVar("_Result")
+
+
+@dataclass(frozen=True, slots=True)
+class Versioned:
+    """A value, and what tells it from other values that its key has had."""
+
+    value: bytes
+    version: str
+
+
+class SharedStore(Protocol):
+    """Values by key. Each call ends within a time limit, or raises AlderError(UNAVAILABLE).
+
+    A write that raised may have taken effect, or may still do so later.
+    """
+
+    url: str
+
+    async def get(self, key: str) -> Versioned | None:
+        """The newest value; None if there is none."""
+        ...
+
+    async def swap(self, key: str, version: str | None, value: bytes) -> str | None:
+        """Replaces that version (None: no value). Returns the new one, or None if refused."""
+        ...
+
+    async def keys(self, folder: str) -> list[str]:
+        """The keys that begin with ``folder/``."""
+        ...
+
+    async def delete(self, key: str) -> None:
+        """Removes a value if it is there."""
+        ...
+
+    async def close(self) -> None:
+        """Closes the connections."""
+        ...
+
+
+async def check_conditions(store: SharedStore) -> None:
+    """Raises AlderError(UNSUPPORTED) for a store that takes writes whose condition is not met."""
+    key = f"probes/{secrets.token_hex(8)}"
+    first = await store.swap(key, None, b"first")
+    racers = [store.swap(key, first, b"racer %d" % number) for number in range(_RACERS)]
+    winners = sum(version is not None for version in await asyncio.gather(*racers))
+    # S3 may refuse all writes that overlap, and then has to take the next one.
+    winners += await store.swap(key, first, b"late") is not None
+    created_twice = await store.swap(key, None, b"second") is not None
+    await store.delete(key)
+    if first is None or winners != 1 or created_twice:
+        raise AlderError(
+            Reason.UNSUPPORTED,
+            f"{store.url} does not obey conditional writes (If-Match, If-None-Match), so two "
+            "controllers could lead at once; keep the catalog in a store that does, or in etcd",
+        )
+
+
+async def retried(call: Callable[[], Awaitable[_Result]]) -> _Result:
+    """Calls again a few times while the store is unavailable."""
+    for _ in range(_RETRIES):
+        try:
+            return await call()
+        except AlderError as error:
+            if error.reason is not Reason.UNAVAILABLE:
+                raise
+        await asyncio.sleep(RETRY_S)
+    return await call()

@@ -1,0 +1,128 @@
+"""One controller's time as the leader: it lasts while that controller keeps rewriting the record.
+
+The leader counts its lease from before it sends a write, the others from after they have read it.
+So the lease ends first for the leader, without any clock being compared with another.
+"""
+
+import asyncio
+import secrets
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+from copy import copy
+from typing import Final
+
+from alder.errors import AlderError, Reason
+from alder.v1.election_pb2 import LeaderRecord
+from controller.election.encoding import encode
+from controller.election.shared_store import RETRY_S, SharedStore
+
+LEADER_KEY: Final = "leader"
+RENEWALS_PER_LEASE: Final = 3
+_LEASE_SHARE_USED: Final = 0.9
+"""Leaves room for clocks that run at different speeds."""
+
+
+def succeeding(before: LeaderRecord, holder: str, lease_s: float) -> LeaderRecord:
+    """The record with which the next term begins. It names the same catalog."""
+    return LeaderRecord(
+        holder=holder,
+        term=before.term + 1,
+        token=secrets.token_hex(8),
+        sequence=before.sequence,
+        lease_ms=round(lease_s * 1_000),
+        parts=before.parts,
+    )
+
+
+class Term:
+    """Begins with the first :meth:`renew`. Any write that fails ends it."""
+
+    def __init__(
+        self,
+        store: SharedStore,
+        record: LeaderRecord,
+        version: str | None,
+        monotonic_s: Callable[[], float],
+    ) -> None:
+        """``record`` is to replace that ``version`` in the store."""
+        self.store = store
+        self.record = record
+        self._version = version
+        self._monotonic_s = monotonic_s
+        self._lease_s = record.lease_ms / 1_000
+        self._renewed_s = monotonic_s()
+        self.why_ended = ""
+        self._writing = asyncio.Lock()
+
+    def holds(self) -> bool:
+        """True while no other controller can have taken over."""
+        return not self.why_ended and self._age_s() < _LEASE_SHARE_USED * self._lease_s
+
+    def check_holds(self) -> None:
+        """Raises AlderError(UNAVAILABLE) unless the term :meth:`holds`."""
+        if not self.holds():
+            message = f"controller {self.record.holder} does not lead any more; try again"
+            raise AlderError(Reason.UNAVAILABLE, message)
+
+    async def renew(self) -> None:
+        """Lets the lease begin again. Raises AlderError(UNAVAILABLE) if the term has ended."""
+        async with self._writing:
+            await self._write(copy(self.record))
+
+    async def keep(self) -> None:
+        """Renews the lease until that fails."""
+        with suppress(AlderError):
+            while True:
+                await asyncio.sleep(self._lease_s / RENEWALS_PER_LEASE - self._age_s())
+                await self.renew()
+
+    async def publish(self, parts: Sequence[str]) -> None:
+        """Makes the catalog under these keys the newest. Raises as :meth:`renew`."""
+        async with self._writing:
+            record = copy(self.record)
+            record.parts[:] = parts
+            await self._write(record)
+
+    async def resign(self) -> None:
+        """Ends the term, and tries to spare the others the wait for the end of the lease."""
+        async with self._writing:
+            if self.holds():
+                self.why_ended = "it has resigned"
+                record = copy(self.record)
+                record.lease_ms = 0
+                with suppress(AlderError):
+                    await self.store.swap(LEADER_KEY, self._version, encode(record))
+
+    def _age_s(self) -> float:
+        return self._monotonic_s() - self._renewed_s
+
+    async def _write(self, record: LeaderRecord) -> None:
+        record.sequence += 1
+        value, sent_s = encode(record), self._monotonic_s()
+        why = "its lease ran out"
+        while self.holds():
+            try:
+                if (version := await self._swap(value)) is not None:
+                    self.record, self._version, self._renewed_s = record, version, sent_s
+                    return
+            except AlderError as error:
+                why = error.message
+            await asyncio.sleep(RETRY_S)
+        self.why_ended = self.why_ended or why
+        raise AlderError(
+            Reason.UNAVAILABLE,
+            f"controller {record.holder} does not lead any more ({self.why_ended}); the change "
+            "may have been made or not, so look before you try again",
+        )
+
+    async def _swap(self, value: bytes) -> str | None:
+        version = await self.store.swap(LEADER_KEY, self._version, value)
+        if version is not None:
+            return version
+        # What is in the way may be an earlier attempt of this write, whose answer was lost.
+        found = await self.store.get(LEADER_KEY)
+        if found is not None and found.value == value:
+            return found.version
+        if (found and found.version) != self._version:
+            self.why_ended = "another controller has taken over"
+        return None
