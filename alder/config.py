@@ -110,9 +110,13 @@ class NodeConfig:
         check_listen(self.listen)
 
 
-def load_node(path: Path) -> NodeConfig:
-    """Reads a node's file. Raises AlderError(INVALID_ARGUMENT) with the mistake and its place."""
-    return settings_from(NodeConfig, load_table(path), str(path))
+def load_node(path: Path | None, **options: object) -> NodeConfig:
+    """Reads a node's file, if it has one; ``options`` take precedence over it.
+
+    Raises AlderError(INVALID_ARGUMENT) with the mistake and its place.
+    """
+    table = load_table(path) if path else {}
+    return settings_from(NodeConfig, table | options, str(path or "options"))
 
 
 def load_table(path: Path) -> dict[str, object]:

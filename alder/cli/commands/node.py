@@ -1,11 +1,10 @@
-"""`alder controller|leaf|tailer|aggregator`: one node of a cluster, from a TOML file.
+"""`alder controller|leaf|tailer|aggregator`: one node of a cluster, from a file and options.
 
 A node imports its own tier only, since every import costs a process time and memory.
 """
 
 from collections.abc import Awaitable, Callable
 from contextlib import AsyncExitStack
-from dataclasses import replace
 from importlib import import_module
 from pathlib import Path
 
@@ -23,16 +22,23 @@ def _command(name: str, summary: str) -> click.Command:
     @click.command(name, help=f"{summary}\n\nPrints one line when it is ready; SIGTERM drains it.")
     @click.option(
         "--config",
-        required=True,
         type=click.Path(exists=True, dir_okay=False, path_type=Path),
-        help="TOML file: node_id, listen, advertise, controller, data, and a table settings.",
+        help="TOML file: node_id and the like, and a table settings. Options take precedence.",
     )
+    @click.option("--node-id", metavar="NAME", help="A name that no other node has.")
+    @click.option("--listen", metavar="HOST:PORT", help="Default: a free port on 127.0.0.1.")
+    @click.option("--advertise", metavar="HOST", help="How others reach it, if not as it listens.")
+    @click.option(
+        "--controller", metavar="HOST:PORT", help="The controller, or several with commas."
+    )
+    @click.option("--data", metavar="DIR", help="Directory for its data.")
+    @click.option("--zone", metavar="ZONE", help="Nodes of one zone may fail together.")
     @metrics_port_option
     @log_options
-    def command(config: Path, metrics_port: int | None, log_format: str, log_level: str) -> None:
-        node = load_node(config)
-        if metrics_port is not None:
-            node = replace(node, metrics_port=metrics_port)
+    def command(config: Path | None, log_format: str, log_level: str, **options: object) -> None:
+        if config is None and not options["node_id"]:
+            raise click.UsageError("give --config, or --node-id and what else the node needs")
+        node = load_node(config, **{key: value for key, value in options.items() if value})
         with server_process(log_format, log_level, node.node_id):
             check_ports(node.listen, node.metrics_port)
             start: Start = getattr(import_module(f"alder.cli.server.{name}"), f"{name}_node")
@@ -41,7 +47,7 @@ def _command(name: str, summary: str) -> click.Command:
     return command
 
 
-controller = _command("controller", "Run the controller of a cluster.")
+controller = _command("controller", "Run a controller of a cluster.")
 leaf = _command("leaf", "Run a leaf of a cluster.")
 tailer = _command("tailer", "Run a tailer of a cluster.")
 aggregator = _command("aggregator", "Run an aggregator of a cluster.")

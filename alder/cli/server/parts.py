@@ -12,7 +12,7 @@ from typing import Final
 from google.protobuf.descriptor import ServiceDescriptor
 
 from alder.catalog.model import Node
-from alder.cli.server.metrics import serve_metrics
+from alder.cli.server.metrics import Probes, serve_metrics
 from alder.cluster.lease import Lease
 from alder.cluster.membership import CatalogFollower
 from alder.config import NodeConfig
@@ -118,10 +118,11 @@ async def metrics(
     config: NodeConfig,
     *tailers: TailerClient,
     keepers: Sequence[Keeper] = (),
+    probes: Probes | None = None,
 ) -> None:
     """Serves metrics where the file or the command names a port."""
     await serve_metrics(
-        stack, config.listen.rpartition(":")[0], config.metrics_port, tailers, keepers
+        stack, config.listen.rpartition(":")[0], config.metrics_port, tailers, keepers, probes
     )
 
 
