@@ -24,7 +24,7 @@ from alder.errors import AlderError, Reason
 from alder.sql.transformation import ordinal_bits_of
 from alder.v1 import catalog_pb2, log_pb2
 from controller import definitions, rebuild, requests, sources
-from controller.catalog import Catalog, Decision
+from controller.catalog import Catalog, Decision, Store
 from controller.changes import CatalogState, Change, PutCollection, RemoveCollection
 from controller.creation import created
 from controller.jobs.service import Cluster
@@ -47,16 +47,16 @@ class Controller:
 
     def __init__(
         self,
-        path: Path,
+        store: Path | Store,
         log: LogClient,
         monotonic_s: Callable[[], float],
         settings: ControllerSettings | None = None,
     ) -> None:
-        """``path`` is the catalog's file; ``monotonic_s`` is the clock of the leases."""
+        """``store`` keeps the catalog; ``monotonic_s`` is the clock of the leases."""
         self._log = log
         self._settings = settings or ControllerSettings()
         self._liveness = Liveness(self._settings.lease_s, monotonic_s)
-        self._catalog = Catalog(path, self._settings.snapshot_bytes_max, self._liveness.holds)
+        self._catalog = Catalog(store, self._settings.snapshot_bytes_max, self._liveness.holds)
         self._defining = asyncio.Lock()
         self._reach: SourceReach | None = None
         self._guard: LogGuard | None = None

@@ -50,7 +50,10 @@ class S3SharedStore:
     async def keys(self, folder: str) -> list[str]:
         """As :meth:`SharedStore.keys`."""
         with self._errors():
-            return [found["path"] for found in await self._in_time(self._store.list(folder).collect_async())]
+            return [
+                found["path"]
+                for found in await self._in_time(self._store.list(folder).collect_async())
+            ]
 
     async def delete(self, key: str) -> None:
         """As :meth:`SharedStore.delete`."""

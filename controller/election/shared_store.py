@@ -62,13 +62,13 @@ async def check_conditions(store: SharedStore) -> None:
     # S3 may refuse all writes that overlap, and then has to take the next one.
     winners += await store.swap(key, first, b"late") is not None
     created_twice = await store.swap(key, None, b"second") is not None
-    await store.delete(key)
     if first is None or winners != 1 or created_twice:
         raise AlderError(
             Reason.UNSUPPORTED,
             f"{store.url} does not obey conditional writes (If-Match, If-None-Match), so two "
             "controllers could lead at once; keep the catalog in a store that does, or in etcd",
         )
+    await store.delete(key)
 
 
 async def retried(call: Callable[[], Awaitable[_Result]]) -> _Result:

@@ -2,8 +2,12 @@
 
 import asyncio
 import time
+from collections.abc import Mapping, Sequence
 from contextlib import AsyncExitStack
+from dataclasses import dataclass
 from pathlib import Path
+
+from google.protobuf.descriptor import ServiceDescriptor
 
 from alder.backup import manifest
 from alder.backup.checkpoints import CheckpointRouter, Checkpoints
@@ -11,6 +15,7 @@ from alder.catalog.model import LOG_SOURCE
 from alder.cli.server.parts import (
     CATALOG,
     CHECKPOINTS,
+    CLUSTER,
     LOG,
     data_of,
     follow,
@@ -23,6 +28,7 @@ from alder.cluster.membership import Directory
 from alder.cluster.source_reach import TailersReach
 from alder.config import NodeConfig, settings_from
 from alder.contract.checkpoints import CONTROLLER
+from alder.contract.health import Keeper
 from alder.errors import AlderError, Reason
 from alder.v1 import backup_pb2
 from controller.log import EmbeddedLog, LogSettings
@@ -31,29 +37,42 @@ from controller.service import Controller
 from controller.settings import ControllerSettings
 
 
+@dataclass(frozen=True, slots=True)
+class _Leading:
+    """What runs in a controller while it leads."""
+
+    services: Mapping[ServiceDescriptor, object]
+    keepers: Sequence[Keeper]
+
+
 async def controller_node(stack: AsyncExitStack, config: NodeConfig) -> str:
-    """Starts a controller with the embedded log."""
+    """Starts a controller."""
     own, log_table = without_table("log", config)
-    controller, log = await control_plane(
-        stack,
-        data_of(config),
-        settings_from(ControllerSettings, own, "settings"),
-        settings_from(LogSettings, log_table, "settings.log"),
-    )
+    settings = settings_from(ControllerSettings, own, "settings")
+    log_settings = settings_from(LogSettings, log_table, "settings.log")
+    controller, log = await control_plane(stack, data_of(config), settings, log_settings)
+    leading = await _lead(stack, data_of(config), controller, log)
+    await metrics(stack, config, keepers=leading.keepers)
+    address = await serve(stack, config.listen, leading.services)
+    stack.push_async_callback(controller.drain)
+    return f"alder controller {config.node_id} ready on {address}"
+
+
+async def _lead(
+    stack: AsyncExitStack, data: Path, controller: Controller, log: EmbeddedLog
+) -> _Leading:
     follower = await follow(stack, controller)
     directory = Directory(follower)
     stack.push_async_callback(directory.close)
-    controller.ask_about_sources(TailersReach(follower, directory))
+    reach = TailersReach(follower, directory)
+    controller.ask_about_sources(reach)
     await controller.guard_log(log, directory)
-    await metrics(stack, config, keepers=[log])
-    control = await control_checkpoints(stack, data_of(config), controller, log)
-    checkpoints = CheckpointRouter(
-        lambda node_id: control if node_id == CONTROLLER else directory.checkpoints(node_id)
-    )
-    services = {LOG: log, CATALOG: controller, CHECKPOINTS: checkpoints}
-    address = await serve(stack, config.listen, services)
-    stack.push_async_callback(controller.drain)
-    return f"alder controller {config.node_id} ready on {address}"
+    cluster = controller.cluster(directory, reach)
+    await start(stack, cluster.start, cluster.close)
+    directory.add_checkpoints(CONTROLLER, await control_checkpoints(stack, data, controller, log))
+    checkpoints = CheckpointRouter(directory.checkpoints)
+    services = {LOG: log, CATALOG: controller, CLUSTER: cluster, CHECKPOINTS: checkpoints}
+    return _Leading(services, [log, cluster])
 
 
 async def control_plane(
