@@ -14,6 +14,7 @@ from functools import partial
 from pathlib import Path
 
 from alder.backup.checkpoints import Checkpoints
+from alder.cluster.source_history import History, WholeHistory
 from alder.contract.fragment_answer import FragmentAnswer, Take
 from alder.contract.interfaces import MakeDocumentColumns
 from alder.contract.push import PushFields
@@ -33,9 +34,13 @@ from leaf.calls.responses import (
     describe_shard,
     fragment_responses,
 )
-from leaf.node.log_reach import History, WholeHistory
+from leaf.node.copying.build import BuildTools
+from leaf.node.copying.copier import Copier
+from leaf.node.copying.peers import Peers
+from leaf.node.copying.staging import Staging
 from leaf.node.maintenance import Maintenance
 from leaf.node.open_shards import Follower, ShardKey, Shards
+from leaf.node.patrol import Patrol
 from leaf.node.refill import Refills
 from leaf.node.repair import Repair
 from leaf.node.threads import uninterrupted
@@ -61,12 +66,13 @@ class Leaf:
         history: History | None = None,
         disk_free_bytes: Callable[[], int] | None = None,
         documents: MakeDocumentColumns | None = None,
+        peers: Peers | None = None,
     ) -> None:
         """``history`` tells whether a damaged shard can be built again (default: it always can).
 
         ``disk_free_bytes`` tells the room on the disk (default: asks the operating system).
         ``documents`` makes columns of patched documents; without it, collections of patches are
-        refused.
+        refused. ``peers`` finds the leaves from which replicas are copied.
         """
         settings = settings or LeafSettings()
         history = history or WholeHistory()
@@ -78,6 +84,7 @@ class Leaf:
         self._query_workers = Workers(settings.query_threads, "leaf-query")
         self._query_threads = self._query_workers.threads
         self._maintenance_threads = ThreadPoolExecutor(2, "leaf-maintenance")
+        self._copy_threads = ThreadPoolExecutor(4, "leaf-copy")
         self._tools = fragment_tools(settings)
         self._shards = Shards(
             node_id, directory, settings, self._maintenance_threads, history, documents
@@ -85,14 +92,45 @@ class Leaf:
         self._readiness = Readiness(node_id, self._shards, follower, settings)
         self._workers = WorkerProcesses(settings.seal_workers, directory, seal_executor)
         self._disk_free_bytes = disk_free_bytes or (lambda: shutil.disk_usage(directory).free)
+        self._create_copier(history, documents, peers)
         self._create_background_work(history)
         self._create_calls()
         self._tasks: list[asyncio.Task[None]] = []
 
+    def _create_copier(
+        self, history: History, documents: MakeDocumentColumns | None, peers: Peers | None
+    ) -> None:
+        def installed(key: ShardKey) -> None:
+            self._repair.forget(key)
+            self._refills.wake()
+            self._readiness.changed()
+
+        settings, threads = self._settings, self._copy_threads
+        self._staging = Staging(
+            self._directory, lambda: self._disk_free_bytes() - settings.disk_free_bytes_min, threads
+        )
+        tools = BuildTools(
+            self._node_id,
+            self._shards,
+            peers,
+            history,
+            self._staging,
+            self._workers,
+            threads,
+            settings,
+            documents,
+        )
+        self._copier = Copier(tools, self._tools, installed, self._readiness.changed)
+
     def _create_background_work(self, history: History) -> None:
         shards, threads, settings = self._shards, self._maintenance_threads, self._settings
         changed = self._readiness.changed
-        self._repair = Repair(shards, history, threads, settings.repair_retry_s, changed)
+        self._repair = Repair(
+            shards, self._copier, history, threads, settings.repair_retry_s, changed
+        )
+        self._patrol = Patrol(
+            shards, self._repair, self._copier, history, self._copy_threads, settings
+        )
         suspect = self._repair.suspect
         self._refills = Refills(shards, history, threads, settings.sync_interval_s)
         self._maintenance = Maintenance(
@@ -107,7 +145,13 @@ class Leaf:
         queries, tools, settings = self._query_threads, self._tools, self._settings
         activity = Activity()
         self._replicas = ReplicaCalls(
-            shards, readiness, activity, self._directory, self._disk_free_bytes, settings
+            shards,
+            readiness,
+            self._copier,
+            activity,
+            self._directory,
+            self._disk_free_bytes,
+            settings,
         )
         self._pushes = PushCalls(
             self._node_id,
@@ -132,6 +176,7 @@ class Leaf:
         """Opens the shards that the snapshot places here, and follows it from now on."""
         self._directory.mkdir(parents=True, exist_ok=True)
         self._workers.remove_leftovers()
+        await self._staging.remove_leftovers()
         await self.checkpoints.start()
         warm_up_run = self._query_threads.submit(warm_up, self._tools)
         await self._shards.follow(self._follower.snapshot)
@@ -142,6 +187,8 @@ class Leaf:
             asyncio.create_task(self._maintenance.run_forever(), name="leaf-maintenance"),
             asyncio.create_task(self._refills.run_forever(), name="leaf-refills"),
             asyncio.create_task(self._view_partials.run_forever(), name="leaf-view-partials"),
+            asyncio.create_task(self._patrol.scrub_forever(), name="leaf-scrub"),
+            asyncio.create_task(self._patrol.replace_forever(), name="leaf-replace"),
         ]
 
     async def _follow_forever(self) -> None:
@@ -153,6 +200,7 @@ class Leaf:
                 await self._follower.changed()
                 continue
             await self._shards.follow(snapshot)
+            self._copier.follow()
             followed = snapshot
             self._readiness.changed()
 
@@ -176,6 +224,7 @@ class Leaf:
         for task in self._tasks:
             task.cancel()
         await asyncio.gather(*self._tasks, return_exceptions=True)
+        await self._copier.close()
         await self._view_partials.drain()
         await self._maintenance.drain()
         await self._repair.drain()
@@ -184,6 +233,7 @@ class Leaf:
         self._workers.close()
         for pool in (self._apply_threads, self._query_threads, self._maintenance_threads):
             pool.shutdown()
+        self._copy_threads.shutdown()
         self._tools.engine.close()
 
     async def apply(
@@ -325,9 +375,11 @@ class Leaf:
                 or self._readiness.collection(request.collection, request.collection_id) is None
             ):
                 raise self._readiness.refusal(request.collection, keys)
-            for shard in shards.values():
+            for (_, number), shard in shards.items():
                 call = partial(shard.partial_store.keep, request.view, list(request.kept))
                 await uninterrupted(self._maintenance_threads, call)
+                if request.shards and number not in request.shards:
+                    continue
                 done, wanted = shard.partial_store.progress(request.view, shard.view.segments)
                 ready, total = ready + done, total + wanted
         self._view_partials.wake()

@@ -64,6 +64,12 @@ class LeafSettings:
     """Time between two attempts to open a shard, or to go on after a write that failed."""
     repair_retry_s: float = 300.0
     """Time before a shard that was searched for damage is searched again."""
+    scrub_every_s: float = 86_400.0
+    """Time in which each replica is read once, on average, to find damage; 0: never."""
+    copy_timeout_s: float = 20.0
+    """How long a leaf from which a replica is copied may be silent or fail."""
+    ready_lag_s: float = 30.0
+    """The leaf is not ready while a replica lacks what another had this long ago."""
     follow_wait_s: float = 2.0
     """How long a call waits for a collection that the catalog has announced elsewhere already."""
     catch_up_wait_s: float = 5.0

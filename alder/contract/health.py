@@ -30,6 +30,10 @@ class State(enum.StrEnum):
     """The log lacks records that shards have."""
     AHEAD_OF_CLOCK = "ahead_of_clock"
     """The log takes records, but gives them times that are still to come."""
+    UNDER_REPLICATED = "under_replicated"
+    """A shard has fewer live replicas than it should."""
+    DIVERGED = "diverged"
+    """Two replicas of a shard have different digests at the same positions."""
 
 
 class Keeper(Protocol):

@@ -567,16 +567,18 @@ class KeptFragment(_message.Message):
     def __init__(self, view: _Optional[str] = ..., version: _Optional[int] = ..., revision: _Optional[int] = ..., fragment: _Optional[_Union[Fragment, _Mapping]] = ...) -> None: ...
 
 class KeepPartialsRequest(_message.Message):
-    __slots__ = ("collection", "collection_id", "kept", "view")
+    __slots__ = ("collection", "collection_id", "kept", "view", "shards")
     COLLECTION_FIELD_NUMBER: _ClassVar[int]
     COLLECTION_ID_FIELD_NUMBER: _ClassVar[int]
     KEPT_FIELD_NUMBER: _ClassVar[int]
     VIEW_FIELD_NUMBER: _ClassVar[int]
+    SHARDS_FIELD_NUMBER: _ClassVar[int]
     collection: str
     collection_id: int
     kept: _containers.RepeatedCompositeFieldContainer[KeptFragment]
     view: str
-    def __init__(self, collection: _Optional[str] = ..., collection_id: _Optional[int] = ..., kept: _Optional[_Iterable[_Union[KeptFragment, _Mapping]]] = ..., view: _Optional[str] = ...) -> None: ...
+    shards: _containers.RepeatedScalarFieldContainer[int]
+    def __init__(self, collection: _Optional[str] = ..., collection_id: _Optional[int] = ..., kept: _Optional[_Iterable[_Union[KeptFragment, _Mapping]]] = ..., view: _Optional[str] = ..., shards: _Optional[_Iterable[int]] = ...) -> None: ...
 
 class KeepPartialsResponse(_message.Message):
     __slots__ = ("segments_ready", "segments_total")

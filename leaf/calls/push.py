@@ -73,10 +73,10 @@ class PushCalls:
         return min([epoch, *self._epochs_in_use[collection_id]])
 
     def _is_opening(self, key: ShardKey) -> bool:
-        """False also for a replica that takes long, since the other parts would wait with it."""
+        """False for one that is built, repaired or dropped: other parts would wait with it."""
         shards = self._shards
-        absent = shards.is_unbuilt(key) or key in shards.placement.dropped
-        return not (shards.get(key) or absent or shards.refusal([key]))
+        was_followed = shards.revision == shards.placement.snapshot.revision
+        return not (shards.get(key) or (was_followed and key in shards.placement.replicas))
 
     async def _apply(self, request: PushFields, keys: list[ShardKey]) -> leaf_pb2.ApplyResponse:
         collection = self._readiness.collection(request.collection, request.collection_id)

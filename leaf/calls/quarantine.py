@@ -76,13 +76,21 @@ class QuarantineCalls:
         if len(request.records) > limit:
             raise AlderError(Reason.LIMIT, f"one call drops {limit} records; name fewer at once")
         wanted = list(map(position_of, request.records))
-        keys = await self._readiness.wait_for_shards(request.collection_id, [])
+        # Those that do not serve yet as well, or the records would be back after a move.
+        numbers = [key[1] for key in self._shards.owned() if key[0] == request.collection_id]
+        keys = await self._readiness.wait_for_shards(request.collection_id, numbers)
         with self._shards.using(keys) as shards:
+            if len(shards) < len(keys):
+                raise self._shards.refusal(keys) or AlderError(
+                    Reason.UNAVAILABLE,
+                    "a shard of the collection is being copied; drop the records again once "
+                    "`alder jobs list` shows that it is done",
+                )
             check_complete(shards)
-            dropped: list[Position] = []
+            dropped: set[Position] = set()
             for shard in shards.values():
                 call = partial(shard.drop_quarantined, wanted)
-                dropped += await uninterrupted(self._threads, call)
+                dropped.update(await uninterrupted(self._threads, call))
         return quarantine_pb2.LeafDropResponse(
             records=[
                 quarantine_pb2.RecordPosition(source=source, partition=partition, offset=offset)

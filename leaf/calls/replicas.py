@@ -11,6 +11,7 @@ from alder.runtime.store.failures import store_failure
 from alder.v1.leaf_pb2 import ReplicaReport, ReplicasRequest, ReplicasResponse
 from leaf.calls.activity import Activity
 from leaf.calls.readiness import Readiness
+from leaf.node.copying.copier import Copier
 from leaf.node.open_shards import ShardKey, Shards
 from leaf.settings import LeafSettings
 from leaf.shard.shard import Shard
@@ -22,6 +23,7 @@ class ReplicaCalls:
 
     shards: Shards
     readiness: Readiness
+    copier: Copier
     activity: Activity
     directory: Path
     disk_free_bytes: Callable[[], int]
@@ -38,8 +40,9 @@ class ReplicaCalls:
                 Reason.UNAVAILABLE,
                 f"the leaf has not followed the catalog to revision {request.revision} yet",
             )
-        if building := list(filter(shards.is_unbuilt, self._keys(request))):
-            await wait_for(lambda: not all(map(shards.is_unbuilt, building)), request.wait_ms / 1e3)
+        progress = self.copier.progress
+        if request.wait_ms and (building := progress.keys() & self._keys(request)):
+            await wait_for(lambda: not building <= progress.keys(), request.wait_ms / 1_000)
         keys = self._keys(request)
         response = ReplicasResponse(replicas=map(self._report, keys))
         if request.with_fragments:
@@ -49,7 +52,7 @@ class ReplicaCalls:
         return response
 
     def _keys(self, request: ReplicasRequest) -> list[ShardKey]:
-        keys = (*self.shards.owned(), *self.shards.undeleted())
+        keys = {*self.shards.owned(), *self.shards.undeleted(), *self.copier.progress}
         return sorted(key for key in keys if request.collection_id in (0, key[0]))
 
     def _report(self, key: ShardKey) -> ReplicaReport:
@@ -62,6 +65,9 @@ class ReplicaCalls:
             report.incomplete = f"does not open: {refusal.message}"
         else:
             report.incomplete = "is being opened" if key in self.shards.owned() else "is dropped"
+        report.incomplete = self.copier.progress.get(key, report.incomplete)
+        if failure := self.copier.failures.get(key):
+            report.failure, report.incomplete = failure, f"can't be built: {failure}"
         return report
 
     def _measure(

@@ -23,13 +23,14 @@ from pathlib import Path
 from typing import Protocol, TypeVar
 
 from alder.catalog.model import Collection, Snapshot
+from alder.cluster.source_history import History, WholeHistory
 from alder.contract.health import State
 from alder.contract.interfaces import MakeDocumentColumns
 from alder.errors import AlderError, Reason
 from alder.runtime.store.failures import store_failure
-from leaf.node.log_reach import History, WholeHistory, beyond_repair
 from leaf.node.placement import Placement
 from leaf.node.placement import ShardKey as ShardKey
+from leaf.node.replica_directory import beyond_repair
 from leaf.node.replica_stores import ReplicaStores
 from leaf.segment.page_cache import CacheUsage
 from leaf.settings import LeafSettings
@@ -209,9 +210,13 @@ class Shards:
         """Makes a directory the replica of a shard, in the place of what is there."""
         async with self._changing:
             if entry := self._open.pop(key, None):
+                why = f"shard {key[1]} is being replaced by a copy; try again"
+                self._refusals[key] = AlderError(Reason.UNAVAILABLE, why, state=State.REFILLING)
                 await self._close(entry)
-            await self._add(key, partial(self._stores.install, copy))
-            self._unbuilt.discard(key)
+            owed = None if entry is None else entry.shard.completeness.owed
+            await self._add(key, partial(self._stores.install, copy, owed))
+            if key in self._open:
+                self._unbuilt.discard(key)
 
     async def close(self) -> None:
         """Closes every shard once it is unused."""

@@ -8,12 +8,12 @@ known once it has been read.
 
 import asyncio
 from concurrent.futures import Executor
+from contextlib import suppress
 
-from alder.catalog.model import Collection
-from alder.catalog.positions import PositionVector
+from alder.cluster.source_history import History, target_of
 from alder.errors import AlderError
-from leaf.node.log_reach import History, beyond_repair
 from leaf.node.open_shards import ShardKey, Shards
+from leaf.node.replica_directory import beyond_repair
 from leaf.node.threads import uninterrupted
 from leaf.shard.shard import Shard
 
@@ -28,17 +28,25 @@ class Refills:
         self._history = history
         self._threads = threads
         self._interval_s = interval_s
+        self._woken = asyncio.Event()
+
+    def wake(self) -> None:
+        """Begins the next round at once, because a replica was built."""
+        self._woken.set()
 
     async def run_forever(self) -> None:
         """Looks for the target of every shard that has none yet, until cancelled."""
         while True:
+            self._woken.clear()
             lost = {
                 key: shard
                 for key, shard in self._shards.all().items()
                 if shard.completeness.refill_since is not None
             }
             await asyncio.gather(*(self._update(key, shard) for key, shard in lost.items()))
-            await asyncio.sleep(self._interval_s)
+            with suppress(TimeoutError):
+                async with asyncio.timeout(self._interval_s):
+                    await self._woken.wait()
 
     async def _update(self, key: ShardKey, shard: Shard) -> None:
         complete, collection = shard.completeness, self._shards.collection(key)
@@ -63,14 +71,3 @@ class Refills:
                     await uninterrupted(self._threads, lambda: complete.rebuild_to(target))
         except AlderError as error:
             complete.refill_problem = f"how far they go is not known: {error.message}"
-
-
-def target_of(collection: Collection, ends: PositionVector) -> tuple[PositionVector, str]:
-    """The ends of all partitions that are read, and the name of one whose end is not known."""
-    read = [
-        (source.name, one.partition)
-        for source in collection.sources
-        for one in source.current_partitions
-    ]
-    unknown = next((f"{name}/{number}" for name, number in read if (name, number) not in ends), "")
-    return PositionVector({key: ends[key] for key in read}), unknown

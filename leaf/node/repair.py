@@ -1,8 +1,9 @@
 """Repairs replicas in which a query, a check or maintenance found damage.
 
 First all of the shard is read, because a wrong guess would throw a sound replica away. If it is
-damaged, it is emptied, and tailers fill it again, since they follow its positions. That is done
-only if the sources still have their beginning: rows that only the replica has must not be lost.
+damaged, a copy takes its place (:mod:`leaf.node.copying`). Without one it is emptied, and tailers
+fill it again, since they follow its positions. That is done only if the sources still have their
+beginning: rows that only the replica has must not be lost.
 """
 
 import asyncio
@@ -10,14 +11,18 @@ import logging
 import time
 from collections.abc import Callable, Mapping, Sequence
 from concurrent.futures import Executor
+from functools import partial
 from typing import Final
 
+from alder.cluster.source_history import History
 from alder.contract.health import State, problem_of
 from alder.errors import AlderError, Reason
 from alder.v1 import common_pb2
-from leaf.node.log_reach import History, beyond_repair
+from leaf.node.copying.copier import Copier
 from leaf.node.open_shards import ShardKey, Shards
+from leaf.node.replica_directory import beyond_repair
 from leaf.node.served import ServedShard
+from leaf.shard.shard import Shard
 
 logger = logging.getLogger(__name__)
 FAILED_RETRY_S: Final = 5.0
@@ -40,6 +45,7 @@ class Repair:
     def __init__(
         self,
         shards: Shards,
+        copier: Copier,
         history: History,
         threads: Executor,
         retry_s: float,
@@ -48,6 +54,7 @@ class Repair:
     ) -> None:
         """``retry_s`` after a shard was found sound or beyond repair, it may be read again."""
         self._shards = shards
+        self._copier = copier
         self._history = history
         self._threads = threads
         self._retry_s = retry_s
@@ -62,6 +69,10 @@ class Repair:
         if key not in self._tasks and self._clock() >= self._again_from_s.get(key, 0.0):
             self._tasks[key] = asyncio.create_task(self._repair(key), name=f"leaf-repair-{key}")
             self._tasks[key].add_done_callback(lambda task: self._ended(key, task))
+
+    def forget(self, key: ShardKey) -> None:
+        """Forgets what was found in a replica, because a new one takes its place."""
+        self._unrepairable.pop(key, None)
 
     def on_error(self, error: AlderError, keys: Sequence[ShardKey]) -> AlderError:
         """Takes the error of a call on these shards, and returns the one to raise.
@@ -82,7 +93,7 @@ class Repair:
         return [
             problem_of(collection.name, f"shard {key[1]} on {node_id}", error)
             for key, collection in self._shards.owned().items()
-            if self._shards.placement.serves(key) and (error := self._problem(key))
+            if self._shards.placement.serves(key) and (error := self.problem(key))
         ]
 
     async def drain(self) -> None:
@@ -90,7 +101,8 @@ class Repair:
         while self._tasks:
             await asyncio.wait(self._tasks.values())
 
-    def _problem(self, key: ShardKey) -> AlderError | None:
+    def problem(self, key: ShardKey) -> AlderError | None:
+        """What is known to be wrong with a replica."""
         shard = self._shards.get(key)
         if shard is None:
             return self._shards.refusal([key])
@@ -108,22 +120,36 @@ class Repair:
         self._changed()
 
     async def _repair(self, key: ShardKey) -> None:
-        damage = ""
-        with self._shards.using([key]) as shards:
-            for shard in shards.values():
-                damage = await asyncio.get_running_loop().run_in_executor(
-                    self._threads, shard.damage
-                )
+        run = partial(asyncio.get_running_loop().run_in_executor, self._threads)
+        with self._shards.using([key]) as held:
+            if (shard := held.get(key)) is None:
+                return
+            damage = anywhere = await run(shard.damage)
+            if not damage and self._copier.has_sources(key):
+                anywhere = await run(lambda: next(shard.scrub().damages_everywhere(), ""))
+        if anywhere and not await self._replace(key, shard, anywhere) and damage:
+            await self._empty(key, shard, damage)
+
+    async def _replace(self, key: ShardKey, shard: Shard, damage: str) -> bool:
+        if not self._copier.has_sources(key):
+            return False
+        logger.error("shard %s is damaged, and a copy is looked for: %s", key, damage)
+        shard.completeness.being_replaced = True
+        self._changed()
+        try:
+            return await self._copier.replace(key)
+        finally:
+            shard.completeness.being_replaced = False
+
+    async def _empty(self, key: ShardKey, shard: Shard, damage: str) -> None:
         collection = self._shards.collection(key)
-        if not damage or collection is None:
+        if collection is None:
             return
-        missing = await self._history.missing(collection)
-        if missing:
-            self._unrepairable[key] = (
-                f"the replica can't be built again, {beyond_repair(shard.path, missing)}"
-            )
-            logger.error("shard %s is damaged (%s): %s", key, damage, self._unrepairable[key])
+        if missing := await self._history.missing(collection):
+            why = f"the replica can't be built again, {beyond_repair(shard.path, missing)}"
+            self._unrepairable[key] = why
+            logger.error("shard %s is damaged (%s): %s", key, damage, why)
             return
-        self._unrepairable.pop(key, None)
+        self.forget(key)
         logger.error("shard %s is damaged and is built again from the log: %s", key, damage)
         await self._shards.rebuild(key)

@@ -127,3 +127,11 @@ def install_successor(path: Path) -> None:
     successor = path.with_name(path.name + _SUCCESSOR)
     if successor.exists() and not path.exists():
         successor.rename(path)
+
+
+def beyond_repair(replica: Path, missing: str) -> str:
+    """Why a replica can't be built again, and what to do, as the end of a sentence."""
+    return (
+        f"because {missing}; put a sound copy of the replica in the place of {replica}, or drop "
+        "the collection: see 'Lost leaf' in the manual"
+    )

@@ -6,6 +6,7 @@ generation in which the replica may have answered.
 
 import logging
 import shutil
+from contextlib import suppress
 from functools import partial
 from pathlib import Path
 
@@ -72,15 +73,24 @@ class ReplicaStores:
         replica_directory.delete(path)
         return self.open(path, collection, last)
 
-    def install(self, copy: Path, path: Path, collection: Collection, last: int) -> Shard:
-        """Puts a finished copy in the place of a replica, which need not exist."""
+    def install(
+        self, copy: Path, owed: PositionVector | None, path: Path, collection: Collection, last: int
+    ) -> Shard:
+        """Puts a finished copy in the place of a replica, which need not exist.
+
+        ``owed``: the copy answers once it has come so far, without asking where its sources end.
+        """
         make_directory(path.parent)
         copy.rename(replica_directory.new_successor(path))
         if path.exists():
             replica_directory.delete(path)
         replica_directory.install_successor(path)
         sync(path.parent)
-        return self.open(path, collection, last)
+        shard = self.open(path, collection, last)
+        if owed is not None:
+            with suppress(AlderError):  # It waits for the ends of its sources then.
+                shard.completeness.rebuild_to(owed)
+        return shard
 
     def drop(self, path: Path, collection: Collection) -> None:
         """Deletes all that is there of a replica, unless another catalog placed it here (I10)."""

@@ -15,10 +15,11 @@ import asyncio
 import logging
 import multiprocessing
 import os
+import signal
 import threading
 from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import BrokenExecutor, Executor, ProcessPoolExecutor
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from functools import partial
 from pathlib import Path
 from tempfile import NamedTemporaryFile
@@ -30,6 +31,7 @@ from alder.catalog.index_settings import IndexSetting
 from alder.errors import AlderError, Reason
 from alder.runtime.child_process import end_with_parent
 from alder.runtime.import_blocker import leave_out_pandas
+from alder.runtime.lanes import stopped
 from alder.runtime.logs.setup import log_like_parent
 from alder.runtime.memory_allocator import share_memory
 from leaf.segment.builder import SealedSegment, seal
@@ -39,6 +41,8 @@ logger = logging.getLogger(__name__)
 P = ParamSpec("P")
 T = TypeVar("T")
 LOWEST_PRIORITY: Final = 19
+LOW_PRIORITY: Final = 10
+"""For splits and merges of shards: somebody waits, and the lowest would starve on a busy leaf."""
 _ROWS_PREFIX: Final = "sealing-"
 
 
@@ -98,6 +102,33 @@ class WorkerProcesses:
         context = multiprocessing.get_context("spawn")
         with ProcessPoolExecutor(1, context, _begin_merge_worker) as executor:
             yield _ProcessCompute(executor, self._stopping, wanted)
+
+    async def run_aside(self, call: Callable[[], T], threads: Executor) -> T:
+        """Runs long work in a process of its own, which is killed if the caller is cancelled.
+
+        Raises what the call raises, and AlderError(UNAVAILABLE) if the process died.
+        """
+        if self._given_executor is not None:
+            job = threads.submit(call)
+            try:
+                return await asyncio.wrap_future(job)
+            finally:
+                await stopped(job, _do_nothing)
+        loop = asyncio.get_running_loop()
+        pool = ProcessPoolExecutor(1, multiprocessing.get_context("spawn"), _begin_worker)
+        try:
+            process_id = await loop.run_in_executor(pool, os.getpid)
+            try:
+                return await loop.run_in_executor(pool, _at_low_priority, call)
+            except asyncio.CancelledError:
+                with suppress(ProcessLookupError):
+                    os.kill(process_id, signal.SIGKILL)
+                await asyncio.to_thread(pool.shutdown)
+                raise
+        except BrokenExecutor as error:
+            raise AlderError(Reason.UNAVAILABLE, "the worker process died") from error
+        finally:
+            pool.shutdown(wait=False)
 
     def stop(self) -> None:
         """Breaks off merges that run."""
@@ -194,6 +225,11 @@ def _read(path: Path) -> pa.Table:
 def _first_row_id(table: pa.Table) -> int:
     row_id: int = table.column("_birth")[0].as_py()
     return row_id
+
+
+def _at_low_priority(call: Callable[[], T]) -> T:
+    os.nice(LOW_PRIORITY)
+    return call()
 
 
 def _begin_merge_worker() -> None:

@@ -29,6 +29,8 @@ class Completeness:
         """Where the replica began when it had lost rows, until it is known where it has to come."""
         self.refill_problem = ""
         """What keeps that from being known."""
+        self.being_replaced = False
+        """True while it is known to be damaged, and a copy is on its way."""
         self.opening = secrets.randbits(62)
         """Another number for each opening: positions go back between two only."""
 
@@ -40,6 +42,8 @@ class Completeness:
     @property
     def missing(self) -> str:
         """Why the replica does not answer, as a part of a sentence; empty if it does."""
+        if self.being_replaced:
+            return "is damaged, and is being replaced by a copy"
         # Before the target, which another thread sets first and then clears this.
         since = self.refill_since
         here = self._replica.view.positions
@@ -57,6 +61,12 @@ class Completeness:
             f"{what}; it is at offset {here[key]} of {offset} in {key[0]}/{key[1]}; try again "
             "later, and see alder status if it does not move"
         )
+
+    @property
+    def owed(self) -> PositionVector | None:
+        """How far a successor has to come before it answers; None if that is not known."""
+        known = self.refill_since is None
+        return self._replica.view.positions.merged(self._rebuild_to) if known else None
 
     def open_in(self, generation: int, last: int) -> bool:
         """Notes in which generation the replica is open; False if it has lost rows.

@@ -4,7 +4,7 @@ Queries check only what they read. A scrub finds damage in the rest, while there
 replica or the log to build the shard again from.
 """
 
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from itertools import chain
 from typing import Final
 
@@ -23,6 +23,7 @@ from leaf.format.segment_meta import (
     suffix,
 )
 from leaf.indexes.registry import KINDS
+from leaf.segment.reader import Segment
 from leaf.snapshot.memtable import TailBlock
 
 _OF_COLUMNS: Final = frozenset({PAGE, TERMS})
@@ -33,9 +34,18 @@ class Scrub:
     """One reading of the segments and keys of the shard ``name``; counts what it reads."""
 
     def __init__(
-        self, store: Store, manifest: Manifest, name: str, check: Callable[[], None]
+        self,
+        store: Store,
+        manifest: Manifest,
+        name: str,
+        check: Callable[[], None],
+        segments: Sequence[Segment] = (),
     ) -> None:
-        """``check`` is called between blocks, and raises to end the reading."""
+        """``check`` is called between blocks, and raises to end the reading.
+
+        ``segments`` are held, or a merge could delete their blocks, which would look like damage.
+        """
+        self._segments = segments
         self.blocks = 0
         self.size_bytes = 0
         self._store = store
@@ -56,8 +66,8 @@ class Scrub:
     def damages_everywhere(self) -> Iterator[str]:
         """Whatever is damaged, also in the live tail, in quarantine and in small records.
 
-        Of a live tail there is a sound copy in memory, so its damage is no reason to build a shard
-        again.
+        Of a live tail there is a sound copy in memory, so its damage is no reason to empty a
+        shard.
         """
         yield from self.damages()
         for family in (keyspace.META, keyspace.QUARANTINE):

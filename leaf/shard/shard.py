@@ -212,8 +212,8 @@ class Shard:
     def scrub(self, check: Callable[[], None] = lambda: None) -> Scrub:
         """A reading of all that is stored; ``check`` is called between blocks, and may end it."""
         with self._replica.lock:
-            manifest = self._replica.manifest
-        return Scrub(self._replica.store, manifest, self._name, check)
+            manifest, segments = self._replica.manifest, self.view.segments
+        return Scrub(self._replica.store, manifest, self._name, check, segments)
 
     @property
     def seal_due(self) -> bool:

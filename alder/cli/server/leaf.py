@@ -16,10 +16,10 @@ from alder.cli.server.parts import (
     without_table,
 )
 from alder.cluster.membership import Directory
+from alder.cluster.source_history import SourceHistory
 from alder.cluster.source_reach import TailersReach
 from alder.config import NodeConfig, settings_from
 from alder.v1 import catalog_pb2
-from leaf.node.log_reach import SourceHistory
 from leaf.service import Leaf
 from leaf.settings import LeafSettings
 from tailer.decode import DecodeLimits
@@ -42,6 +42,7 @@ async def leaf_node(stack: AsyncExitStack, config: NodeConfig) -> str:
         settings,
         history=SourceHistory(log, TailersReach(follower, directory)),
         documents=merged_documents(limits),
+        peers=directory,
     )
     await start(stack, leaf.start, leaf.close)
     await metrics(stack, config, keepers=[leaf])

@@ -29,6 +29,7 @@ from alder.cli.server.parts import (
 )
 from alder.cluster.lease import Lease
 from alder.cluster.membership import CatalogFollower, Directory
+from alder.cluster.source_history import SourceHistory
 from alder.cluster.source_reach import TailersReach
 from alder.contract.checkpoints import CONTROLLER
 from alder.contract.interfaces import CatalogClient
@@ -38,7 +39,6 @@ from controller.log import EmbeddedLog, InProcessLogReader, LogSettings
 from controller.service import Controller
 from controller.settings import ControllerSettings
 from leaf.following.linked_segments import LINKS
-from leaf.node.log_reach import SourceHistory
 from leaf.service import Leaf
 from leaf.settings import LeafSettings
 from tailer.rows.patched_documents import merged_documents

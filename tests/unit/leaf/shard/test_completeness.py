@@ -14,13 +14,12 @@ from waiting import WAIT_S_MAX, until
 from alder.catalog.model import Collection, Node
 from alder.catalog.positions import PositionVector
 from alder.catalog.sources import Source, SourcePartition
+from alder.cluster.source_history import SourceHistory, target_of
 from alder.errors import AlderError, Reason
 from alder.runtime.store.rocksdb import Store
 from alder.v1 import catalog_pb2, leaf_pb2, log_pb2
 from leaf.format import keyspace
 from leaf.node import replica_directory, replica_stores
-from leaf.node.log_reach import SourceHistory
-from leaf.node.refill import target_of
 from leaf.service import Leaf
 from leaf.settings import LeafSettings
 from leaf.shard.completeness import Completeness

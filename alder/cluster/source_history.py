@@ -4,7 +4,6 @@ A damaged replica is emptied and read again from its sources. That is only allow
 have all of its rows.
 """
 
-from pathlib import Path
 from typing import Final, Protocol
 
 from alder.catalog.model import LOG_SOURCE, Collection
@@ -83,9 +82,12 @@ class SourceHistory:
         return PositionVector({**ends.offsets, **of_log})
 
 
-def beyond_repair(replica: Path, missing: str) -> str:
-    """Why a replica can't be built again, and what to do, as the end of a sentence."""
-    return (
-        f"because {missing}; put a sound copy of the replica in the place of {replica}, or drop "
-        "the collection: see 'Lost leaf' in the manual"
-    )
+def target_of(collection: Collection, ends: PositionVector) -> tuple[PositionVector, str]:
+    """The ends of all partitions that are read, and the name of one whose end is not known."""
+    read = [
+        (source.name, one.partition)
+        for source in collection.sources
+        for one in source.current_partitions
+    ]
+    unknown = next((f"{name}/{number}" for name, number in read if (name, number) not in ends), "")
+    return PositionVector({key: ends[key] for key in read}), unknown

@@ -1,0 +1,195 @@
+"""Builds one replica in the staging folder, from the best source that there is.
+
+These are, in this order: a peer, the newest stored checkpoint, and nothing, to be filled from the
+log. A shard that no leaf has yet is made of the serving shards that have its slots.
+"""
+
+import asyncio
+import logging
+import random
+from collections.abc import Awaitable, Callable, Sequence
+from concurrent.futures import Executor
+from contextlib import AsyncExitStack
+from dataclasses import dataclass, field
+from functools import partial
+from pathlib import Path
+from typing import Final
+
+from alder.catalog.model import Collection
+from alder.catalog.positions import PositionVector
+from alder.cluster.source_history import History
+from alder.contract.interfaces import MakeDocumentColumns
+from alder.errors import AlderError, Reason
+from alder.v1 import leaf_pb2
+from leaf.engine.duckdb_pool import Cancellation
+from leaf.node.copying.peers import PeerReplica, Peers
+from leaf.node.copying.staging import Impossible, Staging, adopt
+from leaf.node.open_shards import ShardKey, Shards
+from leaf.node.threads import interruptible, uninterrupted
+from leaf.node.worker_processes import WorkerProcesses
+from leaf.reshard.build import build_shard
+from leaf.settings import LeafSettings
+
+logger = logging.getLogger(__name__)
+STORE: Final = "the store of checkpoints"
+
+
+@dataclass(frozen=True, slots=True)
+class BuildTools:
+    """What all builds of a leaf share."""
+
+    node_id: str
+    shards: Shards
+    peers: Peers | None
+    history: History
+    staging: Staging
+    workers: WorkerProcesses
+    threads: Executor
+    settings: LeafSettings
+    documents: MakeDocumentColumns | None
+
+
+@dataclass(slots=True)
+class Build:
+    """One attempt. Each way gives a directory, which lasts as long as ``stack``, or None.
+
+    ``damaged``: sources, with their shard, that are not tried; those found damaged are added.
+    ``replaces``: it is for a replica that may have answered. ``beyond``: that one is sound, and
+    stands there; only a source that is further is of use.
+    """
+
+    tools: BuildTools
+    key: ShardKey
+    collection: Collection
+    stack: AsyncExitStack
+    tell: Callable[[str], None]
+    damaged: set[tuple[str, int]]
+    replaces: bool = False
+    beyond: PositionVector | None = None
+    troubles: list[str] = field(default_factory=list)
+    """Why each source that was tried gave nothing."""
+    fragments: list[leaf_pb2.Fragment] = field(default_factory=list)
+    """What the source was asked of late."""
+    _fetched_bytes: int = 0
+
+    async def from_peers(self, shard: int, leaves: Sequence[str]) -> Path | None:
+        """A copy of a shard from one of these leaves, from this one if it is among them."""
+        for leaf in sorted(leaves, key=lambda one: (one != self.tools.node_id, random.random())):
+            if path := await self._tried(leaf, shard, partial(self._fetch, leaf, shard)):
+                return path
+        return None
+
+    async def from_log(self) -> Path | None:
+        """An empty replica, if the sources have all that it needs."""
+        return await self._tried("the sources", self.key[1], self._begin_empty)
+
+    async def from_parents(self) -> Path | None:
+        """The new shard of a split or merge. Raises Impossible, and AlderError."""
+        tools, child = self.tools, self.tools.shards.placement.replicas[self.key]
+        parents = list(filter(child.overlaps, self.collection.shards))
+        # At the same time, since the checkpoints of a merge must stand close together.
+        fetches = (self.from_peers(one.shard, one.leaves) for one in parents)
+        slots = {}
+        for one, path in zip(
+            parents, await asyncio.gather(*fetches, return_exceptions=True), strict=True
+        ):
+            if isinstance(path, BaseException):
+                raise path
+            if path is None:
+                self.check_hope(one.shard, one.leaves)
+                return None
+            slots[path] = range(one.slot_begin, one.slot_end)
+        target = await self.stack.enter_async_context(tools.staging.directory())
+        own = range(child.slot_begin, child.slot_end)
+        arguments = target, self.collection, own, slots, tools.settings, tools.documents
+        self.tell(f"is being made of shard {' and '.join(str(one.shard) for one in parents)}")
+        try:
+            with tools.staging.room(self._fetched_bytes):
+                await tools.workers.run_aside(partial(build_shard, *arguments), tools.threads)
+        except AlderError as error:
+            if error.reason in (Reason.UNAVAILABLE, Reason.OVERLOADED):
+                raise
+            raise Impossible(error.message) from error
+        await self._adopt(target, behind=False)
+        return target
+
+    def check_hope(self, shard: int, leaves: Sequence[str]) -> None:
+        """Raises Impossible if the shard is damaged on all these leaves; a dead one may return."""
+        if all((leaf, shard) in self.damaged for leaf in leaves):
+            raise Impossible(
+                f"no sound copy of shard {shard} is left ({'; '.join(self.troubles)}); see alder "
+                "status, and try again once it is repaired"
+            )
+
+    async def _tried(
+        self, source: str, shard: int, fill: Callable[[Path], Awaitable[None]]
+    ) -> Path | None:
+        if (source, shard) in self.damaged:
+            self.troubles.append(f"{source}: its copy is damaged")
+            return None
+        try:
+            async with AsyncExitStack() as stack:
+                path = await stack.enter_async_context(self.tools.staging.directory())
+                await fill(path)
+                self.stack.push_async_exit(stack.pop_all())
+        except AlderError as error:
+            self.troubles.append(f"{source}: {error.message}")
+            if error.reason is Reason.CORRUPT:
+                self.damaged.add((source, shard))
+                name = self.collection.name
+                logger.error("shard %d of %s from %s is damaged: %s", shard, name, source, error)
+            return None
+        return path
+
+    async def _fetch(self, leaf: str, shard: int, target: Path) -> None:
+        tools, placement = self.tools, self.tools.shards.placement
+        if tools.peers is None or not placement.is_live(leaf):
+            raise AlderError(Reason.UNAVAILABLE, "it is not running")
+        peer = PeerReplica(tools.peers, leaf, (self.key[0], shard), tools.settings.copy_timeout_s)
+        report, self.fragments = await peer.report(placement.snapshot.revision)
+        reported = PositionVector.from_proto(report.positions)
+        self._check_further(reported)
+        try:
+            if leaf == tools.node_id:
+                await self._link(peer.key, target)
+            else:
+                with tools.staging.room(report.disk_bytes):
+                    await peer.fetch(target, report.disk_bytes, self._progress(leaf))
+            if not (await self._adopt(target, behind=self.replaces)).reaches(reported):
+                raise AlderError(Reason.UNAVAILABLE, "it has lost rows meanwhile")
+        except AlderError as error:
+            if error.reason is Reason.CORRUPT:
+                await peer.have_checked(self.collection, report.disk_bytes)
+            raise
+        self._fetched_bytes += report.disk_bytes
+
+    async def _link(self, key: ShardKey, target: Path) -> None:
+        with self.tools.shards.using([key]) as held:
+            if key not in held:
+                raise AlderError(Reason.UNAVAILABLE, f"shard {key[1]} is not open")
+            await uninterrupted(self.tools.threads, partial(held[key].checkpoint, target))
+
+    async def _begin_empty(self, target: Path) -> None:
+        await self._check_history(PositionVector())
+        with self.tools.staging.room(0):
+            await self._adopt(target, behind=True)
+
+    async def _check_history(self, since: PositionVector) -> None:
+        if missing := await self.tools.history.missing(self.collection, since):
+            raise AlderError(Reason.OUT_OF_RANGE, missing)
+
+    def _check_further(self, offered: PositionVector) -> None:
+        beyond = self.beyond
+        if beyond is not None and (beyond.reaches(offered) or not offered.reaches(beyond)):
+            raise AlderError(Reason.UNAVAILABLE, "its copy is no further than the one here")
+
+    def _progress(self, source: str) -> Callable[[str], None]:
+        return lambda progress: self.tell(f"comes from {source}: {progress}")
+
+    async def _adopt(self, path: Path, *, behind: bool) -> PositionVector:
+        shards, stop = self.tools.shards, Cancellation()
+        origin = shards.placement.snapshot.origins.of(self.key[0])
+        # The copy may have read a file that was found after this attempt began.
+        collection = shards.collection(self.key) or self.collection
+        call = partial(adopt, path, collection, origin, shards.generation, behind, stop.check)
+        return await interruptible(self.tools.threads, call, stop, None)

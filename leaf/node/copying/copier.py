@@ -1,0 +1,193 @@
+"""Runs builds in the background: of joining replicas, and of replacements for lost ones.
+
+Each replica has one task at most, which ends when the catalog takes the replica away. Everything
+here runs on the event loop.
+"""
+
+import asyncio
+import itertools
+import logging
+import time
+from collections.abc import Callable, Coroutine, Sequence
+from contextlib import AsyncExitStack, suppress
+from functools import partial
+from pathlib import Path
+from typing import Any, Final
+
+from alder.catalog.positions import PositionVector
+from alder.errors import AlderError, Reason
+from alder.v1 import leaf_pb2
+from leaf.engine.duckdb_pool import Cancellation
+from leaf.node.copying.build import Build, BuildTools
+from leaf.node.copying.staging import Impossible
+from leaf.node.placement import ShardKey
+from leaf.node.threads import interruptible
+from leaf.query.executor import run_fragment
+from leaf.query.model import FragmentMode, FragmentTools
+
+logger = logging.getLogger(__name__)
+FIRST_RETRY_S: Final = 0.05
+WARM_UP_S: Final = 1.0
+REPLACED_AT_ONCE: Final = 2
+"""An emptied disk has lost all its replicas at once. Joining ones are limited by their jobs."""
+
+
+class Copier:
+    """The builds of one leaf."""
+
+    def __init__(
+        self,
+        tools: BuildTools,
+        queries: FragmentTools,
+        installed: Callable[[ShardKey], None],
+        ended: Callable[[], None],
+    ) -> None:
+        """``installed`` is called when a new replica is open, ``ended`` after each build."""
+        self._tools = tools
+        self._shards = tools.shards
+        self._queries = queries
+        self._installed = installed
+        self._on_end = ended
+        self._tasks: dict[ShardKey, asyncio.Task[bool]] = {}
+        self._replacing = asyncio.Semaphore(REPLACED_AT_ONCE)
+        self._rest_until_s: dict[ShardKey, float] = {}
+        self._closed = False
+        self.progress: dict[ShardKey, str] = {}
+        """Of each replica that is being built, as a part of a sentence."""
+        self.failures: dict[ShardKey, str] = {}
+        """Why joining replicas can't be built."""
+
+    def follow(self) -> None:
+        """Begins and cancels builds, after the shards have followed the catalog."""
+        owned = self._shards.owned()
+        self.failures = {key: why for key, why in self.failures.items() if key in owned}
+        for key in self._tasks.keys() - owned.keys():
+            self._cancel(key)
+        for key in filter(self._shards.is_unbuilt, owned):
+            if key not in self._tasks and key not in self.failures:
+                self.progress[key] = "is being built"
+                self._start(key, self._join(key))
+
+    def has_sources(self, key: ShardKey) -> bool:
+        """True if there may be a copy to replace this replica with."""
+        placement = self._shards.placement
+        return any(map(placement.is_live, placement.peers(key)))
+
+    async def replace(self, key: ShardKey, beyond: PositionVector | None = None) -> bool:
+        """Tries once to put a copy in the place of a replica; a sound one stands at ``beyond``."""
+        rests = time.monotonic() < self._rest_until_s.get(key, 0.0)
+        if self._closed or rests or key in self._tasks or not self.has_sources(key):
+            return False
+        task = self._start(key, self._replace(key, beyond))
+        await asyncio.wait([task])
+        return not task.cancelled() and not task.exception() and task.result()
+
+    async def close(self) -> None:
+        """Cancels all builds, and waits until their files are removed."""
+        self._closed = True
+        for key in self._tasks:
+            self._cancel(key)
+        await asyncio.gather(*self._tasks.values(), return_exceptions=True)
+
+    def _start(self, key: ShardKey, work: Coroutine[Any, Any, bool]) -> asyncio.Task[bool]:
+        task = self._tasks[key] = asyncio.create_task(work, name=f"leaf-copy-{key}")
+        task.add_done_callback(partial(self._ended, key))
+        return task
+
+    def _cancel(self, key: ShardKey) -> None:
+        """Once only: a second time would break off the cleaning up."""
+        if not self._tasks[key].cancelling():
+            self._tasks[key].cancel()
+
+    def _ended(self, key: ShardKey, task: asyncio.Task[bool]) -> None:
+        del self._tasks[key]
+        self.progress.pop(key, None)
+        if not task.cancelled() and (error := task.exception()) is not None:
+            trace = None if isinstance(error, Impossible | AlderError) else error
+            logger.error("shard %s can't be built: %s", key, error, exc_info=trace)
+            if self._shards.is_unbuilt(key):
+                self.failures[key] = str(error) or repr(error)
+        self._on_end()
+
+    async def _join(self, key: ShardKey) -> bool:
+        settings, tell = self._tools.settings, partial(self.progress.__setitem__, key)
+        delay_s, patient_until_s = FIRST_RETRY_S, time.monotonic() + settings.copy_timeout_s
+        damaged: set[tuple[str, int]] = set()
+        while self._shards.is_unbuilt(key):
+            try:
+                async with AsyncExitStack() as stack:
+                    build = Build(self._tools, key, self._shards.owned()[key], stack, tell, damaged)
+                    path = await self._joining(build, time.monotonic() < patient_until_s)
+                    if path is None:
+                        raise AlderError(Reason.UNAVAILABLE, "; ".join(build.troubles))
+                    await self._install(build, path)
+                await self._warm_up(key, build.fragments)
+            except AlderError as error:
+                tell(f"waits for a source ({error.message})")
+                await asyncio.sleep(delay_s)
+                delay_s = min(1.5 * delay_s, settings.retry_s)
+        return True
+
+    async def _joining(self, build: Build, patient: bool) -> Path | None:
+        """While ``patient``, a live peer that fails is asked again, since all else is slower."""
+        placement, number = self._shards.placement, build.key[1]
+        peers = placement.peers(build.key)
+        if not peers:
+            return await build.from_parents()
+        if path := await build.from_peers(number, peers):
+            return path
+        serves = any(one.shard == number for one in build.collection.shards)
+        sound = (leaf for leaf in peers if (leaf, number) not in build.damaged)
+        if serves and not (patient and any(map(placement.is_live, sound))):
+            path = await build.from_log()
+        if path is None:
+            build.check_hope(number, peers)
+        return path
+
+    async def _replace(self, key: ShardKey, beyond: PositionVector | None) -> bool:
+        async with self._replacing, AsyncExitStack() as stack:
+            collection, peers = self._shards.collection(key), self._shards.placement.peers(key)
+            if collection is None:
+                return False
+            tell = partial(self.progress.__setitem__, key)
+            build = Build(
+                self._tools, key, collection, stack, tell, set(), replaces=True, beyond=beyond
+            )
+            path = await build.from_peers(key[1], peers)
+            if path is not None:
+                await self._install(build, path)
+            elif build.damaged:
+                self._rest_until_s[key] = time.monotonic() + self._tools.settings.repair_retry_s
+        return path is not None
+
+    async def _install(self, build: Build, path: Path) -> None:
+        installing = asyncio.create_task(self._shards.install(build.key, path))
+        try:
+            await asyncio.shield(installing)
+        finally:
+            # A store that a thread is opening must reach the shards, or nobody would close it.
+            await asyncio.wait([installing])
+        if refusal := self._shards.refusal([build.key]):
+            raise refusal
+        logger.info("a new replica of shard %d of %s is here", build.key[1], build.collection.name)
+        self._installed(build.key)
+
+    async def _warm_up(self, key: ShardKey, fragments: Sequence[leaf_pb2.Fragment]) -> None:
+        """Runs what the source was asked of late, so that the first queries find full caches."""
+        self.progress[key] = "is filling its caches"
+        stop = Cancellation()
+        with self._shards.using([key]) as held, suppress(AlderError):
+
+            def run() -> None:
+                for shard, fragment in itertools.product(held.values(), fragments):
+                    run_fragment(
+                        {key[1]: shard.view},
+                        fragment,
+                        None,
+                        shard.keyed,
+                        self._queries,
+                        stop,
+                        FragmentMode(),
+                    )
+
+            await interruptible(self._tools.threads, run, stop, WARM_UP_S)

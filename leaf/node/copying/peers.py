@@ -1,0 +1,106 @@
+"""Calls to the leaves from which replicas are copied. No wait for one of them is unbounded."""
+
+import asyncio
+from collections.abc import Awaitable, Callable
+from contextlib import aclosing, suppress
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Final, Protocol, TypeVar
+
+from alder.backup.checkpoints import chunk_of
+from alder.backup.transfer import Tell, download
+from alder.catalog.model import Collection
+from alder.contract.checkpoints import CheckpointClient
+from alder.contract.interfaces import NodeDirectory
+from alder.errors import AlderError, Reason
+from alder.v1 import backup_pb2, leaf_pb2, proof_pb2
+from leaf.node.placement import ShardKey
+
+T = TypeVar("T")
+READ_BYTES_PER_S_MIN: Final = 20 << 20
+"""A peer is silent while it hashes or checks a replica, and gets more time for a larger one."""
+
+
+class Peers(NodeDirectory, Protocol):
+    """Finds other leaves."""
+
+    def checkpoints(self, node_id: str) -> CheckpointClient:
+        """Raises AlderError(UNAVAILABLE) if the catalog knows no such leaf."""
+        ...
+
+
+@dataclass(frozen=True, slots=True)
+class PeerReplica:
+    """A replica on some leaf. Methods raise AlderError."""
+
+    peers: Peers
+    leaf: str
+    key: ShardKey
+    timeout_s: float
+
+    async def report(self, revision: int) -> tuple[leaf_pb2.ReplicaReport, list[leaf_pb2.Fragment]]:
+        """Its state, and what its leaf was asked of late. Raises unless it is complete."""
+        request = leaf_pb2.ReplicasRequest(
+            revision=revision, collection_id=self.key[0], with_fragments=True
+        )
+        while True:
+            response = await self._in_time(self.peers.leaf(self.leaf).replicas(request))
+            report = next((one for one in response.replicas if one.shard == self.key[1]), None)
+            if report is not None and not report.incomplete:
+                return report, list(response.fragments)
+            if report is None or request.wait_ms:
+                why = "is not there" if report is None else report.incomplete
+                raise AlderError(Reason.UNAVAILABLE, f"shard {self.key[1]} {why}")
+            # If it is being built, its leaf answers the moment that it is done.
+            request.wait_ms = round(self.timeout_s * 1_000 / 4)
+
+    async def fetch(self, target: Path, size_bytes: int, tell: Tell) -> None:
+        """Has a checkpoint taken, and makes the new directory ``target`` of it."""
+        client = self.peers.checkpoints(self.leaf)
+        request = backup_pb2.HoldCheckpointRequest(node_id=self.leaf)
+        request.shards.add(collection_id=self.key[0], shard=self.key[1])
+        async with aclosing(client.hold(request)) as held:
+            first = await self._in_time(anext(held, None))
+            second = await self._in_time(anext(held, None), size_bytes)
+            if first is None or second is None:
+                raise AlderError(Reason.UNAVAILABLE, "it gave up the checkpoint")
+            checkpoint_id = first.checkpoint.checkpoint_id
+
+            async def read(chunk: backup_pb2.FileChunk) -> bytes:
+                wanted = backup_pb2.ReadChunkRequest(
+                    node_id=self.leaf, checkpoint_id=checkpoint_id, sha256=chunk.sha256
+                )
+                data = (await self._in_time(client.read_chunk(wanted))).data
+                if await asyncio.to_thread(chunk_of, data) != chunk:
+                    raise AlderError(Reason.CORRUPT, "a file has changed since it was hashed")
+                return data
+
+            await download_to(target, second.part, read, tell)
+
+    async def have_checked(self, collection: Collection, size_bytes: int) -> None:
+        """Has its leaf look for damage, and repair what it finds. Never raises."""
+        request = proof_pb2.CheckStoredRequest(
+            collection=collection.name, collection_id=self.key[0], shard=self.key[1]
+        )
+        with suppress(AlderError):
+            await self._in_time(self.peers.prover(self.leaf).check_stored(request), size_bytes)
+
+    async def _in_time(self, call: Awaitable[T], size_bytes: int = 0) -> T:
+        timeout_s = self.timeout_s + size_bytes / READ_BYTES_PER_S_MIN
+        try:
+            async with asyncio.timeout(timeout_s):
+                return await call
+        except TimeoutError as error:
+            raise AlderError(Reason.DEADLINE, f"no answer within {timeout_s:.0f} s") from error
+
+
+async def download_to(
+    target: Path,
+    part: backup_pb2.CheckpointPart,
+    read: Callable[[backup_pb2.FileChunk], Awaitable[bytes]],
+    tell: Tell,
+) -> None:
+    """Writes the files of a part into ``target``, whichever directory the part names."""
+    if not part.files or any("/" in file.name for file in part.files):
+        raise AlderError(Reason.CORRUPT, "the checkpoint does not list the files of a replica")
+    await download([backup_pb2.CheckpointPart(files=part.files)], read, target, tell)

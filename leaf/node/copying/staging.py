@@ -1,0 +1,108 @@
+"""The folder in which replicas are built, and the check that they pass before they leave it.
+
+Nothing in it counts: a replica is moved to its place when it is whole, and what a killed leaf left
+is removed at the next start.
+"""
+
+import asyncio
+import secrets
+import shutil
+from collections.abc import AsyncIterator, Callable, Iterator
+from concurrent.futures import Executor
+from contextlib import asynccontextmanager, closing, contextmanager
+from functools import partial
+from pathlib import Path
+from typing import Final
+
+from alder.catalog.model import Collection
+from alder.catalog.positions import PositionVector
+from alder.errors import AlderError, Reason
+from alder.runtime.store.failures import store_failure
+from leaf.format import keyspace
+from leaf.node import replica_directory
+from leaf.node.threads import uninterrupted
+from leaf.segment.page_cache import PageCache
+from leaf.shard.recovery import open_replica
+from leaf.shard.scrub import Scrub
+
+STAGING: Final = "staging"
+
+
+class Impossible(Exception):
+    """A replica can't be built, however often that is tried."""
+
+
+class Staging:
+    """Gives out directories, and room on the disk. Belongs to the event loop."""
+
+    def __init__(self, leaf: Path, spare_bytes: Callable[[], int], threads: Executor) -> None:
+        """``spare_bytes`` tells how much of the disk may be used up."""
+        self._folder = leaf / STAGING
+        self._spare_bytes = spare_bytes
+        self._threads = threads
+        self._reserved_bytes = 0
+
+    async def remove_leftovers(self) -> None:
+        """Removes all that is in the folder."""
+        await asyncio.to_thread(shutil.rmtree, self._folder, ignore_errors=True)
+
+    @asynccontextmanager
+    async def directory(self) -> AsyncIterator[Path]:
+        """A path that is free, and removed afterwards. An OSError becomes an AlderError."""
+        path = self._folder / secrets.token_hex(8)
+        try:
+            yield path
+        except OSError as error:
+            raise store_failure(path, "written", error) from error
+        finally:
+            await uninterrupted(self._threads, partial(shutil.rmtree, path, ignore_errors=True))
+
+    @contextmanager
+    def room(self, size_bytes: int) -> Iterator[None]:
+        """Reserves room. Raises Impossible, or AlderError(OVERLOADED) if other copies take it."""
+        spare = self._spare_bytes()
+        if size_bytes + self._reserved_bytes > spare:
+            if self._reserved_bytes:
+                raise AlderError(Reason.OVERLOADED, "other copies take the room on the disk")
+            raise Impossible(
+                f"it takes {size_bytes / 1e6:,.1f} MB, and the leaf's disk has "
+                f"{max(spare, 0) / 1e6:,.1f} MB to spare; make room, or choose another leaf"
+            )
+        self._reserved_bytes += size_bytes
+        try:
+            yield
+        finally:
+            self._reserved_bytes -= size_bytes
+
+
+def adopt(
+    path: Path,
+    collection: Collection,
+    origin: int,
+    generation: int,
+    behind: bool,
+    check: Callable[[], None],
+) -> PositionVector:
+    """Reads all of a copy, makes it one of this leaf, and returns its positions. Blocks.
+
+    Where ``path`` does not exist, it is an empty replica. One that may be ``behind`` what was
+    answered will wait for the ends of its sources (I8). ``check`` raises to end the reading.
+
+    Raises AlderError: CORRUPT if it is damaged; others if it is not ours, or can't be read now.
+    """
+    replica_directory.check_origin(path, origin)
+    store, recovered = open_replica(path, collection.name, PageCache(0), None)
+    with closing(store):
+        state = recovered.acceptance(collection.collection_id)
+        replica_directory.check_partitions(path, state.identities, collection)
+        scrub = Scrub(store, recovered.manifest, collection.name, check)
+        if damage := next(scrub.damages_everywhere(), ""):
+            raise AlderError(Reason.CORRUPT, damage)
+        batch = store.batch()
+        batch.put(keyspace.META, keyspace.GENERATION_KEY, b"%d" % generation)
+        if behind:
+            since = keyspace.encode_positions(state.positions)
+            batch.put(keyspace.META, keyspace.REFILL_KEY, since)
+        store.write(batch)
+    replica_directory.note_origin(path, origin)
+    return state.positions

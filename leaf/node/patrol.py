@@ -1,0 +1,108 @@
+"""Looks for replicas that need a repair before any query meets them.
+
+Damage is found by reading each replica now and then, slowly. A replica that lost its rows, does not
+open, or needs records that its sources no longer have, is replaced by a copy once there is one.
+"""
+
+import asyncio
+import random
+import time
+from concurrent.futures import Executor
+from contextlib import suppress
+from dataclasses import dataclass, field
+from typing import Final
+
+from alder.cluster.source_history import History
+from alder.contract.health import State, state_of
+from alder.errors import AlderError
+from leaf.engine.duckdb_pool import Cancellation
+from leaf.node.copying.copier import Copier
+from leaf.node.open_shards import ShardKey, Shards
+from leaf.node.repair import Repair
+from leaf.node.threads import interruptible
+from leaf.settings import LeafSettings
+from leaf.shard.shard import Shard
+
+SCRUB_WORK_S: Final = 0.001
+SCRUB_REST_S: Final = 0.02
+ASKED_PER_ROUND: Final = 8
+"""Replicas for which one round asks the sources, so that a leaf with many idles as cheaply."""
+
+
+@dataclass(slots=True)
+class Patrol:
+    """Runs on the event loop."""
+
+    shards: Shards
+    repair: Repair
+    copier: Copier
+    history: History
+    threads: Executor
+    settings: LeafSettings
+    _turns: list[ShardKey] = field(default_factory=list)
+
+    async def scrub_forever(self) -> None:
+        """Reads the replicas in turns.
+
+        Order and pauses are random, so that a leaf that is often started again gets to all, too.
+        """
+        while self.settings.scrub_every_s:
+            keys = list(self.shards.all())
+            if not keys:
+                await asyncio.sleep(self.settings.retry_s)
+            for key in random.sample(keys, len(keys)):
+                await asyncio.sleep(random.uniform(0, 2) * self.settings.scrub_every_s / len(keys))
+                with self.shards.using([key]) as held, suppress(AlderError):
+                    if key in held and await self._is_damaged(key, held[key]):
+                        self.repair.suspect(key)
+
+    async def replace_forever(self) -> None:
+        """Has replicas replaced that can't become whole by themselves, or only slowly."""
+        while True:
+            keys = list(filter(self.copier.has_sources, self.shards.owned()))
+            turns = self._turns or keys
+            asked, self._turns = turns[:ASKED_PER_ROUND], turns[ASKED_PER_ROUND:]
+            replacements = [
+                self.copier.replace(key) if damaged else self._replace_if_behind(key)
+                for key in keys
+                if (damaged := self._is_known_damaged(key))
+                or self._was_emptied(key)
+                or key in asked
+            ]
+            await asyncio.gather(*replacements)
+            await asyncio.sleep(self.settings.retry_s)
+
+    def _is_known_damaged(self, key: ShardKey) -> bool:
+        problem = self.repair.problem(key)
+        return problem is not None and state_of(problem) == State.DAMAGED
+
+    def _was_emptied(self, key: ShardKey) -> bool:
+        shard = self.shards.get(key)
+        return shard is not None and not shard.identities and bool(shard.missing)
+
+    async def _replace_if_behind(self, key: ShardKey) -> bool:
+        shard, collection = self.shards.get(key), self.shards.collection(key)
+        if shard is None or collection is None:
+            return False
+        at = shard.view.positions
+        with suppress(AlderError):
+            if self._was_emptied(key) or await self.history.missing(collection, at):
+                return await self.copier.replace(key, at)
+        return False
+
+    async def _is_damaged(self, key: ShardKey, shard: Shard) -> bool:
+        stop, rested_s = Cancellation(), time.monotonic()
+
+        def pace() -> None:
+            nonlocal rested_s
+            if time.monotonic() - rested_s >= SCRUB_WORK_S:
+                time.sleep(SCRUB_REST_S)
+                rested_s = time.monotonic()
+                if self.shards.get(key) is not shard:
+                    stop.cancel()
+                stop.check()
+
+        def read() -> bool:
+            return any(shard.scrub(pace).damages_everywhere())
+
+        return await interruptible(self.threads, read, stop, None)
