@@ -8,12 +8,12 @@ from pathlib import Path
 from small_server import User, patiently, running
 from waiting import until
 
-from leaf.node.open_shards import Shards
+from leaf.node.replica_stores import ReplicaStores
 from leaf.shard.shard import Shard
 
 
 def test_a_shard_that_is_being_opened_again_is_closed(tmp_path: Path, monkeypatch) -> None:
-    user, opened, open_shard = User(keyed=False), [], Shards._open_shard
+    user, opened, open_shard = User(keyed=False), [], ReplicaStores.open
 
     def slowly(*given: object) -> Shard:
         opened.append(open_shard(*given))
@@ -25,7 +25,7 @@ def test_a_shard_that_is_being_opened_again_is_closed(tmp_path: Path, monkeypatc
             await user.create(server)
             await user.append(server, 3)
             await patiently(partial(user.ask, server))
-            monkeypatch.setattr(Shards, "_open_shard", slowly)
+            monkeypatch.setattr(ReplicaStores, "open", slowly)
             monkeypatch.setattr(Shard, "needs_reopening", True)
             await until(lambda: opened)
         monkeypatch.undo()
