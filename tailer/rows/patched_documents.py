@@ -2,10 +2,11 @@
 
 Only the tailer has a decoder, and a leaf does not import the tailer. So the program that starts the
 leaf passes this to it. A merged document gets the same columns and event time as if it had been
-sent whole.
+sent whole. A leaf that splits a shard also learns here what decided the slot of each row.
 """
 
 from collections.abc import Callable, Iterable
+from functools import partial
 from typing import Final
 
 import numpy as np
@@ -17,6 +18,7 @@ from alder.catalog.paths import RECORD_FIELDS
 from tailer.decode import DecodeLimits, JsonDecoder
 from tailer.decode.engine import Engine
 from tailer.rows.event_time import event_times
+from tailer.rows.path_values import json_texts, key_texts
 from tailer.rows.rules import rules_of
 
 
@@ -24,11 +26,13 @@ class MergedDocuments:
     """Implements :class:`alder.contract.interfaces.DocumentColumns`. One call at a time."""
 
     def __init__(
-        self, collection: Collection, limits: DecodeLimits, known_paths: Iterable[str]
+        self, limits: DecodeLimits, collection: Collection, known_paths: Iterable[str]
     ) -> None:
         self.size_bytes_max: Final = limits.document_size_bytes_max
         self.fields_max: Final = limits.document_fields_max
         self._time_path = collection.time_path
+        self._key_path = collection.key_path
+        self._shard_by_path = collection.shard_by_path
         self._rules = rules_of(collection.rules, collection.settings.envelope)
         self._decoder = JsonDecoder(limits, set(known_paths).difference(RECORD_FIELDS))
         self._engine = Engine()
@@ -51,16 +55,19 @@ class MergedDocuments:
         )
         return table, decoded.overflow or len(decoded.kept) < len(documents)
 
+    def slot_texts(self, rows: pa.Table) -> pa.Array:
+        """The key of each row, or else its ``shard_by`` value; null where there is none."""
+        docs, rules = rows.column("_doc").combine_chunks(), self._rules
+        if self._key_path:
+            return rules.same_keys(key_texts(self._key_path, rows, docs, rules, self._engine))
+        return json_texts(self._shard_by_path, rows, docs, rules, self._engine)
+
 
 def merged_documents(
     limits: DecodeLimits,
 ) -> Callable[[Collection, Iterable[str]], MergedDocuments]:
     """A function that makes :class:`MergedDocuments` for one collection.
 
-    It takes the collection, and the paths that have columns already.
+    It takes the collection, and the paths that have columns already. It can be pickled.
     """
-
-    def make(collection: Collection, known_paths: Iterable[str]) -> MergedDocuments:
-        return MergedDocuments(collection, limits, known_paths)
-
-    return make
+    return partial(MergedDocuments, limits)
