@@ -32,14 +32,14 @@ from tailer.discovery.discoveries import Discoveries, DiscoveryId
 from tailer.discovery.end_offsets import EndOffsets, FollowedPartition
 from tailer.discovery.reach import missing_of
 from tailer.partition.audit import Audit
-from tailer.partition.driver import PartitionDriver
+from tailer.partition.driver import Feed
 from tailer.partition.fence import Fence
 from tailer.partition.lanes import PartitionLanes
-from tailer.partition.leaf_calls import ask_positions
+from tailer.partition.leaf_calls import PositionCalls
 from tailer.partition.ownership import CatalogChanges, partitions_of
 from tailer.partition.paused import PausedPartition
 from tailer.partition.problem_log import ProblemLog
-from tailer.partition.redrive import RedrivenPartition, Redriver
+from tailer.partition.redrive import RedrivenPartition, Redriver, ask_all_replicas
 from tailer.partition.workload import Workload
 from tailer.rows.factory import builder_of
 from tailer.settings import TailerSettings
@@ -91,10 +91,11 @@ class Tailer:
         self._executor = ThreadPoolExecutor(self._settings.worker_threads, "tailer")
         self._workload = Workload(self._settings)
         self._audit = Audit(directory, self._settings.ask_timeout_s)
+        self._positions = PositionCalls(directory, self._settings.ask_timeout_s)
         self._changes = CatalogChanges()
         self._followed: set[PartitionId] = set()
         self._partitions: dict[PartitionId, tuple[PartitionLanes, asyncio.Task[None]]] = {}
-        self._paused: dict[PartitionId, PausedPartition] = {}
+        self._paused: dict[PartitionId, tuple[PausedPartition, asyncio.Task[None]]] = {}
         self._unopened: dict[PartitionId, tailer_pb2.PartitionProgress] = {}
         self._discoveries = Discoveries(catalog, self._kafka, self._settings, self._start)
         self._background: list[asyncio.Task[None]] = []
@@ -111,9 +112,12 @@ class Tailer:
     async def close(self) -> None:
         """Stops every partition where it stands; the leaves know where that is."""
         running = [*self._background, *(task for _, task in self._partitions.values())]
+        running += [task for _, task in self._paused.values()]
         for task in running:
             task.cancel()
         await asyncio.gather(*running, return_exceptions=True)
+        await self._positions.close()
+        await self._audit.close()
         await self._ends.close()
         self._partitions.clear()
         await self._discoveries.close()
@@ -136,7 +140,7 @@ class Tailer:
         partitions = [
             self._partitions[key][0].progress() for key in asked if key in self._partitions
         ]
-        partitions += [work.progress(self._ends.seen(key)) for key, work in self._paused.items()]
+        partitions += [work.progress() for work, _ in self._paused.values()]
         partitions = self._with_other_errors(partitions)
         if request.collection:
             partitions = [one for one in partitions if one.collection == request.collection]
@@ -157,7 +161,7 @@ class Tailer:
         if len(request.records) > limit:
             raise AlderError(Reason.LIMIT, f"one call redrives {limit} records; name fewer at once")
         collection = self._known(request.collection, request.collection_id)
-        answers = await ask_positions(self._directory, collection, self._settings.ask_timeout_s)
+        answers = await ask_all_replicas(self._positions, collection)
         offsets: dict[tuple[str, int], set[int]] = {}
         for record in request.records:
             offsets.setdefault((record.source, record.partition), set()).add(record.offset)
@@ -261,9 +265,8 @@ class Tailer:
         changed = self._changes.take(snapshot if self._holds_lease() else Snapshot())
         if not changed:
             return
-        wanted: dict[PartitionId, Callable[[], PartitionLanes]] = {}
+        own: dict[PartitionId, tuple[Collection, Source, SourcePartition]] = {}
         ends: dict[Hashable, FollowedPartition] = {}
-        paused: dict[PartitionId, PausedPartition] = {}
         listed: dict[DiscoveryId, tuple[Collection, Source]] = {}
         for collection in filter(None, changed.values()):
             number = collection.collection_id
@@ -274,50 +277,49 @@ class Tailer:
                 for entry in partitions_of(self._node_id, number, source, tailers):
                     key = (number, source.name, entry.partition)
                     ends[key] = FollowedPartition(source, entry.partition, collection.log_topic)
-                    if source.paused:
-                        known = self._paused.get(key, PausedPartition(source, entry))
-                        paused[key] = known.of(collection)
-                        continue
-                    wanted[key] = self._maker(collection, source, entry, snapshot.assignment)
+                    own[key] = collection, source, entry
         before = {key for key in self._followed if key[0] in changed}
         self._followed -= before
-        self._followed.update(wanted, paused)
+        self._followed.update(own)
         self._ends.follow(ends, before)
-        self._paused = {key: one for key, one in self._paused.items() if key not in before} | paused
+        feeds = {key: self._feed(*what, snapshot.assignment) for key, what in own.items()}
+        wanted = {key: feed for key, feed in feeds.items() if not feed.source.paused}
+        were_paused = {key: self._end_pause(key) for key in before & self._paused.keys()}
+        paused = {
+            key: PausedPartition(own[key][0], feeds[key], were_paused.get(key))
+            for key in feeds.keys() - wanted.keys()
+        }
+        self._paused |= {key: (one, asyncio.create_task(one.run())) for key, one in paused.items()}
         self._reconcile_partitions(before, wanted, snapshot)
         self._discoveries.follow(changed, listed)
         running = {key: self._partitions[key][0] for key in wanted if key in self._partitions}
         self._audit.follow(changed, [*running.values(), *paused.values()])
 
-    def _maker(
+    def _end_pause(self, key: PartitionId) -> PausedPartition:
+        work, task = self._paused.pop(key)
+        task.cancel()
+        return work
+
+    def _feed(
         self, collection: Collection, source: Source, partition: SourcePartition, assignment: int
-    ) -> Callable[[], PartitionLanes]:
-        def make() -> PartitionLanes:
-            fence = Fence(self._holds_lease, assignment)
-
-            def lane(collection: Collection, leaves: frozenset[str]) -> PartitionDriver:
-                return PartitionDriver(
-                    collection,
-                    source,
-                    partition,
-                    self._open(collection, source, partition),
-                    self._directory,
-                    self._settings,
-                    self._executor,
-                    self._workload,
-                    self._ends.seen((collection.collection_id, source.name, partition.partition)),
-                    fence,
-                    leaves,
-                )
-
-            return PartitionLanes(collection, lane, self._settings)
-
-        return make
+    ) -> Feed:
+        return Feed(
+            source,
+            partition,
+            lambda: self._open(collection, source, partition),
+            self._ends.seen((collection.collection_id, source.name, partition.partition)),
+            Fence(self._holds_lease, assignment),
+            self._directory,
+            self._positions,
+            self._settings,
+            self._executor,
+            self._workload,
+        )
 
     def _reconcile_partitions(
         self,
         before: set[PartitionId],
-        wanted: dict[PartitionId, Callable[[], PartitionLanes]],
+        wanted: dict[PartitionId, Feed],
         snapshot: Snapshot,
     ) -> None:
         defects: dict[PartitionId, str] = {}
@@ -333,14 +335,14 @@ class Tailer:
                 task.cancel()
                 del self._partitions[key]
         self._unopened = {key: one for key, one in self._unopened.items() if key not in before}
-        for key, make in wanted.items():
+        for key, feed in wanted.items():
             if key in self._partitions:
                 work = self._partitions[key][0]
                 work.change_map(collections[key[0]])
                 work.fence.follow(snapshot.assignment)
                 continue
             try:
-                work = make()
+                work = PartitionLanes(collections[key[0]], feed)
             except AlderError as error:
                 self._unopened[key] = tailer_pb2.PartitionProgress(
                     collection=collections[key[0]].name,

@@ -31,12 +31,14 @@ class QuarantineRequest(_message.Message):
     def __init__(self, collection: _Optional[str] = ..., records_max: _Optional[int] = ..., after: _Optional[_Union[RecordPosition, _Mapping]] = ..., only: _Optional[_Union[RecordPosition, _Mapping]] = ..., dropped: _Optional[bool] = ...) -> None: ...
 
 class ShardQuarantineRequest(_message.Message):
-    __slots__ = ("collection_id", "page")
+    __slots__ = ("collection_id", "page", "shards")
     COLLECTION_ID_FIELD_NUMBER: _ClassVar[int]
     PAGE_FIELD_NUMBER: _ClassVar[int]
+    SHARDS_FIELD_NUMBER: _ClassVar[int]
     collection_id: int
     page: QuarantineRequest
-    def __init__(self, collection_id: _Optional[int] = ..., page: _Optional[_Union[QuarantineRequest, _Mapping]] = ...) -> None: ...
+    shards: _containers.RepeatedScalarFieldContainer[int]
+    def __init__(self, collection_id: _Optional[int] = ..., page: _Optional[_Union[QuarantineRequest, _Mapping]] = ..., shards: _Optional[_Iterable[int]] = ...) -> None: ...
 
 class RedrivenRecord(_message.Message):
     __slots__ = ("position", "reason")

@@ -38,7 +38,7 @@ class EndSeen(_message.Message):
     def __init__(self, end_offset: _Optional[int] = ..., age_us: _Optional[int] = ...) -> None: ...
 
 class PartitionProgress(_message.Message):
-    __slots__ = ("collection", "source", "partition", "next_offset", "end_offset", "records", "quarantined", "error", "ends", "applied_log_time_us", "waiting_log_time_us", "paused", "held_bytes", "at_open_transaction", "begin_offset")
+    __slots__ = ("collection", "source", "partition", "next_offset", "end_offset", "records", "quarantined", "error", "ends", "applied_log_time_us", "waiting_log_time_us", "paused", "held_bytes", "at_open_transaction", "begin_offset", "replica_error")
     COLLECTION_FIELD_NUMBER: _ClassVar[int]
     SOURCE_FIELD_NUMBER: _ClassVar[int]
     PARTITION_FIELD_NUMBER: _ClassVar[int]
@@ -54,6 +54,7 @@ class PartitionProgress(_message.Message):
     HELD_BYTES_FIELD_NUMBER: _ClassVar[int]
     AT_OPEN_TRANSACTION_FIELD_NUMBER: _ClassVar[int]
     BEGIN_OFFSET_FIELD_NUMBER: _ClassVar[int]
+    REPLICA_ERROR_FIELD_NUMBER: _ClassVar[int]
     collection: str
     source: str
     partition: int
@@ -69,7 +70,8 @@ class PartitionProgress(_message.Message):
     held_bytes: int
     at_open_transaction: bool
     begin_offset: int
-    def __init__(self, collection: _Optional[str] = ..., source: _Optional[str] = ..., partition: _Optional[int] = ..., next_offset: _Optional[int] = ..., end_offset: _Optional[int] = ..., records: _Optional[int] = ..., quarantined: _Optional[int] = ..., error: _Optional[str] = ..., ends: _Optional[_Iterable[_Union[EndSeen, _Mapping]]] = ..., applied_log_time_us: _Optional[int] = ..., waiting_log_time_us: _Optional[int] = ..., paused: _Optional[bool] = ..., held_bytes: _Optional[int] = ..., at_open_transaction: _Optional[bool] = ..., begin_offset: _Optional[int] = ...) -> None: ...
+    replica_error: str
+    def __init__(self, collection: _Optional[str] = ..., source: _Optional[str] = ..., partition: _Optional[int] = ..., next_offset: _Optional[int] = ..., end_offset: _Optional[int] = ..., records: _Optional[int] = ..., quarantined: _Optional[int] = ..., error: _Optional[str] = ..., ends: _Optional[_Iterable[_Union[EndSeen, _Mapping]]] = ..., applied_log_time_us: _Optional[int] = ..., waiting_log_time_us: _Optional[int] = ..., paused: _Optional[bool] = ..., held_bytes: _Optional[int] = ..., at_open_transaction: _Optional[bool] = ..., begin_offset: _Optional[int] = ..., replica_error: _Optional[str] = ...) -> None: ...
 
 class DescribeTailerResponse(_message.Message):
     __slots__ = ("node_id", "partitions")

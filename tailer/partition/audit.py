@@ -12,9 +12,8 @@ from typing import Final
 
 from alder.catalog.model import Node
 from alder.contract.interfaces import PushDirectory
-from alder.errors import AlderError
 from tailer.partition.lanes import PartitionLanes
-from tailer.partition.leaf_calls import ask_positions
+from tailer.partition.leaf_calls import PositionCalls
 from tailer.partition.paused import PausedPartition
 
 logger = logging.getLogger(__name__)
@@ -26,8 +25,7 @@ class Audit:
     """The partitions of a tailer by the id of their collection. For one event loop."""
 
     def __init__(self, directory: PushDirectory, timeout_s: float) -> None:
-        self._directory = directory
-        self._timeout_s = timeout_s
+        self._calls = PositionCalls(directory, timeout_s, with_paths=False)
         self._turns: OrderedDict[int, list[Audited]] = OrderedDict()
         self._urgent: set[int] = set()
         self._nodes: Mapping[str, Node] = {}
@@ -56,19 +54,21 @@ class Audit:
             if not await self._compare(self._turns.get(number, ())):
                 self._urgent.add(number)
 
+    async def close(self) -> None:
+        """Ends the calls that are under way."""
+        await self._calls.close()
+
     async def _compare(self, partitions: Sequence[Audited]) -> bool:
         """False if it is to be repeated in the next round."""
-        idle = [(one, one.idle_at) for one in partitions if one.idle_at is not None]
-        if idle:
-            try:
-                answers = await ask_positions(
-                    self._directory, partitions[0].collection, self._timeout_s, with_paths=False
-                )
-            except AlderError as error:
-                logger.debug("positions can't be compared now: %s", error)
-                return False
-            for one, idle_at in idle:
-                one.observe(idle_at, answers)
-        # A paused partition learns only here where it stands.
-        is_paused = any(isinstance(one, PausedPartition) for one in partitions)
-        return len(idle) == len(partitions) and not is_paused
+        audits = [one.audit() for one in partitions]
+        are_settled = all(one.is_settled for one in partitions)
+        idle = frozenset(one for replicas, _ in audits for one in replicas)
+        if not idle:
+            return are_settled
+        answers = await self._calls.ask_all(partitions[0].collection, idle)
+        for leaf, error in answers.errors.items():
+            logger.debug("positions on %s can't be compared now: %s", leaf, error)
+        if answers.positions or not answers.errors:
+            for _, observe in audits:
+                observe(answers)
+        return are_settled and not answers.errors

@@ -1,13 +1,16 @@
-"""Drives one partition's state machine: performs its effects and feeds back what came of them.
+"""Drives one lane's state machine: performs its effects and feeds back what came of them.
 
-All decisions are in ``tailer.partition.state_machine``. Here are only reads, pushes, questions and
+All decisions are in ``tailer.partition.state_machine``. Here are only reads, pushes, positions and
 delays, each a task of its own whose outcome becomes an event; events are handled one at a time.
 """
 
 import asyncio
 import time
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Coroutine, Iterable, Mapping
 from concurrent.futures import Executor
+from dataclasses import dataclass
+from functools import partial
+from typing import Protocol
 
 from alder.catalog.model import LOG_SOURCE, Collection
 from alder.catalog.sources import Source, SourcePartition
@@ -16,115 +19,123 @@ from alder.contract.lag import EndsSeen
 from alder.contract.push import Push
 from alder.errors import AlderError, Reason
 from alder.v1 import leaf_pb2, tailer_pb2
-from tailer.partition import state_machine
+from tailer.partition import events, state_machine
 from tailer.partition.encoded_range import PreparedRange
 from tailer.partition.fence import Fence
-from tailer.partition.leaf_calls import LeafAnswers, ask_positions, joined, push
+from tailer.partition.grouping import Standing
+from tailer.partition.leaf_calls import LeafAnswers, PositionCalls, failure_of, joined, push
 from tailer.partition.reader import PartitionReader
 from tailer.partition.workload import Workload
 from tailer.rows.factory import builder_of
 from tailer.rows.row_builder import Builder
-from tailer.settings import TailerSettings
+from tailer.settings import RANGES_MAX, TailerSettings
 from tailer.sources.model import PartitionSource, Range
 
 
-class PartitionDriver:
-    """Reads one partition of a source and pushes its rows to leaves of the collection."""
+@dataclass(frozen=True, slots=True)
+class Feed:
+    """What all lanes of a partition have in common. ``ends`` collects where it ends."""
+
+    source: Source
+    partition: SourcePartition
+    open: Callable[[], PartitionSource]
+    ends: EndsSeen
+    fence: Fence
+    directory: PushDirectory
+    positions: PositionCalls
+    settings: TailerSettings
+    executor: Executor
+    workload: Workload
+
+
+class Owner(Protocol):
+    """Who has all lanes of a partition."""
+
+    collection: Collection
+
+    def stepped(self, releases: Iterable[events.Release]) -> None:
+        """Called after each event of a lane."""
+
+    def behind_peers(self) -> events.Offsets:
+        """As :func:`tailer.partition.grouping.behind_peers`, among replicas that answer."""
+
+
+class Lane:
+    """Reads one partition of a source and pushes its rows to some replicas."""
 
     def __init__(
         self,
-        collection: Collection,
-        source: Source,
-        partition: SourcePartition,
-        reads: PartitionSource,
-        directory: PushDirectory,
-        settings: TailerSettings,
-        executor: Executor,
-        workload: Workload,
-        ends: EndsSeen,
-        fence: Fence,
-        leaves: frozenset[str],
+        feed: Feed,
+        owner: Owner,
+        shard_map: events.ShardMap,
+        released: events.Release | None = None,
     ) -> None:
-        """Rows go to the shards on ``leaves`` only; ``ends`` collects where the partition ends."""
-        self.collection = collection
-        self.leaves = leaves
-        self._source = source
-        self._partition = partition
-        self._directory = directory
-        self._settings = settings
-        self.fence = fence
+        self._feed = feed
+        self._owner = owner
+        self._key = feed.source.name, feed.partition.partition
         self._refused_assignment = 0
-        self._executor = executor
         self._paths: frozenset[str] = frozenset()
         self._leader_epochs: dict[int, int] = {}
+        self._generations: frozenset[int] = frozenset()
         self._prepared: dict[Range, PreparedRange] = {}
-        self._events: asyncio.Queue[tuple[state_machine.Event, PreparedRange | None]] = (
-            asyncio.Queue()
-        )
-        self._state, self._first_effects = state_machine.start(_shard_map(collection, leaves))
+        self._work: asyncio.Queue[Callable[[], Coroutine[None, None, None]]] = asyncio.Queue()
         self._unanswered: dict[str, float] = {}
         """By leaf: when the first call was sent that it has not answered."""
         self.owed = asyncio.Event()
         """Set while a leaf owes an answer."""
         self._reading: asyncio.Task[None] | None = None
-        self._records = 0
-        self._quarantined = 0
-        self._applied_log_time_us = 0
-        self._ends = ends
-        self._workload = workload
-        self._reads_log = source.url == LOG_SOURCE
+        self._reader_free = asyncio.Lock()
+        self._is_closed = False
+        self._waited_s = 0.0
+        self.records = 0
+        self.quarantined = 0
+        self.applied_log_time_us = 0
+        self._reads_log = feed.source.url == LOG_SOURCE
         self._reader = PartitionReader(
-            reads,
+            feed.open(),
             self._make_builder,
-            executor,
-            workload.log_wait_ms if self._reads_log else lambda: settings.read_wait_ms,
-            workload.files,
-            None if source.is_topic else ends,
+            feed.executor,
+            feed.workload.log_wait_ms if self._reads_log else lambda: feed.settings.read_wait_ms,
+            feed.workload.files,
+            None if feed.source.is_topic else feed.ends,
         )
+        spread_max = RANGES_MAX * feed.settings.batch_rows_max
+        self.state, effects = state_machine.start(shard_map, spread_max, released)
+        self._perform(effects)
 
     async def run(self) -> None:
         """Works until cancelled. Raises only for a defect."""
-        self._workload.log_lanes += self._reads_log
+        self._feed.workload.log_lanes += self._reads_log
+        self._note_busy(True)
         try:
             async with asyncio.TaskGroup() as tasks:
-                self._perform(tasks, self._first_effects)
                 while True:
-                    self._note_busy(not self._state.idle)
-                    event, prepared = await self._events.get()
-                    if prepared is not None:
-                        self._prepared[prepared.range] = prepared
-                    self._state, effects = state_machine.step(self._state, event)
-                    self._forget_ranges()
-                    self._perform(tasks, effects)
+                    tasks.create_task((await self._work.get())())
         finally:
-            self._workload.log_lanes -= self._reads_log
-            self._note_busy(False)
+            self._feed.workload.log_lanes -= self._reads_log
+            self.close()
             self._reader.close()
 
-    @property
-    def name(self) -> str:
-        """The partition in messages: collection/source/partition."""
-        return f"{self.collection.name}/{self._source.name}/{self._partition.partition}"
+    def close(self) -> None:
+        """Ignores all events from now on: the replicas are no longer its own."""
+        self._is_closed = True
+        self._note_busy(False)
 
     @property
-    def idle_at(self) -> int | None:
-        """What to hand to :meth:`observe` with positions asked from now on; None if not idle."""
-        return self._state.sequence if self._state.idle else None
+    def replicas(self) -> events.Replicas:
+        """Those that it feeds."""
+        return self.state.shard_map.replicas
 
     @property
-    def knows_positions(self) -> bool:
-        """False until all leaves have told where their shards stand."""
-        return bool(self._state.positions)
-
-    @property
-    def next_offset(self) -> int:
-        """The lowest position over the shards, as far as is known."""
-        return self._state.next_offset
+    def standing(self) -> Standing:
+        """What decides whether it can be merged with another lane."""
+        reader = self._reader
+        return Standing(self.state, reader.reads_at_end, not reader.error, self._generations)
 
     @property
     def error(self) -> str:
         """What keeps it from going on; empty if nothing does."""
-        return self._state.error or self._reader.error
+        return self.state.error or self._reader.error
 
     def note_defect(self, defect: str) -> None:
         """Why the task before this one ended; that is its error until it has read on."""
@@ -134,45 +145,36 @@ class PartitionDriver:
         """For how long leaves have answered nothing; ``now_s`` by the monotonic clock."""
         return {leaf: now_s - since_s for leaf, since_s in self._unanswered.items()}
 
-    def has_map_of(self, collection: Collection) -> bool:
-        """True if the collection has the shard map by which rows are pushed now."""
-        return (collection.epoch, collection.shards) == (
-            self.collection.epoch,
-            self.collection.shards,
-        )
+    def change_map(self, shard_map: events.ShardMap, positions: events.Offsets) -> None:
+        """Goes on in another epoch or with other replicas; ``positions``: those of newcomers."""
+        keeps = all(_covers(held, shard_map.replicas) for held in self._prepared.values())
+        self._tell(events.MapChanged(shard_map, positions, keeps))
 
-    def change_map(self, collection: Collection, leaves: frozenset[str]) -> None:
-        """Goes on with another shard map of the same collection, or for other leaves of it."""
-        self.collection, self.leaves = collection, leaves
-        for leaf in self._unanswered.keys() - leaves:
-            self._hears(leaf)
-        self._tell(state_machine.MapChanged(_shard_map(collection, leaves)))
-
-    def is_of(self, collection: Collection) -> bool:
-        """False if the collection says something else of the partition by now."""
-        return self._partition in collection.source(self._source.name).partitions
+    def release(self, replicas: events.Replicas) -> None:
+        """Hands replicas back to the owner, unless they are all that it has."""
+        if replicas and replicas < self.replicas:
+            self._tell(events.FellBehind(replicas))
 
     def observe(self, idle_at: int, answers: LeafAnswers) -> None:
-        """Compares with the leaves; one that lost a suffix is sent it again."""
-        positions = self._positions(answers)
-        if positions != self._state.positions:
-            self._tell(state_machine.Observed(idle_at, positions))
+        """Compares with leaves that were asked at that ``sequence``, to find a lost suffix."""
+        if idle_at == self.state.sequence:
+            known = self.state.positions
+            silent = {one: at for one, at in known.items() if one.leaf in answers.errors}
+            if (positions := silent | self._positions(answers)) != known:
+                self._tell(events.Observed(idle_at, positions))
 
     def progress(self) -> tailer_pb2.PartitionProgress:
-        """How far it is, and what keeps it from going on."""
-        ends = self._ends.ages_us(time.monotonic())
+        """How far it is, and what it holds."""
+        ends = self._feed.ends.ages_us(time.monotonic())
         return tailer_pb2.PartitionProgress(
-            collection=self.collection.name,
-            source=self._source.name,
-            partition=self._partition.partition,
-            next_offset=self._state.next_offset,
+            collection=self._owner.collection.name,
+            source=self._feed.source.name,
+            partition=self._feed.partition.partition,
+            next_offset=self.state.next_offset,
             end_offset=max((end for end, _ in ends), default=self._reader.source_end),
-            records=self._records,
-            quarantined=self._quarantined,
-            error=self.error,
-            at_open_transaction=self._ends.is_at_open_transaction(self.next_offset),
+            at_open_transaction=self._feed.ends.is_at_open_transaction(self.state.next_offset),
             ends=[tailer_pb2.EndSeen(end_offset=end, age_us=age_us) for end, age_us in ends],
-            applied_log_time_us=self._applied_log_time_us,
+            applied_log_time_us=self.applied_log_time_us,
             waiting_log_time_us=self._waiting_log_time_us(),
             held_bytes=sum(held.size_bytes for held in self._prepared.values())
             + self._reader.pending_bytes,
@@ -180,140 +182,160 @@ class PartitionDriver:
 
     def _note_busy(self, is_busy: bool) -> None:
         if is_busy:
-            self._workload.busy.add(self)
+            self._feed.workload.busy.add(self)
         else:
-            self._workload.busy.discard(self)
+            self._feed.workload.busy.discard(self)
 
     def _waiting_log_time_us(self) -> int:
-        for held in self._state.ranges:
+        for held in self.state.ranges:
             times = self._prepared[held].log_times_us
-            if times is not None and held.end > self._state.next_offset:
+            if times is not None and held.end > self.state.next_offset:
                 return times[0]
         return 0
 
     def _forget_ranges(self) -> None:
         """Frees the rows of ranges that are done, and notes the log time of what was applied."""
-        held = self._state.ranges
+        held = self.state.ranges
         for gone in sorted(self._prepared.keys() - set(held), key=lambda one: one.begin):
             times = self._prepared.pop(gone).log_times_us
-            if times is not None and gone.end <= self._state.next_offset:
-                self._applied_log_time_us = times[1]
+            if times is not None and gone.end <= self.state.next_offset:
+                self.applied_log_time_us = times[1]
 
-    def _perform(self, tasks: asyncio.TaskGroup, effects: list[state_machine.Effect]) -> None:
+    def _perform(self, effects: list[events.Effect]) -> None:
         for effect in effects:
             match effect:
-                case state_machine.Read():
-                    if self._reading is not None:
-                        self._reading.cancel()
-                    self._reading = tasks.create_task(self._read(effect, self._reading))
-                case state_machine.Push():
+                case events.Read():
+                    self._work.put_nowait(partial(self._read, effect))
+                case events.Push():
                     request = self._request(effect, self._prepared[effect.range])
-                    tasks.create_task(self._push(effect, request))
-                case state_machine.Ask():
-                    tasks.create_task(self._ask(effect))
-                case state_machine.Wait():
-                    tasks.create_task(self._wait(effect))
-                case state_machine.AwaitAssignment():
-                    tasks.create_task(self._await_assignment(effect))
+                    self._work.put_nowait(partial(self._push, effect, request))
+                case events.Ask():
+                    self._work.put_nowait(partial(self._ask, effect))
+                case events.Wait():
+                    self._work.put_nowait(partial(self._wait, effect))
+                case events.AwaitAssignment():
+                    self._work.put_nowait(partial(self._await_assignment, effect))
 
-    async def _read(self, effect: state_machine.Read, before: asyncio.Task[None] | None) -> None:
-        if before is not None:
-            await asyncio.wait([before])
+    async def _read(self, effect: events.Read) -> None:
+        if self._reading is not None:
+            self._reading.cancel()
+        self._reading = asyncio.current_task()
+        async with self._reader_free:
+            prepared = await self._next_range(effect.offset)
+        self._reading = None
+        if prepared is not None:
+            self._reader.error = ""
+            self.records += prepared.records
+            self.quarantined += prepared.quarantined
+            self._note_generations([prepared.leader_epoch])
+            self._prepared[prepared.range] = prepared
+            self._tell(events.RangeRead(effect.number, prepared.range))
+
+    async def _next_range(self, offset: int) -> PreparedRange | None:
+        """Tries until there is one; None if there will never be."""
         failures = 0
         while True:
             try:
                 prepared = await self._reader.next(
-                    effect.offset,
-                    self.collection.shards,
-                    self._shards_here(),
-                    self._leader_epochs.get(effect.offset, -1),
+                    offset,
+                    lambda: self._owner.collection.fed_replicas(),
+                    self._leader_epochs.get(offset, -1),
                 )
                 if self._reads_log:
                     _check_generations(prepared, self._leader_epochs)
-                break
+                if _covers(prepared, self.replicas):
+                    return prepared
             except AlderError as error:
                 # An operator can put the embedded log right; a topic or file stays another one.
                 if error.reason is Reason.IDENTITY_CHANGED and not self._reads_log:
-                    self._tell(state_machine.Refused(error.message))
-                    return
+                    self._tell(events.Refused(error.message))
+                    return None
                 failures += 1
                 self._reader.error = error.message
-                await asyncio.sleep(self._settings.delay_s(failures))
-        self._reader.error = ""
-        self._records += prepared.records
-        self._quarantined += prepared.quarantined
-        self._tell(state_machine.RangeRead(effect.number, prepared.range), prepared)
+                if error.reason is Reason.OUT_OF_RANGE and not self.state.ranges:
+                    known = self.state.positions
+                    self.release(frozenset(one for one in known if known[one] == offset))
+                await asyncio.sleep(self._feed.settings.delay_s(failures))
 
-    def _tell(self, event: state_machine.Event, prepared: PreparedRange | None = None) -> None:
-        """Queues an event, with the rows that it speaks of: they are held from its step on."""
-        self._events.put_nowait((event, prepared))
+    def _tell(self, event: events.Event) -> None:
+        if self._is_closed:
+            return
+        replicas = self.replicas
+        self.state, effects = state_machine.step(self.state, event)
+        self._forget_ranges()
+        self._note_busy(bool(self.state.positions) and not self.state.idle)
+        self._perform(effects)
+        if self.replicas is not replicas:
+            for leaf in self._unanswered.keys() - {one.leaf for one in self.replicas}:
+                self._hears(leaf)
+        self._owner.stepped(one for one in effects if isinstance(one, events.Release))
 
-    def _request(self, effect: state_machine.Push, prepared: PreparedRange) -> Callable[[], Push]:
-        collection = self.collection
+    def _request(self, effect: events.Push, prepared: PreparedRange) -> Callable[[], Push]:
+        collection = self._owner.collection
+        behind = self._owner.behind_peers() if prepared.is_gap else {}
 
         def make() -> Push:
+            _check_none_behind(effect, behind)
             return Push(
                 collection=collection.name,
                 collection_id=collection.collection_id,
                 epoch=collection.epoch,
-                source=self._source.name,
-                partition=self._partition.partition,
-                source_identity=self._source.topic_id or self._partition.identity,
+                source=self._feed.source.name,
+                partition=self._feed.partition.partition,
+                source_identity=self._feed.source.topic_id or self._feed.partition.identity,
                 overflow=prepared.overflow,
                 shards=tuple(prepared.rows(piece.shard, piece.begin) for piece in effect.slices),
                 leader_epoch=prepared.leader_epoch,
-                assignment=self.fence.assignment,
+                assignment=self._feed.fence.assignment,
                 fields=prepared.fields,
             )
 
         return make
 
-    async def _push(self, effect: state_machine.Push, make: Callable[[], Push]) -> None:
+    async def _push(self, effect: events.Push, make: Callable[[], Push]) -> None:
         is_whole = all(piece.begin <= effect.range.begin for piece in effect.slices)
         loop = asyncio.get_running_loop()
-        # Only cutting a part and encoding it again is work for a thread.
-        request = make() if is_whole else await loop.run_in_executor(self._executor, make)
         try:
-            self.fence.check()
+            # Only cutting a part and encoding it again is work for a thread.
+            request = make() if is_whole else await loop.run_in_executor(self._feed.executor, make)
+            self._feed.fence.check()
             self._calls(effect.leaf)
             results = await push(
-                self._directory, effect.leaf, request, self._settings.push_timeout_s
+                self._feed.directory, effect.leaf, request, self._feed.settings.push_timeout_s
             )
             self._hears(effect.leaf)
         except AlderError as error:
-            self._tell(state_machine.PushFailed(effect.number, _failure_of(effect.leaf, error)))
+            self._tell(events.PushFailed(effect.number, failure_of(effect.leaf, error)))
         else:
             statuses = {result.status for result in results.values()}
             if leaf_pb2.APPLY_STATUS_STALE_ASSIGNMENT in statuses:
                 self._refused_assignment = request.assignment
-            self._tell(state_machine.Pushed(effect.number, results))
+            self._tell(events.Pushed(effect.number, results))
 
-    async def _ask(self, effect: state_machine.Ask) -> None:
-        try:
-            answers = await self._positions_of_all()
-        except AlderError as error:
-            self._tell(state_machine.AskFailed(effect.number, error.message))
-        else:
-            self._paths = answers.paths
-            self._tell(state_machine.Positions(effect.number, self._positions(answers)))
-
-    async def _positions_of_all(self) -> LeafAnswers:
-        """Asks the leaves that are fed. Raises AlderError if one of them does not answer."""
+    async def _ask(self, effect: events.Ask) -> None:
+        # The shards of a new collection open one after the other, and should begin together.
+        is_first = not (self.state.positions or self.state.failures)
+        replicas, patient = self.replicas, is_first or len(self.replicas) == 1
 
         async def ask(leaf: str) -> LeafAnswers:
             self._calls(leaf)
-            timeout_s = self._settings.ask_timeout_s
-            try:
-                answers = await ask_positions(self._directory, self.collection, timeout_s, [leaf])
-            except AlderError as error:
-                raise AlderError(error.reason, _failure_of(leaf, error)) from error
+            answer = await self._feed.positions.ask(self._owner.collection, leaf, replicas, patient)
             self._hears(leaf)
-            return answers
+            return answer
 
-        return joined(await asyncio.gather(*map(ask, sorted(self.leaves))))
+        begun_s = time.monotonic()
+        answers = joined(await asyncio.gather(*map(ask, sorted({one.leaf for one in replicas}))))
+        if effect.number != self.state.waiting_for:
+            return
+        if answers.errors and replicas.isdisjoint(answers.positions):
+            self._waited_s = time.monotonic() - begun_s
+            self._tell(events.AskFailed(effect.number, failure_of(*min(answers.errors.items()))))
+        else:
+            self._paths = answers.paths
+            self._tell(events.Positions(effect.number, self._positions(answers)))
 
     def _calls(self, leaf: str) -> None:
-        if leaf in self.leaves:
+        if any(one.leaf == leaf for one in self.replicas):
             self._unanswered.setdefault(leaf, time.monotonic())
             self.owed.set()
 
@@ -322,29 +344,42 @@ class PartitionDriver:
         if not self._unanswered:
             self.owed.clear()
 
-    def _shards_here(self) -> frozenset[int]:
-        return frozenset(one.shard for one in self.collection.shards if one.leaf in self.leaves)
+    async def _wait(self, effect: events.Wait) -> None:
+        # A leaf that waited for a replica to open is asked again at once, so as not to miss that.
+        waited_s, self._waited_s = self._waited_s, 0.0
+        await asyncio.sleep(self._feed.settings.delay_s(effect.failures) - waited_s)
+        self._tell(events.WaitOver(effect.number))
 
-    async def _wait(self, effect: state_machine.Wait) -> None:
-        await asyncio.sleep(self._settings.delay_s(effect.failures))
-        self._tell(state_machine.WaitOver(effect.number))
+    async def _await_assignment(self, effect: events.AwaitAssignment) -> None:
+        await self._feed.fence.newer_than(self._refused_assignment)
+        self._tell(events.WaitOver(effect.number))
 
-    async def _await_assignment(self, effect: state_machine.AwaitAssignment) -> None:
-        await self.fence.newer_than(self._refused_assignment)
-        self._tell(state_machine.WaitOver(effect.number))
+    def _positions(self, answers: LeafAnswers) -> dict[events.ReplicaId, int]:
+        self._leader_epochs = answers.leader_epochs_at(self._key, self.replicas)
+        self._note_generations(self._leader_epochs.values())
+        return answers.of_partition(self._key, self.replicas)
 
-    def _positions(self, answers: LeafAnswers) -> dict[int, int]:
-        self._leader_epochs = answers.leader_epochs_at(self._source.name, self._partition.partition)
-        return answers.of_partition(self._source.name, self._partition.partition)
+    def _note_generations(self, leader_epochs: Iterable[int]) -> None:
+        if self._reads_log:
+            self._generations = frozenset(one for one in leader_epochs if one > 0)
 
     def _make_builder(self) -> Builder:
-        source, partition = self._source.name, self._partition.partition
-        return builder_of(self.collection, source, partition, self._settings, self._paths)
+        return builder_of(self._owner.collection, *self._key, self._feed.settings, self._paths)
 
 
-def _failure_of(leaf: str, error: AlderError) -> str:
-    """The same words for pushes and questions, which fail in turns for one cause."""
-    return f"leaf {leaf} takes no rows: {error.message}"
+def _covers(prepared: PreparedRange, replicas: events.Replicas) -> bool:
+    return all(one.shard in prepared.parts for one in replicas)
+
+
+def _check_none_behind(gap: events.Push, behind: events.Offsets) -> None:
+    """A replica that passed over records which another one has would give other answers."""
+    for piece in gap.slices:
+        if (piece.shard, gap.leaf) in behind:
+            raise AlderError(
+                Reason.OUT_OF_RANGE,
+                f"its replica of shard {piece.shard} lacks records that only other replicas still "
+                "have; replace it with `alder move`",
+            )
 
 
 def _check_generations(prepared: PreparedRange, by_position: Mapping[int, int]) -> None:
@@ -361,8 +396,3 @@ def _check_generations(prepared: PreparedRange, by_position: Mapping[int, int]) 
                 f"the log has other records before offset {offset} than a shard has; see "
                 "`alder log status`",
             )
-
-
-def _shard_map(collection: Collection, leaves: frozenset[str]) -> state_machine.ShardMap:
-    served = {one.shard: one.leaf for one in collection.shards if one.leaf in leaves}
-    return state_machine.ShardMap(collection.epoch, served)

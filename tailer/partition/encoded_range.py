@@ -5,14 +5,14 @@ a shard stands inside the range (after a crash, or beside another tailer) is its
 encoded again.
 """
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 
 import numpy as np
 import pyarrow as pa
 
-from alder.catalog.model import Shard
 from alder.catalog.schema import first_seen_fields
+from alder.catalog.shards import Replica, Shard
 from alder.contract.arrow_ipc import from_bytes, to_memory
 from alder.contract.push import ShardRows
 from alder.v1 import common_pb2
@@ -47,6 +47,8 @@ class PreparedRange:
     """Of the first and of the last row; None where there is no row."""
     fields: tuple[common_pb2.SchemaField, ...]
     """Those that are met for the first time."""
+    is_gap: bool = False
+    """True if the source has lost the records of this range."""
 
     @property
     def size_bytes(self) -> int:
@@ -63,21 +65,14 @@ class PreparedRange:
         return ShardRows(shard, begin, self.range.end, rows, quarantined)
 
 
-def prepare(rows: Rows, shards: tuple[Shard, ...], wanted: frozenset[int]) -> PreparedRange:
-    """Splits rows by shard and encodes those of the shards that are wanted.
-
-    ``shards`` ascend by slot and cover all slots.
-    """
-    slot_ends = [shard.slot_end for shard in shards]
-    row_groups = rows_by_shard(rows.slots, slot_ends)
-    refused_groups = rows_by_shard(rows.quarantine_slots, slot_ends)
+def prepare(rows: Rows, shards: Sequence[Shard | Replica]) -> PreparedRange:
+    """Splits rows by shard and encodes them, once for all replicas of a shard."""
+    refused = rows_by_shard(rows.quarantine_slots, shards)
     parts = {}
-    for shard, indices, refused in zip(shards, row_groups, refused_groups, strict=True):
-        if shard.shard not in wanted:
-            continue
+    for shard, indices in rows_by_shard(rows.slots, shards).items():
         table = without_empty_columns(take_rows(rows.table, indices))
-        quarantine = take_rows(rows.quarantine, refused)
-        parts[shard.shard] = ShardPart(_encoded(table), _encoded(quarantine))
+        quarantine = take_rows(rows.quarantine, refused[shard])
+        parts[shard] = ShardPart(_encoded(table), _encoded(quarantine))
     return PreparedRange(
         rows.range,
         parts,

@@ -1,9 +1,9 @@
-"""Feeds one partition to all leaves of a collection, so that a slow leaf does not stop the others.
+"""Feeds one partition to all replicas of a collection, so that none of them holds the others up.
 
-A lane is one reader of the partition with the leaves that it feeds. Leaves that keep up share one:
+A lane is one reader of the partition with the replicas that it feeds. Those that keep up share one:
 each range of records is read once, pushed to all of them, and the next range waits for the last
-answer. A leaf that has not answered for some time gets a lane of its own, which begins where its
-shards stand. Once it has nearly caught up, it joins the shared lane again.
+answer. Replicas that are new, fail, went back or do not answer get other lanes, which begin where
+they stand. When two lanes meet, the older one takes over the replicas of the other.
 
 Memory stays bounded however long a leaf is slow: a lane holds at most two ranges, and sends the
 next one only when the last was answered. Two lanes may send the same rows for a moment; leaves take
@@ -12,149 +12,157 @@ each row once (I2).
 
 import asyncio
 import time
-from collections.abc import Callable, Mapping
-from dataclasses import dataclass
+from collections.abc import Callable, Iterable
+from dataclasses import replace
 
 from alder.catalog.model import Collection
 from alder.v1 import tailer_pb2
-from tailer.partition.driver import PartitionDriver
+from tailer.partition import grouping
+from tailer.partition.driver import Feed, Lane
+from tailer.partition.events import Offsets, Release, ReplicaId, Replicas
 from tailer.partition.leaf_calls import LeafAnswers
-from tailer.settings import TailerSettings
-
-Leaves = frozenset[str]
-MakeLane = Callable[[Collection, Leaves], PartitionDriver]
-
-
-def falling_behind(leaves: Leaves, unanswered_s: Mapping[str, float], slow_leaf_s: float) -> Leaves:
-    """The leaves that others of their lane should not wait for any longer.
-
-    ``unanswered_s`` is for how long each leaf has answered no call. None if all are silent: then
-    nobody waits for another one.
-    """
-    slow = frozenset(leaf for leaf in leaves if unanswered_s.get(leaf, 0.0) > slow_leaf_s)
-    return slow if slow < leaves else frozenset()
-
-
-@dataclass(slots=True)
-class _Apart:
-    """A leaf with a lane of its own, and where it stood when it fell behind."""
-
-    lane: PartitionDriver
-    task: asyncio.Task[None]
-    next_offset: int
-    applied_log_time_us: int
+from tailer.partition.state_machine import Phase
 
 
 class PartitionLanes:
-    """The shared lane of a partition, and those of slow leaves."""
+    """The lanes of a partition, the oldest first. Each replica is in exactly one."""
 
-    def __init__(
-        self,
-        collection: Collection,
-        make: MakeLane,
-        settings: TailerSettings,
-        monotonic_s: Callable[[], float] = time.monotonic,
-    ) -> None:
-        self._make = make
-        self._settings = settings
-        self._monotonic_s = monotonic_s
-        self._main = make(collection, _leaves(collection))
-        self._apart: dict[str, _Apart] = {}
-        self.fence = self._main.fence
-
-    @property
-    def collection(self) -> Collection:
-        """The collection as it is fed."""
-        return self._main.collection
+    def __init__(self, collection: Collection, feed: Feed) -> None:
+        """Raises AlderError if the source can't be opened."""
+        self.collection = collection
+        self.fence = feed.fence
+        self._feed = feed
+        self._map = grouping.map_of(collection)
+        self._lanes: list[Lane] = []
+        self._lanes_changed = asyncio.Event()
+        self._is_regrouping = False
+        self._add(self._map.replicas - self._map.joining)
+        self._add_apart(self._map.joining)
 
     @property
     def name(self) -> str:
-        """The partition in messages."""
-        return self._main.name
-
-    @property
-    def idle_at(self) -> int | None:
-        """What to hand to :meth:`observe` with positions asked from now on.
-
-        None while rows are on their way, or a leaf has a lane of its own.
-        """
-        return None if self._apart else self._main.idle_at
+        """The partition in messages: collection/source/partition."""
+        return f"{self.collection.name}/{self._feed.source.name}/{self._feed.partition.partition}"
 
     @property
     def error(self) -> str:
         """What keeps a lane from going on; empty if nothing does."""
-        errors = (one.lane.error for one in self._apart.values())
-        return self._main.error or next(filter(None, errors), "")
+        return next(filter(None, (lane.error for lane in self._lanes)), "")
+
+    @property
+    def is_settled(self) -> bool:
+        """True if every replica has all that is known."""
+        return all(lane.state.idle for lane in self._lanes)
 
     def note_defect(self, defect: str) -> None:
         """Why the task before this one ended."""
-        self._main.note_defect(defect)
+        self._lanes[0].note_defect(defect)
 
     async def run(self) -> None:
         """Works until cancelled. Raises only for a defect."""
+        running: dict[Lane, list[asyncio.Task[None]]] = {}
         async with asyncio.TaskGroup() as tasks:
-            tasks.create_task(self._main.run())
             while True:
-                # Most partitions are idle; they should not wake up again and again.
-                if not self._apart:
-                    await self._main.owed.wait()
-                await asyncio.sleep(self._settings.slow_leaf_s / 4)
-                self._adjust(tasks)
+                self._lanes_changed.clear()
+                for lane in running.keys() - self._lanes:
+                    for task in running.pop(lane):
+                        task.cancel()
+                for lane in self._lanes - running.keys():
+                    running[lane] = [*map(tasks.create_task, (lane.run(), self._watch(lane)))]
+                await self._lanes_changed.wait()
 
     def change_map(self, collection: Collection) -> None:
-        """Goes on with another shard map of the same collection, all leaves in one lane."""
-        if not self._main.has_map_of(collection):
-            for leaf in list(self._apart):
-                self._apart.pop(leaf).task.cancel()
-            self._main.change_map(collection, _leaves(collection))
+        """Goes on with the collection as it is now. Lanes keep their readers and what they hold."""
+        before, self._map, self.collection = self._map, grouping.map_of(collection), collection
+        if self._map == before:
+            return
+        self._is_regrouping = True
+        lanes = list(self._lanes)
+        self._add_apart(self._map.replicas - before.replicas)
+        for lane in lanes:
+            if left := lane.replicas & self._map.replicas:
+                lane.change_map(replace(self._map, replicas=left), {})
+            else:
+                self._remove(lane)
+        self._is_regrouping = False
 
     def is_of(self, collection: Collection) -> bool:
         """False if the collection says something else of the partition by now."""
-        return self._main.is_of(collection)
+        return self._feed.partition in collection.source(self._feed.source.name).partitions
 
-    def observe(self, idle_at: int, answers: LeafAnswers) -> None:
-        """Compares with the leaves; one that lost a suffix is sent it again."""
-        self._main.observe(idle_at, answers)
+    def audit(self) -> tuple[Replicas, Callable[[LeafAnswers], None]]:
+        """The replicas of idle lanes, and what takes the positions that they tell from now on."""
+        idle = {lane: lane.state.sequence for lane in self._lanes if lane.state.idle}
+
+        def observe(answers: LeafAnswers) -> None:
+            for lane, sequence in idle.items():
+                lane.observe(sequence, answers)
+
+        return frozenset().union(*(lane.replicas for lane in idle)), observe
+
+    def stepped(self, releases: Iterable[Release]) -> None:
+        """Gives released replicas new lanes, and merges lanes that have met."""
+        for released in releases:
+            self._add_apart(released.replicas, released)
+        if len(self._lanes) == 1 or self._is_regrouping:
+            return
+        self._is_regrouping = True
+        while places := grouping.next_merge([lane.standing for lane in self._lanes]):
+            lane, other = (self._lanes[at] for at in places)
+            self._remove(other)
+            both = replace(self._map, replicas=lane.replicas | other.replicas)
+            lane.change_map(both, other.state.positions)
+        self._is_regrouping = False
+
+    def behind_peers(self) -> Offsets:
+        """As :meth:`tailer.partition.driver.Owner.behind_peers`."""
+        running = [lane for lane in self._lanes if lane.state.phase is Phase.RUNNING]
+        return grouping.behind_peers(self.collection, _positions(running))
 
     def progress(self) -> tailer_pb2.PartitionProgress:
-        """How far the leaf is that is furthest behind, and what keeps it from going on."""
-        told = self._main.progress()
-        told.error = self.error
-        for one in self._apart.values():
-            lane = one.lane.progress()
-            at = lane.next_offset if one.lane.knows_positions else one.next_offset
-            if at <= told.next_offset:
-                told.next_offset = at
-                told.waiting_log_time_us = lane.waiting_log_time_us
-                told.applied_log_time_us = lane.applied_log_time_us or one.applied_log_time_us
-            told.held_bytes += lane.held_bytes
+        """How far the slowest shard is, by its best serving replica, and what holds replicas up."""
+        first, positions = self._lanes[0], _positions(self._lanes)
+        slowest = grouping.slowest_needed(self.collection, positions)
+        reports = {lane: lane.progress() for lane in self._lanes}
+        told = reports[next((lane for lane in self._lanes if slowest in lane.replicas), first)]
+        told.next_offset = positions.get(slowest, 0) if slowest else 0
+        told.end_offset = max(one.end_offset for one in reports.values())
+        told.held_bytes = sum(one.held_bytes for one in reports.values())
+        told.records, told.quarantined = first.records, first.quarantined
+        errors = {one: lane.error for lane in self._lanes if lane.error for one in lane.replicas}
+        for shard in self.collection.shards if errors else ():
+            if all((shard.shard, leaf) in errors for leaf in shard.leaves):
+                told.error = errors[ReplicaId(shard.shard, shard.leaf)]
+                return told
+        # That a joining replica is not open yet is no error.
+        if stuck := errors.keys() - self._map.joining.difference(positions):
+            one = min(stuck)
+            told.replica_error = f"shard {one.shard} on {one.leaf} falls behind: {errors[one]}"
         return told
 
-    def _adjust(self, tasks: asyncio.TaskGroup) -> None:
-        slow_s, now_s = self._settings.slow_leaf_s, self._monotonic_s()
-        main, leaves = self._main, self._main.leaves
-        for leaf, one in list(self._apart.items()):
-            silent_s = one.lane.unanswered_s(now_s).get(leaf, 0.0)
-            if silent_s < slow_s / 2 and self._is_close(one.lane):
-                one.task.cancel()
-                del self._apart[leaf]
-                leaves |= {leaf}
-        slow = falling_behind(leaves, main.unanswered_s(now_s), slow_s)
-        for leaf in slow:
-            stood = main.progress()
-            lane = self._make(main.collection, frozenset({leaf}))
-            running = tasks.create_task(lane.run())
-            at, applied_us = stood.next_offset, stood.applied_log_time_us
-            self._apart[leaf] = _Apart(lane, running, at, applied_us)
-        if leaves - slow != main.leaves:
-            main.change_map(main.collection, leaves - slow)
+    async def _watch(self, lane: Lane) -> None:
+        """Takes the replicas of silent leaves out of a lane."""
+        slow_s = self._feed.settings.slow_leaf_s
+        while True:
+            # Most partitions are idle; they should not wake up again and again.
+            await lane.owed.wait()
+            await asyncio.sleep(slow_s * grouping.SPARE_PATIENCE / 2)
+            silent_s = lane.unanswered_s(time.monotonic())
+            lane.release(grouping.falling_behind(lane.state.shard_map, silent_s, slow_s))
 
-    def _is_close(self, lane: PartitionDriver) -> bool:
-        """True if the common lane would go back by no more than one push for it."""
-        if not (lane.knows_positions and self._main.knows_positions):
-            return False
-        return lane.next_offset + self._settings.batch_rows_max >= self._main.next_offset
+    def _add_apart(self, replicas: Replicas, released: Release | None = None) -> None:
+        for group in grouping.apart(replicas, self._map.joining):
+            self._add(group, released)
+
+    def _add(self, replicas: Replicas, released: Release | None = None) -> None:
+        self._lanes.append(Lane(self._feed, self, replace(self._map, replicas=replicas), released))
+        self._lanes_changed.set()
+
+    def _remove(self, lane: Lane) -> None:
+        lane.close()
+        self._lanes.remove(lane)
+        self._lanes_changed.set()
 
 
-def _leaves(collection: Collection) -> Leaves:
-    return frozenset(shard.leaf for shard in collection.shards)
+def _positions(lanes: list[Lane]) -> Offsets:
+    return {one: offset for lane in lanes for one, offset in lane.state.positions.items()}

@@ -1,85 +1,127 @@
 """A collection's leaves as a tailer sees them: they tell positions and take pushes."""
 
 import asyncio
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 
 from alder.catalog.model import Collection
 from alder.catalog.positions import PartitionKey, PositionVector
 from alder.contract.interfaces import PushDirectory
 from alder.contract.push import Push
+from alder.errors import AlderError
 from alder.v1 import leaf_pb2
-from tailer.partition.state_machine import ShardResult
+from tailer.partition.events import ReplicaId, Replicas, ShardResult
 
 
 @dataclass(frozen=True, slots=True)
 class LeafAnswers:
-    """The position vector of every shard that a leaf told, and the paths that have columns.
+    """The position vector of every replica that a leaf told, and the paths that have columns.
 
-    ``leader_epochs``: by shard, of partitions that have leaders, which one wrote what lies right
-    before the position.
+    ``leader_epochs``: by replica, of partitions that have leaders, which one wrote what lies right
+    before the position. ``errors``: by leaf, why it did not tell all.
     """
 
-    positions: Mapping[int, PositionVector]
-    paths: frozenset[str]
-    leader_epochs: Mapping[int, Mapping[PartitionKey, int]] = field(default_factory=dict)
+    positions: Mapping[ReplicaId, PositionVector] = field(default_factory=dict)
+    paths: frozenset[str] = frozenset()
+    leader_epochs: Mapping[ReplicaId, Mapping[PartitionKey, int]] = field(default_factory=dict)
+    errors: Mapping[str, AlderError] = field(default_factory=dict)
 
-    def of_partition(self, source: str, partition: int) -> dict[int, int]:
-        """The position of each shard in one partition."""
-        return {shard: vector[source, partition] for shard, vector in self.positions.items()}
+    def of_partition(self, key: PartitionKey, replicas: Replicas) -> dict[ReplicaId, int]:
+        """The positions of these replicas in one partition."""
+        return {one: vector[key] for one, vector in self.positions.items() if one in replicas}
 
-    def leader_epochs_at(self, source: str, partition: int) -> dict[int, int]:
-        """By position of a shard in one partition: the leader epoch there."""
+    def leader_epochs_at(self, key: PartitionKey, replicas: Replicas) -> dict[int, int]:
+        """By position of these replicas in one partition: the leader epoch there."""
         return {
-            self.positions[shard][source, partition]: epochs[source, partition]
-            for shard, epochs in self.leader_epochs.items()
-            if (source, partition) in epochs
+            self.positions[one][key]: epochs[key]
+            for one, epochs in self.leader_epochs.items()
+            if key in epochs and one in replicas
         }
 
 
-def joined(answers: Iterable[LeafAnswers]) -> LeafAnswers:
-    """The answers of several leaves as one."""
-    positions: dict[int, PositionVector] = {}
-    paths: frozenset[str] = frozenset()
-    leader_epochs: dict[int, Mapping[PartitionKey, int]] = {}
-    for answer in answers:
-        positions |= answer.positions
-        paths |= answer.paths
-        leader_epochs |= answer.leader_epochs
-    return LeafAnswers(positions, paths, leader_epochs)
-
-
-async def ask_positions(
-    directory: PushDirectory,
-    collection: Collection,
-    timeout_s: float,
-    leaves: Iterable[str] | None = None,
-    with_paths: bool = True,
-) -> LeafAnswers:
-    """Asks leaves of a collection (default: all). Raises AlderError if one does not answer."""
-    request = leaf_pb2.PositionsRequest(
-        collection=collection.name,
-        collection_id=collection.collection_id,
-        omit_schema=not with_paths,
+def joined(answers: Sequence[LeafAnswers]) -> LeafAnswers:
+    """Several answers as one."""
+    return LeafAnswers(
+        {one: vector for answer in answers for one, vector in answer.positions.items()},
+        frozenset().union(*(answer.paths for answer in answers)),
+        {one: epochs for answer in answers for one, epochs in answer.leader_epochs.items()},
+        {leaf: error for answer in answers for leaf, error in answer.errors.items()},
     )
-    answers = await asyncio.gather(
-        *(
-            directory.leaf(leaf).positions(request, timeout_s)
-            for leaf in (collection.shards_by_leaf() if leaves is None else leaves)
+
+
+class PositionCalls:
+    """Asks leaves for positions. Equal questions share one call: its answer has all partitions."""
+
+    def __init__(self, directory: PushDirectory, timeout_s: float, with_paths: bool = True) -> None:
+        self._directory = directory
+        self._timeout_s = timeout_s
+        self._with_paths = with_paths
+        self._calls: dict[object, asyncio.Task[LeafAnswers]] = {}
+
+    async def ask_all(self, collection: Collection, replicas: Replicas) -> LeafAnswers:
+        """As :meth:`ask`, of all leaves that have one of the replicas."""
+        leaves = sorted({one.leaf for one in replicas})
+        return joined(
+            await asyncio.gather(*(self.ask(collection, one, replicas) for one in leaves))
         )
-    )
-    positions = {
-        entry.shard: PositionVector.from_proto(entry.positions)
-        for answer in answers
-        for entry in answer.shards
-    }
-    paths = frozenset(entry.path for answer in answers for entry in answer.schema.fields)
-    leader_epochs = {
-        entry.shard: {(one.source, one.partition): one.leader_epoch for one in entry.leader_epochs}
-        for answer in answers
-        for entry in answer.shards
-    }
-    return LeafAnswers(positions, paths, leader_epochs)
+
+    async def ask(
+        self, collection: Collection, leaf: str, replicas: Replicas, patient: bool = False
+    ) -> LeafAnswers:
+        """Where replicas on a leaf stand, as far as they are open.
+
+        The leaf waits a little for those in transit to open; with ``patient``, for all.
+        """
+        wanted = {one.shard for one in replicas if one.leaf == leaf}
+        in_transit = {one.shard for one in collection.in_transit if one.leaf == leaf}
+        # A call that names shards fails if one is closed; without names it tells serving ones only.
+        first = await self._shared(collection, leaf, ()) if wanted - in_transit else LeafAnswers()
+        missing = wanted.difference(one.shard for one in first.positions)
+        named = missing if patient else missing & in_transit
+        if first.errors or not named:
+            return first
+        return joined([first, await self._shared(collection, leaf, tuple(sorted(named)))])
+
+    async def close(self) -> None:
+        """Ends the calls that are under way."""
+        for call in self._calls.values():
+            call.cancel()
+        await asyncio.gather(*self._calls.values(), return_exceptions=True)
+
+    async def _shared(
+        self, collection: Collection, leaf: str, shards: tuple[int, ...]
+    ) -> LeafAnswers:
+        key = collection.collection_id, leaf, shards
+        if key not in self._calls:
+            self._calls[key] = asyncio.create_task(self._call(collection, leaf, shards))
+            self._calls[key].add_done_callback(lambda _: self._calls.pop(key))
+        return await asyncio.shield(self._calls[key])
+
+    async def _call(self, collection: Collection, leaf: str, shards: Iterable[int]) -> LeafAnswers:
+        request = leaf_pb2.PositionsRequest(
+            collection=collection.name,
+            collection_id=collection.collection_id,
+            omit_schema=not self._with_paths,
+            shards=shards,
+        )
+        try:
+            answer = await self._directory.leaf(leaf).positions(request, self._timeout_s)
+        except AlderError as error:
+            return LeafAnswers(errors={leaf: error})
+        told = {ReplicaId(entry.shard, leaf): entry for entry in answer.shards}
+        return LeafAnswers(
+            {one: PositionVector.from_proto(entry.positions) for one, entry in told.items()},
+            frozenset(entry.path for entry in answer.schema.fields),
+            {
+                one: {(at.source, at.partition): at.leader_epoch for at in entry.leader_epochs}
+                for one, entry in told.items()
+            },
+        )
+
+
+def failure_of(leaf: str, error: AlderError) -> str:
+    """The same words for pushes and questions, which fail in turns for one cause."""
+    return f"leaf {leaf} takes no rows: {error.message}"
 
 
 async def push(

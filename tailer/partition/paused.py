@@ -1,46 +1,110 @@
-"""A partition whose source is paused: nothing is read, and how far behind it is can be told."""
+"""A partition whose source is paused: no shard gets further, and its lag can be told.
 
+A replica that is behind another one of the same slots is fed up to where that one stands. Otherwise
+a new replica could not serve until the source goes on.
+"""
+
+import asyncio
 import time
-from typing import Self
+from collections.abc import Callable, Iterable
+from dataclasses import dataclass, replace
 
 from alder.catalog.model import Collection
-from alder.catalog.sources import Source, SourcePartition
-from alder.contract.lag import EndsSeen
 from alder.v1 import tailer_pb2
+from tailer.partition import grouping
+from tailer.partition.driver import Feed, Lane
+from tailer.partition.events import Offsets, Release, Replicas, ShardMap
 from tailer.partition.leaf_calls import LeafAnswers
+from tailer.sources.model import PartitionSource, RawBatch
 
 
 class PausedPartition:
-    """One partition that is not read until its source goes on."""
+    """One partition, for as long as its collection does not change."""
 
-    collection: Collection
-    idle_at = 0
+    is_settled = False
+    """It learns only from audits where it stands."""
 
-    def __init__(self, source: Source, partition: SourcePartition) -> None:
-        self._source = source
-        self._partition = partition
-        self._next_offset = 0
-
-    def of(self, collection: Collection) -> Self:
-        """The same with the collection as it is by now."""
+    def __init__(
+        self, collection: Collection, feed: Feed, before: "PausedPartition | None"
+    ) -> None:
         self.collection = collection
-        return self
+        self._feed = feed
+        self._map = grouping.map_of(collection)
+        self._positions: Offsets = before._positions if before else {}
+        self._behind: Offsets = {}
+        self._observed = asyncio.Event()
+        self._lanes: dict[tuple[Replicas, int], tuple[Lane, asyncio.Task[None]]] = {}
 
-    def observe(self, idle_at: int, answers: LeafAnswers) -> None:
-        """Notes where the shards stand, as ``PartitionDriver.observe`` does; it is always idle."""
-        positions = answers.of_partition(self._source.name, self._partition.partition)
-        self._next_offset = min(positions.values(), default=0)
+    async def run(self) -> None:
+        """Keeps a lane for each replica that is behind, until cancelled."""
+        async with asyncio.TaskGroup() as tasks:
+            while True:
+                await self._observed.wait()
+                self._observed.clear()
+                wanted = {(frozenset({one}), end) for one, end in self._behind.items()}
+                for key in self._lanes.keys() - wanted:
+                    self._lanes.pop(key)[1].cancel()
+                for key in wanted - self._lanes.keys():
+                    lane = self._lane(*key)
+                    self._lanes[key] = lane, tasks.create_task(lane.run())
 
-    def progress(self, seen: EndsSeen) -> tailer_pb2.PartitionProgress:
-        """Where it stands; ``seen`` is what was seen of its end."""
-        ends = seen.ages_us(time.monotonic())
+    def audit(self) -> tuple[Replicas, Callable[[LeafAnswers], None]]:
+        """All replicas, and what takes the positions that they tell."""
+        return self._map.replicas, self._observe
+
+    def stepped(self, releases: Iterable[Release]) -> None:
+        """Nothing to do: a lane never releases its only replica."""
+
+    def behind_peers(self) -> Offsets:
+        """As :meth:`tailer.partition.driver.Owner.behind_peers`."""
+        return self._behind
+
+    def progress(self) -> tailer_pb2.PartitionProgress:
+        """Where it stands."""
+        ends = self._feed.ends.ages_us(time.monotonic())
+        slowest = grouping.slowest_needed(self.collection, self._positions)
         return tailer_pb2.PartitionProgress(
             collection=self.collection.name,
-            source=self._source.name,
-            partition=self._partition.partition,
-            next_offset=self._next_offset,
+            source=self._feed.source.name,
+            partition=self._feed.partition.partition,
+            next_offset=self._positions.get(slowest, 0) if slowest else 0,
             end_offset=max((end for end, _ in ends), default=-1),
             ends=[tailer_pb2.EndSeen(end_offset=end, age_us=age_us) for end, age_us in ends],
             paused=True,
-            begin_offset=seen.begin_offset,
+            begin_offset=self._feed.ends.begin_offset,
+            replica_error=max((lane.error for lane, _ in self._lanes.values()), default=""),
         )
+
+    def _observe(self, answers: LeafAnswers) -> None:
+        key = self._feed.source.name, self._feed.partition.partition
+        told = answers.of_partition(key, self._map.replicas)
+        self._positions = {**self._positions, **told}
+        self._behind = grouping.behind_peers(self.collection, told)
+        for lane, _ in self._lanes.values():
+            lane.observe(lane.state.sequence, answers)
+        self._observed.set()
+
+    def _lane(self, replicas: Replicas, end: int) -> Lane:
+        feed = replace(self._feed, open=lambda: _UpTo(self._feed.open(), end))
+        return Lane(feed, self, ShardMap(self._map.epoch, replicas))
+
+
+@dataclass(frozen=True, slots=True)
+class _UpTo:
+    """A partition in which no record ever comes from ``end`` on."""
+
+    reads: PartitionSource
+    end: int
+
+    @property
+    def finite(self) -> bool:
+        return self.reads.finite
+
+    async def read(self, offset: int, wait_ms: int, leader_epoch: int = -1) -> RawBatch:
+        if offset >= self.end:
+            await asyncio.Future()
+        batch = await self.reads.read(offset, wait_ms, leader_epoch)
+        return batch.before(self.end) if batch.end > self.end else batch
+
+    def close(self) -> None:
+        self.reads.close()

@@ -8,11 +8,12 @@ import asyncio
 import threading
 import time
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from concurrent.futures import Executor
+from dataclasses import replace
 from typing import Final
 
-from alder.catalog.model import Shard
+from alder.catalog.shards import Replica
 from alder.contract.lag import EndsSeen
 from alder.errors import AlderError
 from alder.runtime.latency import LATENCIES, Timed
@@ -42,7 +43,7 @@ def tick_s(log_times_us: TimesUs, prepared_in_s: float) -> float:
 
 
 class PartitionReader:
-    """Ranges of one partition, prepared for one shard map. One call at a time."""
+    """Ranges of one partition, ready to be pushed. One call at a time."""
 
     def __init__(
         self,
@@ -55,6 +56,8 @@ class PartitionReader:
     ) -> None:
         """``ends`` is told where answers of the source say that it ends at that moment."""
         self.source_end = -1
+        self.reads_at_end = 0
+        """How many reads in a row left less to read than they got."""
         self.error = ""
         """Why the last attempt failed; empty once the source has answered again."""
         self._ends = ends or EndsSeen()
@@ -73,26 +76,23 @@ class PartitionReader:
     async def next(
         self,
         offset: int,
-        shards: tuple[Shard, ...],
-        wanted: frozenset[int],
+        replicas: Callable[[], Sequence[Replica]],
         leader_epoch: int = -1,
     ) -> PreparedRange:
         """The next range from ``offset`` on, never empty; waits until there is one.
 
-        It has the rows of the shards that are ``wanted``; ``shards`` are all of the collection.
+        It has the rows of the ``replicas`` that there are when the wait is over.
         ``leader_epoch`` belongs to ``offset``, as far as it is known. Raises AlderError as the
         source does.
         """
         loop = asyncio.get_running_loop()
         if self._pending and self._pending[0].range.begin == offset:
             rows = self._pending.popleft()
-            return await loop.run_in_executor(self._executor, prepare, rows, shards, wanted)
+            return await loop.run_in_executor(self._executor, prepare, rows, replicas())
         self._pending.clear()
         raw = await self._read(offset, leader_epoch)
         begun_s = time.monotonic()
-        prepared, rest = await loop.run_in_executor(
-            self._executor, self._build, raw, shards, wanted
-        )
+        prepared, rest = await loop.run_in_executor(self._executor, self._build, raw, replicas())
         ended_s = time.monotonic()
         LATENCIES.observe(Timed.PUSH_DECODE, ended_s - begun_s)
         if raw.end == self.source_end:
@@ -131,6 +131,9 @@ class PartitionReader:
             finally:
                 self._ends.reads -= 1
             self.source_end = max(self.source_end, raw.source_end)
+            left = raw.source_end - raw.end
+            is_at_end = raw.end == raw.begin or (raw.source_end >= 0 and left < raw.end - raw.begin)
+            self.reads_at_end = self.reads_at_end + 1 if is_at_end else 0
             self._note_end(raw, asked_s)
             if raw.end > raw.begin:
                 return raw
@@ -151,7 +154,7 @@ class PartitionReader:
             self._ends.ended(raw.end)
 
     def _build(
-        self, raw: RawBatch, shards: tuple[Shard, ...], wanted: frozenset[int]
+        self, raw: RawBatch, replicas: Sequence[Replica]
     ) -> tuple[PreparedRange, list[Rows]]:
         # A read that was given up may still be at work in its thread.
         with self._preparing:
@@ -160,7 +163,10 @@ class PartitionReader:
                 self._builder = self._make_builder()
             self._built_to = raw.end
             first, *rest = self._builder.build(raw)
-        return prepare(first, shards, wanted), rest
+        prepared = prepare(first, replicas)
+        if not len(raw.offsets) and any(not one.size_bytes for one in raw.quarantined):
+            prepared = replace(prepared, is_gap=True)
+        return prepared, rest
 
     def _release(self) -> None:
         self._builder = None

@@ -5,6 +5,9 @@ way as any other; only the last step differs, since the shards are past it alrea
 the shard of the row and is on disk there before the record leaves the quarantine of another shard,
 so a record that is cut off in between waits on, and the next redrive finds its row and lets it go:
 nothing is lost and nothing is there twice.
+
+Every replica gets the same. With several, rows go to all of them before any lets a record go, so
+whichever replica lists the quarantine shows a record that one of them still lacks.
 """
 
 import asyncio
@@ -18,13 +21,16 @@ import numpy as np
 import pyarrow as pa
 
 from alder.catalog import model
-from alder.catalog.slots import shard_indexes, slots_of_offsets
+from alder.catalog.slots import slots_of_offsets
 from alder.catalog.sources import Source, SourcePartition
 from alder.contract.arrow_ipc import to_bytes
 from alder.contract.interfaces import PushDirectory
+from alder.errors import AlderError, Reason
 from alder.v1 import quarantine_pb2
 from tailer.partition.encoded_range import without_empty_columns
 from tailer.partition.fence import Fence
+from tailer.partition.grouping import map_of
+from tailer.partition.leaf_calls import LeafAnswers, PositionCalls
 from tailer.rows.routing import rows_by_shard, take_rows
 from tailer.rows.row_builder import Builder, Rows
 from tailer.settings import TailerSettings
@@ -46,6 +52,27 @@ class RedrivenPartition:
     make_builder: Callable[[], Builder]
 
 
+async def ask_all_replicas(calls: PositionCalls, collection: model.Collection) -> LeafAnswers:
+    """Raises AlderError(CONFLICT, UNAVAILABLE) if a replica would miss a redrive."""
+    fed = map_of(collection)
+    if fed.joining:
+        raise AlderError(
+            Reason.CONFLICT,
+            f"a new replica of {collection.name} is being built, and would miss these records; "
+            "redrive them when its job has ended, see `alder jobs list`",
+        )
+    answers = await calls.ask_all(collection, fed.replicas)
+    if away := fed.replicas.difference(answers.positions):
+        shard, leaf = min(away)
+        why = answers.errors[leaf].message if leaf in answers.errors else "it is not open"
+        raise AlderError(
+            Reason.UNAVAILABLE,
+            f"shard {shard} of {collection.name} on {leaf} would miss these records ({why}); "
+            "redrive them when it is back or replaced, see `alder shards`",
+        )
+    return answers
+
+
 class Redriver:
     """Redrives records of one partition. Raises AlderError as the source and the leaves do."""
 
@@ -62,10 +89,7 @@ class Redriver:
         self._directory = directory
         self._executor = executor
         self._settings = settings
-        shards = what.collection.shards
-        self._slot_ends = [shard.slot_end for shard in shards]
-        self._leaf_of = {shard.shard: shard.leaf for shard in shards}
-        self._numbers = [shard.shard for shard in shards]
+        self._replicas = what.collection.fed_replicas()
 
     async def redrive(self, offsets: Collection[int]) -> Outcomes:
         """What became of the record at each offset."""
@@ -112,9 +136,9 @@ class Redriver:
             quarantine_pb2.ShardRedrive
         )
         row_shards: defaultdict[int, set[int]] = defaultdict(set)
-        row_groups = rows_by_shard(rows.slots, self._slot_ends)
-        refused_groups = rows_by_shard(rows.quarantine_slots, self._slot_ends)
-        for shard, mine, refused in zip(self._numbers, row_groups, refused_groups, strict=True):
+        refused_groups = rows_by_shard(rows.quarantine_slots, self._replicas)
+        for shard, mine in rows_by_shard(rows.slots, self._replicas).items():
+            refused = refused_groups[shard]
             if len(mine):
                 table = without_empty_columns(take_rows(rows.table, mine))
                 first[shard].rows = _encoded(table)
@@ -122,26 +146,28 @@ class Redriver:
                     row_shards[offset].add(shard)
             if len(refused):
                 first[shard].quarantine = _encoded(take_rows(rows.quarantine, refused))
+        has_copies = len(self._replicas) > len(self._what.collection.shards)
         for offset, home in self._homes(settled):
-            parts = first if row_shards[offset] <= {home} else others
+            parts = first if not has_copies and row_shards[offset] <= {home} else others
             parts[home].settled_offsets.append(offset)
         return first, others
 
     def _homes(self, offsets: Sequence[int]) -> Iterator[tuple[int, int]]:
-        """The shard in whose quarantine the record of each offset is."""
+        """The shards in whose quarantine the record of each offset is."""
         wanted = np.asarray(offsets, dtype=np.int64)
         what = self._what
         slots = slots_of_offsets(what.source.name, what.partition.partition, wanted)
-        places = shard_indexes(slots, self._slot_ends).tolist()
-        yield from zip(offsets, (self._numbers[place] for place in places), strict=True)
+        for shard, places in rows_by_shard(slots, self._replicas).items():
+            yield from ((offset, shard) for offset in wanted[places].tolist())
 
     async def _send(
         self, rows: Rows, parts: "Mapping[int, quarantine_pb2.ShardRedrive]"
     ) -> Outcomes:
         by_leaf: defaultdict[str, list[quarantine_pb2.ShardRedrive]] = defaultdict(list)
-        for shard, part in parts.items():
-            part.shard = shard
-            by_leaf[self._leaf_of[shard]].append(part)
+        for replica in self._replicas:
+            if replica.shard in parts:
+                parts[replica.shard].shard = replica.shard
+                by_leaf[replica.leaf].append(parts[replica.shard])
         what = self._what
         refused: Outcomes = {}
         for leaf, mine in by_leaf.items():

@@ -1,4 +1,4 @@
-"""One partition's tailer as a pure state machine: events in, effects out, no I/O and no clock.
+"""One lane of a partition as a pure state machine: events in, effects out, no I/O and no clock.
 
 The invariant is exactly once (I2), and it is the leaf that decides it: a shard takes a slice only
 if the slice begins where the shard stands. What is known here about positions is therefore a guess
@@ -9,6 +9,9 @@ never begins before the range it is cut from, so that no slice can skip a row.
 A round sends the first range to every leaf that has a shard behind its end, waits for all the
 answers, and then looks at the lowest position: past the range, the next one follows; inside it, the
 same range is sent again to the shards behind; before it, reading starts again there.
+
+Between rounds the lane releases the replicas that would hold the others up: those that failed, went
+back or are far behind. It waits, or reads again, only if that is so for all of them.
 """
 
 import enum
@@ -16,24 +19,34 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
 
 from alder.v1 import leaf_pb2
+from tailer.partition.events import (
+    Ask,
+    AskFailed,
+    AwaitAssignment,
+    Effect,
+    Event,
+    FellBehind,
+    MapChanged,
+    Observed,
+    Offsets,
+    Positions,
+    Push,
+    Pushed,
+    PushFailed,
+    RangeRead,
+    Read,
+    Refused,
+    Release,
+    ReplicaId,
+    Replicas,
+    ShardMap,
+    ShardResult,
+    Slice,
+    Wait,
+    WaitOver,
+)
 from tailer.settings import RANGES_MAX
 from tailer.sources.model import Range
-
-
-@dataclass(frozen=True, slots=True)
-class ShardMap:
-    """Which leaf serves each shard, and the version of that map."""
-
-    epoch: int
-    leaf_of: Mapping[int, str]
-
-
-@dataclass(frozen=True, slots=True)
-class Slice:
-    """A shard's part of a range: the rows from ``begin`` up to the range's end."""
-
-    shard: int
-    begin: int
 
 
 class Phase(enum.Enum):
@@ -47,16 +60,23 @@ class Phase(enum.Enum):
 
 @dataclass(frozen=True, slots=True)
 class PartitionState:
-    """All that is known. ``sequence`` numbers the effects, so that late answers are recognised."""
+    """All that is known. ``sequence`` numbers the effects, so that late answers are recognised.
+
+    ``spread_max``: by how many offsets the replicas of a lane may differ. ``failed`` and
+    ``went_back`` are of the round under way; ``trouble`` makes the whole lane wait after it.
+    """
 
     shard_map: ShardMap
+    spread_max: int
     phase: Phase = Phase.WAITING
     sequence: int = 0
     waiting_for: int = 0
-    positions: Mapping[int, int] = field(default_factory=dict)
+    positions: Offsets = field(default_factory=dict)
     ranges: tuple[Range, ...] = ()
     reading: tuple[int, int] | None = None
-    pushes: Mapping[int, tuple[Slice, ...]] = field(default_factory=dict)
+    pushes: Mapping[int, Push] = field(default_factory=dict)
+    failed: Replicas = frozenset()
+    went_back: Replicas = frozenset()
     trouble: bool = False
     fenced: bool = False
     failures: int = 0
@@ -64,151 +84,23 @@ class PartitionState:
 
     @property
     def next_offset(self) -> int:
-        """The lowest position over the shards, as far as is known."""
+        """The lowest position over the replicas, as far as is known."""
         return min(self.positions.values(), default=0)
 
     @property
     def idle(self) -> bool:
-        """True if every known record has been applied by every shard."""
+        """True if every known record has been applied by every replica."""
         return self.phase is Phase.RUNNING and not self.pushes and not self.ranges
 
 
-@dataclass(frozen=True, slots=True)
-class MapChanged:
-    """There is a (new) shard map; also the first event of all."""
-
-    shard_map: ShardMap
-
-
-@dataclass(frozen=True, slots=True)
-class Positions:
-    """The answer to ``Ask``: the position of every shard that a leaf told."""
-
-    number: int
-    positions: Mapping[int, int]
-
-
-@dataclass(frozen=True, slots=True)
-class AskFailed:
-    """A leaf did not tell its positions."""
-
-    number: int
-    error: str
-
-
-@dataclass(frozen=True, slots=True)
-class RangeRead:
-    """The answer to ``Read``: records are at hand; ``range.begin`` is what was asked for."""
-
-    number: int
-    range: Range
-
-
-@dataclass(frozen=True, slots=True)
-class ShardResult:
-    """What a leaf said about one slice."""
-
-    status: leaf_pb2.ApplyStatus
-    next_offset: int
-
-
-@dataclass(frozen=True, slots=True)
-class Pushed:
-    """The answer to ``Push``."""
-
-    number: int
-    results: Mapping[int, ShardResult]
-
-
-@dataclass(frozen=True, slots=True)
-class PushFailed:
-    """No answer came to ``Push``: it may have been applied or not."""
-
-    number: int
-    error: str
-
-
-@dataclass(frozen=True, slots=True)
-class WaitOver:
-    """What ``Wait`` or ``AwaitAssignment`` waits for has come."""
-
-    number: int
-
-
-@dataclass(frozen=True, slots=True)
-class Observed:
-    """Positions asked for while the machine was idle and had come to ``sequence``."""
-
-    sequence: int
-    positions: Mapping[int, int]
-
-
-@dataclass(frozen=True, slots=True)
-class Refused:
-    """The source can't be read any more, ever."""
-
-    error: str
-
-
-Event = (
-    MapChanged
-    | Positions
-    | AskFailed
-    | RangeRead
-    | Pushed
-    | PushFailed
-    | WaitOver
-    | Observed
-    | Refused
-)
-
-
-@dataclass(frozen=True, slots=True)
-class Ask:
-    """Ask every leaf for the positions of its shards."""
-
-    number: int
-
-
-@dataclass(frozen=True, slots=True)
-class Read:
-    """Read from an offset on; replaces the read before, whose answer is not wanted any more."""
-
-    number: int
-    offset: int
-
-
-@dataclass(frozen=True, slots=True)
-class Push:
-    """Send slices of a range to a leaf."""
-
-    number: int
-    leaf: str
-    range: Range
-    slices: tuple[Slice, ...]
-
-
-@dataclass(frozen=True, slots=True)
-class Wait:
-    """Wait, longer with every failure in a row."""
-
-    number: int
-    failures: int
-
-
-@dataclass(frozen=True, slots=True)
-class AwaitAssignment:
-    """Wait until the catalog has a newer assignment than the one that a leaf refused."""
-
-    number: int
-
-
-Effect = Ask | Read | Push | Wait | AwaitAssignment
-
-
-def start(shard_map: ShardMap) -> tuple[PartitionState, list[Effect]]:
-    """The machine of a partition that was just taken over."""
-    return step(PartitionState(shard_map), MapChanged(shard_map))
+def start(
+    shard_map: ShardMap, spread_max: int, released: Release | None = None
+) -> tuple[PartitionState, list[Effect]]:
+    """The machine of a new lane. Replicas that another lane released count as failed once."""
+    state = PartitionState(shard_map, spread_max)
+    if released is not None:
+        state = replace(state, positions=_of(released.positions, shard_map.replicas), failures=1)
+    return _ask(state)
 
 
 def step(state: PartitionState, event: Event) -> tuple[PartitionState, list[Effect]]:
@@ -216,8 +108,12 @@ def step(state: PartitionState, event: Event) -> tuple[PartitionState, list[Effe
     if state.phase is Phase.STOPPED:
         return state, []
     match event:
-        case MapChanged(shard_map):
-            return _ask(PartitionState(shard_map, sequence=state.sequence, error=state.error))
+        case MapChanged():
+            return _with_map(state, event)
+        case FellBehind(replicas):
+            rest = replace(state.shard_map, replicas=state.shard_map.replicas - replicas)
+            after, effects = _with_map(state, MapChanged(rest))
+            return after, [Release(replicas, _of(state.positions, replicas)), *effects]
         case WaitOver(number) if state.phase is Phase.WAITING and number == state.waiting_for:
             return _ask(state)
         case Positions(number, positions) if _is_asked(state, number):
@@ -230,13 +126,44 @@ def step(state: PartitionState, event: Event) -> tuple[PartitionState, list[Effe
         case Pushed(number, results) if number in state.pushes:
             return _advance(_with_results(state, number, results))
         case PushFailed(number, error) if number in state.pushes:
-            failed = replace(state, pushes=_without(state.pushes, number))
-            return _advance(replace(failed, trouble=True, error=error))
+            failed = state.failed | _pushed_to(state.pushes[number])
+            pushes = _without(state.pushes, number)
+            return _advance(replace(state, pushes=pushes, failed=failed, error=error))
         case Observed(sequence, positions) if state.idle and sequence == state.sequence:
             return _start_running(state, positions)
         case Refused(error):
             return replace(state, phase=Phase.STOPPED, error=error), []
     return state, []
+
+
+def _with_map(state: PartitionState, event: MapChanged) -> tuple[PartitionState, list[Effect]]:
+    replicas = event.shard_map.replicas
+    goes_on = event.keeps_ranges and event.shard_map.epoch == state.shard_map.epoch
+    state = replace(
+        state,
+        shard_map=event.shard_map,
+        sequence=state.sequence + 1,
+        positions=_of({**state.positions, **event.positions}, replicas),
+        ranges=state.ranges if event.keeps_ranges else (),
+        reading=state.reading if event.keeps_ranges else None,
+        # A leaf may hold a push back for a replica that is gone. Sending it again does no harm.
+        pushes={
+            n: one for n, one in state.pushes.items() if goes_on and _pushed_to(one) <= replicas
+        },
+        failed=state.failed & replicas,
+        trouble=state.trouble and (goes_on or state.fenced),
+    )
+    if state.phase is Phase.RUNNING and state.positions.keys() == replicas:
+        return _advance(state)
+    return _ask(replace(state, pushes={}))
+
+
+def _of(positions: Offsets, replicas: Replicas) -> Offsets:
+    return {one: offset for one, offset in positions.items() if one in replicas}
+
+
+def _pushed_to(push: Push) -> Replicas:
+    return frozenset(ReplicaId(piece.shard, push.leaf) for piece in push.slices)
 
 
 def _is_asked(state: PartitionState, number: int) -> bool:
@@ -258,6 +185,7 @@ def _wait(state: PartitionState) -> tuple[PartitionState, list[Effect]]:
         sequence=number,
         waiting_for=number,
         failures=failures,
+        failed=frozenset(),
         trouble=False,
         fenced=False,
     )
@@ -265,34 +193,43 @@ def _wait(state: PartitionState) -> tuple[PartitionState, list[Effect]]:
 
 
 def _start_running(
-    state: PartitionState, positions: Mapping[int, int]
+    state: PartitionState, positions: Offsets
 ) -> tuple[PartitionState, list[Effect]]:
-    known = {shard: positions[shard] for shard in state.shard_map.leaf_of if shard in positions}
-    missing = state.shard_map.leaf_of.keys() - known.keys()
-    if missing or not known:
-        error = f"no leaf serves shard {min(missing, default=0)} (yet); is its leaf running?"
+    told = _of(positions, state.shard_map.replicas)
+    missing = state.shard_map.replicas.difference(told)
+    if not told:
+        shard = min((one.shard for one in missing), default=0)
+        error = f"no leaf serves shard {shard} (yet); is its leaf running?"
         return _wait(replace(state, error=error))
-    return _advance(replace(state, phase=Phase.RUNNING, positions=known))
+    return _advance(replace(_with_positions(state, told), phase=Phase.RUNNING, failed=missing))
+
+
+def _with_positions(state: PartitionState, told: Offsets) -> PartitionState:
+    back = (one for one, offset in told.items() if offset < state.positions.get(one, 0))
+    positions = {**state.positions, **told}
+    return replace(state, positions=positions, went_back=state.went_back.union(back))
 
 
 def _with_results(
     state: PartitionState, number: int, results: Mapping[int, ShardResult]
 ) -> PartitionState:
-    positions = dict(state.positions)
+    push, failed = state.pushes[number], state.failed
+    told: dict[ReplicaId, int] = {}
     trouble, error, phase, failures = state.trouble, state.error, state.phase, state.failures
     fenced = state.fenced
-    for piece in state.pushes[number]:
-        result = results.get(piece.shard)
+    for piece in push.slices:
+        replica, result = ReplicaId(piece.shard, push.leaf), results.get(piece.shard)
         if result is None:
-            trouble, error = True, f"the leaf left shard {piece.shard} out of its answer"
+            failed |= {replica}
+            error = f"the leaf left shard {piece.shard} out of its answer"
         elif result.status == leaf_pb2.APPLY_STATUS_APPLIED:
-            positions[piece.shard] = result.next_offset
+            told[replica] = result.next_offset
             failures = 0
         elif (
             result.status == leaf_pb2.APPLY_STATUS_POSITION_MISMATCH
             and result.next_offset != piece.begin
         ):
-            positions[piece.shard] = result.next_offset
+            told[replica] = result.next_offset
         elif result.status == leaf_pb2.APPLY_STATUS_IDENTITY_CHANGED:
             phase = Phase.STOPPED
             error = (
@@ -307,10 +244,15 @@ def _with_results(
             )
         else:
             name = leaf_pb2.ApplyStatus.Name(result.status)
-            trouble, error = True, f"the leaf of shard {piece.shard} refused a push: {name}"
+            error = f"the leaf of shard {piece.shard} refused a push: {name}"
+            # Nodes hear of a new epoch one after the other, which is worth one short wait.
+            if result.status == leaf_pb2.APPLY_STATUS_STALE_EPOCH and not state.failures:
+                trouble = True
+            else:
+                failed |= {replica}
     return replace(
-        state,
-        positions=positions,
+        _with_positions(state, told),
+        failed=failed,
         pushes=_without(state.pushes, number),
         trouble=trouble,
         fenced=fenced,
@@ -320,10 +262,8 @@ def _with_results(
     )
 
 
-def _without(
-    pushes: Mapping[int, tuple[Slice, ...]], number: int
-) -> Mapping[int, tuple[Slice, ...]]:
-    return {key: slices for key, slices in pushes.items() if key != number}
+def _without(pushes: Mapping[int, Push], number: int) -> Mapping[int, Push]:
+    return {key: push for key, push in pushes.items() if key != number}
 
 
 def _advance(state: PartitionState) -> tuple[PartitionState, list[Effect]]:
@@ -332,12 +272,44 @@ def _advance(state: PartitionState) -> tuple[PartitionState, list[Effect]]:
         return state, []
     effects: list[Effect] = []
     if not state.pushes:
-        if state.trouble:
-            return _wait(state)
+        state, effects = _release(state)
+        if state.trouble or state.failed:
+            state, waits = _wait(state)
+            return state, effects + waits
         state = replace(_without_done_ranges(state), error="")
-        state, effects = _push(state)
+        state, pushes = _push(state)
+        effects += pushes
     state, reads = _read_ahead(state)
     return state, effects + reads
+
+
+def _release(state: PartitionState) -> tuple[PartitionState, list[Effect]]:
+    replicas, staying = state.shard_map.replicas, _staying(state)
+    if state.went_back:
+        state = replace(state, went_back=frozenset())
+    if staying == replicas:
+        return state, []
+    rest = replace(
+        state,
+        shard_map=replace(state.shard_map, replicas=staying),
+        positions=_of(state.positions, staying),
+        failed=state.failed & staying,
+    )
+    return rest, [Release(replicas - staying, _of(state.positions, replicas - staying))]
+
+
+def _staying(state: PartitionState) -> Replicas:
+    """The replicas that the lane goes on with; never none."""
+    replicas = state.shard_map.replicas
+    if state.fenced:
+        return replicas
+    working = replicas - state.failed
+    if not working:
+        # A push fails as a whole, and a joining replica may be the only cause.
+        return replicas - state.shard_map.joining or replicas
+    steady = working - state.went_back or working
+    lowest = max(state.positions[one] for one in steady) - state.spread_max
+    return frozenset(one for one in steady if state.positions[one] >= lowest)
 
 
 def _without_done_ranges(state: PartitionState) -> PartitionState:
@@ -353,15 +325,14 @@ def _push(state: PartitionState) -> tuple[PartitionState, list[Effect]]:
         return state, []
     first = state.ranges[0]
     by_leaf: dict[str, list[Slice]] = {}
-    for shard, leaf in state.shard_map.leaf_of.items():
-        if state.positions[shard] < first.end:
-            by_leaf.setdefault(leaf, []).append(Slice(shard, state.positions[shard]))
-    effects: list[Effect] = []
-    pushes: dict[int, tuple[Slice, ...]] = {}
-    for number, (leaf, slices) in enumerate(by_leaf.items(), state.sequence + 1):
-        pushes[number] = tuple(slices)
-        effects.append(Push(number, leaf, first, tuple(slices)))
-    return replace(state, sequence=state.sequence + len(pushes), pushes=pushes), effects
+    for (shard, leaf), offset in sorted(state.positions.items()):
+        if offset < first.end:
+            by_leaf.setdefault(leaf, []).append(Slice(shard, offset))
+    pushes = {
+        number: Push(number, leaf, first, tuple(slices))
+        for number, (leaf, slices) in enumerate(by_leaf.items(), state.sequence + 1)
+    }
+    return replace(state, sequence=state.sequence + len(pushes), pushes=pushes), [*pushes.values()]
 
 
 def _read_ahead(state: PartitionState) -> tuple[PartitionState, list[Effect]]:

@@ -4,14 +4,15 @@ A row's slot is a function of the row and the collection's definition alone, so 
 it to the same shard, in every version (I1).
 """
 
-from collections.abc import Sequence
+from collections.abc import Iterable
 
 import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 from numpy.typing import NDArray
 
-from alder.catalog.slots import shard_indexes, slots_of_keys, slots_of_offsets
+from alder.catalog.shards import Replica, Shard
+from alder.catalog.slots import SLOTS, shard_indexes, slots_of_keys, slots_of_offsets
 
 Slots = NDArray[np.int32]
 RowIndices = NDArray[np.int64]
@@ -47,14 +48,20 @@ def slots_of_rows(
     return slots
 
 
-def rows_by_shard(slots: Slots, slot_ends: Sequence[int]) -> list[RowIndices]:
-    """For each shard, the ascending indices of its rows; shards as in ``slot_ends``, ascending."""
-    if len(slot_ends) == 1:
-        return [np.arange(len(slots))]
-    shards = shard_indexes(slots, slot_ends)
-    order = np.argsort(shards, kind="stable")
-    bounds = np.searchsorted(shards[order], np.arange(len(slot_ends) + 1))
-    return [order[bounds[i] : bounds[i + 1]] for i in range(len(slot_ends))]
+def rows_by_shard(slots: Slots, shards: Iterable[Shard | Replica]) -> dict[int, RowIndices]:
+    """The ascending indices of each shard's rows. Shards may overlap, and be named repeatedly."""
+    ranges = {one.shard: (one.slot_begin, one.slot_end) for one in shards}
+    # Between two neighbouring edges all slots belong to the same shards.
+    edges = sorted({0, SLOTS}.union(*ranges.values()))
+    if len(edges) == 2 or not len(slots):
+        return dict.fromkeys(ranges, np.arange(len(slots)))
+    pieces = shard_indexes(slots, edges[1:])
+    order = np.argsort(pieces, kind="stable")
+    starts = dict(zip(edges, np.searchsorted(pieces[order], np.arange(len(edges))), strict=True))
+    return {
+        shard: np.sort(order[starts[begin] : starts[end]], kind="stable")
+        for shard, (begin, end) in ranges.items()
+    }
 
 
 def take_rows(table: pa.Table, rows: RowIndices) -> pa.Table:

@@ -8,6 +8,7 @@ from transcript import replay
 
 from alder.v1 import leaf_pb2
 from tailer.partition import state_machine
+from tailer.partition.events import ReplicaId
 
 FILES = sorted((Path(__file__).parent / "tailer_core").glob("*.txt"))
 
@@ -21,7 +22,7 @@ class Machine:
     def run(self, name: str, arguments: Mapping[str, str]) -> str:
         """The effects of an event, a line each."""
         if name == "start":
-            self._state, effects = state_machine.start(self._map(arguments))
+            self._state, effects = state_machine.start(self._map(arguments), 1_000)
         else:
             assert self._state is not None
             self._state, effects = state_machine.step(self._state, self._event(name, arguments))
@@ -36,7 +37,7 @@ class Machine:
             case "map":
                 return state_machine.MapChanged(self._map(arguments))
             case "positions":
-                return state_machine.Positions(number, _numbers(arguments["shards"]))
+                return state_machine.Positions(number, self._offsets(arguments["shards"]))
             case "records":
                 begin, _, end = arguments["range"].partition("..")
                 return state_machine.RangeRead(number, state_machine.Range(int(begin), int(end)))
@@ -48,19 +49,21 @@ class Machine:
                 return state_machine.WaitOver(number)
             case "observed":
                 assert self._state is not None
-                return state_machine.Observed(self._state.sequence, _numbers(arguments["shards"]))
+                return state_machine.Observed(
+                    self._state.sequence, self._offsets(arguments["shards"])
+                )
             case "refused":
                 return state_machine.Refused("the topic was created again")
         raise ValueError(name)
 
     def _map(self, arguments: Mapping[str, str]) -> state_machine.ShardMap:
-        leaves = dict(word.split(":") for word in arguments["shards"].split(","))
-        leaf_of = {int(shard): leaf for shard, leaf in leaves.items()}
-        return state_machine.ShardMap(int(arguments["epoch"]), leaf_of)
+        words = (word.split(":") for word in arguments["shards"].split(","))
+        replicas = frozenset(ReplicaId(int(shard), leaf) for shard, leaf in words)
+        return state_machine.ShardMap(int(arguments["epoch"]), replicas)
 
-
-def _numbers(text: str) -> dict[int, int]:
-    return {int(key): int(value) for key, value in (word.split(":") for word in text.split(","))}
+    def _offsets(self, text: str) -> dict[ReplicaId, int]:
+        told = dict(map(int, word.split(":")) for word in text.split(","))
+        return {one: told[one.shard] for one in self._state.shard_map.replicas}
 
 
 def _results(text: str) -> dict[int, state_machine.ShardResult]:
@@ -81,6 +84,8 @@ def _show(effect: state_machine.Effect) -> str:
         case state_machine.Push(number, leaf, pushed, slices):
             parts = ", ".join(f"shard {part.shard} from {part.begin}" for part in slices)
             return f"{number}: push {pushed.begin}..{pushed.end} to {leaf}: {parts}"
+        case state_machine.Release(replicas):
+            return "release " + ", ".join(f"shard {n} on {leaf}" for n, leaf in sorted(replicas))
         case state_machine.Wait(number, failures):
             return f"{number}: wait, failures in a row: {failures}"
 

@@ -6,9 +6,10 @@ from dataclasses import dataclass, field
 from sim_network import Schedule
 
 from alder.catalog.positions import PartitionKey, PositionVector
-from alder.catalog.slots import slot_of_key
+from alder.catalog.slots import slot_of_key, split_evenly
 from alder.v1 import leaf_pb2
 from leaf.rows.push_acceptance import AcceptanceState, Decision, PushHeader, applied
+from tailer.partition.events import Replicas, ShardMap
 
 COLLECTION_ID = 1
 SOURCE = "log"
@@ -23,20 +24,26 @@ class Violation(AssertionError):
 
 @dataclass(frozen=True, slots=True)
 class Record:
-    """A record of the log, and the only shard that may hold it."""
+    """A record of the log, and its slot."""
 
     partition: int
     offset: int
     value: int
-    shard: int
+    slot: int
 
 
 @dataclass(frozen=True, slots=True)
 class Map:
-    """A shard map: shard to leaf."""
+    """A revision of the catalog: the replicas that serve, and those that are joining."""
 
+    revision: int
     epoch: int
-    leaf_of: dict[int, str]
+    serving: Replicas = frozenset()
+    joining: Replicas = frozenset()
+
+    @property
+    def fed(self) -> ShardMap:
+        return ShardMap(self.epoch, self.serving | self.joining, self.joining)
 
 
 class Log:
@@ -44,19 +51,20 @@ class Log:
 
     def __init__(self, partitions: int, shards: int) -> None:
         self.partitions: list[list[Record]] = [[] for _ in range(partitions)]
-        self._shards = shards
+        self.slots = [range(*ends) for ends in split_evenly(shards)]
+        """Of every shard that there ever was, by its number."""
         self._count = 0
 
     def append(self, partition: int) -> None:
         """Adds a record with a value that no other record has."""
         records = self.partitions[partition]
-        shard = slot_of_key(b"%d" % self._count) * self._shards // 4096
-        records.append(Record(partition, len(records), self._count, shard))
+        slot = slot_of_key(b"%d" % self._count)
+        records.append(Record(partition, len(records), self._count, slot))
         self._count += 1
 
     def prefix(self, shard: int, partition: int, end: int) -> list[Record]:
         """What a shard must hold of a partition at a position."""
-        return [r for r in self.partitions[partition][:end] if r.shard == shard]
+        return [r for r in self.partitions[partition][:end] if r.slot in self.slots[shard]]
 
     def at(self, vector: PositionVector) -> list[Record]:
         """All records of a cut, by partition and offset."""
@@ -111,7 +119,7 @@ class Leaf:
     ) -> None:
         self.name = name
         self.up = True
-        self.map = Map(0, {})
+        self.map = Map(0, 0)
         self.assignment = 0
         self._newest: dict[tuple[int, int], int] = {}
         self._schedule = schedule
@@ -125,14 +133,14 @@ class Leaf:
         self.assignment = max(self.assignment, assignment)
 
     def take_map(self, shard_map: Map) -> None:
-        """Opens the shards that it serves from now on, and drops some of the others."""
-        if shard_map.epoch <= self.map.epoch:
+        """Opens the replicas that serve, and drops those that are not fed any more."""
+        if shard_map.revision <= self.map.revision:
             return
         self.map = shard_map
-        for shard in list(self._stores):
-            if shard_map.leaf_of[shard] != self.name and self._schedule.random.random() < 0.5:
-                del self._stores[shard]
-        for shard, leaf in shard_map.leaf_of.items():
+        fed = shard_map.fed.replicas
+        self._stores = {n: one for n, one in self._stores.items() if (n, self.name) in fed}
+        self._newest = {key: n for key, n in self._newest.items() if key[0] in self._stores}
+        for shard, leaf in sorted(shard_map.serving):
             if leaf == self.name:
                 self._stores.setdefault(shard, ShardStore())
 
@@ -145,7 +153,7 @@ class Leaf:
     def _apply(
         self, push: PushMessage, shard: int, begin: int, rows: tuple[Record, ...]
     ) -> Decision:
-        if self.map.leaf_of.get(shard) != self.name:
+        if shard not in self._stores:
             return Decision(leaf_pb2.APPLY_STATUS_NOT_OWNER, 0)
         store = self._stores[shard]
         header = PushHeader(
@@ -192,22 +200,17 @@ class Leaf:
                 raise Violation(f"{self.name}: shard {shard} p{partition} is no prefix at {end}")
 
     def positions(self) -> dict[int, PositionVector] | None:
-        """The position of each shard served; None while the leaf is down."""
+        """The position of each open shard; None while the leaf is down."""
         if not self.up:
             return None
-        return {
-            shard: self._stores[shard].now.state.positions
-            for shard, leaf in self.map.leaf_of.items()
-            if leaf == self.name
-        }
+        return {shard: store.now.state.positions for shard, store in self._stores.items()}
 
-    def execute(self, epoch: int, vector: PositionVector) -> list[Record] | None:
-        """Rows of its shards inside the cut; None where it can't answer for all of them."""
-        if not self.up or epoch != self.map.epoch:
-            return None
+    def execute(self, shards: list[int], vector: PositionVector) -> list[Record] | None:
+        """Rows of shards inside the cut; None where it can't answer for all of them."""
         found: list[Record] = []
-        for shard, positions in (self.positions() or {}).items():
-            if not self._reaches(positions, vector):
+        positions = self.positions() or {}
+        for shard in shards:
+            if shard not in positions or not self._reaches(positions[shard], vector):
                 return None
             for key in vector:
                 found += _below(self._stores[shard].now, key, vector[key])
@@ -228,13 +231,12 @@ class Leaf:
             del store.commits[:-1]
             self.check(shard)
 
-    def copy_of(self, shard: int) -> ShardStore:
-        """A checkpoint of a shard."""
-        return ShardStore([self._stores[shard].now]) if shard in self._stores else ShardStore()
-
-    def restore(self, shard: int, store: ShardStore) -> None:
-        """Begins with a checkpoint."""
-        self._stores[shard] = store
+    def open(self, shard: int, at: PositionVector) -> None:
+        """Opens a joining replica from a checkpoint that was taken at these positions."""
+        if (shard, self.name) in self.map.joining and shard not in self._stores:
+            rows = {key[1]: tuple(self._log.prefix(shard, key[1], at[key])) for key in at}
+            state = AcceptanceState(COLLECTION_ID, 0, at)
+            self._stores[shard] = ShardStore([Commit(state, rows)])
 
 
 def _below(commit: Commit, key: PartitionKey, end: int) -> list[Record]:

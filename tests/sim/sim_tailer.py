@@ -1,16 +1,19 @@
 """A tailer process that drives the real state machine over the simulated network."""
 
 from collections.abc import Callable
+from dataclasses import replace
 
 from sim_network import Network, Schedule
 from sim_store import SOURCE, Leaf, Log, Map, PushMessage, Record
 
 from alder.v1 import leaf_pb2
 from leaf.rows.push_acceptance import Decision
-from tailer.partition import state_machine
+from tailer.partition import grouping, state_machine
+from tailer.partition.events import FellBehind, Offsets, Release, ReplicaId, Replicas
 
 TIMEOUT = 80
 AUDIT_EVERY = 60
+SPREAD_MAX = 24
 
 
 class Tailer:
@@ -28,41 +31,89 @@ class Tailer:
         assignment: int,
     ) -> None:
         self.name = f"{name}/p{partition}"
-        self._partition = partition
-        self._map = shard_map
-        self._schedule = schedule
-        self._network = network
-        self._log = log
-        self._leaves = leaves
-        self._alive = True
-        self._assignment = assignment
-        self._refused_assignment = 0
-        self._waiting: Callable[[], None] | None = None
-        self._held: dict[state_machine.Range, list[Record]] = {}
-        self._state, effects = state_machine.start(_core_map(shard_map))
-        self._perform(effects)
-        schedule.after(AUDIT_EVERY, self._audit)
+        self.partition = partition
+        self.map = shard_map
+        self.schedule = schedule
+        self.network = network
+        self.log = log
+        self.leaves = leaves
+        self.assignment = assignment
+        self.lanes = [Lane(self, shard_map.serving)]
+        self.add_apart(shard_map.joining)
 
     def stop(self) -> None:
         """Crashes; what it sent is still on its way."""
-        self._alive = False
+        self.lanes.clear()
 
     def take_assignment(self, assignment: int) -> None:
         """The partition is its own by this assignment, too."""
-        self._assignment = max(self._assignment, assignment)
-        if self._waiting is not None and self._assignment > self._refused_assignment:
-            waiting, self._waiting = self._waiting, None
-            waiting()
+        self.assignment = max(self.assignment, assignment)
+        for lane in list(self.lanes):
+            lane.check_assignment()
 
     def take_map(self, shard_map: Map) -> None:
         """Hears of a shard map, maybe of an old one."""
-        if shard_map.epoch > self._map.epoch:
-            self._map = shard_map
-            self._handle(state_machine.MapChanged(_core_map(shard_map)))
+        if self.lanes and shard_map.revision > self.map.revision:
+            before, self.map, fed = self.map, shard_map, shard_map.fed.replicas
+            self.lanes = [lane for lane in self.lanes if lane.replicas & fed]
+            for lane in list(self.lanes):
+                lane.feed(lane.replicas & fed, {})
+            self.add_apart(fed - before.fed.replicas)
+
+    def add_apart(self, replicas: Replicas, released: Release | None = None) -> None:
+        groups = grouping.apart(replicas, self.map.joining)
+        self.lanes += [Lane(self, group, released) for group in groups]
+
+    def merge(self) -> None:
+        while places := grouping.next_merge([lane.standing for lane in self.lanes]):
+            lane, other = self.lanes[places[0]], self.lanes.pop(places[1])
+            lane.feed(lane.replicas | other.replicas, other.standing.state.positions)
+
+
+class Lane:
+    """One state machine; it does nothing once its tailer no longer lists it."""
+
+    def __init__(self, tailer: Tailer, replicas: Replicas, released: Release | None = None) -> None:
+        self._tailer = tailer
+        self._partition, self._log, self._leaves = tailer.partition, tailer.log, tailer.leaves
+        self._schedule, self._network = tailer.schedule, tailer.network
+        self._refused_assignment = 0
+        self._reads_at_end = 0
+        self._waiting: Callable[[], None] | None = None
+        self._held: dict[state_machine.Range, list[Record]] = {}
+        shard_map = replace(tailer.map.fed, replicas=replicas)
+        self._state, effects = state_machine.start(shard_map, SPREAD_MAX, released)
+        self._perform(effects)
+        self._schedule.after(AUDIT_EVERY, self._audit)
+
+    @property
+    def replicas(self) -> Replicas:
+        return self._state.shard_map.replicas
+
+    @property
+    def standing(self) -> grouping.Standing:
+        return grouping.Standing(self._state, self._reads_at_end)
+
+    @property
+    def _alive(self) -> bool:
+        return self in self._tailer.lanes
+
+    def check_assignment(self) -> None:
+        if self._waiting is not None and self._tailer.assignment > self._refused_assignment:
+            self._schedule.after(0, self._waiting)
+            self._waiting = None
+
+    def feed(self, replicas: Replicas, positions: Offsets) -> None:
+        shard_map = replace(self._tailer.map.fed, replicas=replicas)
+        keeps = self._schedule.random.random() < 0.8
+        self._step(state_machine.MapChanged(shard_map, positions, keeps))
 
     def _handle(self, event: state_machine.Event) -> None:
-        if not self._alive:
-            return
+        if self._alive:
+            self._step(event)
+            self._tailer.merge()
+
+    def _step(self, event: state_machine.Event) -> None:
         self._state, effects = state_machine.step(self._state, event)
         self._held = {r: rows for r, rows in self._held.items() if r in self._state.ranges}
         self._perform(effects)
@@ -74,8 +125,8 @@ class Tailer:
                     self._ask(
                         lambda found, n=number: self._handle(state_machine.Positions(n, found))
                     )
-                    failed = state_machine.AskFailed(number, "timeout")
-                    self._schedule.after(TIMEOUT, lambda e=failed: self._handle(e))
+                case Release():
+                    self._tailer.add_apart(effect.replicas, effect)
                 case state_machine.Read():
                     self._read(effect)
                 case state_machine.Push():
@@ -86,13 +137,14 @@ class Tailer:
                 case state_machine.AwaitAssignment(number):
                     over = state_machine.WaitOver(number)
                     self._waiting = lambda e=over: self._handle(e)
-                    self.take_assignment(self._assignment)
+                    self.check_assignment()
 
-    def _ask(self, answer: Callable[[dict[int, int]], None]) -> None:
-        found: dict[int, int] = {}
-        waiting = dict.fromkeys(self._map.leaf_of.values())
+    def _ask(self, answer: Callable[[dict[ReplicaId, int]], None]) -> None:
+        found: dict[ReplicaId, int] = {}
+        waiting = dict.fromkeys(sorted(one.leaf for one in self.replicas))
+        self._schedule.after(TIMEOUT, lambda: waiting and answer(dict(found)))
 
-        def arrive(leaf: str, positions: dict[int, int]) -> None:
+        def arrive(leaf: str, positions: dict[ReplicaId, int]) -> None:
             found.update(positions)
             if waiting.pop(leaf, leaf) is None and not waiting:
                 answer(dict(found))
@@ -100,7 +152,9 @@ class Tailer:
         def ask(leaf: Leaf) -> None:
             vectors = leaf.positions()
             if vectors is not None:
-                known = {s: v[SOURCE, self._partition] for s, v in vectors.items()}
+                known = {
+                    ReplicaId(s, leaf.name): v[SOURCE, self._partition] for s, v in vectors.items()
+                }
                 self._network.send(lambda: arrive(leaf.name, known))
 
         for name in list(waiting):
@@ -123,26 +177,32 @@ class Tailer:
     def _take(self, effect: state_machine.Read, read: state_machine.Range) -> None:
         """Records arrive, maybe of a read that was replaced meanwhile."""
         self._held[read] = self._log.partitions[self._partition][read.begin : read.end]
+        is_at_end = read.end == len(self._log.partitions[self._partition])
+        self._reads_at_end = self._reads_at_end + 1 if is_at_end else 0
         self._handle(state_machine.RangeRead(effect.number, read))
 
     def _push(self, effect: state_machine.Push) -> None:
         rows = self._held[effect.range]
         message = PushMessage(
-            self._map.epoch,
-            self._assignment,
+            self._state.shard_map.epoch,
+            self._tailer.assignment,
             self._partition,
             effect.range.end,
             tuple(
                 (
                     piece.shard,
                     piece.begin,
-                    tuple(r for r in rows if r.shard == piece.shard and r.offset >= piece.begin),
+                    tuple(
+                        r
+                        for r in rows
+                        if r.slot in self._log.slots[piece.shard] and r.offset >= piece.begin
+                    ),
                 )
                 for piece in effect.slices
             ),
         )
         leaf = self._leaves[effect.leaf]
-        self._schedule.note(f"{self.name} #{effect.number} -> {leaf.name} {effect.range}")
+        self._schedule.note(f"{self._tailer.name} #{effect.number} -> {leaf.name} {effect.range}")
 
         def deliver() -> None:
             decisions = leaf.apply(message)
@@ -165,6 +225,10 @@ class Tailer:
         if self._state.idle:
             sequence = self._state.sequence
             self._ask(lambda found: self._handle(state_machine.Observed(sequence, found)))
+        elif self._network.faulty:
+            silent_s = {push.leaf: 2.0 for push in self._state.pushes.values()}
+            if slow := grouping.falling_behind(self._state.shard_map, silent_s, 1.0):
+                self._handle(FellBehind(slow))
         self._schedule.after(AUDIT_EVERY, self._audit)
 
 
@@ -173,7 +237,3 @@ def _pushed(number: int, decisions: dict[int, Decision]) -> state_machine.Pushed
         number,
         {s: state_machine.ShardResult(d.status, d.next_offset) for s, d in decisions.items()},
     )
-
-
-def _core_map(shard_map: Map) -> state_machine.ShardMap:
-    return state_machine.ShardMap(shard_map.epoch, shard_map.leaf_of)

@@ -1,7 +1,8 @@
 """One run: tailers, leaves, a log and an aggregator under faults that all come from one seed."""
 
 from collections.abc import Callable, Iterable, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
+from itertools import pairwise
 
 from sim_network import Network, Schedule
 from sim_store import Decide, Leaf, Log, Map, Reaches, Record, Violation
@@ -10,6 +11,7 @@ from sim_tailer import Tailer
 from aggregator.gather.decisions import choose_cut
 from alder.catalog.positions import PositionVector
 from leaf.rows.push_acceptance import decide
+from tailer.partition.events import ReplicaId, Replicas
 
 FAULTS_END = 500
 RECORDS_END = 400
@@ -47,7 +49,9 @@ class World:
         self.leaves = {
             n: Leaf(n, self.schedule, self.log, rules.decide, rules.reaches) for n in names
         }
-        self._map = Map(1, {s: random.choice(names) for s in range(self._shards)})
+        self._map = Map(1, 1, self._placed(range(self._shards)))
+        self._replaced: Replicas = frozenset()
+        self._lost: set[str] = set()
         for leaf in self.leaves.values():
             leaf.take_map(self._map)
         self._tailers: dict[tuple[str, int], Tailer] = {}
@@ -83,7 +87,7 @@ class World:
         for action, most in (
             (self._restart_some_tailer, 12),
             (self._crash_some_leaf, 6),
-            (self._move_some_shards, 3),
+            (self._change_map, 6),
             (self._share_anew, 6),
             (self._sync_some_leaf, 20),
             (lambda: self._query(self._map), 25),
@@ -157,33 +161,71 @@ class World:
 
     def _recover(self, leaf: Leaf) -> None:
         self.schedule.note(f"{leaf.name} is up")
-        leaf.up = True
+        leaf.up = leaf.name not in self._lost
         leaf.take_assignment(self._assignment)
 
     def _sync_some_leaf(self) -> None:
         self.leaves[self.schedule.random.choice(list(self.leaves))].sync()
 
-    def _move_some_shards(self) -> None:
-        """A new epoch; a shard that moves begins empty or with a copy. All hear of it later."""
+    def _placed(self, shards: Iterable[int]) -> Replicas:
+        random, names = self.schedule.random, list(self.leaves)
+        return frozenset(
+            ReplicaId(shard, leaf)
+            for shard in shards
+            for leaf in random.sample(names, random.randint(1, min(2, len(names))))
+        )
+
+    def _change_map(self) -> None:
+        """Begins a move, split or merge, or ends the one under way."""
+        random, now = self.schedule.random, self._map
+        if not now.joining:
+            old, new = self._some_operation()
+            placed = self._placed(new)
+            self._replaced = frozenset(one for one in now.serving if one.shard in old) - placed
+            self._publish(replace(now, joining=placed - now.serving))
+            for one in sorted(self._map.joining):
+                self.schedule.after(random.randint(1, 150), lambda r=one: self._open(r))
+        elif random.random() < 0.2:
+            self._publish(replace(now, joining=frozenset()))
+        else:
+            self._publish(Map(0, now.epoch + 1, now.fed.replicas - self._replaced))
+
+    def _some_operation(self) -> tuple[list[int], Iterable[int]]:
+        """Shards, and those that take their place."""
+        random, slots = self.schedule.random, self.log.slots
+        shards = sorted({one.shard for one in self._map.serving}, key=lambda n: slots[n].start)
+        old, first = [random.choice(shards)], len(slots)
+        kind = random.choice(("move", "split", "merge"))
+        if kind == "split":
+            whole = slots[old[0]]
+            slots += [whole[: len(whole) // 2], whole[len(whole) // 2 :]]
+        elif kind == "merge" and len(shards) > 1:
+            old = list(random.choice(list(pairwise(shards))))
+            slots.append(range(slots[old[0]].start, slots[old[1]].stop))
+        return old, range(first, len(slots)) or old
+
+    def _open(self, replica: ReplicaId) -> None:
+        ends = self.log.ends()
+        at = PositionVector({key: self.schedule.random.randint(0, ends[key]) for key in ends})
+        self.leaves[replica.leaf].open(replica.shard, at)
+
+    def _publish(self, shard_map: Map) -> None:
+        """All hear of it later."""
         random = self.schedule.random
-        leaf_of = dict(self._map.leaf_of)
-        for shard, old in self._map.leaf_of.items():
-            if random.random() < 0.5:
-                leaf_of[shard] = random.choice(list(self.leaves))
-            if leaf_of[shard] != old and random.random() < 0.7:
-                copy = self.leaves[old].copy_of(shard)
-                self.leaves[leaf_of[shard]].restore(shard, copy)
-        self._map = Map(self._map.epoch + 1, leaf_of)
-        self.schedule.note(f"epoch {self._map.epoch}: {leaf_of}")
-        told = self._map
+        told = self._map = replace(shard_map, revision=self._map.revision + 1)
+        self.schedule.note(f"epoch {told.epoch}: {sorted(told.serving)} + {sorted(told.joining)}")
         for follower in [*self.leaves.values(), *self._tailers.values()]:
             self.schedule.after(random.randint(1, 60), lambda f=follower: f.take_map(told))
 
     def _heal(self) -> None:
         self.schedule.note("faults end")
         self.network.faulty = False
+        # A leaf that no query needs stays away for good; some joining replicas never open.
+        serving = self._map.serving
+        if {one.shard for one in serving if one.leaf != "leaf0"} == {one.shard for one in serving}:
+            self._lost.add("leaf0")
         for leaf in self.leaves.values():
-            leaf.up = True
+            leaf.up = leaf.name not in self._lost
             leaf.take_map(self._map)
         for tailer in self._tailers.values():
             tailer.take_map(self._map)
@@ -195,18 +237,35 @@ class World:
     def _is_complete(self) -> bool:
         ends = self.log.ends()
         vectors = [v for leaf in self.leaves.values() for v in (leaf.positions() or {}).values()]
-        return all(vector.reaches(ends) for vector in vectors)
+        return all(vector.reaches(ends) for vector in vectors) and self._share_one_lane()
+
+    def _share_one_lane(self) -> bool:
+        """True if every tailer feeds all open replicas together."""
+        alive = {(n, name) for name, leaf in self.leaves.items() for n in leaf.positions() or ()}
+        return all(
+            any(lane.replicas >= alive for lane in one.lanes) for one in self._tailers.values()
+        )
+
+    def _chosen(self, shard_map: Map) -> dict[str, list[int]]:
+        """Some serving replica of each shard, by leaf."""
+        replicas = sorted(one for one in shard_map.serving if one.leaf not in self._lost)
+        self.schedule.random.shuffle(replicas)
+        chosen: dict[str, list[int]] = {}
+        for shard, leaf in dict(replicas).items():
+            chosen.setdefault(leaf, []).append(shard)
+        return chosen
 
     def _query(self, shard_map: Map, answered: Answered = _ignore) -> None:
         """Asks positions, chooses the cut, and reads it."""
-        waiting = dict.fromkeys(shard_map.leaf_of.values())
+        chosen = self._chosen(shard_map)
+        waiting = dict.fromkeys(chosen)
         vectors: dict[int, PositionVector] = {}
 
         def arrive(leaf: str, found: dict[int, PositionVector]) -> None:
             if waiting.pop(leaf, leaf) is None:
-                vectors.update(found)
+                vectors.update({shard: found[shard] for shard in chosen[leaf]})
                 if not waiting:
-                    vector = self._choose_cut(shard_map.leaf_of, vectors)
+                    vector = self._choose_cut(vectors, vectors)
                     self._execute(shard_map, vector, answered)
 
         def ask(leaf: Leaf) -> None:
@@ -225,7 +284,8 @@ class World:
     def _execute(
         self, shard_map: Map, vector: PositionVector, answered: Answered = _ignore
     ) -> None:
-        waiting = dict.fromkeys(shard_map.leaf_of.values())
+        chosen = self._chosen(shard_map)
+        waiting = dict.fromkeys(chosen)
         rows: list[Record] = []
 
         def arrive(leaf: str, found: list[Record]) -> None:
@@ -236,7 +296,7 @@ class World:
                     answered(vector)
 
         def ask(leaf: Leaf) -> None:
-            found = leaf.execute(shard_map.epoch, vector)
+            found = leaf.execute(chosen[leaf.name], vector)
             if found is not None:
                 self.network.send(lambda: arrive(leaf.name, found))
 

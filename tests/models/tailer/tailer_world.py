@@ -96,6 +96,7 @@ class FakeLeaf:
     def __init__(self, epoch: int, shards: list[int]) -> None:
         self.epoch = epoch
         self.shards = {n: StoredShard(AcceptanceState(7, epoch)) for n in shards}
+        self.in_transit: set[int] = set()
         self.down = False
         self.stopped: asyncio.Event | None = None
         self.lose_answers = 0
@@ -152,10 +153,13 @@ class FakeLeaf:
         await self._work(timeout_s)
         if self.down:
             raise AlderError(Reason.UNAVAILABLE, "down")
+        if not self.shards.keys() >= set(request.shards):
+            raise AlderError(Reason.NOT_OWNER, "not open")
         return leaf_pb2.PositionsResponse(
             shards=[
                 leaf_pb2.ShardPositions(shard=n, positions=shard.state.positions.to_proto())
                 for n, shard in self.shards.items()
+                if n in (request.shards or self.shards.keys() - self.in_transit)
             ]
         )
 

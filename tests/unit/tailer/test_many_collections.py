@@ -15,6 +15,7 @@ from alder.contract.lag import lag_us
 from alder.v1 import catalog_pb2, tailer_pb2
 from controller.log import EmbeddedLog
 from tailer.partition.audit import TURNS_PER_ROUND, Audit
+from tailer.partition.grouping import map_of
 from tailer.partition.ownership import CatalogChanges
 from tailer.partition.workload import EMPTY_READS_MAX, WAIT_MS_MAX, Workload
 from tailer.service import Tailer
@@ -25,9 +26,12 @@ from tailer.settings import TailerSettings
 class Idle:
     collection: Collection
     compared: int = 0
-    idle_at: int = 0
+    is_settled = True
 
-    def observe(self, idle_at: int, answers: object) -> None:
+    def audit(self) -> tuple:
+        return map_of(self.collection).replicas, self.observe
+
+    def observe(self, answers: object) -> None:
         self.compared += 1
 
 

@@ -484,10 +484,10 @@ def test_a_file_that_cannot_be_read_leaves_its_place_to_others() -> None:
         with ThreadPoolExecutor(1) as pool:
             reader = PartitionReader(MissingFile(), lambda: None, pool, lambda: 0, gate)
             with pytest.raises(AlderError, match="no such file"):
-                await reader.next(0, (), frozenset())
+                await reader.next(0, tuple)
             assert not gate.locked()
             with pytest.raises(AlderError, match="no such file"):
-                await reader.next(0, (), frozenset())
+                await reader.next(0, tuple)
 
     run(main)
 

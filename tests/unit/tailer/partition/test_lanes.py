@@ -9,7 +9,8 @@ from tailer_world import FAST, World, contains
 from waiting import until
 
 from alder.v1 import tailer_pb2
-from tailer.partition.lanes import falling_behind
+from tailer.partition.events import ReplicaId, ShardMap
+from tailer.partition.grouping import falling_behind
 from tailer.service import Tailer
 
 SETTINGS = replace(
@@ -119,7 +120,8 @@ def test_when_all_are_silent_nobody_waits_for_another_one() -> None:
     st.dictionaries(st.sampled_from("abcd"), st.floats(0, 10)),
 )
 def test_somebody_always_stays(leaves: frozenset[str], silent_s: dict[str, float]) -> None:
-    slow = falling_behind(leaves, silent_s, 2.0)
+    lane = ShardMap(1, frozenset(ReplicaId(*one) for one in enumerate(leaves)))
+    slow = {one.leaf for one in falling_behind(lane, silent_s, 2.0)}
     assert slow < leaves
     assert all(silent_s[leaf] > 2.0 for leaf in slow)
     if slow:

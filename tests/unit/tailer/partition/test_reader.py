@@ -42,7 +42,7 @@ def test_new_fields_are_told_again_to_who_lost_them() -> None:
     async def told(offsets: list[int]) -> list[list[str]]:
         with ThreadPoolExecutor(1) as executor:
             reader = reader_of(Records(), executor)
-            ranges = [await reader.next(offset, SHARDS, frozenset({0})) for offset in offsets]
+            ranges = [await reader.next(offset, lambda: SHARDS) for offset in offsets]
         return [[one.path for one in prepared.fields] for prepared in ranges]
 
     found = asyncio.run(told([0, 1, 2, 1, 2]))
@@ -79,9 +79,7 @@ def test_records_gather_while_a_partition_rests_at_its_end(monkeypatch: pytest.M
     async def ranges() -> list[Range]:
         with ThreadPoolExecutor(1) as executor:
             reader = reader_of(stream, executor)
-            return [
-                (await reader.next(offset, SHARDS, frozenset({0}))).range for offset in (0, 1, 41)
-            ]
+            return [(await reader.next(offset, lambda: SHARDS)).range for offset in (0, 1, 41)]
 
     monkeypatch.setattr("tailer.partition.reader.asyncio.sleep", sleep)
     assert asyncio.run(ranges()) == [Range(0, 1), Range(1, 41), Range(41, 81)]

@@ -6,6 +6,7 @@ from collections import defaultdict
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import replace
 from pathlib import Path
+from types import SimpleNamespace
 
 import numpy as np
 import pyarrow as pa
@@ -99,11 +100,11 @@ async def opened(directory: Path) -> Leaf:
     return leaf
 
 
-async def redrive_all(leaf: CutOff) -> Outcomes:
+async def redrive_all(leaf: CutOff, collection: Collection = COLLECTION) -> Outcomes:
     settings = TailerSettings()
     with ThreadPoolExecutor(1) as executor:
         what = RedrivenPartition(
-            COLLECTION,
+            collection,
             COLLECTION.sources[0],
             COLLECTION.sources[0].partitions[0],
             Records(),
@@ -111,6 +112,13 @@ async def redrive_all(leaf: CutOff) -> Outcomes:
         )
         fence = Fence(lambda: True, 0)
         return await Redriver(what, leaf, executor, settings, fence).redrive(range(RECORDS))
+
+
+async def quarantine_all(leaf: Leaf) -> None:
+    for shard in range(SHARDS):
+        bad = quarantine_bytes([(at, "bad", VALUES[at]) for at in homes()[shard]])
+        answer = await leaf.apply(push({shard: b""}, 0, RECORDS, quarantine=bad))
+        assert [one.status for one in answer.shards] == [leaf_pb2.APPLY_STATUS_APPLIED]
 
 
 async def offsets_of(leaf: Leaf) -> list[int]:
@@ -133,10 +141,7 @@ def test_a_redrive_that_is_cut_off_is_completed_by_the_next(
 ) -> None:
     async def main() -> None:
         leaf = await opened(tmp_path)
-        for shard in range(SHARDS):
-            bad = quarantine_bytes([(at, "bad", VALUES[at]) for at in homes()[shard]])
-            answer = await leaf.apply(push({shard: b""}, 0, RECORDS, quarantine=bad))
-            assert [one.status for one in answer.shards] == [leaf_pb2.APPLY_STATUS_APPLIED]
+        await quarantine_all(leaf)
         cut_off = CutOff(leaf, shards_reached, step)
         with pytest.raises(AlderError, match="the connection broke"):
             await redrive_all(cut_off)
@@ -150,5 +155,26 @@ def test_a_redrive_that_is_cut_off_is_completed_by_the_next(
         assert await offsets_of(leaf) == list(range(RECORDS))
         assert await waiting_in(leaf) == set()
         await leaf.close()
+
+    asyncio.run(main())
+
+
+def test_a_record_waits_on_every_replica_until_all_have_its_row(tmp_path: Path) -> None:
+    async def main() -> None:
+        shards = tuple(replace(one, other_leaves=("other",)) for one in COLLECTION.shards)
+        collection = replace(COLLECTION, shards=shards)
+        leaves = {name: await opened(tmp_path / name) for name in (NODE, "other")}
+        for leaf in leaves.values():
+            await quarantine_all(leaf)
+        broken = leaves | {"other": CutOff(leaves["other"], 1)}
+        with pytest.raises(AlderError, match="the connection broke"):
+            await redrive_all(SimpleNamespace(leaf=broken.get), collection)
+        waiting = await waiting_in(leaves[NODE])
+        await redrive_all(SimpleNamespace(leaf=leaves.get), collection)
+        for leaf in leaves.values():
+            assert await offsets_of(leaf) == list(range(RECORDS))
+            assert await waiting_in(leaf) == set()
+            await leaf.close()
+        assert waiting == set(range(RECORDS))
 
     asyncio.run(main())

@@ -4,14 +4,12 @@ from dataclasses import replace
 
 from alder.v1 import leaf_pb2
 from tailer.partition import state_machine
-from tailer.partition.state_machine import (
+from tailer.partition.events import (
     Ask,
     AskFailed,
     AwaitAssignment,
     MapChanged,
     Observed,
-    PartitionState,
-    Phase,
     Positions,
     Push,
     Pushed,
@@ -19,25 +17,36 @@ from tailer.partition.state_machine import (
     RangeRead,
     Read,
     Refused,
+    Release,
+    ReplicaId,
     ShardMap,
     ShardResult,
     Slice,
     Wait,
     WaitOver,
-    step,
 )
+from tailer.partition.state_machine import PartitionState, Phase, step
 from tailer.sources.model import Range
 
-TWO_LEAVES = ShardMap(1, {0: "a", 1: "a", 2: "b"})
+REPLICAS = [ReplicaId(*one) for one in enumerate("aab")]
+TWO_LEAVES = ShardMap(1, frozenset(REPLICAS))
 APPLIED = leaf_pb2.APPLY_STATUS_APPLIED
 MISMATCH = leaf_pb2.APPLY_STATUS_POSITION_MISMATCH
 STALE = leaf_pb2.APPLY_STATUS_STALE_ASSIGNMENT
 
 
+def at(positions: dict[int, int]) -> dict[ReplicaId, int]:
+    return {REPLICAS[shard]: offset for shard, offset in positions.items()}
+
+
+def released(positions: dict[int, int]) -> Release:
+    return Release(frozenset(at(positions)), at(positions))
+
+
 def running(positions: dict[int, int]) -> tuple[PartitionState, list[state_machine.Effect]]:
-    state, (ask,) = state_machine.start(TWO_LEAVES)
+    state, (ask,) = state_machine.start(TWO_LEAVES, 100)
     assert isinstance(ask, Ask)
-    return step(state, Positions(ask.number, positions))
+    return step(state, Positions(ask.number, at(positions)))
 
 
 def read(state: PartitionState, end: int) -> tuple[PartitionState, list[state_machine.Effect]]:
@@ -91,13 +100,15 @@ def test_the_next_range_follows_once_every_leaf_has_answered() -> None:
     assert reads(effects) == [20]
 
 
-def test_a_shard_behind_the_range_makes_it_read_again_from_there() -> None:
+def test_a_shard_behind_the_range_is_released_and_its_own_lane_reads_from_there() -> None:
     state, _ = running({0: 10, 1: 10, 2: 10})
     state, effects = read(state, 20)
     first, second = pushes(effects)
     state, _ = step(state, all_applied(first))
     state, effects = step(state, Pushed(second.number, {2: ShardResult(MISMATCH, 4)}))
-    assert state.ranges == ()
+    assert (effects, state.next_offset) == ([released({2: 4})], 20)
+    state, (ask,) = state_machine.start(ShardMap(1, effects[0].replicas), 100, effects[0])
+    state, effects = step(state, Positions(ask.number, at({2: 4})))
     assert reads(effects) == [4]
     state, effects = read(state, 12)
     assert pushes(effects)[0].slices == (Slice(2, 4),)
@@ -130,36 +141,43 @@ def test_a_failed_push_waits_longer_each_time_then_asks_and_keeps_what_was_read(
     state, effects = read(state, 10)
     for failures in (1, 2, 3):
         first, second = pushes(effects)
-        state, _ = step(state, all_applied(first))
-        state = replace(state, failures=failures - 1)
+        state, _ = step(state, PushFailed(first.number, "down"))
         state, (wait,) = step(state, PushFailed(second.number, "down"))
         assert isinstance(wait, Wait)
         assert wait.failures == failures
         assert state.error == "down"
         state, (ask,) = step(state, WaitOver(wait.number))
         assert isinstance(ask, Ask)
-        state, effects = step(state, Positions(ask.number, {0: 0, 1: 0, 2: 0}))
+        state, effects = step(state, Positions(ask.number, at({0: 0, 1: 0, 2: 0})))
         assert len(pushes(effects)) == 2
     for push in pushes(effects):
         state, _ = step(state, all_applied(push))
     assert (state.error, state.failures, state.next_offset) == ("", 0, 10)
 
 
-def test_refusals_of_the_map_wait_for_a_new_one() -> None:
-    for status in (leaf_pb2.APPLY_STATUS_STALE_EPOCH, leaf_pb2.APPLY_STATUS_NOT_OWNER):
-        state, _ = running({0: 0, 1: 0, 2: 10})
-        state, effects = read(state, 10)
-        (push,) = pushes(effects)
-        refused = dict.fromkeys((0, 1), ShardResult(status, 0))
-        state, (wait,) = step(state, Pushed(push.number, refused))
-        assert isinstance(wait, Wait)
-        assert "refused" in state.error
-        state, (ask,) = step(state, MapChanged(ShardMap(2, {0: "b", 1: "b", 2: "b"})))
-        assert state.ranges == ()
-        assert step(state, WaitOver(wait.number)) == (state, [])
-        state, effects = step(state, Positions(ask.number, {0: 0, 1: 0, 2: 10}))
-        state, effects = read(state, 10)
-        assert [push.leaf for push in pushes(effects)] == ["b"]
+def test_a_stale_epoch_is_waited_out_and_what_was_read_goes_to_the_new_leaf() -> None:
+    state, _ = running({0: 0, 1: 0, 2: 10})
+    state, effects = read(state, 10)
+    (push,) = pushes(effects)
+    refused = dict.fromkeys((0, 1), ShardResult(leaf_pb2.APPLY_STATUS_STALE_EPOCH, 0))
+    state, (wait,) = step(state, Pushed(push.number, refused))
+    assert isinstance(wait, Wait)
+    assert "refused" in state.error
+    moved = {ReplicaId(shard, "b"): n for shard, n in enumerate((0, 0, 10))}
+    state, (ask,) = step(state, MapChanged(ShardMap(2, frozenset(moved))))
+    assert step(state, WaitOver(wait.number)) == (state, [])
+    state, (push,) = step(state, Positions(ask.number, moved))
+    assert (push.leaf, push.range) == ("b", Range(0, 10))
+
+
+def test_a_new_epoch_asks_and_reads_nothing() -> None:
+    state, _ = running({0: 10, 1: 10, 2: 10})
+    assert step(state, MapChanged(replace(TWO_LEAVES, epoch=2)))[1] == []
+
+
+def test_a_replica_that_is_far_behind_from_the_start_is_released() -> None:
+    _, (release, reading) = running({0: 500, 1: 3, 2: 490})
+    assert (release, reading.offset) == (released({1: 3}), 490)
 
 
 def test_a_mismatch_that_names_the_offset_sent_does_not_spin() -> None:
@@ -168,16 +186,15 @@ def test_a_mismatch_that_names_the_offset_sent_does_not_spin() -> None:
     (push,) = pushes(effects)
     same = dict.fromkeys((0, 1), ShardResult(MISMATCH, 0))
     _, effects = step(state, Pushed(push.number, same))
-    assert [type(effect) for effect in effects] == [Wait]
+    assert effects == [released({0: 0, 1: 0})]
 
 
-def test_an_answer_without_a_shard_is_trouble() -> None:
+def test_an_answer_without_a_shard_releases_it() -> None:
     state, _ = running({0: 0, 1: 0, 2: 10})
     state, effects = read(state, 10)
     (push,) = pushes(effects)
     state, effects = step(state, Pushed(push.number, {0: ShardResult(APPLIED, 10)}))
-    assert [type(effect) for effect in effects] == [Wait]
-    assert "shard 1" in state.error
+    assert effects == [released({1: 0})]
 
 
 def test_another_identity_stops_it_for_ever() -> None:
@@ -204,9 +221,9 @@ def test_late_and_repeated_answers_change_nothing() -> None:
     state, effects = read(state, 10)
     first, second = pushes(effects)
     late = [
-        Positions(1, {0: 90, 1: 90, 2: 90}),
+        Positions(1, at({0: 90, 1: 90, 2: 90})),
         AskFailed(1, "late"),
-        Observed(asked, {0: 90, 1: 90, 2: 90}),
+        Observed(asked, at({0: 90, 1: 90, 2: 90})),
         WaitOver(1),
         RangeRead(state.sequence - 1, Range(10, 20)),
         RangeRead(state.sequence, Range(90, 95)),
@@ -224,23 +241,26 @@ def test_late_and_repeated_answers_change_nothing() -> None:
 
 def test_an_idle_partition_sends_again_what_a_leaf_lost() -> None:
     state, _ = running({0: 10, 1: 10, 2: 10})
-    state, effects = step(state, Observed(state.sequence, {0: 10, 1: 10, 2: 10}))
+    state, effects = step(state, Observed(state.sequence, at({0: 10, 1: 10, 2: 10})))
     assert effects == []
-    state, effects = step(state, Observed(state.sequence, {0: 10, 1: 10, 2: 3}))
+    state, effects = step(state, Observed(state.sequence, at({0: 10, 1: 5, 2: 3})))
+    assert effects == [released({1: 5, 2: 3})]
+    state, effects = step(state, Observed(state.sequence, at({0: 3})))
     assert reads(effects) == [3]
     state, effects = read(state, 10)
     (push,) = pushes(effects)
-    assert push.slices == (Slice(2, 3),)
+    assert push.slices == (Slice(0, 3),)
 
 
 def test_it_waits_for_a_leaf_that_has_not_opened_a_shard() -> None:
-    state, effects = running({0: 0, 1: 0})
+    state, effects = running({})
     assert [type(effect) for effect in effects] == [Wait]
-    assert "shard 2" in state.error
+    assert "shard 0" in state.error
+    assert running({0: 0, 1: 0})[1][0] == Release({REPLICAS[2]}, {})
 
 
 def test_a_leaf_that_does_not_tell_positions_is_asked_again() -> None:
-    state, (ask,) = state_machine.start(TWO_LEAVES)
+    state, (ask,) = state_machine.start(TWO_LEAVES, 100)
     assert isinstance(ask, Ask)
     state, (wait,) = step(state, AskFailed(ask.number, "down"))
     assert isinstance(wait, Wait)
@@ -262,6 +282,6 @@ def test_a_refused_assignment_is_waited_out_with_nothing_sent_meanwhile() -> Non
     assert effects == []
     state, (ask,) = step(state, WaitOver(wait.number))
     assert isinstance(ask, Ask)
-    state, effects = step(state, Positions(ask.number, {0: 0, 1: 0, 2: 0}))
+    state, effects = step(state, Positions(ask.number, at({0: 0, 1: 0, 2: 0})))
     assert len(pushes(effects)) == 2
     assert state.error == ""

@@ -247,7 +247,7 @@ def test_rows_too_large_for_one_message_are_split() -> None:
     parts = builder(push_size_bytes_max=100_000).build(raw(*values))
     assert len(parts) > 3
     for part in parts:
-        prepared = prepare(part, shards(1), frozenset({0}))
+        prepared = prepare(part, shards(1))
         assert len(prepared.parts[0].rows) < 200_000
         columns = [name for name in from_bytes(prepared.parts[0].rows).column_names if ":" in name]
         assert len(columns) == part.table.num_rows
@@ -255,7 +255,7 @@ def test_rows_too_large_for_one_message_are_split() -> None:
 
 def test_a_shard_inside_the_range_gets_only_what_it_lacks() -> None:
     values = [b'{"n":%d}' % n if n % 3 else b"bad" for n in range(30)]
-    prepared = prepare(build(raw(*values)), shards(1), frozenset({0}))
+    prepared = prepare(build(raw(*values)), shards(1))
     for begin in (0, 1, 15, 29, 30):
         message = prepared.rows(0, begin)
         assert (message.from_offset, message.to_offset) == (begin, 30)
@@ -274,7 +274,12 @@ def test_a_shard_inside_the_range_gets_only_what_it_lacks() -> None:
 def test_routing_gives_every_row_to_its_shard_in_order(slots: list[int], count: int) -> None:
     ends = [end for _, end in split_evenly(count)]
     array = np.asarray(slots, dtype=np.int32)
-    groups = rows_by_shard(array, ends)
+    groups = list(rows_by_shard(array, shards(count)).values())
+    overlapping = rows_by_shard(array, [Shard(99, 100, 3_000, "a"), *shards(count)])
+    assert overlapping.pop(99).tolist() == [
+        n for n, slot in enumerate(slots) if 100 <= slot < 3_000
+    ]
+    assert [*map(list, overlapping.values())] == [*map(list, groups)]
     assert sorted(np.concatenate(groups).tolist()) == list(range(len(slots)))
     table = pa.table({"row": np.arange(len(slots))})
     for shard, rows in enumerate(groups):

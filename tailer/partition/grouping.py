@@ -1,0 +1,120 @@
+"""Which replicas share a lane, and how far a collection is by them. Without I/O."""
+
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+from itertools import combinations
+from typing import Final
+
+from alder.catalog.model import Collection
+from alder.catalog.shards import ReplicaState
+from tailer.partition.events import Offsets, ReplicaId, Replicas, ShardMap
+from tailer.partition.state_machine import PartitionState, Phase
+
+READS_AT_END_MAX: Final = 8
+"""A lane that read to the end so often in a row, and still trails, will not catch up by itself."""
+SPARE_PATIENCE: Final = 0.2
+"""The part of ``slow_leaf_s`` for which others wait for a leaf that no query needs."""
+
+
+@dataclass(frozen=True, slots=True)
+class Standing:
+    """How a lane is doing.
+
+    ``reads_at_end``: how many reads in a row came to the partition's end; 0 during a backlog.
+    ``generations``: those of the embedded log where its replicas stand.
+    """
+
+    state: PartitionState
+    reads_at_end: int = 0
+    can_read: bool = True
+    generations: frozenset[int] = frozenset()
+
+
+def map_of(collection: Collection) -> ShardMap:
+    """All replicas that are to be fed."""
+    states = {ReplicaId(one.shard, one.leaf): one.state for one in collection.fed_replicas()}
+    joining = frozenset(one for one, state in states.items() if state is ReplicaState.JOINING)
+    return ShardMap(collection.epoch, frozenset(states), joining)
+
+
+def apart(replicas: Replicas, joining: Replicas) -> list[Replicas]:
+    """Lanes for replicas that have none: one per leaf, since these mostly fail together.
+
+    Each joining replica opens at a time of its own, so it begins alone.
+    """
+    groups: dict[object, set[ReplicaId]] = {}
+    for one in sorted(replicas):
+        groups.setdefault(one if one in joining else one.leaf, set()).add(one)
+    return list(map(frozenset, groups.values()))
+
+
+def falling_behind(
+    lane: ShardMap, unanswered_s: Mapping[str, float], slow_leaf_s: float
+) -> Replicas:
+    """The replicas that others of their lane should not wait for any longer.
+
+    ``unanswered_s`` is for how long each leaf has answered no call. None if all are silent: then
+    nobody waits for another one.
+    """
+
+    def silent_for(limit_s: float) -> Replicas:
+        return frozenset(one for one in lane.replicas if unanswered_s.get(one.leaf, 0.0) > limit_s)
+
+    slow = silent_for(SPARE_PATIENCE * slow_leaf_s)
+    served = {one.shard for one in lane.replicas - lane.joining - slow}
+    if any(one.shard not in served for one in slow - lane.joining):
+        slow = silent_for(slow_leaf_s)
+    return slow if slow < lane.replicas else frozenset()
+
+
+def next_merge(lanes: Sequence[Standing]) -> tuple[int, int] | None:
+    """The places of a lane, and of a later one whose replicas it can take over now."""
+    running = [
+        at for at, one in enumerate(lanes) if one.state.phase is Phase.RUNNING and one.can_read
+    ]
+    return next(((a, b) for a, b in combinations(running, 2) if _takes(lanes[a], lanes[b])), None)
+
+
+def _takes(lane: Standing, other: Standing) -> bool:
+    # Only a read from its own position shows whether a replica has another past of the log (I12).
+    if not other.generations <= lane.generations:
+        return False
+    state, offset = lane.state, other.state.next_offset
+    offsets = [*state.positions.values(), *other.state.positions.values()]
+    if max(offsets) - min(offsets) > state.spread_max:
+        return False
+    if offset == state.next_offset:
+        return True
+    behind, ahead = (other, lane) if offset < state.next_offset else (lane, other)
+    if behind.state.failures:
+        return False
+    if state.ranges and state.next_offset < offset <= state.ranges[-1].end:
+        return True
+    # Those ahead have to wait once. That is better than to decode everything twice from now on.
+    return not ahead.reads_at_end or behind.reads_at_end >= READS_AT_END_MAX
+
+
+def slowest_needed(collection: Collection, positions: Offsets) -> ReplicaId | None:
+    """The best serving replica of the shard that is furthest behind."""
+
+    def offset(one: ReplicaId) -> int:
+        return positions.get(one, -1)
+
+    shards = ([ReplicaId(one.shard, leaf) for leaf in one.leaves] for one in collection.shards)
+    return min((max(replicas, key=offset) for replicas in shards), key=offset, default=None)
+
+
+def behind_peers(collection: Collection, positions: Offsets) -> Offsets:
+    """The replicas that lack records which another one has of their slots, and how far it is."""
+    known = {
+        one: positions[key]
+        for one in collection.fed_replicas()
+        if (key := ReplicaId(one.shard, one.leaf)) in positions
+    }
+    top = max(known.values(), default=0)
+    furthest = {
+        ReplicaId(one.shard, one.leaf): max(at for peer, at in known.items() if peer.overlaps(one))
+        for one, offset in known.items()
+        if offset < top
+    }
+    return {one: offset for one, offset in furthest.items() if offset > positions[one]}
