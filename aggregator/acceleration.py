@@ -8,11 +8,13 @@ case a schema has changed or a leaf is new. Telling them twice changes nothing.
 import logging
 import time
 from collections.abc import Callable
+from contextlib import suppress
 from dataclasses import dataclass
 from typing import Final
 
 from aggregator.execution.model import Prepared, Run
 from aggregator.execution.queries import Queries
+from aggregator.gather.coverage import leaf_of
 from aggregator.gather.leaf_calls import gather
 from aggregator.statement.table_name import TableName
 from alder.catalog.definitions import Definition
@@ -27,6 +29,7 @@ from alder.v1 import leaf_pb2, query_pb2
 logger = logging.getLogger(__name__)
 TELL_EVERY_S: Final = 10.0
 TIMEOUT_S: Final = 10.0
+SPARE_S_MAX: Final = 1.0
 
 
 @dataclass(frozen=True, slots=True)
@@ -71,36 +74,44 @@ class Accelerator:
 
     async def keep(self, view: Definition, left_s: float) -> Progress:
         """Lets leaves keep the partials of the newest version, and returns their progress."""
-        revision = self._follower.snapshot.revision
+        revision, number = self._follower.snapshot.revision, view.newest.number
         prepared = await self._prepared(view, left_s)
-        asked = [
-            (leaf, collection, fragments)
-            for collection, fragments in _collections(prepared)
-            for leaf in collection.shards_by_leaf()
-        ]
-
-        async def ask(
-            leaf: str, collection: Collection, fragments: list[leaf_pb2.Fragment]
-        ) -> leaf_pb2.KeepPartialsResponse:
-            number = view.newest.number
+        calls = []
+        for routed, fragments in _collections(prepared):
             request = leaf_pb2.KeepPartialsRequest(
-                collection=collection.name,
-                collection_id=collection.collection_id,
-                view=view.name,
-                kept=[
-                    leaf_pb2.KeptFragment(
-                        view=view.name, version=number, revision=revision, fragment=one
-                    )
-                    for one in fragments
-                ],
+                collection=routed.name, collection_id=routed.collection_id, view=view.name
             )
-            return await self._directory.leaf(leaf).keep_partials(request, timeout_s=left_s)
-
-        answers = await gather([ask(*one) for one in asked])
+            for fragment in fragments:
+                request.kept.add(
+                    view=view.name, version=number, revision=revision, fragment=fragment
+                )
+            # Any replica may answer later, so all are told; those of one route are counted.
+            counted = routed.shards_by_leaf()
+            whole = self._follower.collection(routed.name, routed.collection_id)
+            others = {one.leaf for one in whole.fed_replicas()} - counted.keys()
+            calls += [self._ask(request, *one, left_s) for one in counted.items()]
+            calls += [self._tell(request, leaf, min(left_s / 2, SPARE_S_MAX)) for leaf in others]
+        answers = await gather(calls)
         return Progress(
             sum(answer.segments_ready for answer in answers),
             sum(answer.segments_total for answer in answers),
         )
+
+    async def _ask(
+        self, request: leaf_pb2.KeepPartialsRequest, leaf: str, shards: list[int], left_s: float
+    ) -> Progress:
+        own = leaf_pb2.KeepPartialsRequest()
+        own.MergeFrom(request)
+        answer = await self._directory.leaf(leaf_of(leaf)).keep_partials(own, timeout_s=left_s)
+        return Progress(answer.segments_ready, answer.segments_total)
+
+    async def _tell(
+        self, request: leaf_pb2.KeepPartialsRequest, leaf: str, left_s: float
+    ) -> Progress:
+        """A leaf that is away is told the next time."""
+        with suppress(AlderError):
+            await self._ask(request, leaf, [], left_s)
+        return Progress()
 
     async def _prepared(self, view: Definition, left_s: float) -> Prepared:
         sql = f"SELECT * FROM {quote(TableName(view.name, view.newest.number).encode())}"

@@ -4,15 +4,23 @@ Each call handles one page, so that its size and time are limited; a client cont
 record that it got. If a call fails, the pages before it are done.
 """
 
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
+from typing import Final, TypeVar
 
-from aggregator.gather.leaf_calls import gather
+from aggregator.execution.queries import Queries
+from aggregator.gather.coverage import leaf_of
+from aggregator.gather.leaf_calls import LeafCall, gather
 from alder.catalog.model import Collection, Snapshot
+from alder.catalog.positions import PositionVector
+from alder.catalog.shards import ReplicaState
 from alder.contract.interfaces import QUARANTINE_RECORDS_MAX, NodeDirectory
 from alder.errors import AlderError, Reason
-from alder.v1 import catalog_pb2, common_pb2, quarantine_pb2
+from alder.v1 import catalog_pb2, common_pb2, leaf_pb2, quarantine_pb2
 
 Record = common_pb2.QuarantinedRecord
+T = TypeVar("T", Record, quarantine_pb2.RecordPosition)
+READY_S_MAX: Final = 5.0
 
 
 @dataclass(frozen=True, slots=True)
@@ -22,27 +30,19 @@ class Quarantine:
     ``timeout_s`` limits each call to a node.
     """
 
+    queries: Queries
     snapshot: Snapshot
     collection: Collection
     directory: NodeDirectory
     timeout_s: float
 
     async def page(self, request: quarantine_pb2.QuarantineRequest) -> list[Record]:
-        """The records of a page. Raises AlderError if a leaf does not answer."""
-        count = min(request.records_max or QUARANTINE_RECORDS_MAX, QUARANTINE_RECORDS_MAX)
-        asked = quarantine_pb2.ShardQuarantineRequest(
-            collection_id=self.collection.collection_id, page=request
+        """The records of a page. Raises AlderError if no replica of a shard answers."""
+        return await self.queries.on_replicas(
+            self.collection.name,
+            self.timeout_s,
+            lambda route, _: self._page(route.collection, request),
         )
-        asked.page.records_max = count
-
-        async def ask(leaf: str) -> list[Record]:
-            stream = self.directory.leaf(leaf).list_quarantine(asked, timeout_s=self.timeout_s)
-            return [record async for record in stream]
-
-        found = await gather([ask(leaf) for leaf in self.collection.shards_by_leaf()])
-        records = [record for answer in found for record in answer]
-        records.sort(key=lambda record: (record.source, record.partition, record.offset))
-        return records[:count]
 
     async def redrive(
         self, request: quarantine_pb2.QuarantineRequest
@@ -73,22 +73,98 @@ class Quarantine:
     async def drop(
         self, request: quarantine_pb2.QuarantineRequest
     ) -> quarantine_pb2.DropQuarantinedResponse:
-        """Drops the records of a page. Raises AlderError if a leaf does not answer."""
-        positions = list(map(_position, await self.page(request)))
-        if not positions or request.dropped:
+        """Drops the records of a page from all replicas.
+
+        A drop is not in the log, so a replica that missed it would keep the records. Raises
+        AlderError(UNAVAILABLE) while one is away or being built.
+        """
+        if request.dropped:
             return quarantine_pb2.DropQuarantinedResponse()
+        by_leaf = self._fed()
+        await self._check_ready(by_leaf, [])
+        # Of all replicas, so that a drop that broke off half way can be repeated.
+        positions = list(map(_position, await self._page(self.collection, request)))
+        if not positions:
+            return quarantine_pb2.DropQuarantinedResponse()
+        await self._check_ready(by_leaf, positions)
         asked = quarantine_pb2.LeafDropRequest(
             collection_id=self.collection.collection_id, records=positions
         )
         answers = await gather(
-            [
-                self.directory.leaf(leaf).drop_quarantined(asked, self.timeout_s)
-                for leaf in self.collection.shards_by_leaf()
-            ]
+            [self.directory.leaf(leaf).drop_quarantined(asked, self.timeout_s) for leaf in by_leaf]
         )
-        dropped = [record for answer in answers for record in answer.records]
-        dropped.sort(key=lambda record: (record.source, record.partition, record.offset))
+        dropped = _in_order(record for answer in answers for record in answer.records)
         return quarantine_pb2.DropQuarantinedResponse(records=dropped)
+
+    async def _page(
+        self, collection: Collection, request: quarantine_pb2.QuarantineRequest
+    ) -> list[Record]:
+        count = min(request.records_max or QUARANTINE_RECORDS_MAX, QUARANTINE_RECORDS_MAX)
+
+        async def ask(leaf: str, shards: list[int]) -> list[Record]:
+            asked = quarantine_pb2.ShardQuarantineRequest(
+                collection_id=collection.collection_id, page=request
+            )
+            asked.page.records_max = count
+            async with LeafCall(self.queries.scatter.circuits, collection, leaf, shards, runs=True):
+                client = self.directory.leaf(leaf_of(leaf))
+                return [
+                    one async for one in client.list_quarantine(asked, timeout_s=self.timeout_s)
+                ]
+
+        found = await gather([ask(*one) for one in collection.shards_by_leaf().items()])
+        return _in_order(record for answer in found for record in answer)[:count]
+
+    def _fed(self) -> dict[str, list[int]]:
+        """The shards that each leaf keeps open."""
+        by_leaf: dict[str, list[int]] = {}
+        for one in self.collection.fed_replicas():
+            if one.state is ReplicaState.JOINING:
+                raise _not_now(one.leaf, f"shard {one.shard} is being built", "alder jobs list")
+            by_leaf.setdefault(one.leaf, []).append(one.shard)
+        return by_leaf
+
+    async def _check_ready(
+        self, by_leaf: Mapping[str, list[int]], records: Sequence[quarantine_pb2.RecordPosition]
+    ) -> None:
+        """Raises unless all replicas answer, and have read these records, which are in order."""
+        wanted = PositionVector({(one.source, one.partition): one.offset + 1 for one in records})
+        wait_s = min(self.timeout_s / 4, READY_S_MAX)
+
+        async def ask(leaf: str, shards: list[int]) -> None:
+            request = leaf_pb2.PositionsRequest(
+                collection=self.collection.name,
+                collection_id=self.collection.collection_id,
+                shards=shards,
+                min_positions=wanted.to_proto(),
+                wait_ms=int(wait_s * 1000),
+                omit_schema=True,
+            )
+            try:
+                answer = await self.directory.leaf(leaf).positions(request, timeout_s=2 * wait_s)
+            except AlderError as error:
+                raise _not_now(leaf, error.message) from error
+            for one in answer.shards:
+                if one.incomplete:
+                    raise _not_now(leaf, f"shard {one.shard} {one.incomplete}")
+            if not answer.reached:
+                raise _not_now(leaf, "it has not read them yet")
+
+        await gather([ask(*one) for one in by_leaf.items()])
+
+
+def _not_now(leaf: str, why: str, command: str = "alder status") -> AlderError:
+    return AlderError(
+        Reason.UNAVAILABLE,
+        f"records are dropped from all replicas at once, and leaf {leaf} is not ready ({why}); "
+        f"see `{command}`, and try again later",
+    )
+
+
+def _in_order(records: Iterable[T]) -> list[T]:
+    """Each record once, though several replicas have it."""
+    by_position = {(one.source, one.partition, one.offset): one for one in records}
+    return [by_position[key] for key in sorted(by_position)]
 
 
 def _position(record: Record) -> quarantine_pb2.RecordPosition:

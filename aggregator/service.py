@@ -205,6 +205,7 @@ class Aggregator:
         self, request: quarantine_pb2.QuarantineRequest, timeout_s: float | None
     ) -> Quarantine:
         return Quarantine(
+            self._queries,
             self._follower.snapshot,
             await self._queries.collection(request.collection),
             self._directory,

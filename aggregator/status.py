@@ -23,18 +23,18 @@ async def described(
 ) -> query_pb2.DescribeCollectionResponse:
     """The columns of a collection as SQL sees them. Raises AlderError(UNKNOWN_COLLECTION)."""
     collection = await queries.collection(name)
-    state = await queries.scatter.state(collection, PositionVector(), timeout_s)
+    schema = await queries.schema(name, timeout_s)
     return query_pb2.DescribeCollectionResponse(
         collection=collection.to_proto(),
         columns=[
             query_pb2.Column(
                 path=path,
                 sql_type=entry.sql_type.strip('"'),
-                types=sorted(state.schema.fields[path]),
+                types=sorted(schema.fields[path]),
             )
-            for path, entry in Names(state.schema).by_path()
+            for path, entry in Names(schema).by_path()
         ],
-        overflow=state.schema.overflow,
+        overflow=schema.overflow,
     )
 
 
@@ -99,7 +99,7 @@ async def replica_problems(
     """Shards with too few replicas, or with replicas that differ; none without a controller."""
     if cluster is None:
         return []
-    request = cluster_pb2.DescribeClusterRequest()
+    request = cluster_pb2.DescribeClusterRequest(only_problems=True)
     answer = await _attempt(cluster.describe_cluster(request, timeout_s=timeout_s), timeout_s)
     return [] if answer is None else list(answer.problems)
 

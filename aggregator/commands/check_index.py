@@ -28,10 +28,13 @@ class CheckIndex:
 
     async def run(self, run: Run, server: Server) -> Answer:
         """One row per shard and access path."""
-        collection = await server.queries.collection(self.name)
+        queries = server.queries
         seed = zlib.crc32(run.query_id.encode())
-        left_s = server.queries.left_s(run)
-        found = await server.queries.scatter.check_index(collection, seed, left_s)
+        found = await queries.on_replicas(
+            self.name,
+            queries.left_s(run),
+            lambda route, _: queries.scatter.check_index(route, seed, queries.left_s(run)),
+        )
         columns = [
             ("shard", "INTEGER"), ("path", "VARCHAR"), ("predicates", "BIGINT"),
             ("rows_compared", "BIGINT"), ("verdict", "VARCHAR"), ("detail", "VARCHAR"),

@@ -20,7 +20,7 @@ from aggregator.execution.model import Run
 from aggregator.planning.diff_plan import Difference, difference, reads_one_table
 from aggregator.statement import tree
 from aggregator.statement.names import Names
-from alder.catalog.positions import PositionVector, vectors_of_text, vectors_text
+from alder.catalog.positions import vectors_of_text, vectors_text
 from alder.contract.arrow_ipc import SQL_TYPE_KEY
 from alder.contract.switches import copy_switches
 from alder.sql.tokens import Token
@@ -106,10 +106,8 @@ async def _names(node: tree.Node, run: Run, server: Server) -> Names | None:
     """The names of columns if a query reads one collection and nothing else; None otherwise."""
     if not reads_one_table(node):
         return None
-    collection = await server.queries.collection(node["from_table"]["table_name"])
-    left_s = server.queries.left_s(run)
-    state = await server.queries.scatter.state(collection, PositionVector(), left_s)
-    return Names(state.schema)
+    name = node["from_table"]["table_name"]
+    return Names(await server.queries.schema(name, server.queries.left_s(run)))
 
 
 @dataclass(slots=True)

@@ -16,6 +16,7 @@ from aggregator.execution.staleness import LagSources, leave_out_stale
 from aggregator.gather import decisions
 from aggregator.gather.coverage import leaf_of
 from aggregator.gather.leaf_calls import gather
+from aggregator.gather.routing import Route
 from aggregator.gather.scatter import Scatter
 from aggregator.protection.poison_statements import PoisonStatements
 from aggregator.reads.plan import State
@@ -27,7 +28,7 @@ from alder.errors import AlderError
 from alder.v1 import query_pb2
 
 CATCH_UP_S_MAX: Final = 5.0
-"""How long a query waits for a shard that lost its latest writes in a crash."""
+"""How long a query waits for a replica that is behind an earlier answer."""
 
 
 class CutSelector:
@@ -64,29 +65,28 @@ class CutSelector:
         return found
 
     async def _try_select(self, run: Run, collections: Mapping[str, Collection]) -> Cut | None:
-        """The cut; None if stale shards were left out, so that the others are asked again."""
+        """The cut; None if stale replicas were left out, so that others are asked."""
         as_of_cuts = await self._as_of_cuts(run, collections)
         unique = {entry.collection_id: entry for entry in collections.values()}
         wanted = _min_positions(run.request, collections, as_of_cuts)
-        states = dict(
-            zip(
-                unique,
-                await gather([self._state(run, one, wanted[key]) for key, one in unique.items()]),
-                strict=True,
-            )
-        )
+        await self._scatter.surveyor.refresh(unique.values())
+        routes = self._scatter.router.routes(unique.values(), run.coverage)
+        told = await gather([self._state(run, one, wanted[key]) for key, one in routes.items()])
+        routes = {route.collection.collection_id: route for route, _ in told}
+        states = {route.collection.collection_id: state for route, state in told}
+        by_id = {key: route.collection for key, route in routes.items()}
         lags_us: dict[int, float] = {}
         if run.coverage.policy.staleness_us_max is not None:
             now_us, left = self._wall_clock_us(), left_s(run, self._settings.margin_s)
-            for key, one in unique.items():
-                lags_us[key] = await leave_out_stale(
+            for key, one in by_id.items():
+                lag_us = await leave_out_stale(
                     self._lag_sources(), one, states[key].positions, run.coverage, now_us, left
                 )
-            if any(states[key].missing != set(run.coverage.of(one)) for key, one in unique.items()):
-                return None
+                if lag_us is None:
+                    return None
+                lags_us[key] = lag_us
         missing = {key: run.coverage.of(one) for key, one in unique.items()}
-        covered = {name: run.coverage.covered(one) for name, one in collections.items()}
-        by_id = {entry.collection_id: entry for entry in covered.values()}
+        covered = {name: by_id[one.collection_id] for name, one in collections.items()}
         self._poison_statements.answered(
             leaf_of(shard.leaf) for one in by_id.values() for shard in one.shards
         )
@@ -94,15 +94,16 @@ class CutSelector:
             key: decisions.choose_cut([shard.shard for shard in one.shards], states[key].positions)
             for key, one in by_id.items()
         }
+        served = self._scatter.served
         for key, one in by_id.items():
-            self._scatter.served.note(one, states[key], newest[key])
+            served[key] = served[key].with_cut(one, states[key], newest[key])
         positions = {
             name: as_of_cuts[name].resolve(newest[one.collection_id])
             if name in as_of_cuts
             else newest[one.collection_id]
             for name, one in covered.items()
         }
-        return Cut(covered, states, positions, missing, lags_us)
+        return Cut(covered, routes, states, positions, missing, lags_us)
 
     async def _as_of_cuts(
         self, run: Run, collections: Mapping[str, Collection]
@@ -123,18 +124,20 @@ class CutSelector:
         found = await gather([cut_of(name, one) for name, one in collections.items()])
         return {name: one for name, one in zip(collections, found, strict=True) if one is not None}
 
-    async def _state(self, run: Run, collection: Collection, wanted: PositionVector) -> State:
+    async def _state(self, run: Run, route: Route, wanted: PositionVector) -> tuple[Route, State]:
         left = left_s(run, self._settings.margin_s)
         wait_s = left - self._settings.margin_s if wanted.offsets else 0.0
-        state = await self._scatter.state(collection, wanted, left, wait_s, run.coverage)
-        served = self._scatter.served
-        if behind := served.behind_last_answer(collection, state):
+        # Before the call: a query need not see what others answer while it runs.
+        served = self._scatter.served[route.collection.collection_id]
+        route, state = await self._scatter.state(route, wanted, left, wait_s)
+        if behind := served.behind(route.collection, state):
             later = reduce(PositionVector.merged, behind.values(), wanted)
             with suppress(AlderError):
                 wait_s = min(CATCH_UP_S_MAX, left / 2)
-                state = await self._scatter.state(collection, later, left, wait_s, run.coverage)
-        served.check(collection, state)
-        return state
+                route, state = await self._scatter.state(route, later, left, wait_s)
+        if behind or state.incomplete:
+            served.check(route.collection, state)
+        return route, state
 
 
 def _min_positions(

@@ -4,7 +4,7 @@ from collections.abc import Sequence
 
 from aggregator.gather.scatter import Scatter
 from aggregator.statement import tables_read, views
-from alder.catalog.model import Collection
+from alder.catalog.model import Collection, Snapshot
 from alder.cluster.membership import CatalogFollower
 from alder.errors import AlderError
 
@@ -24,9 +24,7 @@ class Metadata:
         snapshot = self._follower.snapshot
         if snapshot.revision != self._revision:
             self._revision = snapshot.revision
-            known = {one.collection_id for one in snapshot.collections.values()}
-            self._scatter.schemas.keep(known)
-            self._scatter.served.keep(known)
+            self._scatter.keep({one.collection_id for one in snapshot.collections.values()})
         try:
             return tables_read.collections_of(names, self._follower.snapshot.collections)
         except AlderError:
@@ -40,6 +38,16 @@ class Metadata:
         except AlderError:
             await self.newer(self._wait_s)
             return views.pinned(names, self._follower.snapshot)
+
+    async def moved(self, collection: Collection, timeout_s: float) -> bool:
+        """True if the catalog has another shard map for it, now or within the time."""
+
+        def differs(snapshot: Snapshot) -> bool:
+            now = snapshot.collections.get(collection.name)
+            before = collection.collection_id, collection.epoch, collection.shards
+            return now is None or (now.collection_id, now.epoch, now.shards) != before
+
+        return await self._follower.wait_until(differs, timeout_s)
 
     async def newer(self, timeout_s: float) -> None:
         """Waits for a newer version of the catalog."""

@@ -9,8 +9,10 @@ import pyarrow as pa
 from aggregator.engine.engine import EngineSettings
 from aggregator.gather.answers import Gathered
 from aggregator.gather.coverage import WAIT_SHARE, Coverage, Missing, share_of
+from aggregator.gather.routing import Route
 from aggregator.planning.join_strategy import JoinLimits
 from aggregator.protection.admission import AdmissionSettings
+from aggregator.protection.hedge_budget import HedgeSettings
 from aggregator.protection.running import Progress, Stage
 from aggregator.reads.plan import Plan, State
 from aggregator.statement.table_name import AsOf, TableName
@@ -29,6 +31,7 @@ class AggregatorSettings:
     engine: EngineSettings = field(default_factory=EngineSettings)
     admission: AdmissionSettings = field(default_factory=AdmissionSettings)
     joins: JoinLimits = field(default_factory=JoinLimits)
+    hedging: HedgeSettings = field(default_factory=HedgeSettings)
     gathered_bytes_max: int = 2 << 30
     timeout_s_default: float = 60.0
     killers_refused_s: float = 600.0
@@ -73,6 +76,7 @@ class Cut:
     """
 
     collections: Mapping[str, Collection]
+    routes: Mapping[int, Route]
     states: Mapping[int, State]
     positions: Mapping[str, PositionVector]
     missing: Mapping[int, Mapping[int, Missing]] = field(default_factory=dict)
@@ -81,6 +85,10 @@ class Cut:
     def of(self, names: Sequence[str]) -> "Cut":
         """The same cut with only these collections."""
         return replace(self, collections={name: self.collections[name] for name in names})
+
+    def route(self, name: str) -> Route:
+        """Where the collection of that name is read."""
+        return self.routes[self.collections[name].collection_id]
 
     def by_id(self) -> dict[int, Collection]:
         """The collections by id."""

@@ -7,9 +7,8 @@ attempt.
 """
 
 import asyncio
-import logging
 import time
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import replace
 from pathlib import Path
 from typing import TypeVar
@@ -17,6 +16,7 @@ from typing import TypeVar
 import pyarrow as pa
 
 from aggregator.engine.engine import Engine, Input
+from aggregator.execution.attempts import Attempts
 from aggregator.execution.cut import CutSelector
 from aggregator.execution.finish import combine, finish
 from aggregator.execution.metadata import Metadata
@@ -32,24 +32,26 @@ from aggregator.execution.run_plan import PlanRunner
 from aggregator.execution.staleness import LagSources
 from aggregator.execution.subqueries import Subqueries
 from aggregator.execution.warmup import warm_up
-from aggregator.gather import decisions
-from aggregator.gather.coverage import Coverage, LeafError
+from aggregator.gather.coverage import Coverage
+from aggregator.gather.routing import Route
 from aggregator.gather.scatter import Scatter
+from aggregator.gather.served import unavailable
 from aggregator.planning.plan_cache import ParsedStatement, PlanCache
 from aggregator.protection.poison_statements import PoisonStatements
 from aggregator.protection.running import Stage
+from aggregator.reads.plan import State
 from aggregator.statement import tree, views
 from aggregator.statement.syntax import Parser
 from alder.catalog.model import Collection
 from alder.catalog.policy import Policy
+from alder.catalog.positions import PositionVector
+from alder.catalog.schema import Schema
 from alder.cluster.membership import CatalogFollower
 from alder.contract.interfaces import LogClient, NodeDirectory
 from alder.contract.plan_classes import PlanClass
-from alder.errors import AlderError
 from alder.runtime.lanes import Workers
 from alder.v1 import catalog_pb2, query_pb2
 
-logger = logging.getLogger(__name__)
 T = TypeVar("T")
 
 
@@ -67,7 +69,7 @@ class Queries:
     ) -> None:
         """``spill``: a directory for data that does not fit into memory, if the node has one."""
         self._settings = settings
-        self.scatter = Scatter(directory)
+        self.scatter = Scatter(directory, lambda: follower.snapshot, settings.hedging)
         self.poison_statements = PoisonStatements(settings.killers_refused_s)
         self._plans = PlanCache(wall_clock_us)
         self._finishing = Workers(settings.query_threads, "alder-finish")
@@ -81,9 +83,8 @@ class Queries:
         self._cut_selector = CutSelector(
             self.scatter, log, self.poison_statements, settings, wall_clock_us, lag_sources
         )
-        self._plan_runner = PlanRunner(
-            self.scatter, self.poison_statements, settings, self._engine, self._finishing
-        )
+        self._plan_runner = PlanRunner(self.scatter, settings, self._engine, self._finishing)
+        self._attempts = Attempts(self._metadata, self.scatter, self._plans, self.poison_statements)
         self._subqueries = Subqueries(self._plans, self._plan_runner.run)
 
     async def start(self) -> None:
@@ -93,6 +94,7 @@ class Queries:
 
     async def close(self) -> None:
         """Waits for running work and releases the engines."""
+        await self.scatter.surveyor.close()
         await self._plans.close()
         await asyncio.to_thread(self._finishing.threads.shutdown)
         self._engine.close()
@@ -167,45 +169,57 @@ class Queries:
         """The collection of that name. Raises AlderError(UNKNOWN_COLLECTION)."""
         return (await self._metadata.collections([name]))[name]
 
+    async def on_replicas(
+        self, name: str, timeout_s: float, call: Callable[[Route, State], Awaitable[T]]
+    ) -> T:
+        """Makes a call that is no query to replicas that answer; to others if it raises LeafError.
+
+        An incomplete replica will do if its shard has no other.
+        """
+        coverage = Coverage()
+
+        async def attempt(collections: Mapping[str, Collection]) -> T:
+            await self.scatter.surveyor.refresh(collections.values())
+            [route] = self.scatter.router.routes(collections.values(), coverage).values()
+            route, state = await self.scatter.state(route, PositionVector(), timeout_s)
+            for one in route.collection.shards:
+                if one.shard in state.incomplete and route.spares(one.shard, one.leaf):
+                    raise unavailable(route.collection, one, state.incomplete[one.shard])
+            return await call(route, state)
+
+        return await self._attempts.run("", [name], coverage, attempt)
+
+    async def schema(self, name: str, timeout_s: float) -> Schema:
+        """The schema of a collection. Raises AlderError."""
+
+        async def schema_of(_: Route, state: State) -> Schema:
+            return state.schema
+
+        return await self.on_replicas(name, timeout_s, schema_of)
+
     def left_s(self, run: Run) -> float:
         """Seconds that leaves may take, so that time is left for the last step."""
         return left_s(run, self._settings.margin_s)
 
     async def _with_retries(self, run: Run, step: Callable[[Prepared], Awaitable[T]]) -> T:
-        """Prepares a query and runs ``step`` with it; again if catalog or schema changed."""
+        """Prepares a query and runs ``step`` with it; again where another attempt can help."""
         begin = time.monotonic()
         run.progress.stage = Stage.PLANNING
         run.coverage = Coverage(Policy.from_proto(run.request.policy))
         statement = await self._plans.statement(run.sql)
         statement = await self._plans.expanded(statement, await self.views(statement.tables))
         run.plan_us += since_us(begin)
+
+        async def attempt(collections: Mapping[str, Collection]) -> T:
+            at = await self._cut_selector.select(run, collections)
+            return await step(await self._subqueries.prepare(run, statement, at))
+
         on_trial = self.poison_statements.check(run.sql, time.monotonic())
         ended_well = False
         try:
-            done = await self._attempts(run, statement, step)
+            done = await self._attempts.run(run.sql, statement.tables, run.coverage, attempt)
             ended_well = True
             return done
         finally:
             if on_trial:
                 self.poison_statements.tried(run.sql, ended_well)
-
-    async def _attempts(
-        self, run: Run, statement: ParsedStatement, step: Callable[[Prepared], Awaitable[T]]
-    ) -> T:
-        attempt = 1
-        while True:
-            try:
-                collections = await self._metadata.collections(statement.tables)
-                at = await self._cut_selector.select(run, collections)
-                return await step(await self._subqueries.prepare(run, statement, at))
-            except AlderError as error:
-                if not decisions.retries(error, attempt):
-                    if isinstance(error, LeafError) and run.coverage.continue_without(error):
-                        self.poison_statements.check(run.sql, time.monotonic())
-                        continue
-                    raise
-                logger.info("a query is planned again: %s", error)
-                self.scatter.schemas.keep([])
-                self._plans.forget()
-                await self._metadata.newer(0.02 * attempt)
-                attempt += 1

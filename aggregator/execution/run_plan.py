@@ -22,10 +22,9 @@ from aggregator.gather.answers import Gathered
 from aggregator.gather.coverage import LeafError
 from aggregator.gather.distinct_count import SealedValuesCache, count_distinct
 from aggregator.gather.scatter import Budget, Scatter
-from aggregator.gather.stages import gathered_in_stages
+from aggregator.gather.stages import StagedAnswers, gathered_in_stages
 from aggregator.gather.top_groups import first_groups
 from aggregator.planning.plan_cache import PLANS_MAX
-from aggregator.protection.poison_statements import PoisonStatements
 from aggregator.protection.running import Stage
 from aggregator.reads.plan import Plan, Read
 from aggregator.statement.table_name import TableName
@@ -45,13 +44,11 @@ class PlanRunner:
     def __init__(
         self,
         scatter: Scatter,
-        poison_statements: PoisonStatements,
         settings: AggregatorSettings,
         engine: Engine,
         finishing: Workers,
     ) -> None:
         self._scatter = scatter
-        self._poison_statements = poison_statements
         self._settings = settings
         self._engine = engine
         self._finishing = finishing
@@ -86,6 +83,8 @@ class PlanRunner:
         except AlderError as error:
             message = in_user_names(error.message, plan.user_names)
             raise AlderError(error.reason, message, **error.metadata) from error
+        if run.request.consistency == query_pb2.CONSISTENCY_LATEST:
+            self._note_latest(run, prepared.at, gathered)
         run.scatter_us += since_us(begin)
         begin = time.monotonic()
         run.progress.stage = Stage.FINISHING
@@ -93,6 +92,15 @@ class PlanRunner:
         run.finish_us += since_us(begin)
         prepared = replace(prepared, plan=gathered.plan)
         return Answered(prepared, gathered.answers, result, gathered.notes)
+
+    def _note_latest(self, run: Run, at: Cut, gathered: StagedAnswers) -> None:
+        """Remembers how far beyond the cut shards have answered."""
+        served = self._scatter.served
+        for read, answer in zip(gathered.plan.reads, gathered.answers, strict=True):
+            if _reads_latest(run, read):
+                collection = at.collections[read.collection]
+                key = collection.collection_id
+                served[key] = served[key].with_scans(collection, at.states[key], answer.scans)
 
     async def _finished(self, run: Run, plan: Plan, answers: Sequence[Gathered]) -> pa.Table:
         """The last step. Small results that never change are cached."""
@@ -125,17 +133,15 @@ class PlanRunner:
     ) -> Gathered:
         collection = at.collections[read.collection]
         request = _request(run, at, read, colocated)
-        joined = None if colocated is None else at.collections[colocated.collection]
-
-        def died(leaf: str) -> None:
-            self._poison_statements.died(leaf, run.sql, time.monotonic())
+        route, died = at.route(read.collection), run.coverage.died.add
+        joined = None if colocated is None else at.route(colocated.collection)
 
         async def call(groups: leaf_pb2.WantedGroups, leaves: Container[str] | None) -> Gathered:
             own = leaf_pb2.FragmentRequest()
             own.CopyFrom(request)
             own.groups.CopyFrom(groups)
             return await self._scatter.run(
-                collection, own, left_s(run, self._settings.margin_s), budget, leaves, died
+                route, own, left_s(run, self._settings.margin_s), budget, leaves, died
             )
 
         if read.distinct_column:
@@ -151,7 +157,7 @@ class PlanRunner:
         if read.search is not None and len(collection.shards_by_leaf()) > 1:
             return await first_groups(call, read.search, not request.latest)
         return await self._scatter.run(
-            collection,
+            route,
             request,
             left_s(run, self._settings.margin_s),
             budget,

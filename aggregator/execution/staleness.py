@@ -14,7 +14,7 @@ import math
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 
-from aggregator.gather.coverage import Coverage, Missing
+from aggregator.gather.coverage import Coverage, Missing, leaf_of
 from aggregator.gather.leaf_calls import gather
 from alder.catalog.model import LOG_SOURCE, Collection
 from alder.catalog.positions import PartitionKey, PositionVector
@@ -55,19 +55,18 @@ async def leave_out_stale(
     coverage: Coverage,
     now_us: int,
     timeout_s: float,
-) -> float:
-    """Leaves out the shards that are further behind than the policy of the query allows.
+) -> float | None:
+    """The largest lag of the replicas of a route in microseconds. Raises what the log raises.
 
-    Returns the largest lag of the others in microseconds. Raises AlderError(UNAVAILABLE) if too few
-    shards are left, and what the log raises.
+    None if some are further behind than the policy of the query allows; they are left out.
     """
     bound_us = coverage.policy.staleness_us_max or 0
     of_log, of_topics = await asyncio.gather(
         log_lags_us(lag_sources.log, collection, positions, now_us, timeout_s),
         _topic_lags(lag_sources, collection, positions, now_us, timeout_s),
     )
-    leaves = {one.shard: one.leaf for one in collection.shards}
-    allowed = [0.0]
+    leaves = {one.shard: leaf_of(one.leaf) for one in collection.shards}
+    allowed = []
     for shard, behind_us in of_log.items():
         lag = max(Lag(behind_us), of_topics[shard], key=lambda one: one.us)
         if lag.us > bound_us:
@@ -75,8 +74,7 @@ async def leave_out_stale(
             coverage.leave_out(collection.collection_id, missing)
         else:
             allowed.append(lag.us)
-    coverage.covered(collection)
-    return max(allowed)
+    return max(allowed, default=0.0) if len(allowed) == len(positions) else None
 
 
 async def log_lags_us(

@@ -83,7 +83,7 @@ class Subqueries:
         copy_switches(run.request, request)
 
         async def ask(one: Statistic) -> tuple[int, int]:
-            inner = Run(run.query_id, request, one.sql, run.deadline_s)
+            inner = Run(run.query_id, request, one.sql, run.deadline_s, coverage=run.coverage)
             statement = await self._plans.statement(one.sql)
             asked = at.of([one.collection])
             plan = await self._planned(inner, statement, asked, {})

@@ -17,6 +17,7 @@ class LeafAnswer:
     ``groups_worst``: some groups were left out, and none of them comes before this value in the
     order. ``sealed_...``: see FragmentTrailer in ``leaf.proto``. ``unfinished``: the leaf is in
     this process and handed over the rows that the fragment reads instead of its result.
+    ``overtaken_by``: the leaf was late, and this one answered for these shards instead.
     """
 
     leaf: str
@@ -30,6 +31,7 @@ class LeafAnswer:
     sealed_name: bytes = b""
     sealed_rows: int = 0
     sealed_known: bool = False
+    overtaken_by: str = ""
 
 
 @dataclass(frozen=True, slots=True)

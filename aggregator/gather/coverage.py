@@ -1,9 +1,13 @@
-"""Which shards an answer covers, where the policy of a query lets some be missing (I5). No I/O.
+"""Which replicas a query can still ask, and which shards its answer covers (I5). No I/O.
 
-If a shard fails, the whole query is prepared and run again without it. So all reads of a collection
-have the same shards. If a leaf with several shards answers with an error, each of its shards is
-first asked for by itself, as if it had a leaf of its own, so that one damaged shard does not take
-the others with it. Every attempt leaves out a shard or splits up a leaf, so the attempts end.
+If a replica fails, the whole query is prepared and run again without it. So all reads of a
+collection have the same shards. A shard is missing once all its replicas have failed, which the
+policy of the query must allow.
+
+A leaf is only doubted if it seems to hang, or answers for several shards with an error. Other
+leaves come first then, and each shard that is left to it is asked for by itself, as if it had a
+leaf of its own, so that one damaged shard does not take the others with it. Every attempt rules out
+a replica or doubts a leaf, so the attempts end.
 """
 
 from collections.abc import Mapping
@@ -48,6 +52,14 @@ class LeafError(AlderError):
         self.why = error.message
 
 
+class LeafHangs(LeafError):
+    """A leaf was given up before the deadline, because others have its shards."""
+
+    def __init__(self, collection: Collection, leaf: str, shards: list[int]) -> None:
+        error = AlderError(Reason.UNAVAILABLE, "it hangs or is overloaded")
+        super().__init__(error, collection, leaf, shards, answered=False)
+
+
 @dataclass(frozen=True, slots=True)
 class Missing:
     """A shard that is missing in the answer, and why."""
@@ -59,47 +71,47 @@ class Missing:
 
 @dataclass(slots=True)
 class Coverage:
-    """The shards that a query leaves out; they grow from attempt to attempt."""
+    """What has failed a query; it grows from attempt to attempt."""
 
     policy: Policy = field(default_factory=Policy)
-    asked_by_shard: set[str] = field(default_factory=set)
-    """Leaves whose shards are asked for one by one."""
-    missing: dict[int, dict[int, Missing]] = field(default_factory=dict)
-    """By collection id and shard."""
+    doubted: set[str] = field(default_factory=set)
+    failed: dict[int, dict[tuple[int, str], str]] = field(default_factory=dict)
+    """Why replicas are ruled out: by collection id, then by shard and leaf."""
+    died: set[str] = field(default_factory=set)
+    """Leaves whose connection broke while they ran a fragment of the query."""
 
-    def continue_without(self, error: LeafError) -> bool:
-        """Leaves out what failed; False if the policy lets nothing be missing."""
-        if not self.policy.tolerant:
+    def continue_without(self, error: LeafError, collection: Collection) -> bool:
+        """Rules out what failed; False if the policy then allows no answer."""
+        hit = [one for one in collection.shards if one.shard in error.shards]
+        spared = any(one.other_leaves for one in hit) and error.reason is not Reason.DEADLINE
+        if not (spared or self.policy.tolerant):
             return False
-        if error.answered and len(error.shards) > 1 and error.leaf not in self.asked_by_shard:
-            self.asked_by_shard.add(error.leaf)
+        unsure = isinstance(error, LeafHangs) or (error.answered and len(hit) > 1)
+        if unsure and error.leaf not in self.doubted:
+            self.doubted.add(error.leaf)
             return True
         for shard in error.shards:
             self.leave_out(error.collection_id, Missing(shard, error.leaf, error.why))
-        return True
+        return self.policy.tolerant or not self.of(collection)
 
     def leave_out(self, collection_id: int, missing: Missing) -> None:
-        """Leaves out a shard from now on."""
-        self.missing.setdefault(collection_id, {})[missing.shard] = missing
+        """Rules out the replica of a shard on a leaf from now on."""
+        self.failed.setdefault(collection_id, {})[missing.shard, missing.leaf] = missing.why
 
     def covered(self, collection: Collection) -> Collection:
-        """The collection with only the shards that the query reads.
+        """The collection with only the shards and replicas that the query can read.
 
         Raises AlderError(UNAVAILABLE) if they are too few for the policy.
         """
-        missing = self.of(collection)
-        if not missing and not any(one.leaf in self.asked_by_shard for one in collection.shards):
+        failed = self.failed.get(collection.collection_id)
+        if not failed:
             return collection
-        covered = replace(
-            collection,
-            shards=tuple(
-                replace(one, leaf=f"{one.leaf}{_SHARD_SEPARATOR}{one.shard}")
-                if one.leaf in self.asked_by_shard
-                else one
-                for one in collection.shards
-                if one.shard not in missing
-            ),
+        shards = tuple(
+            replace(one, leaf=left[0], other_leaves=left[1:])
+            for one in collection.shards
+            if (left := tuple(leaf for leaf in one.leaves if (one.shard, leaf) not in failed))
         )
+        covered, missing = replace(collection, shards=shards), self.of(collection)
         share = share_of(covered)
         if share < self.policy.coverage_min:
             listed = "; ".join(
@@ -114,8 +126,14 @@ class Coverage:
 
     def of(self, collection: Collection) -> Mapping[int, Missing]:
         """The missing shards of a collection, by number."""
-        found = self.missing.get(collection.collection_id, {})
-        return {one.shard: found[one.shard] for one in collection.shards if one.shard in found}
+        failed = self.failed.get(collection.collection_id, {})
+        missing = {}
+        for one in collection.shards if failed else ():
+            if all((one.shard, leaf) in failed for leaf in one.leaves):
+                others = (f"on {leaf}: {failed[one.shard, leaf]}" for leaf in one.other_leaves)
+                why = "; ".join([failed[one.shard, one.leaf], *others])
+                missing[one.shard] = Missing(one.shard, one.leaf, why)
+        return missing
 
 
 def share_of(collection: Collection) -> float:
@@ -123,7 +141,12 @@ def share_of(collection: Collection) -> float:
     return sum(one.slot_end - one.slot_begin for one in collection.shards) / SLOTS
 
 
+def name_for(leaf: str, shard: int) -> str:
+    """The name under which a leaf is asked for one shard by itself."""
+    return f"{leaf}{_SHARD_SEPARATOR}{shard}"
+
+
 def leaf_of(name: str) -> str:
-    """The leaf behind a name that :meth:`Coverage.covered` may have made for one shard."""
+    """The leaf behind a name that :func:`name_for` may have made for one shard."""
     leaf, _, _ = name.partition(_SHARD_SEPARATOR)
     return leaf

@@ -1,4 +1,4 @@
-"""Decisions about a query without I/O: the cut, whether an answer is complete, and retries.
+"""Decisions about a query without I/O: the cut, and whether an answer is complete.
 
 They keep three invariants: a query reads one cut of the log (I4), no answer is partial silently
 (I5), and a query reads one version of the shard map (I6). The simulation in ``tests/sim`` calls
@@ -13,7 +13,7 @@ from alder.catalog.positions import PositionVector, cut
 from alder.errors import AlderError, Reason
 
 ATTEMPTS_MAX: Final = 5
-_RETRIED: Final = frozenset({Reason.SCHEMA_CHANGED, Reason.NOT_OWNER})
+"""Of a query that leaves refuse for its schema or shard map."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -76,8 +76,3 @@ def not_reached(collection: str, entries: Sequence[Behind]) -> AlderError:
         f"{worst.source}; ask with a longer timeout, unless `alder status` shows that it is "
         "paused or stands still",
     )
-
-
-def retries(error: AlderError, attempt: int) -> bool:
-    """True if the query may succeed with newer metadata; attempts count from 1."""
-    return error.reason in _RETRIED and attempt < ATTEMPTS_MAX

@@ -1,28 +1,43 @@
 """Scatter and gather: asks all leaves of a collection at once and takes all answers or none.
 
-If a leaf fails, the query fails with the name and the shards of that leaf, so no answer is partial
+If a leaf fails, the call fails with the name and the shards of that leaf, so no answer is partial
 silently (I5). The bytes that a query gathers over all leaves are limited.
 """
 
+import re
 import time
-from collections.abc import Callable, Container, Iterable, Mapping, Sequence
-from dataclasses import dataclass
-from functools import reduce
+from collections import defaultdict
+from collections.abc import Callable, Container, Hashable, Mapping, Sequence, Set
+from dataclasses import dataclass, replace
+from functools import partial
+from typing import Final
 
 from aggregator.gather import decisions
 from aggregator.gather.answers import Answer, Gathered, gathered, leaf_answer
-from aggregator.gather.coverage import Coverage, leaf_of
+from aggregator.gather.coverage import leaf_of
+from aggregator.gather.hedging import Call, Hedger
 from aggregator.gather.leaf_calls import LeafCall, gather
-from aggregator.gather.served import ServedPositions
+from aggregator.gather.routing import Route, Router
+from aggregator.gather.schemas import LeafSchema, Schemas, schema_in
+from aggregator.gather.served import Served
+from aggregator.gather.survey import Surveyor
 from aggregator.protection.circuits import Circuits
+from aggregator.protection.hedge_budget import HedgeBudget, HedgeSettings
 from aggregator.protection.running import Progress
 from aggregator.reads.plan import State
-from alder.catalog.model import Collection
+from alder.catalog.model import Collection, Snapshot
 from alder.catalog.positions import PositionVector
-from alder.catalog.schema import Schema
 from alder.contract.interfaces import NodeDirectory
 from alder.errors import AlderError, Reason
-from alder.v1 import common_pb2, leaf_pb2
+from alder.v1 import leaf_pb2
+
+_LITERAL: Final = re.compile(r"'[^']*'|\b\d+")
+_KIND_CHARACTERS_MAX: Final = 1_000
+_SEVERITY: Final = {
+    leaf_pb2.INDEX_VERDICT_UNFINISHED: 1,
+    leaf_pb2.INDEX_VERDICT_DIFFERENT: 2,
+    leaf_pb2.INDEX_VERDICT_DAMAGED: 3,
+}
 
 
 @dataclass(slots=True)
@@ -44,115 +59,88 @@ class Budget:
             )
 
 
-class Schemas:
-    """The newest schema of each collection on each leaf. Leaves send it only if it changed."""
-
-    def __init__(self) -> None:
-        self._known: dict[tuple[int, str], Schema] = {}
-        self._unions: dict[int, tuple[list[Schema], Schema]] = {}
-
-    def version(self, collection: Collection, leaf: str) -> int:
-        """The version of a leaf's schema that is known here; 0 if none is."""
-        known = self._known.get((collection.collection_id, leaf))
-        return known.version if known is not None else 0
-
-    def take(self, collection: Collection, leaf: str, message: common_pb2.Schema) -> None:
-        """Stores the schema that a leaf sent, unless it is no newer."""
-        key = (collection.collection_id, leaf)
-        if message.fields or message.version:
-            known = self._known.get(key)
-            if known is None or message.version != known.version or message.fields:
-                self._known[key] = (
-                    Schema.from_proto(message) if message.fields or known is None else known
-                )
-
-    def union(self, collection: Collection) -> Schema:
-        """The union of the schemas of all leaves of a collection."""
-        key = collection.collection_id
-        parts = [
-            self._known[key, leaf]
-            for leaf in sorted(collection.shards_by_leaf())
-            if (key, leaf) in self._known
-        ]
-        made = self._unions.get(key)
-        if made is None or [id(part) for part in made[0]] != [id(part) for part in parts]:
-            merged = Schema()
-            for part in parts:
-                merged = merged.merged(part)
-            made = self._unions[key] = (parts, merged)
-        return made[1]
-
-    def keep(self, collection_ids: Iterable[int]) -> None:
-        """Forgets all collections but these.
-
-        With an empty list every leaf sends its schema again.
-        """
-        kept = set(collection_ids)
-        self._known = {key: value for key, value in self._known.items() if key[0] in kept}
-        self._unions = {key: value for key, value in self._unions.items() if key in kept}
+@dataclass(slots=True)
+class _Told:
+    leaf: str
+    answer: leaf_pb2.PositionsResponse
+    schema: LeafSchema
 
 
 class Scatter:
-    """Calls the leaves of collections."""
+    """Calls the leaves of collections. ``served`` is by collection id."""
 
-    def __init__(self, directory: NodeDirectory) -> None:
+    def __init__(
+        self, directory: NodeDirectory, snapshot: Callable[[], Snapshot], hedging: HedgeSettings
+    ) -> None:
         self._directory = directory
         self.schemas = Schemas()
-        self.served = ServedPositions()
+        self.served: defaultdict[int, Served] = defaultdict(Served)
         self.circuits = Circuits()
+        self.router = Router(snapshot, time.monotonic)
+        self.surveyor = Surveyor(directory, self.router, self.circuits)
+        self._hedger = Hedger(self.router, self.surveyor, HedgeBudget(hedging))
+
+    def keep(self, collection_ids: Set[int]) -> None:
+        """Forgets all collections but these."""
+        for part in (self.schemas, self.router, self.surveyor):
+            part.keep(collection_ids)
+        for key in self.served.keys() - collection_ids:
+            del self.served[key]
 
     async def state(
-        self,
-        whole: Collection,
-        wanted: PositionVector,
-        timeout_s: float,
-        wait_s: float = 0.0,
-        coverage: Coverage | None = None,
-    ) -> State:
-        """Positions and schema of all covered shards, once they have reached ``wanted``.
+        self, route: Route, wanted: PositionVector, timeout_s: float, wait_s: float = 0.0
+    ) -> tuple[Route, State]:
+        """Positions and schema of shards once they have reached ``wanted``, and who told them.
 
-        If only some shards of a leaf are asked, their schema is not stored: its version would be
-        taken for that of all of them. Raises AlderError: UNAVAILABLE, DEADLINE (not reached within
-        ``wait_s``).
+        Raises AlderError: UNAVAILABLE, DEADLINE (not reached within ``wait_s``).
         """
-        collection = whole if coverage is None else coverage.covered(whole)
-        partial = collection is not whole
+        collection = route.collection
 
-        async def ask(leaf: str, shards: list[int]) -> leaf_pb2.PositionsResponse:
-            own = leaf_pb2.PositionsRequest(
+        async def ask(leaf: str, shards: list[int]) -> _Told:
+            request = leaf_pb2.PositionsRequest(
                 collection=collection.name,
                 collection_id=collection.collection_id,
                 shards=shards,
                 min_positions=wanted.to_proto(),
                 wait_ms=max(0, int(wait_s * 1000)),
-                known_schema_version=0 if partial else self.schemas.version(collection, leaf),
             )
             async with LeafCall(self.circuits, collection, leaf, shards):
-                return await self._directory.leaf(leaf_of(leaf)).positions(own, timeout_s=timeout_s)
+                return await self._positions(leaf, request, timeout_s)
 
-        by_leaf = collection.shards_by_leaf()
-        answers = await gather([ask(leaf, shards) for leaf, shards in by_leaf.items()])
-        entries = [entry for answer in answers for entry in answer.shards]
+        kind = collection.collection_id, wait_s > 0
+        told = await self._hedger.ask_all(route, Call(ask, kind, cheap=True))
+        told.sort(key=lambda one: one.leaf)
+        entries = [entry for one in told for entry in one.answer.shards]
         decisions.check_answers(
             [entry.shard for entry in collection.shards], [entry.shard for entry in entries]
         )
         positions = {entry.shard: PositionVector.from_proto(entry.positions) for entry in entries}
-        if partial:
-            schema = reduce(Schema.merged, (Schema.from_proto(one.schema) for one in answers))
-        else:
-            for leaf, answer in zip(by_leaf, answers, strict=True):
-                self.schemas.take(collection, leaf, answer.schema)
-            schema = self.schemas.union(collection)
-        if not all(answer.reached for answer in answers) and wanted.offsets:
+        if not all(one.answer.reached for one in told) and wanted.offsets:
             raise decisions.not_reached(collection.name, decisions.behind(wanted, positions))
-        return State(
+        if route.replicas:
+            route = route.moved({own.shard: one.leaf for one in told for own in one.answer.shards})
+        return route, State(
             positions,
-            schema,
-            frozenset({one.shard for one in whole.shards} - set(positions)),
+            self.schemas.union(collection.collection_id, [one.schema for one in told]),
+            route.missing,
             sum(entry.rows_stored for entry in entries),
             {entry.shard: entry.opening for entry in entries},
             {entry.shard: entry.incomplete for entry in entries if entry.incomplete},
         )
+
+    async def _positions(
+        self, leaf: str, request: leaf_pb2.PositionsRequest, timeout_s: float
+    ) -> _Told:
+        client = self._directory.leaf(leaf_of(leaf))
+        cache, shards = self.schemas.of_leaf(request.collection_id, leaf), tuple(request.shards)
+        known = cache.get(shards)
+        while True:
+            request.known_schema_version = 0 if known is None else known.schema.version
+            answer = await client.positions(request, timeout_s=timeout_s)
+            known = schema_in(answer, known)
+            if known is not None:
+                cache.put(shards, known)
+                return _Told(leaf, answer, known)
 
     def shares_memory(self, collection: Collection) -> bool:
         """True if all leaves of a collection are in this process and hand over tables."""
@@ -164,14 +152,14 @@ class Scatter:
 
     async def run(
         self,
-        collection: Collection,
+        route: Route,
         request: leaf_pb2.FragmentRequest,
         timeout_s: float,
         budget: Budget,
         leaves: Container[str] | None = None,
         died: Callable[[str], None] | None = None,
         unfinished: bool = False,
-        joined: Collection | None = None,
+        joined: Route | None = None,
     ) -> Gathered:
         """Runs a fragment on all shards; ``request.shards`` is set here, per leaf.
 
@@ -180,39 +168,54 @@ class Scatter:
         instead of running the fragment. ``joined``: a collection that the leaves join; each reads
         the shards of it that it has.
         """
-        joined_shards = {} if joined is None else joined.shards_by_leaf()
-        by_leaf = {
-            leaf: shards
-            for leaf, shards in collection.shards_by_leaf().items()
-            if leaves is None or leaf in leaves
-        }
+        joined_shards = {} if joined is None else joined.collection.shards_by_leaf()
+        routed = route.collection.shards_by_leaf()
+        by_leaf = {key: one for key, one in routed.items() if leaves is None or key in leaves}
+        kind = _kind(request) if route.replicas else None
+        begin_s = time.monotonic()
 
-        async def ask(leaf: str, shards: list[int]) -> Answer:
-            begin_s = time.monotonic()
+        async def send(first: str, leaf: str, shards: list[int]) -> Answer:
             own = request
-            if len(by_leaf) > 1:
+            if len(by_leaf) > 1 or route.replicas:
                 own = leaf_pb2.FragmentRequest()
                 own.CopyFrom(request)
             own.shards.extend(shards)
             if joined is not None:
-                own.joined.shards.extend(joined_shards[leaf])
-            async with LeafCall(self.circuits, collection, leaf, shards, True, died):
+                own.joined.shards.extend(joined_shards[first])
+            hedge = leaf != first
+            # The bytes of a hedge count for the query only if it wins.
+            take = (Budget(budget.left_bytes, Progress()) if hedge else budget).take
+            note = None if hedge else died
+            async with LeafCall(self.circuits, route.collection, leaf, shards, True, note):
                 client = self._directory.leaf(leaf_of(leaf))
-                answer = await client.answer(own, budget.take, timeout_s, unfinished)
-            budget.progress.rows_gathered += answer.rows.num_rows
-            waited_us = int((time.monotonic() - begin_s) * 1e6)
-            return answer, leaf_answer(leaf, shards, answer, waited_us)
+                answer = await client.answer(own, take, timeout_s, unfinished)
+            figures = leaf_answer(first, shards, answer, int((time.monotonic() - begin_s) * 1e6))
+            return answer, replace(figures, overtaken_by=leaf_of(leaf)) if hedge else figures
 
-        answers = await gather([ask(leaf, shards) for leaf, shards in by_leaf.items()])
-        result = gathered(answers, request.fragment.sql)
+        async def ask(leaf: str, shards: list[int]) -> list[Answer]:
+            fits = partial(_may_stand_in, request, len(routed) == 1, joined, leaf)
+            call = Call(partial(send, leaf), kind, fits=fits)
+            answers = await self._hedger.ask(route, leaf, shards, call)
+            for _, figures in answers:
+                budget.progress.rows_gathered += figures.rows
+                if figures.overtaken_by:
+                    budget.take(figures.size_bytes)
+            return answers
+
+        found = await gather([ask(leaf, shards) for leaf, shards in by_leaf.items()])
+        result = gathered([one for answers in found for one in answers], request.fragment.sql)
         decisions.check_answers(_shards(by_leaf), [scan.shard for scan in result.scans])
         decisions.check_answers(_shards(joined_shards), [scan.shard for scan in result.joined])
         return result
 
     async def check_index(
-        self, collection: Collection, seed: int, timeout_s: float
+        self, route: Route, seed: int, timeout_s: float
     ) -> list[leaf_pb2.IndexCheck]:
-        """What leaves find when they compare indexes with scans, by shard and access path."""
+        """What leaves find when they compare indexes with scans, by shard and access path.
+
+        Each replica has indexes of its own, so all that are well are checked; the worst counts.
+        """
+        collection = route.collection
 
         async def ask(leaf: str, shards: list[int]) -> leaf_pb2.CheckIndexResponse:
             request = leaf_pb2.CheckIndexRequest(
@@ -222,15 +225,46 @@ class Scatter:
                 seed=seed,
             )
             async with LeafCall(self.circuits, collection, leaf, shards, runs=True):
-                return await self._directory.leaf(leaf).check_index(request, timeout_s=timeout_s)
+                client = self._directory.leaf(leaf_of(leaf))
+                answer = await client.check_index(request, timeout_s=timeout_s)
+            for check in answer.checks:
+                if check.detail and collection.replicas > 1:
+                    check.detail = f"on {leaf_of(leaf)}: {check.detail}"
+            return answer
 
-        by_leaf = collection.shards_by_leaf()
+        await self.surveyor.finished(collection.collection_id)
+        by_leaf = self.router.with_spares(route)
         answers = await gather([ask(leaf, shards) for leaf, shards in by_leaf.items()])
         checks = [check for answer in answers for check in answer.checks]
         decisions.check_answers(
             [entry.shard for entry in collection.shards], {check.shard for check in checks}
         )
-        return sorted(checks, key=lambda check: (check.shard, check.path))
+        checks.sort(key=lambda one: (one.shard, one.path, _SEVERITY.get(one.verdict, 0)))
+        return list({(one.shard, one.path): one for one in checks}.values())
+
+
+def _kind(request: leaf_pb2.FragmentRequest) -> Hashable:
+    """The same for fragments that differ in literals alone."""
+    fragment = request.fragment
+    shape = _LITERAL.sub("?", fragment.sql[:_KIND_CHARACTERS_MAX])
+    return request.collection_id, shape, tuple(one.path for one in fragment.columns)
+
+
+def _may_stand_in(
+    request: leaf_pb2.FragmentRequest,
+    sole: bool,
+    joined: Route | None,
+    leaf: str,
+    others: list[str],
+) -> bool:
+    """True if the answers of the other leaves together mean the same as that of the one."""
+    if request.latest or request.joined.latest:
+        return False  # Their newest rows may be older than the query allows.
+    if joined is not None:
+        shards = joined.collection.shards_by_leaf()[leaf]
+        return len(others) == 1 and all(others[0] in joined.spares(one, leaf) for one in shards)
+    # A sole leaf finishes groups, and the search for the first groups keeps its bounds by leaf.
+    return len(others) == 1 or not (sole or request.fragment.aggregation.HasField("top"))
 
 
 def _shards(by_leaf: Mapping[str, Sequence[int]]) -> list[int]:

@@ -67,6 +67,7 @@ def _together(before: LeafAnswer, after: LeafAnswer) -> LeafAnswer:
         waited_us=before.waited_us + after.waited_us,
         rows=before.rows + after.rows,
         size_bytes=before.size_bytes + after.size_bytes,
+        overtaken_by=after.overtaken_by or before.overtaken_by,
     )
 
 

@@ -202,7 +202,6 @@ class PlanCache:
             (name, one.collection_id, states[one.collection_id].schema.version)
             for name, one in collections.items()
         )
-        # Schemas of different shards may have equal versions; the distributions tell them apart.
         distributions = {name: _distribution(name, one) for name, one in collections.items()}
         asked = _PlanRequest(
             parsed, request.plan_class, collections, states, texts, distributions, values, others
@@ -216,7 +215,7 @@ class PlanCache:
             parsed.accelerated,
             versions,
             frozenset(texts.items()),
-            tuple(distributions.items()),
+            _layouts(list(distributions.values())),
             left,
         )
         free = [value for value in values if isinstance(value, tuple)]
@@ -342,6 +341,15 @@ def _distribution(name: str, collection: Collection) -> Distribution:
     changes = as_of is not None and as_of.except_at is not None
     slots = () if changes else slots_of(collection)
     return Distribution(sole, by, collection.keyed, slots, collection.rules)
+
+
+def _layouts(distributions: Sequence[Distribution]) -> Hashable:
+    """What plans need to know of where shards are read, so that they outlast moves and failovers.
+
+    For each collection: whether it is on one leaf, and the first one that is placed alike.
+    """
+    slots = [one.slots for one in distributions]
+    return tuple((one.sole, slots.index(one.slots)) for one in distributions)
 
 
 def _parsed_statement(statement: Statement) -> ParsedStatement:

@@ -1,8 +1,8 @@
 """Refuses statements that kill leaves: a statement is refused for a while after two deaths.
 
-A leaf that dies can't say why. So every statement that had a fragment on it is a suspect.
-Statements that differ in literals alone count as one. Calls that break off together are one death:
-a leaf can only die again after it has answered again.
+A leaf that dies can't say why. So every statement that had a fragment on it is a suspect, unless
+other replicas then answered it. Statements that differ in literals alone count as one. Calls that
+break off together are one death: a leaf can only die again after it has answered again.
 
 A statement that ran during two deaths within an hour is refused. It may be innocent, so after some
 time one query of it runs as a trial, while others are still refused. If the trial ends without a

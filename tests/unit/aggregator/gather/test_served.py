@@ -3,7 +3,7 @@
 import pytest
 
 from aggregator.gather.coverage import LeafError
-from aggregator.gather.served import ServedPositions
+from aggregator.gather.served import Served
 from aggregator.reads.plan import State
 from alder.catalog.model import Collection, Shard
 from alder.catalog.positions import PositionVector
@@ -19,20 +19,47 @@ def state(first: int, second: int, opening: int = 1, **told: object) -> State:
 
 
 def test_a_shard_that_was_opened_again_must_come_back_to_its_last_cut() -> None:
-    served = ServedPositions()
+    served = Served()
     served.check(EVENTS, state(0, 0))
     cut = PositionVector({("log", 0): 10})
-    served.note(EVENTS, state(12, 10), cut)
-    assert served.behind_last_answer(EVENTS, state(12, 9, opening=2)) == {1: cut}
+    served = served.with_cut(EVENTS, state(12, 10), cut)
+    assert served.behind(EVENTS, state(12, 9, opening=2)) == {1: cut}
     with pytest.raises(LeafError, match=r"leaf-1 .*shard 1 .* offset 9 .* up to 10") as error:
         served.check(EVENTS, state(12, 9, opening=2))
     assert error.value.reason is Reason.UNAVAILABLE
     assert error.value.shards == (1,), "a policy may do without it"
     served.check(EVENTS, state(12, 10, opening=2))
-    served.keep({2})
-    served.check(EVENTS, state(0, 0, opening=3))
+
+
+def at(offset: int) -> PositionVector:
+    return PositionVector({("log", 0): offset})
+
+
+@pytest.mark.parametrize(
+    "shards",
+    [
+        [Shard(1, 2048, 4096, "leaf-2")],
+        [Shard(2, 2048, 3000, "leaf-1"), Shard(3, 3000, 4096, "leaf-1")],
+        [Shard(2, 0, 4096, "leaf-0")],
+    ],
+    ids=["moved", "split", "merged"],
+)
+def test_new_shards_must_reach_what_their_slots_answered(shards: list[Shard]) -> None:
+    half = Collection("ev", 1, shards=EVENTS.shards[1:])
+    served = Served().with_cut(half, state(0, 12, missing=frozenset({0})), at(12))
+    served = served.with_cut(EVENTS, state(10, 12), at(10))
+    now = State({one.shard: at(11) for one in shards}, Schema(), openings={1: 1})
+    behind = served.behind(Collection("ev", 1, shards=tuple(shards)), now)
+    assert behind == {one.shard: at(12) for one in shards}
+
+
+def test_a_slow_query_on_another_replica_does_not_undo_a_later_cut() -> None:
+    other = Collection("ev", 1, shards=(EVENTS.shards[0], Shard(1, 2048, 4096, "leaf-2")))
+    served = Served().with_cut(EVENTS, state(12, 12), at(12))
+    served = served.with_cut(other, state(12, 10), at(10))
+    assert served.behind(other, state(12, 11)) == {1: at(12)}
 
 
 def test_a_shard_that_says_that_it_is_incomplete_fails_the_query_by_name() -> None:
     with pytest.raises(LeafError, match=r"leaf leaf-0 .*shard 0 is being filled"):
-        ServedPositions().check(EVENTS, state(0, 5, incomplete={0: "is being filled"}))
+        Served().check(EVENTS, state(0, 5, incomplete={0: "is being filled"}))

@@ -1,0 +1,100 @@
+"""Runs a query again: on other replicas, by a newer shard map or schema, or with fewer shards."""
+
+import logging
+import time
+from collections.abc import Awaitable, Callable, Mapping, Sequence
+from typing import Final, TypeVar
+
+from aggregator.execution.metadata import Metadata
+from aggregator.gather import decisions
+from aggregator.gather.coverage import Coverage, LeafError
+from aggregator.gather.scatter import Scatter
+from aggregator.planning.plan_cache import PlanCache
+from aggregator.protection.poison_statements import DEATHS_MAX, PoisonStatements
+from alder.catalog.model import Collection
+from alder.errors import AlderError, Reason
+
+logger = logging.getLogger(__name__)
+T = TypeVar("T")
+CATALOG_WAIT_S: Final = 0.02
+"""Times the number of the attempt: how long to wait for the catalog that a leaf seems to have."""
+
+
+class Attempts:
+    """Decides what follows a failure. Belongs to one event loop."""
+
+    def __init__(
+        self,
+        metadata: Metadata,
+        scatter: Scatter,
+        plans: PlanCache,
+        poison_statements: PoisonStatements,
+    ) -> None:
+        self._metadata = metadata
+        self._scatter = scatter
+        self._plans = plans
+        self._poison_statements = poison_statements
+
+    async def run(
+        self,
+        sql: str,
+        names: Sequence[str],
+        coverage: Coverage,
+        attempt: Callable[[Mapping[str, Collection]], Awaitable[T]],
+    ) -> T:
+        """The result of the first attempt that succeeds; each gets the newest collections.
+
+        The death of a leaf is not held against a statement that other replicas then answer.
+        """
+        refreshed = deadly = 0
+        while True:
+            collections = await self._metadata.collections(names)
+            dead = len(coverage.died)
+            try:
+                return await attempt(collections)
+            except AlderError as error:
+                deadly += len(coverage.died) > dead
+                by_id = {one.collection_id: one for one in collections.values()}
+                if await self._refreshed(error, by_id, coverage, refreshed + 1):
+                    logger.info("a query is planned again: %s", error)
+                    refreshed += 1
+                elif not self._rerouted(error, by_id, coverage):
+                    self._blame(sql, coverage)
+                    raise
+                if deadly >= DEATHS_MAX or any(map(coverage.of, by_id.values())):
+                    self._blame(sql, coverage)
+                    self._poison_statements.check(sql, time.monotonic())
+
+    async def _refreshed(
+        self, error: AlderError, by_id: Mapping[int, Collection], coverage: Coverage, number: int
+    ) -> bool:
+        """True if the error may come from an old schema or shard map, and a newer one is due."""
+        if number >= decisions.ATTEMPTS_MAX or error.reason is Reason.DEADLINE:
+            return False
+        if error.reason is Reason.SCHEMA_CHANGED:
+            self._scatter.schemas.keep(set())
+            self._plans.forget()
+            await self._metadata.newer(CATALOG_WAIT_S * number)
+            return True
+        if not isinstance(error, LeafError):
+            return False
+        collection = by_id[error.collection_id]
+        left = coverage.covered(collection).shards
+        spared = all(one.other_leaves for one in left if one.shard in error.shards)
+        if error.reason is Reason.NOT_OWNER and not spared:
+            await self._metadata.moved(collection, CATALOG_WAIT_S * number)
+            return True
+        return not spared and await self._metadata.moved(collection, 0.0)
+
+    def _rerouted(
+        self, error: AlderError, by_id: Mapping[int, Collection], coverage: Coverage
+    ) -> bool:
+        """True if the query can go on without the replicas that failed."""
+        if not isinstance(error, LeafError):
+            return False
+        self._scatter.router.shun(error.collection_id, error.leaf, error.shards)
+        return coverage.continue_without(error, by_id[error.collection_id])
+
+    def _blame(self, sql: str, coverage: Coverage) -> None:
+        while coverage.died:
+            self._poison_statements.died(coverage.died.pop(), sql, time.monotonic())

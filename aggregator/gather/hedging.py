@@ -1,0 +1,117 @@
+"""Hedged calls: what a leaf is late with is asked of other replicas too. The first answer counts.
+
+Not every call can be hedged: the budget may be spent, or the plan needs all its shards on one leaf
+and no other has them. Then the leaf is watched, and if it hangs, the query starts again elsewhere.
+"""
+
+import asyncio
+import math
+import time
+from collections.abc import Awaitable, Callable, Hashable
+from dataclasses import dataclass
+from functools import partial
+from typing import Generic, TypeVar
+
+from aggregator.gather.coverage import LeafError, LeafHangs, leaf_of
+from aggregator.gather.leaf_calls import HANGS_S, gather
+from aggregator.gather.routing import Route, Router
+from aggregator.gather.survey import Surveyor
+from aggregator.protection.hedge_budget import HedgeBudget
+from alder.errors import AlderError
+
+T = TypeVar("T")
+
+
+@dataclass(frozen=True, slots=True)
+class Call(Generic[T]):
+    """A call that any replica can answer.
+
+    ``send`` makes it to a leaf, for some shards. Calls of one ``kind`` take about equally long.
+    ``cheap``: it needs no work. ``fits``: True if these leaves together may stand in for one.
+    """
+
+    send: Callable[[str, list[int]], Awaitable[T]]
+    kind: Hashable
+    cheap: bool = False
+    fits: Callable[[list[str]], bool] = lambda _: True
+
+
+class Hedger:
+    """Makes calls to replicas. Belongs to one event loop."""
+
+    def __init__(self, router: Router, surveyor: Surveyor, budget: HedgeBudget) -> None:
+        self._router = router
+        self._surveyor = surveyor
+        self._budget = budget
+
+    async def ask_all(self, route: Route, call: Call[T]) -> list[T]:
+        """Answers that have each shard of a route once. Raises AlderError."""
+        by_leaf = route.collection.shards_by_leaf()
+        found = await gather([self.ask(route, *asked, call) for asked in by_leaf.items()])
+        return [answer for answers in found for answer in answers]
+
+    async def ask(self, route: Route, leaf: str, shards: list[int], call: Call[T]) -> list[T]:
+        """The answer of a leaf, or those of the leaves that overtook it. Raises AlderError."""
+        if not route.replicas or not all(route.spares(shard, leaf) for shard in shards):
+            return [await call.send(leaf, shards)]
+        begun_s, delay_s = time.monotonic(), self._budget.delay_s(call.kind, call.cheap)
+        tasks = [asyncio.create_task(self._counted(leaf, shards, call))]
+        try:
+            await asyncio.wait(tasks, timeout=min(delay_s, HANGS_S))
+            if not tasks[0].done():
+                wait_s = delay_s - HANGS_S
+                tasks.append(asyncio.create_task(self._hedge(route, leaf, shards, call, wait_s)))
+                await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
+            answers = next(task for task in tasks if task.done()).result()
+        finally:
+            for task in tasks:
+                task.cancel()
+                task.add_done_callback(_drop_error)
+        self._budget.answered(call.kind, time.monotonic() - begun_s)
+        return answers
+
+    async def _counted(self, leaf: str, shards: list[int], call: Call[T]) -> list[T]:
+        self._router.in_flight[leaf_of(leaf)] += 1
+        try:
+            return [await call.send(leaf, shards)]
+        finally:
+            self._router.in_flight[leaf_of(leaf)] -= 1
+
+    async def _hedge(
+        self, route: Route, leaf: str, shards: list[int], call: Call[T], wait_s: float
+    ) -> list[T]:
+        """The answers of other replicas, asked in ``wait_s``. Raises only LeafHangs."""
+        collection = route.collection
+        overdue = False
+        while True:
+            detour = self._router.around(route, leaf, shards)
+            due = wait_s <= 0 and call.fits(list(detour.collection.shards_by_leaf()))
+            # A replica that is no longer fed keeps a call for positions waiting, and does not hang.
+            if (call.cheap and overdue) or (due and self._budget.take()):
+                try:
+                    answers = await self.ask_all(detour, call)
+                except AlderError as error:
+                    wait_s = math.inf  # It may have killed the leaf; one is enough.
+                    if isinstance(error, LeafError):
+                        self._router.shun(error.collection_id, error.leaf, error.shards)
+                else:
+                    self._router.shun(collection.collection_id, leaf_of(leaf), shards)
+                    return answers
+            if leaf_of(leaf) not in route.doubted and await self._hangs(leaf, shards, detour):
+                raise LeafHangs(collection, leaf, shards)
+            await asyncio.sleep(HANGS_S)
+            wait_s, overdue = wait_s - HANGS_S, True
+
+    async def _hangs(self, leaf: str, shards: list[int], detour: Route) -> bool:
+        """True if a leaf does not even tell positions, while those of the detour do."""
+        ask = partial(self._surveyor.positions, detour.collection, timeout_s=HANGS_S)
+        if await ask(leaf, shards):
+            return False
+        others = detour.collection.shards_by_leaf()
+        return all(await gather([ask(leaf_of(name), own) for name, own in others.items()]))
+
+
+def _drop_error(task: asyncio.Task[T]) -> None:
+    """Nobody waits for the loser, so asyncio would log its error."""
+    if not task.cancelled():
+        task.exception()

@@ -1,0 +1,204 @@
+"""Chooses the replica of each shard that a query reads. No I/O.
+
+Each shard has a home: the leaf that is asked as long as nothing speaks against it, so that its
+caches stay warm. Homes are spread evenly, and stay when other shards move. A replica that is unwell
+comes last, but is never ruled out here: what is known of it may be out of date.
+"""
+
+import enum
+from bisect import bisect_right
+from collections import Counter, defaultdict
+from collections.abc import Callable, Iterable, Mapping, Sequence, Set
+from dataclasses import dataclass, field, replace
+from operator import itemgetter
+from typing import Final
+
+from aggregator.gather.coverage import Coverage, leaf_of, name_for
+from aggregator.reads.distribution import slots_of
+from alder.catalog.model import Collection, Shard, Snapshot
+
+BUSY_CALLS: Final = 2
+"""A shard is read elsewhere if its home has so many more calls in flight."""
+SHUNNED_S: Final = 2.0
+"""For so long, a replica that failed or was overtaken comes after the others."""
+
+
+class Unwell(enum.IntEnum):
+    """What a survey found of a replica; the higher, the later it is asked."""
+
+    BEHIND = 2
+    UNAVAILABLE = 4
+
+
+@dataclass(frozen=True, slots=True)
+class Route:
+    """Where a query reads a collection.
+
+    ``collection`` has the shards that are read, each on one leaf. ``replicas``, by shard: all
+    leaves that could answer for it; empty if there is no choice. ``missing``: the other shards.
+    ``doubted`` leaves have a name of their own for each shard.
+    """
+
+    collection: Collection
+    replicas: Mapping[int, tuple[str, ...]] = field(default_factory=dict)
+    missing: frozenset[int] = frozenset()
+    doubted: frozenset[str] = frozenset()
+
+    def spares(self, shard: int, leaf: str) -> tuple[str, ...]:
+        """The leaves that can answer for a shard in the place of this one."""
+        return tuple(one for one in self.replicas.get(shard, ()) if one != leaf_of(leaf))
+
+    def moved(self, leaves: Mapping[int, str]) -> "Route":
+        """The route of only these shards, on these leaves."""
+        shards = tuple(
+            Shard(one.shard, one.slot_begin, one.slot_end, self.name(leaves[one.shard], one.shard))
+            for one in self.collection.shards
+            if one.shard in leaves
+        )
+        return replace(self, collection=replace(self.collection, shards=shards))
+
+    def name(self, leaf: str, shard: int) -> str:
+        """The name under which a leaf is asked for a shard."""
+        return name_for(leaf, shard) if leaf in self.doubted else leaf
+
+
+@dataclass(slots=True)
+class _Known:
+    """What is known of the replicas of one collection; ``homes`` were chosen for ``shards``."""
+
+    shards: tuple[Shard, ...] = ()
+    homes: Mapping[int, str] = field(default_factory=dict)
+    unwell: Mapping[tuple[int, str], Unwell] = field(default_factory=dict)
+    shunned_until_s: dict[tuple[int, str], float] = field(default_factory=dict)
+
+
+class Router:
+    """Ranks replicas. Callers count their calls to each leaf in ``in_flight``."""
+
+    def __init__(self, snapshot: Callable[[], Snapshot], clock_s: Callable[[], float]) -> None:
+        self._snapshot = snapshot
+        self._clock_s = clock_s
+        self._known: defaultdict[int, _Known] = defaultdict(_Known)
+        self.in_flight: Counter[str] = Counter()
+
+    def routes(self, collections: Iterable[Collection], coverage: Coverage) -> dict[int, Route]:
+        """The routes of one query, by collection id; alike where possible, so that leaves can join.
+
+        Raises AlderError(UNAVAILABLE) if too few shards are left for the policy.
+        """
+        routes: dict[int, Route] = {}
+        # Those with the least choice go first.
+        for whole in sorted(collections, key=lambda one: (one.replicas, len(one.shards))):
+            missing, doubted = frozenset(coverage.of(whole)), frozenset(coverage.doubted)
+            route = Route(coverage.covered(whole), {}, missing, doubted)
+            if is_replicated(route.collection):
+                route = self._route(whole, route, routes.values())
+            elif doubted:
+                route = route.moved({one.shard: one.leaf for one in route.collection.shards})
+            routes[whole.collection_id] = route
+        return routes
+
+    def around(self, route: Route, leaf: str, shards: Sequence[int]) -> Route:
+        """The route of some shards without a leaf, over few others. Each must have a spare."""
+        spares = {shard: route.spares(shard, leaf) for shard in shards}
+        best = {shard: self.fittest(route, shard, leaves) for shard, leaves in spares.items()}
+        has = Counter(one for leaves in best.values() for one in leaves)
+        chosen = {
+            shard: min(leaves, key=lambda one: (-has[one], self.in_flight[one], one))
+            for shard, leaves in best.items()
+        }
+        return replace(route, replicas=spares).moved(chosen)
+
+    def with_spares(self, route: Route) -> dict[str, list[int]]:
+        """The shards by leaf: those of a route, and their other replicas that seem to answer."""
+        unwell = self._known[route.collection.collection_id].unwell
+        by_leaf = route.collection.shards_by_leaf()
+        for one in route.collection.shards:
+            for leaf in route.spares(one.shard, one.leaf):
+                if unwell.get((one.shard, leaf)) is not Unwell.UNAVAILABLE:
+                    by_leaf.setdefault(route.name(leaf, one.shard), []).append(one.shard)
+        return by_leaf
+
+    def fittest(self, route: Route, shard: int, leaves: Sequence[str]) -> list[str]:
+        """Those of the leaves against whose replica the least is known."""
+        known = self._known[route.collection.collection_id]
+        nodes, now_s = self._snapshot().nodes, self._clock_s()
+        faults = [
+            known.unwell.get((shard, leaf), 0)
+            + (known.shunned_until_s.get((shard, leaf), now_s) > now_s)
+            + Unwell.BEHIND * (leaf in route.doubted)
+            + (leaf not in nodes or not nodes[leaf].live)
+            for leaf in leaves
+        ]
+        return [leaf for leaf, own in zip(leaves, faults, strict=True) if own == min(faults)]
+
+    def shun(self, collection_id: int, leaf: str, shards: Iterable[int]) -> None:
+        """Prefers other replicas of these shards for a while."""
+        known, now_s = self._known[collection_id], self._clock_s()
+        still = {key: until_s for key, until_s in known.shunned_until_s.items() if until_s > now_s}
+        known.shunned_until_s = still | {(shard, leaf): now_s + SHUNNED_S for shard in shards}
+
+    def surveyed(self, collection_id: int, unwell: Mapping[tuple[int, str], Unwell]) -> None:
+        """Takes the findings of the newest survey, by shard and leaf."""
+        self._known[collection_id].unwell = unwell
+
+    def keep(self, collection_ids: Set[int]) -> None:
+        """Forgets all collections but these."""
+        for key in self._known.keys() - collection_ids:
+            del self._known[key]
+
+    def _route(self, whole: Collection, route: Route, others: Iterable[Route]) -> Route:
+        known, covered = self._known[whole.collection_id], route.collection
+        if known.shards is not whole.shards and known.shards != whole.shards:
+            known.homes = homes_of(whole.shards, known.homes)
+        known.shards = whole.shards
+        replicas = {one.shard: one.leaves for one in covered.shards}
+        best = {shard: self.fittest(route, shard, leaves) for shard, leaves in replicas.items()}
+        chosen = {
+            shard: self._least_busy(leaves, known.homes[shard]) for shard, leaves in best.items()
+        }
+        for other in others:
+            alike = _alike(covered.shards, best, other.collection)
+            # A small collection on one leaf must not draw all work of a large one there.
+            if len(alike) == len(best) and len({*alike.values()}) >= len({*chosen.values()}):
+                chosen = alike
+                break
+        return replace(route, replicas=replicas).moved(chosen)
+
+    def _least_busy(self, leaves: Sequence[str], home: str) -> str:
+        return min(
+            leaves, key=lambda one: (self.in_flight[one] - BUSY_CALLS * (one == home), one == home)
+        )
+
+
+def is_replicated(collection: Collection) -> bool:
+    """True if some shard is served by several leaves."""
+    return any(one.other_leaves for one in collection.shards)
+
+
+def homes_of(shards: Sequence[Shard], before: Mapping[int, str]) -> dict[int, str]:
+    """A leaf for each shard. It keeps the one that it had, unless another has two homes fewer."""
+    homes = {one.shard: before[one.shard] for one in shards if before.get(one.shard) in one.leaves}
+    counts = Counter(homes.values())
+    for shard in sorted(shards, key=lambda one: (one.shard in homes, one.slot_begin)):
+        emptiest = min(shard.leaves, key=counts.__getitem__)
+        if home := homes.get(shard.shard):
+            if counts[home] <= counts[emptiest] + 1:
+                continue
+            counts[home] -= 1
+        homes[shard.shard] = emptiest
+        counts[emptiest] += 1
+    return homes
+
+
+def _alike(
+    shards: Sequence[Shard], leaves: Mapping[int, Sequence[str]], other: Collection
+) -> dict[int, str]:
+    """By shard: the one of its ``leaves`` that reads all its slots of the other collection."""
+    ranges = slots_of(other)
+    found = {}
+    for one in shards if ranges else ():
+        leaf, begin, end = ranges[bisect_right(ranges, one.slot_begin, key=itemgetter(1)) - 1]
+        if begin <= one.slot_begin and one.slot_end <= end and leaf in leaves[one.shard]:
+            found[one.shard] = leaf
+    return found

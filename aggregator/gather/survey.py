@@ -1,0 +1,121 @@
+"""Asks all replicas of a collection where they stand, for as long as queries read it.
+
+A query sees only the replicas that it reads. It could not tell that they have fallen behind the
+others, nor that one which it avoids is well again. Surveys need no controller.
+"""
+
+import asyncio
+import contextvars
+import math
+import time
+from collections.abc import Iterable, Mapping, Sequence, Set
+from dataclasses import dataclass, field
+from typing import Final
+
+from aggregator.gather.routing import Router, Unwell, is_replicated
+from aggregator.protection.circuits import Circuits
+from alder.catalog.model import Collection
+from alder.catalog.positions import PositionVector
+from alder.contract.interfaces import NodeDirectory
+from alder.errors import AlderError
+from alder.v1 import leaf_pb2
+
+EVERY_S: Final = 0.5
+TIMEOUT_S: Final = 1.0
+OUTDATED_S: Final = 3.0
+"""A query waits for a new survey if the last one began longer ago."""
+WAIT_S_MAX: Final = 0.02
+_NOTHING: Final = PositionVector()
+
+
+@dataclass(slots=True)
+class _Survey:
+    """The newest survey of a collection. ``front``: the furthest positions of each shard."""
+
+    begun_s: float = -math.inf
+    front: Mapping[int, PositionVector] = field(default_factory=dict)
+
+
+class Surveyor:
+    """Tells the router which replicas are unwell. Belongs to one event loop."""
+
+    def __init__(self, directory: NodeDirectory, router: Router, circuits: Circuits) -> None:
+        self._directory = directory
+        self._router = router
+        self._circuits = circuits
+        self._newest: dict[int, _Survey] = {}
+        self._running: dict[int, asyncio.Task[None]] = {}
+
+    async def refresh(self, collections: Iterable[Collection]) -> None:
+        """Starts the surveys that are due, and waits a moment where nothing recent is known."""
+        needed = []
+        for collection in filter(is_replicated, collections):
+            key, now_s = collection.collection_id, time.monotonic()
+            last = self._newest.get(key) or _Survey()
+            if now_s - last.begun_s < EVERY_S or key in self._running:
+                continue
+            outdated = now_s - last.begun_s > OUTDATED_S
+            survey = self._newest[key] = _Survey(now_s)
+            work = self._run(collection, survey, None if outdated else last.front)
+            self._running[key] = asyncio.create_task(work, context=contextvars.Context())
+            if outdated:
+                needed.append(self._running[key])
+        if needed:
+            await asyncio.wait(needed, timeout=WAIT_S_MAX)
+
+    async def finished(self, collection_id: int) -> None:
+        """Waits for the survey that runs, if any."""
+        if task := self._running.get(collection_id):
+            await asyncio.wait([task])
+
+    async def positions(
+        self, collection: Collection, leaf: str, shards: Sequence[int], timeout_s: float
+    ) -> dict[int, PositionVector]:
+        """Where those of the shards stand that a leaf can answer for; none if it is silent."""
+        request = leaf_pb2.PositionsRequest(
+            collection=collection.name,
+            collection_id=collection.collection_id,
+            shards=shards,
+            omit_schema=True,
+        )
+        try:
+            answer = await self._directory.leaf(leaf).positions(request, timeout_s=timeout_s)
+        except AlderError:
+            return {}
+        self._circuits.answered(leaf)
+        complete = (one for one in answer.shards if not one.incomplete)
+        return {one.shard: PositionVector.from_proto(one.positions) for one in complete}
+
+    def keep(self, collection_ids: Set[int]) -> None:
+        """Forgets all collections but these."""
+        self._newest = {key: one for key, one in self._newest.items() if key in collection_ids}
+
+    async def close(self) -> None:
+        """Ends the surveys that run."""
+        for task in self._running.values():
+            task.cancel()
+        await asyncio.gather(*self._running.values(), return_exceptions=True)
+
+    async def _run(
+        self, collection: Collection, survey: _Survey, before: Mapping[int, PositionVector] | None
+    ) -> None:
+        """To reach the front ``before`` is enough: no push arrives at all replicas at once."""
+        by_leaf = collection.shards_by_leaf()
+        try:
+            answers = await asyncio.gather(
+                *(self.positions(collection, *asked, TIMEOUT_S) for asked in by_leaf.items())
+            )
+        finally:
+            del self._running[collection.collection_id]
+        front: dict[int, PositionVector] = {}
+        for answer in answers:
+            front |= {shard: one.merged(front.get(shard, one)) for shard, one in answer.items()}
+        survey.front = front
+        wanted = front if before is None else before
+        unwell = {
+            (shard, leaf): Unwell.BEHIND if shard in answer else Unwell.UNAVAILABLE
+            for (leaf, shards), answer in zip(by_leaf.items(), answers, strict=True)
+            for shard in shards
+            if shard not in answer or not answer[shard].reaches(wanted.get(shard, _NOTHING))
+        }
+        self._router.surveyed(collection.collection_id, unwell)
