@@ -23,7 +23,7 @@ class Group:
         self._generation = generation
         self._now_us = now_us
         self._payloads: dict[Partition, list[Payload]] = {}
-        self._ends: dict[Partition, int] = {}
+        self.ends: dict[Partition, int] = {}
 
     def add(self, entry: Submission) -> Mapping[int, int]:
         """Takes the records that are new. Returns offsets by partition, before which all are.
@@ -59,18 +59,18 @@ class Group:
     def publish(self) -> None:
         """Shows the records to readers, once they are on disk."""
         self._known.update(self.producers)
-        for partition, end in self._ends.items():
+        for partition, end in self.ends.items():
             partition.history = self.histories.get(partition, partition.history)
             partition.move(Bounds(partition.bounds.begin, end))
 
     def _place(self, partition: Partition, payload: Payload) -> int:
-        if partition not in self._ends:
-            begin = self._ends[partition] = partition.bounds.end
+        if partition not in self.ends:
+            begin = self.ends[partition] = partition.bounds.end
             if partition.history.last_generation != self._generation:
                 self.histories[partition] = partition.history.written(begin, self._generation)
         self._payloads.setdefault(partition, []).append(payload)
-        self._ends[partition] += payload.records
-        return self._ends[partition]
+        self.ends[partition] += payload.records
+        return self.ends[partition]
 
 
 def _joined(payloads: list[Payload]) -> Iterator[tuple[Payload, ...]]:

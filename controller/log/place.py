@@ -109,8 +109,8 @@ class Place(Protocol):
 
     readers: int
     """How many reads are worth running at a time."""
-    removes_records: bool
-    """True if old records may go although their topic was created without a retention."""
+    is_shared: bool
+    """True if others read records there without asking the log, and may remove old ones."""
 
     def open(self) -> Storage:
         """Raises AlderError(UNAVAILABLE, CORRUPT)."""

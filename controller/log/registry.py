@@ -35,6 +35,7 @@ class Topics:
             topic = self.by_name[spec.name] = before.pop(spec) if spec in before else Topic(spec)
             for partition in topic.partitions:
                 partition.history = histories[partition.number]
+                partition.sent_end = 0
                 partition.move(bounds[partition.number])
         for topic in before.values():
             topic.deleted = True
@@ -88,9 +89,13 @@ class Topics:
     def compare(self, partition: Partition, position: int, generation: int) -> None:
         """Raises AlderError(IDENTITY_CHANGED) if a reader has what the partition has not.
 
-        ``generation`` is that of the reader's record before ``position``.
+        ``generation`` is that of the reader's record before ``position``. Raises
+        AlderError(UNAVAILABLE) if it can't be told yet.
         """
         name, number, end = partition.topic.spec.name, partition.number, partition.bounds.end
+        if end < position <= partition.sent_end:
+            # Kafka may give records to readers before it has told the writer that it has them.
+            raise AlderError(Reason.UNAVAILABLE, f"a write to {name} has not ended; try again")
         if position > end:
             how = f"partition {number} ends at offset {end}, and was read up to {position}"
             raise self.went_back(name, how, not 0 < generation < partition.history.last_generation)

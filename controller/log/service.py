@@ -173,7 +173,7 @@ class EmbeddedLog:
         """The bounds of each partition and, if the request names a time, its end at that time.
 
         Raises AlderError: UNKNOWN_COLLECTION, OUT_OF_RANGE (records of that time were truncated),
-        CORRUPT.
+        CORRUPT, UNAVAILABLE.
         """
         topic = self.topics.get(request.topic)
         response = log_pb2.OffsetsResponse(
@@ -184,6 +184,9 @@ class EmbeddedLog:
             # Records that have a timestamp but are not on disk yet must be visible to the search.
             async with self._exclusive:
                 response.ahead_us = self._writes.pass_by(moment_us)
+        if self._place.is_shared and self._disk.failure is not None:
+            # Readers may have the records of the failed write, or of another controller.
+            raise self._disk.failure.with_traceback(None)
         for partition in topic.partitions:
             bounds, history = partition.bounds, partition.history
             entry = response.partitions.add(
@@ -231,7 +234,7 @@ class EmbeddedLog:
         """Removes records that are older than the retention of their topic, and idle producers."""
         await self._change(self._writes.forget_idle)
         for topic in list(self.topics.by_name.values()):
-            may_expire = topic.spec.retention_ms or self._place.removes_records
+            may_expire = topic.spec.retention_ms or self._place.is_shared
             for partition in topic.partitions if may_expire else ():
                 until = await self._writes.expired_until(partition)
                 await self._change(self._writes.truncate, partition, until)

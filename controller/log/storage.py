@@ -231,7 +231,7 @@ class LogDirectory:
     """The :class:`controller.log.place.Place` of a log on this machine."""
 
     readers = 2
-    removes_records = False
+    is_shared = False
 
     def __init__(self, path: Path, open_storage: Callable[[Path], LogStorage] = LogStorage) -> None:
         self._path = path

@@ -62,6 +62,8 @@ class Partition:
         self.number = number
         self.bounds = Bounds()
         self.history = History()
+        self.sent_end = 0
+        """Where the last write ends, also while nobody knows whether it is stored."""
         self._changed = Signal()
 
     @property

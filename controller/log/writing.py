@@ -76,6 +76,8 @@ class Writes:
         if not blocks:
             return
         histories = {partition.key: history for partition, history in group.histories.items()}
+        for partition, end in group.ends.items():
+            partition.sent_end = max(partition.sent_end, end)
         with LATENCIES.timing(Timed.APPEND_WRITE):
             await self._disk.write(lambda store: store.write(blocks, histories, group.producers))
         for block in blocks:

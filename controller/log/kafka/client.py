@@ -13,6 +13,7 @@ from concurrent.futures import ThreadPoolExecutor
 from typing import Final, TypeVar
 
 from alder.catalog.model import Snapshot
+from alder.contract.health import LOG_PART, problem_of
 from alder.contract.interfaces import LogClient
 from alder.contract.log_read import Read, ReadFields
 from alder.contract.log_records import FIXED_BYTES
@@ -51,6 +52,8 @@ class KafkaLogClient:
         self._cursors = Cursors(Brokers(url.config_file, url.timeout_s))
         self._threads = ThreadPoolExecutor(_READS_MAX, "log-kafka")
         self._silent_until_s = 0.0
+        self._silence: AlderError
+        """Why the controller gave no answer, the last time that it gave none."""
 
     async def close(self) -> None:
         """Waits for the reads that are under way, and closes the connections."""
@@ -78,20 +81,21 @@ class KafkaLogClient:
     async def offsets(
         self, request: log_pb2.OffsetsRequest, timeout_s: float | None = None
     ) -> log_pb2.OffsetsResponse:
-        """The bounds of each partition. Only the controller's answer has losses and problems."""
+        """The bounds of each partition. Only the controller's answer has losses."""
         if not (partitions := self._partitions(request.topic)):
             return await self._controller.offsets(request, timeout_s)
-        if not request.HasField("at_timestamp_us"):
-            told = await self._ask(
-                lambda limit: self._controller.offsets(request, limit), timeout_s
-            )
-            return told or (await self._look(lambda: self._bounds(partitions), timeout_s))[0]
-        moment_us = request.at_timestamp_us
-        found = await self._look(lambda: self._bounds_at(partitions, moment_us), timeout_s)
-        return found or await self._controller.offsets(request, timeout_s)
+        if request.HasField("at_timestamp_us"):
+            moment_us = request.at_timestamp_us
+            found = await self._look(lambda: self._bounds_at(partitions, moment_us), timeout_s)
+            return found or await self._controller.offsets(request, timeout_s)
+        found = await self._ask(lambda limit: self._controller.offsets(request, limit), timeout_s)
+        if found is None:
+            found, _ = await self._look(lambda: self._bounds(partitions), timeout_s)
+            found.problem.CopyFrom(problem_of(request.topic, LOG_PART, self._silence))
+        return found
 
     def _partitions(self, name: str, topic_id: str = "") -> list[KafkaPartition]:
-        """None if the catalog, as this node has it, knows no such topic in Kafka."""
+        """Empty if the catalog, as this node has it, knows no such topic in Kafka."""
         if (collection := self._snapshot().collections.get(name)) is None:
             return []
         topic = topic_of(collection)
@@ -111,6 +115,9 @@ class KafkaLogClient:
         except AlderError as error:
             if error.reason not in (Reason.UNAVAILABLE, Reason.DEADLINE):
                 raise
+            self._silence = AlderError(
+                error.reason, f"appends need the controller: {error.message}"
+            )
         self._silent_until_s = time.monotonic() + CONTROLLER_PAUSE_S
         return None
 

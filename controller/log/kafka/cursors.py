@@ -57,7 +57,7 @@ class Cursor:
     def move(self, offset: int) -> None:
         """Goes forward to an offset, :attr:`fetched_end` at most."""
         self.offset, self.used_s, self._has_news = offset, time.monotonic(), False
-        while self._kept and self._kept[0].block.end_offset < offset:
+        while len(self._kept) > 1 and self._kept[0].block.end_offset < offset:
             self._kept.popleft()
 
     def generation_at(self, offset: int) -> int | None:

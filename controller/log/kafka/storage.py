@@ -31,7 +31,7 @@ class KafkaPlace:
     """``leads`` tells whether this controller is still meant to write."""
 
     readers = 8
-    removes_records = True
+    is_shared = True
 
     def __init__(self, url: LogUrl, settings: LogSettings, leads: Callable[[], bool]) -> None:
         self._url = url

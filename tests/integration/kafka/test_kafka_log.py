@@ -200,6 +200,10 @@ def test_a_write_in_doubt_is_stored_once(
         monkeypatch.setattr(Writer, "commit", cut_off)
         logs._leader = None
         await refused(append(log, *sent), Reason.UNAVAILABLE)
+        # A reader may have these records already, which must not look like a log that went back.
+        ahead = log_pb2.ReadRequest(topic="t", offset=3, generation=1)
+        await refused(log.read(ahead), Reason.UNAVAILABLE)
+        await refused(bounds(log), Reason.UNAVAILABLE)
         log = await logs.writer()
         reader = logs.reader(log)
         assert await bounds(reader) == ([(0, 3), (0, 1)] if committed else [(0, 1), (0, 0)])
