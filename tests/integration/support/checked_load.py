@@ -19,7 +19,6 @@ from alder.client import Connection, Error, connect
 
 PARTITIONS = 2
 GROUPS = 7
-APPENDS_PER_S = 20
 QUESTIONS = (
     "SELECT g, count(*), sum(n)::BIGINT FROM {} GROUP BY g ORDER BY g",
     "SELECT n FROM {} ORDER BY n DESC LIMIT 5",
@@ -67,6 +66,7 @@ class CheckedLoad:
     policies: tuple[str | None, ...] = (None, None)
     pause_s: float = 0.05
     timeout_s: float = 60.0
+    appends_per_s: int = 20
     answers: list[Answer] = field(default_factory=list)
     failures: list[str] = field(default_factory=list)
 
@@ -107,6 +107,11 @@ class CheckedLoad:
         """Returns after so many more answers."""
         wanted = len(self.answers) + count
         eventually(lambda: len(self.answers) >= wanted, f"{count} more answers")
+
+    def wait_for_every_client(self) -> None:
+        """Returns once each client has got another answer."""
+        before, clients = len(self.answers), set(range(len(self.policies)))
+        eventually(lambda: {one.client for one in self.answers[before:]} >= clients, "answers")
 
     def wait_for_all(self) -> None:
         """Returns once a whole answer has all that is acknowledged by now."""
@@ -161,7 +166,7 @@ class CheckedLoad:
         began_s, before = time.monotonic(), self.acknowledged
         with connect(self.target) as connection:
             for partition in itertools.cycle(range(PARTITIONS)):
-                if self._stopping.wait(1 / APPENDS_PER_S):
+                if self._stopping.wait(1 / self.appends_per_s):
                     return
                 due = before + int((time.monotonic() - began_s) * self.events_per_s)
                 self._append(connection, partition, max(1, due - self.acknowledged))
