@@ -18,6 +18,7 @@ from alder.catalog.model import (
     Snapshot,
     next_name,
 )
+from alder.cluster.source_history import SourceHistory
 from alder.contract.interfaces import LogClient, NodeDirectory, PushDirectory, SourceReach
 from alder.contract.log_reach import missing_in_log
 from alder.errors import AlderError, Reason
@@ -78,7 +79,8 @@ class Controller:
 
     def cluster(self, directory: NodeDirectory, reach: SourceReach) -> Cluster:
         """What moves replicas. Start it after the controller, and close it before."""
-        survey = Survey(directory, self._log, reach, self._revisions_in_use, self._monotonic_s)
+        history = SourceHistory(self._log, reach)
+        survey = Survey(directory, history, self._revisions_in_use, self._monotonic_s)
         return Cluster(self._catalog, survey, self._settings.placement)
 
     @property

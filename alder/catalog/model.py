@@ -117,7 +117,8 @@ class Collection:
     get the same key; only a rebuild moves it to the newest.
 
     ``replicas``: how many each shard is to have. ``in_transit``: replicas that do not serve yet, or
-    not any more. ``next_shard``: no split or merge gives a shard a lower number.
+    not any more. ``next_shard``: no split or merge gives a shard a lower number. ``restore_id``:
+    a random number of the last restore from a backup.
     """
 
     name: str
@@ -134,6 +135,7 @@ class Collection:
     replicas: int = 1
     in_transit: tuple[Replica, ...] = ()
     next_shard: int = 0
+    restore_id: int = 0
 
     @classmethod
     def from_proto(cls, message: catalog_pb2.Collection) -> "Collection":
@@ -153,6 +155,7 @@ class Collection:
             replicas=message.replicas or 1,
             in_transit=tuple(map(Replica.from_proto, message.in_transit)),
             next_shard=message.next_shard,
+            restore_id=message.restore_id,
         )
 
     def to_proto(self) -> catalog_pb2.Collection:
@@ -172,6 +175,7 @@ class Collection:
             replicas=self.replicas,
             in_transit=[one.to_proto() for one in self.in_transit],
             next_shard=self.next_shard,
+            restore_id=self.restore_id,
         )
 
     @property

@@ -6,11 +6,12 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import Final
 
-from alder.catalog.model import LOG_SOURCE, Collection, Snapshot
+from alder.catalog.model import Collection, Snapshot
 from alder.catalog.positions import PositionVector
-from alder.contract.interfaces import LogClient, NodeDirectory, SourceReach
+from alder.cluster.source_history import History, target_of
+from alder.contract.interfaces import NodeDirectory
 from alder.errors import AlderError, Reason
-from alder.v1 import catalog_pb2, leaf_pb2, log_pb2
+from alder.v1 import catalog_pb2, leaf_pb2
 from controller.placement.reports import Reports
 
 ASK_TIMEOUT_S: Final = 5.0
@@ -21,8 +22,7 @@ class Survey:
     """``revisions_in_use``: what each aggregator said in its last heartbeat."""
 
     directory: NodeDirectory
-    log: LogClient
-    reach: SourceReach
+    history: History
     revisions_in_use: Mapping[str, int]
     monotonic_s: Callable[[], float]
     _down_since_s: dict[str, float] = field(default_factory=dict)
@@ -64,12 +64,7 @@ class Survey:
 
     async def ends(self, collection: Collection) -> PositionVector:
         """Where all sources end now. Raises AlderError if that is not known."""
-        asked = log_pb2.OffsetsRequest(topic=collection.log_topic)
-        log = await self.log.offsets(asked, ASK_TIMEOUT_S)
-        ends = {(LOG_SOURCE, one.partition): one.end_offset for one in log.partitions}
-        if len(collection.sources) > 1:
-            ends = {**(await self.reach.ends(collection, ASK_TIMEOUT_S)).offsets, **ends}
-        read = [(s.name, one.partition) for s in collection.sources for one in s.current_partitions]
-        for name, number in set(read) - ends.keys():
-            raise AlderError(Reason.UNAVAILABLE, f"where {name}/{number} ends is not known yet")
-        return PositionVector({key: ends[key] for key in read})
+        ends, unknown = target_of(collection, await self.history.ends(collection))
+        if unknown:
+            raise AlderError(Reason.UNAVAILABLE, f"where {unknown} ends is not known yet")
+        return ends

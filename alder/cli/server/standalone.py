@@ -143,6 +143,7 @@ async def ingest_parts(stack: AsyncExitStack, server: Standalone) -> IngestParts
             settings.leaf,
             history=history,
             documents=merged_documents(settings.tailer.decode),
+            peers=directory,
         )
         directory.add_leaf(node.node_id, leaf, leaf.prover)
         directory.add_checkpoints(node.node_id, leaf.checkpoints)
