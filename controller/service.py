@@ -100,6 +100,10 @@ class Controller:
         await self._catalog.begin(loaded)
         self._sweeping = asyncio.create_task(self._liveness.run_forever(self._catalog))
 
+    def renew_leases(self) -> None:
+        """Call it when nodes can reach the controller: until then, they could renew nothing."""
+        self._liveness.renew(node.node_id for node in self.snapshot.nodes.values() if node.live)
+
     async def drain(self) -> None:
         """Ends every watch and refuses further requests; nodes can still renew and end leases.
 

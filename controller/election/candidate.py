@@ -9,9 +9,9 @@ from typing import Final
 from alder.errors import AlderError
 from alder.runtime.logs.repeats import ALWAYS
 from alder.v1.election_pb2 import LeaderRecord
-from controller.election.encoding import damaged, decode
+from controller.election.encoding import damaged
 from controller.election.shared_store import SharedStore
-from controller.election.term import LEADER_KEY, Term, succeeding
+from controller.election.term import Term, read_record, succeeding
 
 logger = logging.getLogger(__name__)
 READS_PER_LEASE: Final = 10
@@ -34,20 +34,6 @@ class Candidate:
         self._unchanged_since_s = monotonic_s()
         self._own_token = ""
 
-    async def read(self) -> None:
-        """Looks who leads. Raises AlderError(UNAVAILABLE, CORRUPT, UNSUPPORTED)."""
-        found = await self._store.get(LEADER_KEY)
-        record = decode(LeaderRecord, found.value, self._store.url) if found else LeaderRecord()
-        if record.sequence < self._record.sequence:
-            raise damaged(self._store.url, "it is gone, or older than it was")
-        if record.lease_ms and record.token not in (self._record.token, self._own_token):
-            logger.info(
-                "standing by: %s leads in term %d", record.holder, record.term, extra=ALWAYS
-            )
-        if found is not None and found.version != self._version:
-            self._record, self._version = record, found.version
-            self._unchanged_since_s = self._monotonic_s()
-
     async def run_forever(self, lead: Lead) -> None:
         """Leads whenever no other controller does. Resigns when it is cancelled."""
         while True:
@@ -62,12 +48,24 @@ class Candidate:
     async def _elected(self) -> Term:
         while True:
             try:
-                await self.read()
+                await self._read()
                 if self._is_vacant() and (term := await self._take_over()):
                     return term
             except AlderError as error:
                 logger.warning("this controller can't take part in the election: %s", error)
             await asyncio.sleep(self._lease_s / READS_PER_LEASE)
+
+    async def _read(self) -> None:
+        record, version = await read_record(self._store)
+        if record.sequence < self._record.sequence:
+            raise damaged(self._store.url, "it is gone, or older than it was")
+        if record.lease_ms and record.token not in (self._record.token, self._own_token):
+            logger.info(
+                "standing by: %s leads in term %d", record.holder, record.term, extra=ALWAYS
+            )
+        if version != self._version:
+            self._record, self._version = record, version
+            self._unchanged_since_s = self._monotonic_s()
 
     def _is_vacant(self) -> bool:
         unchanged_ms = (self._monotonic_s() - self._unchanged_since_s) * 1_000

@@ -10,7 +10,7 @@ import itertools
 import logging
 import re
 import secrets
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from contextlib import closing
 from functools import partial
 from pathlib import Path
@@ -23,7 +23,7 @@ from alder.v1.election_pb2 import LeaderRecord
 from controller.changes import CatalogState, Change
 from controller.election.encoding import damaged, decode_state, encode, encode_state
 from controller.election.shared_store import VALUE_BYTES_MAX, SharedStore, retried
-from controller.election.term import LEADER_KEY, Term
+from controller.election.term import LEADER_KEY, Term, read_record
 from controller.store import FIRST_REVISION, CatalogStore
 
 logger = logging.getLogger(__name__)
@@ -94,20 +94,22 @@ class SharedCatalog:
             await asyncio.sleep(_SWEEP_PAUSE_S)
 
 
-async def import_file(path: Path, store: SharedStore) -> None:
+async def import_file(path: Path, store: SharedStore, check: Callable[[Snapshot], None]) -> None:
     """Makes the catalog in a file the first of an empty store, and renames the file.
 
-    Raises AlderError: CONFLICT if the store has a catalog, and why either can't be used.
+    ``check`` may refuse it. Raises AlderError: CONFLICT if the store has another catalog.
     """
-    read_record = partial(retried, partial(store.get, LEADER_KEY))
-    value = b""
-    if await read_record() is None:
-        data = encode_state(await asyncio.to_thread(_read_file, path), SnapshotEncoder())
-        parts = await _put_parts(store, f"{0:012}-{secrets.randbelow(10**12):012}", data)
-        value = encode(LeaderRecord(sequence=1, parts=parts))
-        await retried(partial(store.swap, LEADER_KEY, None, value))
-    found = await read_record()
-    if found is None or found.value != value:
+    state = await asyncio.to_thread(_read_file, path)
+    check(state.snapshot)
+    record, version = await retried(partial(read_record, store))
+    parts = None
+    if version is None:
+        name = f"{0:012}-{secrets.randbelow(10**12):012}"
+        parts = await _put_parts(store, name, encode_state(state, SnapshotEncoder()))
+        first = encode(LeaderRecord(sequence=1, parts=parts))
+        await retried(partial(store.swap, LEADER_KEY, None, first))
+        record, _ = await retried(partial(read_record, store))
+    if list(record.parts) != parts:
         raise AlderError(
             Reason.CONFLICT,
             f"there is a catalog in {path}, and one in {store.url}; to go on with the second, move "

@@ -13,13 +13,24 @@ from typing import Final
 
 from alder.errors import AlderError, Reason
 from alder.v1.election_pb2 import LeaderRecord
-from controller.election.encoding import encode
+from controller.election.encoding import decode, encode
 from controller.election.shared_store import RETRY_S, SharedStore
 
 LEADER_KEY: Final = "leader"
 RENEWALS_PER_LEASE: Final = 3
 _LEASE_SHARE_USED: Final = 0.9
 """Leaves room for clocks that run at different speeds."""
+
+
+async def read_record(store: SharedStore) -> tuple[LeaderRecord, str | None]:
+    """The record and its version; an empty one and None in a new store.
+
+    Raises AlderError(UNAVAILABLE, CORRUPT, UNSUPPORTED).
+    """
+    found = await store.get(LEADER_KEY)
+    if found is None:
+        return LeaderRecord(), None
+    return decode(LeaderRecord, found.value, store.url), found.version
 
 
 def succeeding(before: LeaderRecord, holder: str, lease_s: float) -> LeaderRecord:

@@ -6,6 +6,7 @@ from typing import Final
 
 from aggregator.service import Aggregator, AggregatorSettings
 from alder.backup.checkpoints import CheckpointRouter
+from alder.cli.server.kafka_log import with_kafka
 from alder.cli.server.parts import (
     CATALOG,
     CHECKPOINTS,
@@ -43,7 +44,7 @@ async def aggregator_node(stack: AsyncExitStack, config: NodeConfig) -> str:
     aggregator = Aggregator(
         follower,
         directory,
-        log,
+        with_kafka(stack, config.log, log, follower),
         settings,
         catalog=catalog,
         cluster=cluster,

@@ -1,17 +1,15 @@
-"""Starts the controller of a cluster, with the embedded log."""
+"""Starts a controller of a cluster, with its log."""
 
 import asyncio
 import time
-from collections.abc import Mapping, Sequence
 from contextlib import AsyncExitStack
-from dataclasses import dataclass
 from pathlib import Path
-
-from google.protobuf.descriptor import ServiceDescriptor
 
 from alder.backup import manifest
 from alder.backup.checkpoints import CheckpointRouter, Checkpoints
 from alder.catalog.model import LOG_SOURCE
+from alder.cli.server.elected import ElectedController, Leading
+from alder.cli.server.kafka_log import check_kind, log_of
 from alder.cli.server.parts import (
     CATALOG,
     CHECKPOINTS,
@@ -28,39 +26,45 @@ from alder.cluster.membership import Directory
 from alder.cluster.source_reach import TailersReach
 from alder.config import NodeConfig, settings_from
 from alder.contract.checkpoints import CONTROLLER
-from alder.contract.health import Keeper
 from alder.errors import AlderError, Reason
 from alder.v1 import backup_pb2
+from controller.catalog import Store
+from controller.election.shared_catalog import SharedCatalog
+from controller.election.term import Term
 from controller.log import EmbeddedLog, LogSettings
 from controller.log_guard import hold_copy
 from controller.service import Controller
 from controller.settings import ControllerSettings
 
 
-@dataclass(frozen=True, slots=True)
-class _Leading:
-    """What runs in a controller while it leads."""
-
-    services: Mapping[ServiceDescriptor, object]
-    keepers: Sequence[Keeper]
-
-
 async def controller_node(stack: AsyncExitStack, config: NodeConfig) -> str:
-    """Starts a controller."""
+    """Starts a controller: the only one, or one of several that share a ``catalog``."""
     own, log_table = without_table("log", config)
     settings = settings_from(ControllerSettings, own, "settings")
     log_settings = settings_from(LogSettings, log_table, "settings.log")
-    controller, log = await control_plane(stack, data_of(config), settings, log_settings)
-    leading = await _lead(stack, data_of(config), controller, log)
-    await metrics(stack, config, keepers=leading.keepers)
-    address = await serve(stack, config.listen, leading.services)
-    stack.push_async_callback(controller.drain)
+    data = data_of(config)
+
+    async def lead_for(stack: AsyncExitStack, term: Term) -> Leading:
+        log = log_of(data, config.log, log_settings, term.holds)
+        await start(stack, log.start, log.close)
+        controller = await _controller(stack, SharedCatalog(term), log, settings, config.log)
+        return await _lead(stack, data, controller, log)
+
+    if config.catalog:
+        await _prepare_directory(data)
+        address = await ElectedController(config, settings.leader_lease_s, lead_for).start(stack)
+    else:
+        controller, log = await control_plane(stack, data, settings, log_settings, config.log)
+        leading = await _lead(stack, data, controller, log)
+        await metrics(stack, config, keepers=leading.keepers)
+        address = await serve(stack, config.listen, leading.services)
+        stack.push_async_callback(controller.drain)
     return f"alder controller {config.node_id} ready on {address}"
 
 
 async def _lead(
     stack: AsyncExitStack, data: Path, controller: Controller, log: EmbeddedLog
-) -> _Leading:
+) -> Leading:
     follower = await follow(stack, controller)
     directory = Directory(follower)
     stack.push_async_callback(directory.close)
@@ -72,24 +76,23 @@ async def _lead(
     directory.add_checkpoints(CONTROLLER, await control_checkpoints(stack, data, controller, log))
     checkpoints = CheckpointRouter(directory.checkpoints)
     services = {LOG: log, CATALOG: controller, CLUSTER: cluster, CHECKPOINTS: checkpoints}
-    return _Leading(services, [log, cluster])
+    controller.renew_leases()
+    return Leading(services, [log, cluster])
 
 
 async def control_plane(
-    stack: AsyncExitStack, data: Path, settings: ControllerSettings, log_settings: LogSettings
+    stack: AsyncExitStack,
+    data: Path,
+    settings: ControllerSettings,
+    log_settings: LogSettings,
+    log_url: str = "",
 ) -> tuple[Controller, EmbeddedLog]:
     """Starts the log and the catalog over a directory."""
-    await asyncio.to_thread(data.mkdir, parents=True, exist_ok=True)
-    if (data / manifest.RESTORING).exists():
-        raise AlderError(
-            Reason.UNAVAILABLE,
-            f"a restore into {data} has not ended; wait for it or run it again, or delete "
-            f"{data / manifest.RESTORING} to start without it",
-        )
-    log = EmbeddedLog(data / manifest.LOG, lambda: time.time_ns() // 1_000, log_settings)
+    await _prepare_directory(data)
+    log = log_of(data, log_url, log_settings)
     await start(stack, log.start, log.close)
     catalog = data / manifest.CATALOG_FILE
-    if log.has_topics and not catalog.exists():
+    if not log_url and log.has_topics and not catalog.exists():
         raise AlderError(
             Reason.UNAVAILABLE,
             f"{catalog} is missing, without which nothing of {data / 'log'} can be used; put it "
@@ -97,10 +100,31 @@ async def control_plane(
             "backup, make an empty file of that name, delete the data of the leaves, and create "
             "the collections again, which then take up their records in the log",
         )
+    return await _controller(stack, catalog, log, settings, log_url), log
+
+
+async def _prepare_directory(data: Path) -> None:
+    await asyncio.to_thread(data.mkdir, parents=True, exist_ok=True)
+    if (data / manifest.RESTORING).exists():
+        raise AlderError(
+            Reason.UNAVAILABLE,
+            f"a restore into {data} has not ended; wait for it or run it again, or delete "
+            f"{data / manifest.RESTORING} to start without it",
+        )
+
+
+async def _controller(
+    stack: AsyncExitStack,
+    catalog: Path | Store,
+    log: EmbeddedLog,
+    settings: ControllerSettings,
+    log_url: str,
+) -> Controller:
     controller = Controller(catalog, log, time.monotonic, settings)
     await start(stack, controller.start, controller.close)
+    check_kind(controller.snapshot, log_url)
     hold_copy(log, controller.snapshot)
-    return controller, log
+    return controller
 
 
 async def control_checkpoints(
@@ -113,7 +137,8 @@ async def control_checkpoints(
         topics = await log.checkpoint(target / manifest.LOG)
         checkpoint = backup_pb2.Checkpoint(catalog=snapshot.to_proto())
         checkpoint.parts.add(directory="")
-        checkpoint.parts.add(directory=manifest.LOG)
+        if (target / manifest.LOG).exists():
+            checkpoint.parts.add(directory=manifest.LOG)
         for name in topics.keys() & snapshot.collections.keys():
             topic = checkpoint.topics[name]
             topic.paused = snapshot.collections[name].source(LOG_SOURCE).paused

@@ -2,6 +2,7 @@
 
 from contextlib import AsyncExitStack
 
+from alder.cli.server.kafka_log import with_kafka
 from alder.cli.server.parts import (
     TAILER,
     announce,
@@ -24,6 +25,7 @@ async def tailer_node(stack: AsyncExitStack, config: NodeConfig, lease: Lease | 
     catalog, log = controller_clients(stack, config)
     settings = settings_from(TailerSettings, config.settings, "settings")
     follower = await follow(stack, catalog)
+    log = with_kafka(stack, config.log, log, follower)
     directory = Directory(follower)
     stack.push_async_callback(directory.close)
     lease = lease or Lease()

@@ -19,13 +19,11 @@ from alder.catalog.model import Collection, Node, Shard
 from alder.cluster.jobs import Job, JobKind, Operation
 from alder.errors import AlderError, Reason
 from alder.v1 import catalog_pb2, cluster_pb2
-from alder.v1.election_pb2 import LeaderRecord
 from controller import changes
-from controller.election.encoding import decode
 from controller.election.location import store_at
 from controller.election.shared_catalog import PARTS, SharedCatalog, import_file
 from controller.election.shared_store import check_conditions, retried
-from controller.election.term import LEADER_KEY, Term, succeeding
+from controller.election.term import LEADER_KEY, Term, read_record, succeeding
 from controller.store import CatalogStore
 
 pytestmark = pytest.mark.usefixtures("catalog_stores")
@@ -86,9 +84,8 @@ def run(url, scenario, timeout_s=60):
 @asynccontextmanager
 async def usurper(store):
     """Takes over without waiting, as a controller whose clock races would."""
-    found = await retried(partial(store.get, LEADER_KEY))
-    before = decode(LeaderRecord, found.value, store.url) if found else LeaderRecord()
-    term = Term(store, succeeding(before, "c", 600), found and found.version, time.monotonic)
+    before, version = await retried(partial(read_record, store))
+    term = Term(store, succeeding(before, "c", 600), version, time.monotonic)
     await term.renew()
     catalog = SharedCatalog(term)
     try:
@@ -155,11 +152,11 @@ def test_a_checkpoint_is_put_back_into_an_empty_store_only(url, tmp_path):
             state = await catalog.commit(state, EVERYTHING)
             assert await catalog.checkpoint(file) == state
         with pytest.raises(AlderError, match=r"there is a catalog in .*, and one in"):
-            await import_file(file, store)
+            await import_file(file, store, lambda _: None)
         return state
 
     async def put_back(store):
-        await import_file(file, store)
+        await import_file(file, store, lambda _: None)
         async with usurper(store) as (_, state):
             return state
 

@@ -1,0 +1,85 @@
+"""Two controllers over etcd and Kafka. The leader is killed, suspended and stopped under load."""
+
+import secrets
+import time
+
+import pytest
+from catalog_stores import Etcd
+from checked_load import CheckedLoad
+from elections import leader_among, shared_cluster
+from jvm import free_port
+from waiting import eventually
+
+from alder.backup.store import BackupStore
+from alder.cli.restoring import restore
+from alder.client import Error
+
+CONTROLLERS = ("controller-0", "controller-1")
+
+
+@pytest.fixture(scope="module")
+def cluster(tmp_path_factory, kafka, catalog_stores):
+    root = tmp_path_factory.mktemp("controllers")
+    etcd = Etcd(root / "etcd", [free_port()])
+    names = *CONTROLLERS, "leaf", "tailer", "aggregator"
+    addresses = {name: f"127.0.0.1:{free_port()}" for name in names}
+    log = f"kafka://{kafka.bootstrap}/{secrets.token_hex(4)}"
+    deployment = shared_cluster(root, addresses, f"{etcd.url}/first", log)
+    try:
+        etcd.start()
+        deployment.start()
+        load = CheckedLoad(deployment.target, policies=(None,))
+        load.create()
+        yield root, deployment, addresses, load
+    finally:
+        for process in deployment.processes.values():
+            process.kill()
+        etcd.kill()
+
+
+def wait_for_new_events(load):
+    for _ in range(2):  # The first may have been acknowledged already.
+        before = load.acknowledged
+        eventually(lambda before=before: load.acknowledged > before, "an append")
+    load.wait_for_all()
+
+
+def test_another_controller_takes_over_and_nothing_is_lost(cluster):
+    _, deployment, addresses, load = cluster
+    faults = {"kill": "start", "pause": "resume", "stop": "start"}
+    with load, deployment.connect() as connection:
+        for fault, cure in faults.items():
+            create = f"CREATE OR REPLACE VIEW before_{fault} AS SELECT n FROM events"
+            eventually(lambda create=create: connection.execute(create), "a view", Error)
+            leader = deployment.processes[eventually(lambda: leader_among(addresses), "a leader")]
+            began_s = time.monotonic()
+            assert not getattr(leader, fault)()
+            wait_for_new_events(load)
+            print(f"{fault}: new events were answered after {time.monotonic() - began_s:.1f} s")
+            getattr(leader, cure)()
+        views = {row[0] for row in connection.execute("SHOW VIEWS").fetchall()}
+    assert views == {f"before_{fault}" for fault in faults}
+    load.check()
+    assert load.failures == []
+
+
+def test_a_backup_of_the_catalog_is_put_back_under_a_new_prefix(cluster):
+    root, deployment, _, load = cluster
+    backups = str(root / "backups")
+    eventually(lambda: not deployment.alder("backup", "create", backups).returncode, "a backup")
+    for name in CONTROLLERS:
+        deployment.processes[name].kill()
+    load.wait_for_all()
+    for process in deployment.processes.values():
+        process.kill()
+    first = deployment.processes[CONTROLLERS[0]]
+    restore(BackupStore(backups), None, root / first.name, ["catalog"], {}, False, print)
+    with pytest.raises(AssertionError, match=r"there is a catalog in .*, and one in etcd"):
+        first.start()
+    file = root / f"{first.name}.toml"
+    file.write_text(file.read_text().replace('/first"', '/second"'))
+    for name in (first.name, "leaf", "tailer", "aggregator"):
+        deployment.processes[name].start()
+    with load:
+        wait_for_new_events(load)
+    load.check()

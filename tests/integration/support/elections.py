@@ -1,0 +1,44 @@
+"""Clusters with several controllers."""
+
+import json
+from collections.abc import Mapping
+from contextlib import suppress
+from pathlib import Path
+
+import grpc
+from deployment import Deployment, ManagedProcess
+from grpc_health.v1 import health_pb2, health_pb2_grpc
+
+from alder.rpc.methods import CHANNEL_OPTIONS, LEADER_HEALTH
+
+
+def shared_cluster(root: Path, addresses: Mapping[str, str], catalog: str, log: str) -> Deployment:
+    """A node for each address, not started yet. Names are a role, or a role, "-" and more."""
+    deployment = Deployment(addresses["aggregator"])
+    for name, listen in addresses.items():
+        role = name.partition("-")[0]
+        values = {"node_id": name, "listen": listen, "data": str(root / name), "log": log}
+        if role == "controller":
+            values["catalog"] = catalog
+        else:
+            values["controller"] = ",".join(_controllers(addresses).values())
+        file = root / f"{name}.toml"
+        file.write_text("".join(f"{key} = {json.dumps(text)}\n" for key, text in values.items()))
+        arguments = [role, "--config", str(file)]
+        deployment.processes[name] = ManagedProcess(name, arguments, root / f"{name}.log")
+    return deployment
+
+
+def leader_among(addresses: Mapping[str, str]) -> str | None:
+    """The name of the controller that says that it leads."""
+    request = health_pb2.HealthCheckRequest(service=LEADER_HEALTH)
+    for name, address in _controllers(addresses).items():
+        with grpc.insecure_channel(address, CHANNEL_OPTIONS) as channel, suppress(grpc.RpcError):
+            answer = health_pb2_grpc.HealthStub(channel).Check(request, timeout=1)
+            if answer.status == answer.SERVING:
+                return name
+    return None
+
+
+def _controllers(addresses: Mapping[str, str]) -> dict[str, str]:
+    return {name: at for name, at in addresses.items() if name.startswith("controller")}
