@@ -33,8 +33,10 @@ class QuarantineCalls:
     ) -> AsyncIterator[common_pb2.QuarantinedRecord]:
         """The records of a page, of each shard on its own."""
         page = Page.of(request.page, QUARANTINE_RECORDS_MAX, LISTED_BYTES_MAX)
-        keys = await self._readiness.wait_for_shards(request.collection_id, [])
+        keys = await self._readiness.wait_for_shards(request.collection_id, request.shards)
         with self._shards.using(keys) as shards:
+            if len(shards) < len(keys):
+                raise self._readiness.refusal(request.page.collection, keys)
             for shard in shards.values():
                 call = partial(shard.quarantine.page, page)
                 for record in await uninterrupted(self._threads, call):

@@ -23,6 +23,7 @@ from pathlib import Path
 from typing import Protocol, TypeVar
 
 from alder.catalog.model import Collection, Snapshot
+from alder.catalog.origins import Origins
 from alder.cluster.source_history import History, WholeHistory
 from alder.contract.health import State
 from alder.contract.interfaces import MakeDocumentColumns
@@ -177,6 +178,8 @@ class Shards:
                     self._answered_in.pop(key, None)
                     await self._close(self._open.pop(key))
                     look = True
+            if earlier.snapshot.origins == Origins() != stores.origins:
+                await self._on_thread(partial(stores.note_origins, self.all()))
             if look:
                 try:
                     await self._on_thread(partial(stores.remove_unplaced, now))

@@ -6,6 +6,7 @@ generation in which the replica may have answered.
 
 import logging
 import shutil
+from collections.abc import Mapping
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
@@ -19,7 +20,7 @@ from alder.contract.interfaces import MakeDocumentColumns
 from alder.errors import AlderError, Reason
 from alder.runtime.store.options import StoreMemory
 from leaf.node import replica_directory
-from leaf.node.placement import Placement
+from leaf.node.placement import Placement, ShardKey
 from leaf.segment.page_cache import PageCache
 from leaf.settings import LeafSettings
 from leaf.shard.recovery import past_of
@@ -106,6 +107,11 @@ class ReplicaStores:
             logger.info("removing %s, which the catalog has dropped", path)
             replica_directory.delete(path)
             sync(path.parent)
+
+    def note_origins(self, opened: Mapping[ShardKey, Shard]) -> None:
+        """For replicas that were opened under a controller that knew of no origins."""
+        for key, shard in opened.items():
+            replica_directory.note_origin(shard.path, self.origins.of(key[0]))
 
     def _open_in_generation(self, shard: Shard, path: Path, last: int) -> None:
         if not shard.completeness.open_in(self.generation, last):

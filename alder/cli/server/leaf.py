@@ -15,6 +15,7 @@ from alder.cli.server.parts import (
     start,
     without_table,
 )
+from alder.cli.server.readiness import Readiness
 from alder.cluster.membership import Directory
 from alder.cluster.source_history import SourceHistory
 from alder.cluster.source_reach import TailersReach
@@ -45,7 +46,8 @@ async def leaf_node(stack: AsyncExitStack, config: NodeConfig) -> str:
         peers=directory,
     )
     await start(stack, leaf.start, leaf.close)
-    await metrics(stack, config, keepers=[leaf])
+    readiness = Readiness(config.node_id, follower, directory, settings.ready_lag_s)
+    await metrics(stack, config, keepers=[leaf], probes=readiness.probes)
     services = {LEAF: leaf, PROOF: leaf.prover, CHECKPOINTS: leaf.checkpoints}
     address = await serve(stack, config.listen, services)
     await announce(

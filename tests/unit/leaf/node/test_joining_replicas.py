@@ -6,7 +6,7 @@ from unittest.mock import patch
 
 import pytest
 from leaf_model import push, quarantine_bytes
-from replica_model import Leaves, flip_a_byte, on, with_leaves
+from peer_leaves import Leaves, flip_a_byte, on, with_leaves
 from waiting import until
 
 from alder.contract.replica_digests import agree

@@ -3,7 +3,7 @@
 import shutil
 
 import pytest
-from replica_model import Leaves, flip_a_byte, with_leaves
+from peer_leaves import Leaves, flip_a_byte, with_leaves
 from waiting import until
 
 from alder.contract.replica_digests import agree

@@ -98,7 +98,7 @@ class Leaves:
         """Each letter of ``serving`` is a leaf that serves the only shard."""
         shards = (Shard(0, 0, 4096, serving[0], tuple(serving[1:])),)
         made = Collection("c", 1, sources=(LOG,), shards=shards, epoch=1, in_transit=in_transit)
-        self._publish(collections={"c": made})
+        self._publish(collections={"c": replace(made, shard_by_path="n")})
 
     async def report(self, name: str, shard: int = 0) -> leaf_pb2.ReplicaReport | None:
         revision = self.catalog.snapshot.revision
