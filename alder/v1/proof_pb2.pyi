@@ -158,10 +158,12 @@ class ProbeAnswer(_message.Message):
     def __init__(self, rows: _Optional[int] = ..., digest: _Optional[str] = ..., refused: _Optional[str] = ...) -> None: ...
 
 class ProbeResponse(_message.Message):
-    __slots__ = ("answers",)
+    __slots__ = ("answers", "oldest_us")
     ANSWERS_FIELD_NUMBER: _ClassVar[int]
+    OLDEST_US_FIELD_NUMBER: _ClassVar[int]
     answers: _containers.RepeatedCompositeFieldContainer[ProbeAnswer]
-    def __init__(self, answers: _Optional[_Iterable[_Union[ProbeAnswer, _Mapping]]] = ...) -> None: ...
+    oldest_us: int
+    def __init__(self, answers: _Optional[_Iterable[_Union[ProbeAnswer, _Mapping]]] = ..., oldest_us: _Optional[int] = ...) -> None: ...
 
 class CheckStoredRequest(_message.Message):
     __slots__ = ("collection", "collection_id", "shard", "leaf")

@@ -9,7 +9,7 @@ from collections.abc import Iterator, Sequence
 from typing import Final
 
 from alder.catalog.model import Collection
-from alder.catalog.positions import PositionVector, cut
+from alder.catalog.positions import PositionVector
 from alder.catalog.shards import Replica
 from alder.contract.interfaces import NodeDirectory
 from alder.errors import AlderError, Reason
@@ -19,6 +19,7 @@ ASK_S_MAX: Final = 10.0
 SCAN_S_MIN: Final = 120.0
 ROWS_PER_S_MIN: Final = 2_000
 """A scan gives way to queries and waits for other scans, so it gets much time."""
+_EXPIRED: Final = "rows expired before the replicas could be compared"
 _MODULUS: Final = 1 << 128
 
 
@@ -38,7 +39,8 @@ async def difference(
     request = DigestRequest(collection=collection.name, collection_id=collection.collection_id)
     states = await _ask(directory, replicas, request, ASK_S_MAX)
     floor, oldest_us = _latest_floor(states)
-    floor = cut([floor, at])
+    if not at.reaches(floor):
+        raise AlderError(Reason.UNAVAILABLE, _EXPIRED)
     ranges = [
         OffsetRange(source=source, partition=partition, end_offset=end)
         for (source, partition), end in sorted(at.offsets.items())
@@ -57,9 +59,8 @@ async def difference(
         if answer.damaged:
             return f"shard {replica.shard} on {replica.leaf} is damaged: {answer.damaged[0].what}"
     found = next(_differences(ranges, answers[: len(old)], answers[len(old) :]), "")
-    floor_now, oldest_now_us = _latest_floor(answers)
-    if found and (not floor.reaches(floor_now) or oldest_now_us != oldest_us):
-        raise AlderError(Reason.UNAVAILABLE, "rows expired while the replicas were compared")
+    if found and _latest_floor(answers) != (floor, oldest_us):
+        raise AlderError(Reason.UNAVAILABLE, _EXPIRED)
     return found
 
 

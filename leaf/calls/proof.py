@@ -1,11 +1,12 @@
 """Calls of `alder verify`, which compares a shard with one that is built anew from the log.
 
 They give digests of what is stored, and of the rows that meet some predicates. To read all of a
-shard takes a while, so this runs on the threads of queries and ends with its deadline.
+shard takes a while, so this runs on the threads of queries and ends with its deadline. Digests
+that the controller asks for in the background take turns on a thread of their own.
 """
 
 from collections.abc import Callable, Sequence
-from concurrent.futures import Executor
+from concurrent.futures import Executor, ThreadPoolExecutor
 from functools import partial
 from itertools import islice
 from typing import Final, TypeVar
@@ -24,9 +25,10 @@ from leaf.node.threads import interruptible
 from leaf.query.model import FragmentTools
 from leaf.query.shard_read import horizon_of
 from leaf.rows.digests import origins, row_hashes, seeds_of, to_hex
-from leaf.rows.row_ids import PLACE_BITS, PLACE_MAX, RowIds, streams_of
+from leaf.rows.row_ids import PLACE_BITS, PLACE_MAX, RowIds, cut_ends, streams_of
 from leaf.shard.shard import Shard
 from leaf.snapshot.view import ShardView
+from leaf.verify.pacing import Pacer
 from leaf.verify.predicate_digests import (
     CONDITIONS_MAX,
     Condition,
@@ -69,6 +71,7 @@ class ProofCalls:
         self._repair = repair
         self._threads = threads
         self._tools = tools
+        self._background = ThreadPoolExecutor(1, "leaf-digest")
 
     async def digest(
         self, request: proof_pb2.DigestRequest, timeout_s: float | None = None
@@ -80,8 +83,9 @@ class ProofCalls:
         """
         at = PositionVector.from_proto(request.at) if request.HasField("at") else None
 
-        def answer(shard: Shard, cancellation: Cancellation) -> proof_pb2.DigestResponse:
-            view = shard.view
+        def answer(
+            shard: Shard, view: ShardView, cancellation: Cancellation
+        ) -> proof_pb2.DigestResponse:
             if request.HasField("floor"):
                 oldest_us = request.oldest_us if request.HasField("oldest_us") else None
                 floor = Floor(PositionVector.from_proto(request.floor), oldest_us)
@@ -89,14 +93,17 @@ class ProofCalls:
                 floor = Floor.of(view)
                 horizon_of(view, at)
             ranges = ranges_of(request.ranges)
-            reader = RangeReader(
-                view, at or view.positions, floor, ranges, cancellation.check, request.rows
-            )
+            if not ranges:
+                return _digests(view, RangeReport([]))
+            check = Pacer(cancellation.check) if request.background else cancellation.check
+            reader = RangeReader(view, at or view.positions, floor, ranges, check, request.rows)
             return _digests(view, reader.read(shard.quarantine.between))
 
         key = (request.collection_id, request.shard)
         wanted = at or PositionVector()
-        return await self._on_shard(request.collection, key, wanted, answer, timeout_s)
+        return await self._on_shard(
+            request.collection, key, wanted, answer, timeout_s, request.background
+        )
 
     async def probe(
         self, request: proof_pb2.ProbeRequest, timeout_s: float | None = None
@@ -111,12 +118,17 @@ class ProofCalls:
                 Reason.LIMIT, f"one call takes {CONDITIONS_MAX} conditions; ask for fewer at once"
             )
 
-        def answer(shard: Shard, cancellation: Cancellation) -> proof_pb2.ProbeResponse:
+        def answer(
+            shard: Shard, view: ShardView, cancellation: Cancellation
+        ) -> proof_pb2.ProbeResponse:
             ranges = ranges_of(request.ranges)
             digests = PredicateDigests(
-                shard.view, shard.keyed, at, ranges, request.scan, self._tools, cancellation
+                view, shard.keyed, at, ranges, request.scan, self._tools, cancellation
             )
-            return proof_pb2.ProbeResponse(answers=map(digests.answer, request.conditions))
+            return proof_pb2.ProbeResponse(
+                answers=map(digests.answer, request.conditions),
+                oldest_us=view.log_time.oldest_us(cut_ends(view.streams, at)),
+            )
 
         key = (request.collection_id, request.shard)
         return await self._on_shard(request.collection, key, at, answer, timeout_s)
@@ -129,7 +141,9 @@ class ProofCalls:
         Raises AlderError: NOT_OWNER, UNAVAILABLE, DEADLINE.
         """
 
-        def answer(shard: Shard, cancellation: Cancellation) -> proof_pb2.CheckStoredResponse:
+        def answer(
+            shard: Shard, view: ShardView, cancellation: Cancellation
+        ) -> proof_pb2.CheckStoredResponse:
             scrub = shard.scrub(cancellation.check)
             damage = list(islice(scrub.damages_everywhere(), DAMAGES_MAX))
             return proof_pb2.CheckStoredResponse(
@@ -148,8 +162,8 @@ class ProofCalls:
     ) -> list[Condition]:
         """Conditions made of values that a shard has. Raises AlderError: NOT_OWNER, CORRUPT."""
 
-        def answer(shard: Shard, cancellation: Cancellation) -> list[Condition]:
-            return sample_conditions(shard.view, shard.keyed, seed, count)
+        def answer(shard: Shard, view: ShardView, cancellation: Cancellation) -> list[Condition]:
+            return sample_conditions(view, shard.keyed, seed, count)
 
         return await self._on_shard(collection, key, PositionVector(), answer, None)
 
@@ -158,8 +172,9 @@ class ProofCalls:
         collection: str,
         key: ShardKey,
         at: PositionVector,
-        call: Callable[[Shard, Cancellation], T],
+        call: Callable[[Shard, ShardView, Cancellation], T],
         timeout_s: float | None,
+        background: bool = False,
     ) -> T:
         """Runs a call on a shard that has reached ``at``, and stays open meanwhile.
 
@@ -174,8 +189,10 @@ class ProofCalls:
             if not shards or self._readiness.collection(collection, collection_id) is None:
                 raise self._readiness.refusal(collection, keys)
             check_complete(shards)
-            run = partial(call, shards[key], cancellation)
-            return await interruptible(self._threads, run, cancellation, timeout_s)
+            # The view is taken now, so that no row expires while the call waits for a thread.
+            run = partial(call, shards[key], shards[key].view, cancellation)
+            threads = self._background if background else self._threads
+            return await interruptible(threads, run, cancellation, timeout_s)
 
 
 def ranges_of(messages: Sequence[proof_pb2.OffsetRange]) -> list[Range]:

@@ -45,8 +45,8 @@ def _of_offsets(streams: Streams, row_ids: RowIds) -> Slots:
     slots = np.zeros(len(row_ids), dtype=np.int32)
     numbers = streams_of(row_ids)
     for stream in np.unique(numbers):
-        mine = numbers == stream
-        slots[mine] = slots_of_offsets(*streams[stream], streams.offsets_of(row_ids[mine]))
+        mine, (source, partition) = numbers == stream, streams[stream]
+        slots[mine] = slots_of_offsets(source, partition, streams.offsets_of(row_ids[mine]))
     return slots
 
 

@@ -8,7 +8,7 @@ the low one, which sums by group without a loop over rows.
 """
 
 import hashlib
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from typing import Final
 
 import numpy as np
@@ -57,14 +57,17 @@ def seeds_of(places: NDArray[np.int64], origin: Hashes | np.uint64) -> Hashes:
     return seeds
 
 
-def row_hashes(seeds: Hashes, values: pa.ChunkedArray) -> Hashes:
+def row_hashes(
+    seeds: Hashes, values: pa.ChunkedArray, between: Callable[[], None] = lambda: None
+) -> Hashes:
     """The hashes that :func:`digest_rows` adds up, shape (rows, 2).
 
-    ``values`` are documents, or binary values of another kind.
+    ``values`` are documents, or binary values of another kind. ``between`` is called often.
     """
     values = _hashed(values)
     parts = [b""]
     for begin in range(0, len(seeds), _BLOCK_ROWS):
+        between()
         block = values.slice(begin, _BLOCK_ROWS).to_pylist()
         some = seeds[begin : begin + _BLOCK_ROWS].tolist()
         parts.append(b"".join(map(xxhash.xxh3_128_digest, block, some)))

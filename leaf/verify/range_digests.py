@@ -165,8 +165,6 @@ class RangeReader:
 
     def read(self, quarantine: Quarantine) -> RangeReport:
         """What is in the ranges. Raises AlderError, but not for damage."""
-        if not self._ranges:
-            return self.report
         for segment in self._view.segments:
             self._read_segment(segment)
         for chunk in self._view.tail:
@@ -248,7 +246,7 @@ class RangeReader:
     ) -> None:
         """Adds rows of ascending numbers. Raises AlderError(CORRUPT); nothing is added then."""
         mine = part.row_ids()[rows]
-        hashes = row_hashes(self._seeds(mine), documents)
+        hashes = row_hashes(self._seeds(mine), documents, self._check)
         places = self._range_lookup.of(mine)
         if self._single:
             keys = stored_column(SelectedRows(part, rows), "_key").to_pylist()

@@ -112,9 +112,10 @@ def verify(
     """Prove that the collection NAME is what its log makes of it.
 
     Builds its shards anew from the log, by the same code, and compares rows, deaths, quarantine and
-    answers of indexes with what serves, as of one cut, while rows keep coming. Exit code 0: all
+    answers of indexes with each replica, as of one cut, while rows keep coming. Exit code 0: all
     that was compared is equal; 3: something differs or is damaged, and is named; 4: nothing
-    differs, but a part can't be proven, because the log does not have it any more.
+    differs, but a part can't be proven, because the log does not have it any more or a leaf is
+    down.
     """
     os.nice(NICENESS)
     settings = ProofSettings(
@@ -149,7 +150,7 @@ def _print(report: Report) -> None:
          "conditions", "blocks", "verdict"),
         (
             (
-                shard.shard,
+                _replica(shard.shard, shard.leaf),
                 f"{shard.rows:,}",
                 f"{shard.rows_serving:,}",
                 f"{shard.deaths:,}",
@@ -164,9 +165,12 @@ def _print(report: Report) -> None:
         right=("shard", "rows of the log", "rows that serve", "deaths", "quarantined",
                "conditions", "blocks"),
     )  # fmt: skip
-    for finding in report.all_findings:
+    for shard in report.shards:
+        for finding in shard.findings:
+            click.echo(_told(finding, shard.leaf))
+    for finding in report.findings:
         click.echo(_told(finding))
-    for refusal in report.coverage.refusals:
+    for refusal in (*report.coverage.refusals, *report.absent):
         click.echo(f"not proven: {refusal.part}: {refusal.why}")
     click.echo(_summary(report))
 
@@ -175,10 +179,15 @@ def _verdict(shard: ShardProof) -> str:
     return f"{len(shard.findings)} findings" if shard.findings else "equal"
 
 
-def _told(finding: Finding) -> str:
-    lines = [f"{finding.kind}: shard {finding.shard}: {finding.detail}"]
+def _replica(shard: int, leaf: str) -> str:
+    return f"{shard} on {leaf}" if leaf else str(shard)
+
+
+def _told(finding: Finding, leaf: str = "") -> str:
+    replica = _replica(finding.shard, leaf)
+    lines = [f"{finding.kind}: shard {replica}: {finding.detail}"]
     if finding.row:
-        lines[0] = f"{finding.kind}: {finding.row} (_id {finding.row_id}, shard {finding.shard}): "
+        lines[0] = f"{finding.kind}: {finding.row} (_id {finding.row_id}, shard {replica}): "
         lines[0] += finding.detail
         lines.append(f"  log:     {_shown(finding.log)}")
         lines.append(f"  serving: {_shown(finding.serving)}")
@@ -195,21 +204,22 @@ def _shown(document: str | None) -> str:
 
 def _summary(report: Report) -> str:
     coverage = report.coverage
-    rows = sum(shard.rows for shard in report.shards)
+    rows = {one.shard: one.rows for one in sorted(report.shards, key=lambda one: one.rows)}
     conditions = sum(shard.conditions for shard in report.shards)
     part = f"a sample ({coverage.sampled})" if coverage.sampled else "everything that can be read"
     at = ", ".join(f"{s}/{p}:{offset}" for (s, p), offset in sorted(coverage.at.offsets.items()))
     compared = (
-        f"compared {part}: {rows:,} rows in {len(coverage.ranges):,} ranges of offsets, "
-        f"{len(report.shards)} of {report.shards_total} shards, {conditions:,} conditions, "
+        f"compared {part}: {sum(rows.values()):,} rows in {len(coverage.ranges):,} ranges of "
+        f"offsets, {len(rows)} of {report.shards_total} shards, {conditions:,} conditions, "
         f"{report.index_checks:,} access paths; seed {report.seed}, {report.elapsed_s:.1f} s\n"
         f"as of {at or 'the beginning of the log'}"
     )
     verdict = "differs"
     if not report.all_findings:
         verdict = "is what its log makes of it"
-        if report.coverage.refusals:
-            verdict = "is not proven: a part of its log is gone"
+        if report.coverage.refusals or report.absent:
+            why = "a part of its log is gone" if coverage.refusals else "a leaf is down"
+            verdict = f"is not proven: {why}"
             verdict += ", and what is left is equal" if report.shards else ""
     return f"{compared}\n{report.collection} {verdict}"
 
@@ -222,6 +232,7 @@ def _as_json(report: Report) -> object:
         "shards_total": report.shards_total,
         "shards": plain(report.shards),
         "findings": plain(report.findings),
+        "absent": plain(report.absent),
         "index_checks": report.index_checks,
         "seed": report.seed,
         "elapsed_s": report.elapsed_s,

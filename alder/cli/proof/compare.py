@@ -15,6 +15,7 @@ from alder.catalog.model import Collection
 from alder.catalog.positions import PositionVector
 from alder.cli.proof import bisect
 from alder.cli.proof.model import Coverage, Finding, Kind, Range, ShardProof
+from alder.contract.digests import totals_compare
 from alder.contract.interfaces import ProofClient
 from alder.errors import AlderError, Reason
 from alder.v1 import proof_pb2
@@ -56,7 +57,7 @@ async def patiently(call: Callable[[], Awaitable[T]], patience_s: float = PATIEN
 
 
 class ShardComparison:
-    """The comparison of one shard."""
+    """The comparison of one replica of a shard."""
 
     def __init__(
         self,
@@ -66,7 +67,10 @@ class ShardComparison:
         serving: ProofClient,
         log: ProofCalls,
         limits: Limits,
+        leaf: str = "",
     ) -> None:
+        """``leaf`` has the replica; empty for any."""
+        self._leaf = leaf
         self._collection = collection
         self._shard = shard
         self._coverage = coverage
@@ -99,6 +103,7 @@ class ShardComparison:
             self._findings.append(Finding(kind, self._shard, detail))
         return ShardProof(
             shard=self._shard,
+            leaf=self._leaf,
             rows=sum(one.rows for one in log.ranges),
             rows_serving=sum(one.rows for one in serving.ranges),
             deaths=sum(one.deaths for one in log.ranges),
@@ -127,6 +132,7 @@ class ShardComparison:
             collection=self._collection.name,
             collection_id=self._collection.collection_id,
             shard=self._shard,
+            leaf=self._leaf,
             at=self._coverage.at.to_proto(),
             ranges=map(_range, ranges),
             rows=rows,
@@ -149,8 +155,11 @@ class ShardComparison:
     ) -> bool:
         """Compares the checksums of all rows that the shards ever received.
 
-        False if that is impossible, because one of the shards has already read further.
+        False if that is impossible: one of the shards has already read further, or a split or merge
+        could not count rows that had been removed.
         """
+        if not totals_compare(self._collection):
+            return False
         at = self._coverage.at
         stand = [PositionVector.from_proto(one.positions) for one in (serving, log)]
         if not (self._coverage.whole and all(at.reaches(one) for one in stand)):
@@ -207,6 +216,7 @@ class ShardComparison:
             collection=self._collection.name,
             collection_id=self._collection.collection_id,
             shard=self._shard,
+            leaf=self._leaf,
             at=self._coverage.at.to_proto(),
             ranges=[] if self._coverage.whole else map(_range, self._coverage.ranges),
             conditions=[one.to_proto() for one in conditions],
@@ -215,6 +225,9 @@ class ShardComparison:
         request.at.CopyFrom(self._built_to().to_proto())
         request.scan = True
         log = await self._log.probe(request)
+        if serving.oldest_us > log.oldest_us and self._collection.next_shard:
+            # Until its next row, a shard from a split has the later time of the one that was split.
+            return 0
         compared = 0
         for one, a, b in zip(conditions, log.answers, serving.answers, strict=True):
             if a.refused or b.refused:
@@ -231,6 +244,7 @@ class ShardComparison:
             collection=self._collection.name,
             collection_id=self._collection.collection_id,
             shard=self._shard,
+            leaf=self._leaf,
         )
         return await self._serving.check_stored(request, self._limits.timeout_s)
 

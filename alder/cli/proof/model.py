@@ -69,7 +69,7 @@ class Refusal:
 
 @dataclass(frozen=True, slots=True)
 class ShardProof:
-    """The result for one shard: how much was compared, and the differences."""
+    """The result for one replica of a shard: how much was compared, and the differences."""
 
     shard: int
     rows: int
@@ -81,6 +81,8 @@ class ShardProof:
     taken_in: bool
     """True if the checksums of all rows ever received, even removed ones, were compared, too."""
     findings: tuple[Finding, ...] = ()
+    leaf: str = ""
+    """Where the replica is, if the shard has several."""
 
     @property
     def damaged(self) -> bool:
@@ -127,6 +129,8 @@ class Report:
     index_checks: int
     elapsed_s: float
     findings: tuple[Finding, ...] = field(default=())
+    absent: tuple[Refusal, ...] = ()
+    """Replicas that were not compared, because their leaves are down."""
 
     @property
     def all_findings(self) -> list[Finding]:
@@ -138,4 +142,4 @@ class Report:
         """0: all that was compared is equal; 3: something differs; 4: a part can't be proven."""
         if self.all_findings:
             return EXIT_DIFFERS
-        return EXIT_NOT_PROVEN if self.coverage.refusals else EXIT_EQUAL
+        return EXIT_NOT_PROVEN if self.coverage.refusals or self.absent else EXIT_EQUAL

@@ -286,7 +286,11 @@ def _placed(collection: Collection, coverage: Coverage) -> Collection:
     """The collection with its shards on the two leaves, and only the partitions to read."""
     read = {one.key for one in coverage.ranges}
     shards = tuple(
-        replace(shard, leaf=KEEPING_LEAF if shard.shard in coverage.shards else DISCARDING_LEAF)
+        replace(
+            shard,
+            leaf=KEEPING_LEAF if shard.shard in coverage.shards else DISCARDING_LEAF,
+            other_leaves=(),
+        )
         for shard in collection.shards
     )
     begins = {one.key: one.begin for one in coverage.ranges if one.key[0] != LOG_SOURCE}
@@ -304,7 +308,7 @@ def _placed(collection: Collection, coverage: Coverage) -> Collection:
         )
         for source in collection.sources
     ]
-    return replace(collection, shards=shards, sources=tuple(sources))
+    return replace(collection, shards=shards, sources=tuple(sources), replicas=1, in_transit=())
 
 
 def _without_discovery(source: Source) -> str:

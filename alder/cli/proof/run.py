@@ -9,12 +9,12 @@ from typing import Any, Final
 
 from alder.catalog.field_types import quote
 from alder.catalog.kafka_url import TopicUrl
-from alder.catalog.model import LOG_SOURCE, Collection, Snapshot
+from alder.catalog.model import LOG_SOURCE, Collection, Shard, Snapshot
 from alder.catalog.positions import PartitionKey, PositionVector
 from alder.catalog.sources import Source
 from alder.cli.proof.compare import Limits, ShardComparison, patiently
 from alder.cli.proof.coverage import Wanted, coverage_of
-from alder.cli.proof.model import Coverage, Finding, Kind, Report, ShardProof
+from alder.cli.proof.model import Coverage, Finding, Kind, Refusal, Report, ShardProof
 from alder.cli.proof.replay import TAILER_SETTINGS, replayed, scratch_directory
 from alder.client import connect
 from alder.contract.health import State
@@ -81,6 +81,8 @@ class _Proof:
         )
         self._kafka = KafkaClients(self._tailer_settings.kafka)
         self._begun_s = time.monotonic()
+        self._down: set[str] = set()
+        self._absent: list[Refusal] = []
 
     async def run(self) -> Report:
         collection = await self._collection()
@@ -96,6 +98,7 @@ class _Proof:
             shards=tuple(shards),
             index_checks=checks,
             findings=tuple(faults),
+            absent=tuple(self._absent),
             elapsed_s=round(time.monotonic() - self._begun_s, 3),
         )
 
@@ -103,7 +106,9 @@ class _Proof:
         name = self._settings.collection
         watching = self._catalog.watch(catalog_pb2.WatchRequest(), ASK_S_MAX)
         async for message in watching:
-            found = Snapshot.from_proto(message).collections.get(name)
+            snapshot = Snapshot.from_proto(message)
+            self._down = {node.node_id for node in snapshot.nodes.values() if not node.live}
+            found = snapshot.collections.get(name)
             if found is not None:
                 return found
             break
@@ -118,7 +123,7 @@ class _Proof:
         if unknown:
             raise AlderError(
                 Reason.INVALID_ARGUMENT,
-                f"{collection.name} has no shard {unknown[0]}; it has {min(known)} to {max(known)}",
+                f"{collection.name} has no shard {unknown[0]}; `alder shards` shows those it has",
             )
         at = self._settings.at or await self._reached(collection)
         begins, unreadable = await self._sources(collection)
@@ -197,13 +202,23 @@ class _Proof:
             ) as log,
         ):
             proofs = []
+            shards = {shard.shard: shard for shard in collection.shards}
             for place, shard in enumerate(coverage.shards):
                 self._tell(f"comparing shard {shard} ({place + 1} of {len(coverage.shards)})")
-                comparison = ShardComparison(
-                    collection, shard, coverage, self._serving, log, limits
-                )
-                proofs.append(await self._proof_of(comparison, shard))
+                for leaf in self._leaves_to_ask(shards[shard]):
+                    comparison = ShardComparison(
+                        collection, shard, coverage, self._serving, log, limits, leaf
+                    )
+                    proofs.append(await self._proof_of(comparison, shard, leaf))
             return proofs
+
+    def _leaves_to_ask(self, shard: Shard) -> list[str]:
+        """The leaves of its replicas; notes those that are down. An only one is waited for."""
+        if len(shard.leaves) == 1:
+            return [""]
+        for leaf in sorted(self._down.intersection(shard.leaves)):
+            self._absent.append(Refusal(f"shard {shard.shard} on {leaf}", "the leaf is down"))
+        return sorted(set(shard.leaves) - self._down)
 
     async def _check_index(self, coverage: Coverage) -> tuple[int, list[Finding]]:
         """Checks the indexes of the serving shards: how many were checked, and the wrong ones."""
@@ -224,14 +239,16 @@ class _Proof:
         with connect(self._settings.server) as connection:
             return connection.execute(statement, timeout_s=self._settings.timeout_s).fetchall()
 
-    async def _proof_of(self, comparison: ShardComparison, shard: int) -> ShardProof:
+    async def _proof_of(self, comparison: ShardComparison, shard: int, leaf: str) -> ShardProof:
         try:
             return await comparison.run()
         except AlderError as error:
             if error.reason is not Reason.CORRUPT:
                 raise
             finding = Finding(Kind.DAMAGED, shard, error.message)
-            return ShardProof(shard, 0, 0, 0, 0, 0, 0, taken_in=False, findings=(finding,))
+            return ShardProof(
+                shard, 0, 0, 0, 0, 0, 0, taken_in=False, findings=(finding,), leaf=leaf
+            )
 
 
 class _Progress:

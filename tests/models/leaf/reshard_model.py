@@ -1,21 +1,25 @@
 """A log, and shards of any slots that the tailer's own code feeds from it."""
 
 import pickle
-from collections.abc import Sequence
-from contextlib import ExitStack, closing
-from dataclasses import dataclass
+from collections.abc import AsyncIterator, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack, asynccontextmanager, closing
+from dataclasses import dataclass, replace
 from functools import partial
 from itertools import count
 from pathlib import Path
 
 import numpy as np
 import pyarrow as pa
+from leaf_model import NODE, StillCatalog, collection_of, snapshot_of
 from shard_model import merge_now, seal_now, shard_at
 
 from alder.catalog.model import Collection
 from alder.contract.arrow_ipc import to_bytes
+from leaf.calls.proof import ProofCalls
 from leaf.reshard.build import build_shard
 from leaf.rows.push_acceptance import PushHeader
+from leaf.service import Leaf
 from leaf.settings import LeafSettings
 from leaf.shard.shard import Shard
 from tailer.decode import DecodeLimits
@@ -97,6 +101,21 @@ class World(ExitStack):
         made = self._opened(path, slots)
         assert made.shard.view.positions == at
         return made
+
+    @asynccontextmanager
+    async def prover(self, *shards: Fed) -> AsyncIterator[ProofCalls]:
+        """A leaf with copies of these as its shards 0, 1 and so on."""
+        path = next(self._paths)
+        for number, one in enumerate(shards):
+            one.shard.checkpoint(path / "1-c" / str(number))
+        placed = replace(self.collection, shards=collection_of(shards=len(shards)).shards)
+        catalog, settings = StillCatalog(snapshot_of(placed)), LeafSettings(merge_factor=0)
+        leaf = Leaf(NODE, path, catalog, settings, self.enter_context(ThreadPoolExecutor(1)))
+        await leaf.start()
+        try:
+            yield leaf.prover
+        finally:
+            await leaf.close()
 
     def _opened(self, path: Path, slots: range) -> Fed:
         collection = self.collection

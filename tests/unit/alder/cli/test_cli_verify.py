@@ -1,5 +1,7 @@
 """`alder verify` as people and programs read it."""
 
+from dataclasses import replace
+
 import pytest
 from click.testing import CliRunner
 
@@ -23,6 +25,12 @@ def report(*findings: Finding, refusals: tuple[Refusal, ...] = ()) -> Report:
     ("made", "code", "verdict", "last"),
     [
         (report(), 0, "equal", "c is what its log makes of it"),
+        (
+            replace(report(), absent=(Refusal("shard 2 on b", "the leaf is down"),)),
+            4,
+            "not proven",
+            "c is not proven: a leaf is down, and what is left is equal",
+        ),
         (report(LOST), 3, "different", "c differs"),
         (report(LOST, refusals=(REFUSAL,)), 3, "different", "c differs"),
         (
@@ -53,6 +61,14 @@ def test_a_row_is_named_with_both_documents(capsys: pytest.CaptureFixture[str]) 
     place = lines.index("lost: log/0/17 (_id k4, shard 2): it is gone")
     assert lines[place + 1 : place + 3] == ['  log:     {"k":"k4"}', "  serving: (none)"]
     assert "not proven: log/0 offsets 0 to 4: the log begins at offset 5" in lines
+
+
+def test_replicas_are_named_and_counted_once(capsys: pytest.CaptureFixture[str]) -> None:
+    replicas = replace(report().shards[0], leaf="a"), replace(report(LOST).shards[0], leaf="b")
+    _print(replace(report(), shards=replicas))
+    printed = capsys.readouterr().out
+    assert "lost: log/0/17 (_id k4, shard 2 on b): it is gone" in printed
+    assert "20 rows in 1 ranges of offsets, 1 of 4 shards" in printed
 
 
 @pytest.mark.parametrize("text", ["log/0", "log:3", "log/x:3", "log/0:-1", "/0:1"])

@@ -4,16 +4,18 @@ import asyncio
 import json
 from collections.abc import Awaitable, Callable
 from contextlib import AbstractAsyncContextManager
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import cast
 
 import pytest
 from log_records import Record, answered
+from reshard_model import ALL, HIGH, LOW, STRIDE, World
 from waiting import WAIT_S_MAX
 
-from alder.catalog.model import Collection, Shard
+from alder.catalog.model import Collection, CollectionSettings, Shard
 from alder.catalog.positions import PositionVector
+from alder.catalog.slots import slot_of_key
 from alder.catalog.sources import Source, SourcePartition
 from alder.cli.proof.compare import Limits, ShardComparison
 from alder.cli.proof.coverage import Wanted, coverage_of
@@ -146,6 +148,33 @@ def test_one_altered_document_shows_in_the_total_too(tmp_path: Path) -> None:
     proofs = compared(tmp_path, Log(altered=8_999), Log(), covered())
     kinds = [one.kind for proof in proofs for one in proof.findings if one.kind is not Kind.ANSWER]
     assert sorted(kinds) == [Kind.ALTERED, Kind.TOTAL]
+
+
+def test_what_a_split_inherits_of_retention_is_no_finding(tmp_path: Path) -> None:
+    kept = CollectionSettings(retain_us=10_000_000)
+    collection = Collection("c", 1, "k", settings=kept, next_shard=3)
+    low, high = (next(k for k in "abcdefgh" if slot_of_key(k.encode()) in s) for s in (LOW, HIGH))
+    records = [(n, "", json.dumps({"k": low if n < 15 else high})) for n in range(26)]
+    end = len(records) * STRIDE
+    coverage = Coverage(PositionVector({KEY: end}), (0,), (Range(KEY, 0, end),), whole=True)
+
+    async def main() -> list[ShardProof]:
+        async with (
+            world.prover(world.child(LOW, parent)) as serving,
+            world.prover(world.from_start(LOW)) as log,
+        ):
+            return [
+                await ShardComparison(one, 0, coverage, serving, log, LIMITS).run()
+                for one in (collection, replace(collection, next_shard=0))
+            ]
+
+    with World(tmp_path, collection) as world:
+        world.append(0, records)
+        parent = world.from_start(ALL)
+        parent.compact()
+        split, never_split = asyncio.run(main())
+    assert (split.findings, split.rows, split.taken_in, split.conditions) == ((), 1, False, 0)
+    assert {one.kind for one in never_split.findings} == {Kind.TOTAL, Kind.ANSWER}
 
 
 class Lying:
