@@ -25,9 +25,10 @@ def _one_of(replicas: Sequence[Shard], before: Published | None) -> Published:
     Another one takes over only when it has come as far, so that answers never go back (I8).
     """
     replicas = [one for one in replicas if not one.failing] or replicas
+    if before is None:
+        return Published.of(max(replicas, key=lambda one: sum(one.view.positions.offsets.values())))
     for one in replicas:
-        if before is None or one.path == before.store.path:
+        if one.path == before.store.path:
             return Published.of(one)
-    assert before is not None
     ahead = (one for one in replicas if one.view.positions.reaches(before.view.positions))
     return next(map(Published.of, ahead), before)

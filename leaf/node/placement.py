@@ -1,6 +1,6 @@
 """Which replicas the catalog places on a leaf, and where their other copies are. No I/O."""
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 
 from alder.catalog.model import Collection, Snapshot
@@ -18,21 +18,27 @@ class Placement:
     replicas: Mapping[ShardKey, Replica] = field(default_factory=dict)
     fed: Mapping[ShardKey, Collection] = field(default_factory=dict)
     dropped: Mapping[ShardKey, Collection] = field(default_factory=dict)
+    _peers: Mapping[ShardKey, Sequence[str]] = field(default_factory=dict)
 
     @classmethod
     def of(cls, snapshot: Snapshot, node_id: str) -> "Placement":
         """What a snapshot says of a leaf."""
-        replicas = {}
+        replicas, peers = {}, {}
         fed: dict[ShardKey, Collection] = {}
         dropped: dict[ShardKey, Collection] = {}
         for collection in snapshot.collections.values():
-            serving = (one.on(node_id) for one in collection.shards if node_id in one.leaves)
-            in_transit = (one for one in collection.in_transit if one.leaf == node_id)
-            for one in {one.shard: one for one in (*in_transit, *serving)}.values():
+            here = {one.shard: one for one in collection.in_transit if one.leaf == node_id}
+            here |= {s.shard: s.on(node_id) for s in collection.shards if node_id in s.leaves}
+            sources = _sources(collection) if here else {}
+            for one in here.values():
                 key = collection.collection_id, one.shard
                 replicas[key] = one
-                (dropped if one.state is ReplicaState.DROPPED else fed)[key] = collection
-        return cls(snapshot, replicas, fed, dropped)
+                if one.state is ReplicaState.DROPPED:
+                    dropped[key] = collection
+                else:
+                    fed[key] = collection
+                    peers[key] = [leaf for leaf in sources[one.shard] if leaf != node_id]
+        return cls(snapshot, replicas, fed, dropped, peers)
 
     def serves(self, key: ShardKey) -> bool:
         """True for a replica of the present shard map."""
@@ -42,17 +48,19 @@ class Placement:
         """True for a replica that is to serve later."""
         return key in self.replicas and self.replicas[key].state is ReplicaState.JOINING
 
-    def peers(self, key: ShardKey) -> list[str]:
-        """The other leaves from which a replica can be copied, live or not.
-
-        A shard that does not serve yet is made by one leaf, so that all its replicas are the same.
-        """
-        if key not in self.fed:
-            return []
-        same = [one for one in self.fed[key].fed_replicas() if one.shard == key[1]]
-        proven = [one for one in same if one.state is not ReplicaState.JOINING]
-        return [one.leaf for one in proven or same[:1] if one.leaf != self.replicas[key].leaf]
+    def peers(self, key: ShardKey) -> Sequence[str]:
+        """The other leaves from which a replica can be copied, live or not."""
+        return self._peers.get(key, ())
 
     def is_live(self, leaf: str) -> bool:
         """True if the leaf holds its lease."""
         return leaf in self.snapshot.nodes and self.snapshot.nodes[leaf].live
+
+
+def _sources(collection: Collection) -> dict[int, tuple[str, ...]]:
+    """A shard that does not serve yet is made by one leaf, so that all its replicas are equal."""
+    sources = {one.shard: one.leaves for one in collection.shards}
+    for one in collection.in_transit:
+        if one.state is not ReplicaState.DROPPED:
+            sources.setdefault(one.shard, (one.leaf,))
+    return sources

@@ -1,0 +1,103 @@
+"""A cluster of the last release is upgraded node by node, as docs/cluster/upgrade.md says."""
+
+import subprocess
+import sys
+import threading
+from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager, suppress
+from functools import partial
+from pathlib import Path
+
+import duckdb
+import pytest
+from deployment import Deployment, ManagedProcess, cluster
+from released_program import COMMIT, KEYS, QUESTIONS, document, program_in, unpack_release
+from waiting import eventually
+
+from alder.client import Connection, Error, OperationalError
+from alder.cluster.jobs import JobState
+
+ORDER = ("leaf-0", "leaf-1", "aggregator", "tailer-0", "controller")
+BATCH = 100
+
+
+def ask(connection: Connection, name: str, question: str) -> int:
+    """The offset that the answer stands for; it has to be right for it."""
+    cursor = connection.execute(question.format(name))
+    rows = cursor.fetchall()
+    end = cursor.positions.positions[name]["log", 0]
+    begin = max(0, end - KEYS) if name == "latest" else 0
+    model = f"(SELECT n, n % {KEYS} AS k, 'g' || n % 3 AS g FROM range({begin}, {end}) t(n))"
+    with duckdb.cursor() as reference:
+        assert rows == reference.execute(question.format(model)).fetchall(), question
+    return end
+
+
+def append_and_ask(nodes: Deployment, batch: int) -> None:
+    end = (batch + 1) * BATCH
+    with nodes.connect() as connection:
+        eventually(connection.collections, "the way to the controller", Error)
+        for name in ("events", "latest"):
+            token = connection.append(name, list(map(document, range(end - BATCH, end))))
+            count = partial(connection.execute, f"SELECT count(*) FROM {name}", min_positions=token)
+            eventually(count, "the rows", OperationalError)
+            assert {ask(connection, name, question) for question in QUESTIONS} == {end}
+        assert len(connection.execute("FROM events").fetchall()) == end
+
+
+@contextmanager
+def asking(nodes: Deployment) -> Iterator[None]:
+    """A question may fail while a node without a second one restarts, but is never wrong."""
+    ended = threading.Event()
+
+    def ask_on() -> None:
+        with nodes.connect() as connection:
+            while not ended.wait(0.2):
+                with suppress(OperationalError):
+                    ask(connection, "latest", QUESTIONS[1])
+
+    with ThreadPoolExecutor(1) as thread:
+        running = thread.submit(ask_on)
+        try:
+            yield
+        finally:
+            ended.set()
+        running.result()
+
+
+def test_nodes_of_two_versions_answer_together(tmp_path: Path) -> None:
+    if not unpack_release(tmp_path / "release"):
+        pytest.skip(f"set ALDER_TEST_REPOSITORY to a clone that has the commit {COMMIT}")
+    released = program_in(tmp_path / "release")
+    nodes = cluster(tmp_path, {"seal_rows": 70}, leaves=2, tailers=1)
+    for process in nodes.processes.values():
+        process.program = released
+    try:
+        nodes.start()
+        with nodes.connect() as connection:
+            for name, key in (("events", ""), ("latest", "k")):
+                connection.create_collection(name, key_path=key, shards=2, log_partitions=1)
+            with pytest.raises(Error):
+                connection.cluster.nodes()
+        append_and_ask(nodes, 0)
+        with asking(nodes):
+            for batch, name in enumerate(ORDER, 1):
+                process = nodes.processes[name]
+                assert process.stop() == 0
+                process.program = ManagedProcess.program
+                process.start()
+                append_and_ask(nodes, batch)
+            with nodes.connect() as connection:
+                jobs = connection.cluster
+                plan = eventually(lambda: jobs.plan_drain("leaf-0"), "a plan", Error)
+                assert jobs.wait(jobs.submit(plan)).state is JobState.DONE
+            append_and_ask(nodes, len(ORDER) + 1)
+        assert not list(tmp_path.glob("leaf-0/*-*/*"))
+        count = ["sql", "SELECT count(*) FROM events", "--server", nodes.target]
+        assert "700" in subprocess.check_output([sys.executable, *released, *count], text=True)
+        with nodes.connect() as connection:
+            connection.drop_collection("events")
+        eventually(lambda: not list(tmp_path.glob("leaf-1/*-events")), "the deletion")
+    finally:
+        nodes.stop()
