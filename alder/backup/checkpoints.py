@@ -14,8 +14,10 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, Final
 
+from alder.backup.pieces import pieces_of
 from alder.contract.checkpoints import CheckpointClient
 from alder.errors import AlderError, Reason
+from alder.runtime.lru import Recent
 from alder.v1.backup_pb2 import (
     Checkpoint,
     CheckpointPart,
@@ -30,7 +32,9 @@ CHECKPOINTS: Final = "checkpoints"
 """The folder in a node's directory."""
 CHUNK_BYTES: Final = 4 << 20
 """Small enough for one message and one request to a store, so that nothing is sent in parts."""
-HELD_MAX: Final = 4
+HELD_MAX: Final = 8
+HASHED_PARTS_MAX: Final = 4_096
+READ_S_MAX: Final = 300.0
 
 Take = Callable[[HoldCheckpointRequest, Path], Coroutine[Any, Any, Checkpoint]]
 """Puts the parts of a checkpoint into a directory, and says which they are."""
@@ -41,7 +45,6 @@ _Hashes = dict[tuple[str, int, int, int], list[FileChunk]]
 @dataclass(slots=True)
 class _Held:
     directory: Path
-    hashes: _Hashes = field(default_factory=dict)
     places: dict[str, tuple[Path, int]] = field(default_factory=dict)
     """The file and the offset of each chunk."""
 
@@ -55,12 +58,13 @@ class Checkpoints:
         self._take = take
         self._run = secrets.token_hex(8)
         self._held: dict[str, _Held] = {}
-        self._hashes: _Hashes = {}
+        self._hashes: Recent[str, _Hashes] = Recent(HASHED_PARTS_MAX)
         self._removals: set[asyncio.Task[None]] = set()
 
     async def start(self) -> None:
-        """Removes what a killed process left."""
-        await asyncio.to_thread(shutil.rmtree, self._directory, ignore_errors=True)
+        """Removes what a killed process left, and nothing else: the folder may be a store, too."""
+        for path in await asyncio.to_thread(list, self._directory.glob("[0-9a-f]" * 16)):
+            await asyncio.to_thread(shutil.rmtree, path, ignore_errors=True)
 
     async def close(self) -> None:
         """Waits until the checkpoints of calls that have ended are removed."""
@@ -76,7 +80,7 @@ class Checkpoints:
         if len(self._held) >= HELD_MAX:
             raise AlderError(
                 Reason.OVERLOADED,
-                f"{HELD_MAX} backups are being taken, the limit; try again when one has ended",
+                f"{HELD_MAX} checkpoints are held, the limit; try again when one has ended",
             )
         name = secrets.token_hex(8)
         held = self._held[name] = _Held(self._directory / name)
@@ -87,11 +91,15 @@ class Checkpoints:
                 checkpoint.checkpoint_id, checkpoint.run = name, self._run
                 yield HoldCheckpointResponse(checkpoint=checkpoint)
                 for part in checkpoint.parts:
-                    listed = await asyncio.to_thread(self._with_files, held, part)
-                    if part == checkpoint.parts[-1]:
-                        self._hashes = held.hashes
-                    yield HoldCheckpointResponse(part=listed)
-            await asyncio.Future()
+                    if request.with_data:
+                        pieces = pieces_of(held.directory / part.directory)
+                        while piece := await asyncio.to_thread(next, pieces, None):
+                            yield HoldCheckpointResponse(piece=piece)
+                    else:
+                        listed = await asyncio.to_thread(self._with_files, held, part)
+                        yield HoldCheckpointResponse(part=listed)
+            if not request.with_data:
+                await asyncio.Future()
         finally:
             removal = asyncio.create_task(self._remove(name, taking))
             self._removals.add(removal)
@@ -124,16 +132,18 @@ class Checkpoints:
     def _with_files(self, held: _Held, part: CheckpointPart) -> CheckpointPart:
         listed = CheckpointPart()
         listed.CopyFrom(part)
+        known, hashes = self._hashes.get(part.directory) or {}, {}
         for path in sorted(filter(Path.is_file, (held.directory / part.directory).iterdir())):
             status = path.stat()
             key = path.name, status.st_ino, status.st_size, status.st_mtime_ns
-            chunks = self._hashes.get(key) or _chunks_of(path)
+            chunks = known.get(key) or _chunks_of(path)
             # The inode of a copied file is free for another one once the checkpoint is removed.
             if status.st_nlink > 1:
-                held.hashes[key] = chunks
+                hashes[key] = chunks
             for number, chunk in enumerate(chunks):
                 held.places[chunk.sha256] = path, number * CHUNK_BYTES
             listed.files.add(name=path.name, chunks=chunks)
+        self._hashes.put(part.directory, hashes)
         return listed
 
     @contextmanager
@@ -171,6 +181,21 @@ class CheckpointRouter:
         if found is None:
             raise AlderError(Reason.UNAVAILABLE, f"this server runs no {node_id}; see alder status")
         return found
+
+
+async def checked_chunk(
+    nodes: CheckpointClient, node_id: str, checkpoint_id: str, path: Path, chunk: FileChunk
+) -> bytes:
+    """The bytes of a chunk of the file ``path`` in a held checkpoint. Raises AlderError."""
+    request = ReadChunkRequest(node_id=node_id, checkpoint_id=checkpoint_id, sha256=chunk.sha256)
+    data = (await nodes.read_chunk(request, READ_S_MAX)).data
+    if (await asyncio.to_thread(hashlib.sha256, data)).hexdigest() != chunk.sha256:
+        raise AlderError(
+            Reason.CORRUPT,
+            f"its file {path} does not have the checksum that it had; check its disk, and "
+            "run alder verify",
+        )
+    return data
 
 
 def chunk_of(data: bytes) -> FileChunk:

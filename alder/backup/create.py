@@ -2,18 +2,22 @@
 
 Nothing is stopped for it. Shards are copied first, then the catalog and the log, so the log has all
 that a shard has: as after a crash, restored shards read the rest from it.
+
+One replica of each shard is copied, and listed for every leaf that serves the shard.
 """
 
 import asyncio
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Sequence
 from contextlib import AsyncExitStack, aclosing, contextmanager
+from copy import copy
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
 from typing import Final
 
-from alder.backup.checkpoints import chunk_of
+from alder.backup.checkpoints import checked_chunk
+from alder.backup.claims import claimed
 from alder.backup.manifest import leaf_folder
 from alder.backup.store import BackupStore
 from alder.backup.transfer import Move, Tell, move_all
@@ -24,19 +28,20 @@ from alder.errors import AlderError, Reason
 from alder.v1.backup_pb2 import (
     BackupManifest,
     Checkpoint,
+    CheckpointPart,
     FileChunk,
     HoldCheckpointRequest,
     HoldCheckpointResponse,
-    ReadChunkRequest,
 )
 
 ATTEMPTS_MAX: Final = 5
-READ_S_MAX: Final = 300.0
 
 
 @dataclass(frozen=True, slots=True)
 class _Held:
     node_id: str
+    shards: Sequence[tuple[int, int]]
+    """Collection id and number of each part."""
     checkpoint: Checkpoint
     parts: AsyncIterator[HoldCheckpointResponse]
 
@@ -58,21 +63,22 @@ class Backup:
             async with AsyncExitStack() as stack:
                 if held := await self._hold_all(stack):
                     await self._copy(held, manifest)
-                    await asyncio.to_thread(self.store.put_manifest, manifest)
                     return manifest
         raise AlderError(
             Reason.CONFLICT,
             f"during each of {ATTEMPTS_MAX} attempts a collection was being created, dropped, "
-            "rebuilt or redriven, or was missing in the log; see alder status, and try again",
+            "rebuilt, split, merged or redriven, or was missing in the log; see alder status, and "
+            "try again",
         )
 
     async def _hold_all(self, stack: AsyncExitStack) -> list[_Held]:
         """Checkpoints of all leaves, then of the controller; none if they may not fit."""
         before, begun_s = await self.catalog(), time.monotonic()
         try:
-            held = [await self._hold(stack, request) for request in _requests(before)]
+            held = await self._hold_shards(stack, before)
+            held.append(await self._hold(stack, HoldCheckpointRequest(node_id=CONTROLLER)))
         except AlderError:
-            if _layout(await self.catalog()) != _layout(before):
+            if _placement(await self.catalog()) != _placement(before):
                 return []
             raise
         # A redrive may take a record from a shard that is copied later to one that was copied.
@@ -88,22 +94,51 @@ class Backup:
         _check_log_is_ahead(held, copied)
         return held
 
+    async def _hold_shards(self, stack: AsyncExitStack, snapshot: Snapshot) -> list[_Held]:
+        """Asks leaves for a complete replica of each shard; the last one may give what it has."""
+        down = {name for name, node in snapshot.nodes.items() if not node.live}
+        left = {
+            key: [leaf for leaf in leaves if leaf not in down] or list(leaves)
+            for key, leaves in sorted(_placement(snapshot).items())
+        }
+        held = []
+        while left:
+            first = next(iter(left.values()))
+            leaf, is_last = first[0], len(first) == 1
+            keys = [key for key, one in left.items() if (one[0], len(one) == 1) == (leaf, is_last)]
+            request = HoldCheckpointRequest(node_id=leaf)
+            for owner, shard in keys:
+                request.shards.add(collection_id=owner, shard=shard, complete=not is_last)
+            try:
+                held.append(await self._hold(stack, request))
+            except AlderError:
+                if is_last:
+                    raise
+                left |= {key: left[key][1:] for key in keys}
+            else:
+                for key in keys:
+                    del left[key]
+        return held
+
     async def _hold(self, stack: AsyncExitStack, request: HoldCheckpointRequest) -> _Held:
         self.tell(f"taking a checkpoint of {_name(request.node_id)}")
         with _naming(request.node_id):
             responses = await stack.enter_async_context(aclosing(self.nodes.hold(request)))
-            return _Held(request.node_id, (await anext(responses)).checkpoint, responses)
+            shards = [(one.collection_id, one.shard) for one in request.shards]
+            return _Held(request.node_id, shards, (await anext(responses)).checkpoint, responses)
 
     async def _copy(self, held: Sequence[_Held], manifest: BackupManifest) -> None:
-        """Stores the chunks that the store lacks, and fills the manifest."""
+        """Stores the chunks that the store lacks, and then the manifest."""
         control = held[-1].checkpoint
         manifest.MergeFrom(BackupManifest(run=control.run, topics=control.topics))
-        stored = await asyncio.to_thread(self.store.chunk_sizes)
+        catalog, done = Snapshot.from_proto(control.catalog), 0
+        placement = _placement(catalog)
         total = sum(len(node.checkpoint.parts) for node in held)
         moves: dict[str, Move] = {}
         for node in held:
-            for _ in node.checkpoint.parts:
-                self.tell(f"computing checksums, part {len(manifest.parts) + 1} of {total}")
+            for place in range(len(node.checkpoint.parts)):
+                done += 1
+                self.tell(f"computing checksums, part {done} of {total}")
                 with _naming(node.node_id):
                     part = (await anext(node.parts)).part
                 moves |= {
@@ -113,42 +148,45 @@ class Backup:
                     )
                     for file in part.files
                     for chunk in file.chunks
-                    if stored.get(chunk.sha256) != chunk.size_bytes
                 }
-                if node.node_id != CONTROLLER:
-                    part.directory = f"{leaf_folder(node.node_id)}/{part.directory}"
-                manifest.parts.append(part)
-        await move_all(list(moves.values()), self.tell)
-        manifest.added_bytes = sum(chunk.size_bytes for chunk, _ in moves.values())
+                if node.node_id == CONTROLLER:
+                    manifest.parts.append(part)
+                else:
+                    leaves = placement[node.shards[place]]
+                    manifest.parts.extend(_on(one, part, node.node_id, catalog) for one in leaves)
+        complete = partial(self.store.put_manifest, manifest)
+        async with claimed(self.store.objects, moves, complete, self.tell):
+            stored = await asyncio.to_thread(self.store.chunk_sizes)
+            lacking = [one for name, one in moves.items() if stored.get(name) != one[0].size_bytes]
+            await move_all(lacking, self.tell)
+            manifest.added_bytes = sum(chunk.size_bytes for chunk, _ in lacking)
 
     async def _copy_chunk(self, node: _Held, path: Path, chunk: FileChunk) -> None:
-        request = ReadChunkRequest(
-            node_id=node.node_id, checkpoint_id=node.checkpoint.checkpoint_id, sha256=chunk.sha256
-        )
         with _naming(node.node_id):
-            data = (await self.nodes.read_chunk(request, READ_S_MAX)).data
-            if await asyncio.to_thread(chunk_of, data) != chunk:
-                raise AlderError(
-                    Reason.CORRUPT,
-                    f"its file {path} does not have the checksum that it had; check its disk, and "
-                    "run alder verify",
-                )
+            name = node.checkpoint.checkpoint_id
+            data = await checked_chunk(self.nodes, node.node_id, name, path, chunk)
         await asyncio.to_thread(self.store.put_chunk, chunk, data)
 
 
-def _requests(snapshot: Snapshot) -> list[HoldCheckpointRequest]:
-    """For each leaf that has shards, and last for the controller."""
-    leaves: dict[str, HoldCheckpointRequest] = {}
-    for collection in snapshot.collections.values():
-        for entry in collection.shards:
-            request = leaves.setdefault(entry.leaf, HoldCheckpointRequest(node_id=entry.leaf))
-            request.shards.add(collection_id=collection.collection_id, shard=entry.shard)
-    return [*leaves.values(), HoldCheckpointRequest(node_id=CONTROLLER)]
+def _on(leaf: str, shard: CheckpointPart, copied_from: str, catalog: Snapshot) -> CheckpointPart:
+    """The part of a manifest that gives a leaf its replica."""
+    part = copy(shard)
+    part.directory = f"{leaf_folder(leaf)}/{shard.directory}"
+    if leaf != copied_from:
+        part.generation = catalog.nodes[leaf].generation
+    return part
+
+
+def _placement(snapshot: Snapshot) -> dict[tuple[int, int], tuple[str, ...]]:
+    """The leaves that serve each shard, by collection id and number."""
+    collections = snapshot.collections.values()
+    return {(one.collection_id, at.shard): at.leaves for one in collections for at in one.shards}
 
 
 def _layout(snapshot: Snapshot) -> object:
-    """What must not change while checkpoints are taken."""
-    return {name: (one.collection_id, one.shards) for name, one in snapshot.collections.items()}
+    """What must not change while checkpoints are taken. Replicas may move."""
+    names = {name: one.collection_id for name, one in snapshot.collections.items()}
+    return names, set(_placement(snapshot))
 
 
 def _check_log_is_ahead(held: Sequence[_Held], catalog: Snapshot) -> None:

@@ -21,7 +21,7 @@ RESTORING: Final = "restoring"
 """The folder in which a restore builds. No server starts on a directory that has it."""
 _TAKEN: Final = frozenset({LOG, CATALOG, CATALOG_FILE, RESTORING, CHECKPOINTS, ".", ".."})
 _NAME: Final = re.compile(r"(?!\.\.?\Z)[^/\0]+")
-_SHA256: Final = re.compile(r"[0-9a-f]{64}")
+SHA256: Final = re.compile(r"[0-9a-f]{64}")
 
 
 def encode(manifest: BackupManifest) -> bytes:
@@ -85,5 +85,5 @@ def _check_names(manifest: BackupManifest) -> None:
             if not _NAME.fullmatch(name):
                 raise ValueError(f"{name!r} can't name a file")
     for chunk in chunks_of(manifest.parts):
-        if not _SHA256.fullmatch(chunk.sha256):
+        if not SHA256.fullmatch(chunk.sha256):
             raise ValueError(f"{chunk.sha256!r} can't name a chunk")

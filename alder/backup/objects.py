@@ -5,9 +5,9 @@ import os
 import re
 import secrets
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from pathlib import Path
-from typing import Final, Protocol
+from typing import Final, NamedTuple, Protocol
 
 import obstore
 from obstore.exceptions import BaseError
@@ -15,16 +15,30 @@ from obstore.store import S3Store
 
 from alder.errors import AlderError, Reason
 
-_RETRIES_MAX: Final = 8
 _CODE: Final = re.compile(r"<Code>(\w+)</Code>")
 _UNFINISHED: Final = ".unfinished"
+
+
+class Listed(NamedTuple):
+    """An object. ``written_s``: seconds since 1970, by the clock of the store."""
+
+    size_bytes: int
+    written_s: float
 
 
 class Objects(Protocol):
     """Keys are ``folder/name``. Methods raise OSError or AlderError."""
 
-    def sizes(self, folder: str) -> dict[str, int]:
-        """The sizes of a folder's objects by their names."""
+    def listing(self, folder: str) -> dict[str, Listed]:
+        """All objects below a folder, by their keys from there on."""
+        ...
+
+    def size(self, key: str) -> int | None:
+        """None if there is no such object."""
+        ...
+
+    def delete(self, key: str) -> None:
+        """Removes an object if it is there."""
         ...
 
     def get(self, key: str) -> bytes:
@@ -36,7 +50,7 @@ class Objects(Protocol):
         ...
 
 
-def objects_at(location: str) -> Objects:
+def objects_at(location: str, retries: int) -> Objects:
     """Opens a path or ``s3://bucket/prefix``. Raises AlderError(INVALID_ARGUMENT) for others."""
     scheme, is_url, rest = location.partition("://")
     if location and not is_url:
@@ -45,7 +59,7 @@ def objects_at(location: str) -> Objects:
         return DirectoryObjects(Path(rest))
     bucket, _, prefix = rest.partition("/")
     if scheme == "s3" and bucket:
-        return S3Objects(bucket, prefix.strip("/"))
+        return S3Objects(bucket, prefix.strip("/"), retries)
     raise AlderError(
         Reason.INVALID_ARGUMENT,
         f"{location!r} is no place for backups; name a directory, or s3://BUCKET/PREFIX",
@@ -58,13 +72,35 @@ class DirectoryObjects:
     def __init__(self, root: Path) -> None:
         self._root = root
 
-    def sizes(self, folder: str) -> dict[str, int]:
-        """As :meth:`Objects.sizes`."""
+    def listing(self, folder: str) -> dict[str, Listed]:
+        """As :meth:`Objects.listing`."""
         try:
             paths = list((self._root / folder).iterdir())
         except FileNotFoundError:
             return {}
-        return {path.name: path.stat().st_size for path in paths if path.suffix != _UNFINISHED}
+        found = {}
+        for path in paths:
+            if path.is_dir():
+                below = self.listing(f"{folder}/{path.name}")
+                found |= {f"{path.name}/{name}": one for name, one in below.items()}
+            elif path.suffix != _UNFINISHED:
+                with suppress(FileNotFoundError):
+                    status = path.stat()
+                    found[path.name] = Listed(status.st_size, status.st_mtime)
+        return found
+
+    def size(self, key: str) -> int | None:
+        """As :meth:`Objects.size`."""
+        with suppress(FileNotFoundError):
+            return (self._root / key).stat().st_size
+        return None
+
+    def delete(self, key: str) -> None:
+        """As :meth:`Objects.delete`. An inner folder goes with its last object."""
+        (self._root / key).unlink(missing_ok=True)
+        if key.count("/") > 1:
+            with suppress(OSError):
+                (self._root / key).parent.rmdir()
 
     def get(self, key: str) -> bytes:
         """As :meth:`Objects.get`."""
@@ -88,23 +124,36 @@ class DirectoryObjects:
 class S3Objects:
     """Objects below a prefix. Endpoint, region and credentials come from the environment."""
 
-    def __init__(self, bucket: str, prefix: str) -> None:
+    def __init__(self, bucket: str, prefix: str, retries: int) -> None:
         self._bucket = bucket
         with self._errors():
             self._store = S3Store(
                 bucket,
                 prefix=prefix or None,
-                retry_config={"max_retries": _RETRIES_MAX},
+                retry_config={"max_retries": retries},
             )
 
-    def sizes(self, folder: str) -> dict[str, int]:
-        """As :meth:`Objects.sizes`."""
+    def listing(self, folder: str) -> dict[str, Listed]:
+        """As :meth:`Objects.listing`."""
         with self._errors():
             return {
-                found["path"].removeprefix(f"{folder}/"): found["size"]
+                found["path"].removeprefix(f"{folder}/"): Listed(
+                    found["size"], found["last_modified"].timestamp()
+                )
                 for page in obstore.list(self._store, folder)
                 for found in page
             }
+
+    def size(self, key: str) -> int | None:
+        """As :meth:`Objects.size`."""
+        with suppress(FileNotFoundError), self._errors():
+            return obstore.head(self._store, key)["size"]
+        return None
+
+    def delete(self, key: str) -> None:
+        """As :meth:`Objects.delete`."""
+        with suppress(FileNotFoundError), self._errors():
+            obstore.delete(self._store, key)
 
     def get(self, key: str) -> bytes:
         """As :meth:`Objects.get`."""
@@ -130,7 +179,7 @@ class S3Objects:
                 Reason.UNAVAILABLE,
                 f"s3://{self._bucket} can't be used ({said}); check that the bucket is there, and "
                 "AWS_ENDPOINT_URL, AWS_ALLOW_HTTP, AWS_REGION, AWS_ACCESS_KEY_ID and "
-                "AWS_SECRET_ACCESS_KEY in the environment of this command",
+                "AWS_SECRET_ACCESS_KEY in the environment of this process",
             ) from error
 
 

@@ -1,9 +1,10 @@
 """Chooses what to restore: which parts of which backups, and where the log ends. Without I/O."""
 
 from collections.abc import Iterable, Mapping, Sequence
+from copy import copy
 from dataclasses import dataclass
 
-from alder.backup.manifest import owner
+from alder.backup.manifest import LOG, owner
 from alder.catalog.model import LOG_SOURCE
 from alder.catalog.positions import EVERY_COLLECTION, PositionVector
 from alder.errors import AlderError, Reason
@@ -44,6 +45,12 @@ def plan_of(
     known = sorted({owner(part) for part in backup.parts})
     if unknown := sorted({*only} - {*known}):
         raise _invalid(backup, f"has no {unknown[0]!r}; it has {', '.join(known)}")
+    if to and LOG not in known:
+        raise _invalid(
+            backup,
+            "is of a cluster whose log is in Kafka, which can't be cut; restore without --to, and "
+            "ask for the earlier state with AS OF",
+        )
     owners = sorted({*only}) or known
     whole_ends = log_ends(backup)
     ends = whole_ends | dict(_end_at(backup, name, at) for name, at in to.items())
@@ -123,8 +130,20 @@ def _earlier_copies(
             shards = [part for part in other.parts if part.topic == topic]
             begin = PositionVector.from_proto(backup.topics[topic].begin)
             if all(PositionVector.from_proto(one.positions).reaches(begin) for one in shards):
-                found |= {one.directory: one for one in shards}
-    return found
+                found |= {_shard_of(one): one for one in shards}
+    # A shard may have been on other leaves then.
+    moved = {
+        one.directory: copy(found[_shard_of(one)])
+        for one in backup.parts
+        if _shard_of(one) in found
+    }
+    for directory, part in moved.items():
+        part.directory = directory
+    return moved
+
+
+def _shard_of(part: CheckpointPart) -> str:
+    return part.directory.partition("/")[2]
 
 
 def _invalid(backup: BackupManifest, problem: str) -> AlderError:

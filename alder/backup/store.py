@@ -1,11 +1,12 @@
 """Where backups are kept: ``chunks/SHA256`` for content, ``manifests/ID.json`` for each backup.
 
-Backups share chunks. A backup exists once its manifest does, which is written last. Nothing is
-deleted, so any number of commands may use a store at once. Everything here blocks.
+Backups share chunks. A backup exists once its manifest does, which is written last. No backup is
+deleted here, and any number of commands may use a store at once. Everything here blocks.
 """
 
 import re
 import secrets
+from collections.abc import Iterable
 from typing import Final
 
 from alder.backup import manifest
@@ -14,30 +15,29 @@ from alder.backup.objects import objects_at
 from alder.errors import AlderError, Reason
 from alder.v1.backup_pb2 import BackupManifest, FileChunk
 
-_CHUNKS: Final = "chunks"
-_MANIFESTS: Final = "manifests"
+CHUNKS: Final = "chunks"
+MANIFESTS: Final = "manifests"
 _MANIFEST_NAME: Final = re.compile(r"(\d+-[0-9a-f]+)\.json")
 
 
 class BackupStore:
     """The backups in a directory or a bucket. Methods raise OSError or AlderError."""
 
-    def __init__(self, location: str) -> None:
+    def __init__(self, location: str, retries: int = 8) -> None:
         self.location = location.rstrip("/")
-        self._objects = objects_at(location)
+        self.objects = objects_at(location, retries)
 
-    def ids(self) -> list[str]:
-        """The ids of all backups, the oldest first."""
-        found = map(_MANIFEST_NAME.fullmatch, self._objects.sizes(_MANIFESTS))
-        return sorted((name[1] for name in found if name), key=lambda one: (_number(one), one))
+    def ids(self, folder: str = MANIFESTS) -> list[str]:
+        """The ids of all backups, or of the manifests in another folder, the oldest first."""
+        return ids_of(self.objects.listing(folder))
 
-    def next_id(self) -> str:
+    def next_id(self, folder: str = MANIFESTS) -> str:
         """An id for a new backup.
 
         Its number orders backups even if a clock is wrong; the rest tells apart two that are begun
         at the same time.
         """
-        return f"{max(map(_number, self.ids()), default=0) + 1}-{secrets.token_hex(3)}"
+        return f"{max(map(_number, self.ids(folder)), default=0) + 1}-{secrets.token_hex(3)}"
 
     def find(self, wanted: str | None) -> str:
         """The id of a backup, given whole or by its number; for None, that of the newest."""
@@ -55,25 +55,33 @@ class BackupStore:
             problem = f"no backup {wanted!r}; alder backup list shows which it has"
         raise AlderError(Reason.INVALID_ARGUMENT, f"{self.location} has {problem}")
 
-    def manifest(self, backup_id: str) -> BackupManifest:
+    def manifest(self, backup_id: str, folder: str = MANIFESTS) -> BackupManifest:
         """The manifest of a backup that is there."""
-        key = f"{_MANIFESTS}/{backup_id}.json"
-        return manifest.decode(self._objects.get(key), f"{self.location}/{key}")
+        key = f"{folder}/{backup_id}.json"
+        return manifest.decode(self.objects.get(key), f"{self.location}/{key}")
 
-    def put_manifest(self, backup: BackupManifest) -> None:
+    def put_manifest(self, backup: BackupManifest, folder: str = MANIFESTS) -> None:
         """Completes a backup whose chunks are all stored."""
-        self._objects.put(f"{_MANIFESTS}/{backup.backup_id}.json", manifest.encode(backup))
+        self.objects.put(f"{folder}/{backup.backup_id}.json", manifest.encode(backup))
 
     def chunk_sizes(self) -> dict[str, int]:
         """The sizes of the stored chunks, by their names."""
-        return self._objects.sizes(_CHUNKS)
+        return {name: one.size_bytes for name, one in self.objects.listing(CHUNKS).items()}
+
+    def delete_manifest(self, backup_id: str, folder: str) -> None:
+        """Removes a regular checkpoint, but not its chunks."""
+        self.objects.delete(f"{folder}/{backup_id}.json")
+
+    def has(self, chunk: FileChunk) -> bool:
+        """True if a chunk is stored."""
+        return self.objects.size(f"{CHUNKS}/{chunk.sha256}") == chunk.size_bytes
 
     def chunk(self, chunk: FileChunk) -> bytes:
         """The bytes of a chunk. Raises AlderError(CORRUPT) if they are missing or are others."""
-        key = f"{_CHUNKS}/{chunk.sha256}"
+        key = f"{CHUNKS}/{chunk.sha256}"
         advice = "put a sound copy in its place, or restore another backup with --id"
         try:
-            data = self._objects.get(key)
+            data = self.objects.get(key)
         except FileNotFoundError as error:
             raise AlderError(
                 Reason.CORRUPT, f"{self.location}/{key} is missing; {advice}"
@@ -88,7 +96,13 @@ class BackupStore:
 
     def put_chunk(self, chunk: FileChunk, data: bytes) -> None:
         """Stores a chunk."""
-        self._objects.put(f"{_CHUNKS}/{chunk.sha256}", data)
+        self.objects.put(f"{CHUNKS}/{chunk.sha256}", data)
+
+
+def ids_of(names: Iterable[str]) -> list[str]:
+    """The ids of the manifests with these names, the oldest first."""
+    found = map(_MANIFEST_NAME.fullmatch, names)
+    return sorted((name[1] for name in found if name), key=lambda one: (_number(one), one))
 
 
 def _number(backup_id: str) -> int:

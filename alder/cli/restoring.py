@@ -1,6 +1,7 @@
 """Restores a backup: fetches its files, and prepares log, catalog and shards for their start."""
 
 import asyncio
+import secrets
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import closing, suppress
 from dataclasses import replace
@@ -14,9 +15,10 @@ from alder.backup.transfer import Tell, download
 from alder.catalog.model import LOG_SOURCE, Collection
 from alder.catalog.positions import PositionVector
 from alder.catalog.sources import SkippedRange, SourcePartition
+from alder.cluster.jobs import Job, JobState, Step
 from alder.errors import AlderError
 from alder.v1.backup_pb2 import BackupManifest
-from controller.changes import Change, PutCollection, PutNode
+from controller.changes import Change, PutCollection, PutJob, PutNode
 from controller.log.offline import rewriting
 from controller.store import CatalogStore
 from leaf.node import restored
@@ -43,7 +45,8 @@ def restore(
                 rewriting.cut(built / LOG, topic, ends)
         if CATALOG in plan.owners:
             _prepare_catalog(built / CATALOG_FILE, plan)
-        _prepare_shards(built, plan, plan.whole or as_of_backup, tell)
+        # A log in Kafka is in no backup, and has gone on since.
+        _prepare_shards(built, plan, (plan.whole and LOG in plan.owners) or as_of_backup, tell)
     return plan
 
 
@@ -60,6 +63,8 @@ def _prepare_shards(built: Path, plan: Plan, as_of_backup: bool, tell: Tell) -> 
     for number, part in enumerate(shards, 1):
         tell(f"preparing shard {number} of {len(shards)}")
         path = built / part.directory
+        if part.generation:
+            restored.note_generation(path, part.generation)
         if not as_of_backup:
             # The log that it will read may have gone on since the backup.
             restored.wait_for_sources(path, PositionVector.from_proto(part.positions))
@@ -76,11 +81,32 @@ def _prepare_catalog(path: Path, plan: Plan) -> None:
             PutNode(replace(node, address="")) for node in state.snapshot.nodes.values()
         ]
         changes += [
-            PutCollection(_without_skips_after(one, plan.cut[one.log_topic]))
-            for one in state.snapshot.collections.values()
-            if one.log_topic in plan.cut
+            PutCollection(_restored(one, plan)) for one in state.snapshot.collections.values()
+        ]
+        changes += [
+            PutJob(_cancelled(job, plan.backup.created_us))
+            for job in state.jobs.values()
+            if not job.has_ended
         ]
         catalog.commit(state, changes)
+
+
+def _restored(collection: Collection, plan: Plan) -> Collection:
+    """Replicas in transit are in no backup. They are not dropped: they may serve by now."""
+    collection = _without_skips_after(collection, plan.cut.get(collection.log_topic, {}))
+    restore_id = secrets.randbits(62) if LOG in plan.owners else collection.restore_id
+    return replace(collection, in_transit=(), restore_id=restore_id)
+
+
+def _cancelled(job: Job, at_us: int) -> Job:
+    """Each operation ends with the replicas that served when the backup was taken."""
+    operations = tuple(
+        replace(one, step=Step.DONE)
+        if one.step in (Step.DRAINING, Step.DROPPING, Step.DONE)
+        else replace(one, step=Step.UNDONE, detail="a backup was restored")
+        for one in job.operations
+    )
+    return replace(job, operations=operations, state=JobState.CANCELLED, ended_us=at_us)
 
 
 def _without_skips_after(collection: Collection, ends: Mapping[int, int]) -> Collection:

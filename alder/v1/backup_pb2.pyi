@@ -9,28 +9,44 @@ from typing import ClassVar as _ClassVar, Optional as _Optional, Union as _Union
 DESCRIPTOR: _descriptor.FileDescriptor
 
 class HoldCheckpointRequest(_message.Message):
-    __slots__ = ("node_id", "shards")
+    __slots__ = ("node_id", "shards", "with_data")
     NODE_ID_FIELD_NUMBER: _ClassVar[int]
     SHARDS_FIELD_NUMBER: _ClassVar[int]
+    WITH_DATA_FIELD_NUMBER: _ClassVar[int]
     node_id: str
     shards: _containers.RepeatedCompositeFieldContainer[CheckpointShard]
-    def __init__(self, node_id: _Optional[str] = ..., shards: _Optional[_Iterable[_Union[CheckpointShard, _Mapping]]] = ...) -> None: ...
+    with_data: bool
+    def __init__(self, node_id: _Optional[str] = ..., shards: _Optional[_Iterable[_Union[CheckpointShard, _Mapping]]] = ..., with_data: _Optional[bool] = ...) -> None: ...
 
 class CheckpointShard(_message.Message):
-    __slots__ = ("collection_id", "shard")
+    __slots__ = ("collection_id", "shard", "complete")
     COLLECTION_ID_FIELD_NUMBER: _ClassVar[int]
     SHARD_FIELD_NUMBER: _ClassVar[int]
+    COMPLETE_FIELD_NUMBER: _ClassVar[int]
     collection_id: int
     shard: int
-    def __init__(self, collection_id: _Optional[int] = ..., shard: _Optional[int] = ...) -> None: ...
+    complete: bool
+    def __init__(self, collection_id: _Optional[int] = ..., shard: _Optional[int] = ..., complete: _Optional[bool] = ...) -> None: ...
 
 class HoldCheckpointResponse(_message.Message):
-    __slots__ = ("checkpoint", "part")
+    __slots__ = ("checkpoint", "part", "piece")
     CHECKPOINT_FIELD_NUMBER: _ClassVar[int]
     PART_FIELD_NUMBER: _ClassVar[int]
+    PIECE_FIELD_NUMBER: _ClassVar[int]
     checkpoint: Checkpoint
     part: CheckpointPart
-    def __init__(self, checkpoint: _Optional[_Union[Checkpoint, _Mapping]] = ..., part: _Optional[_Union[CheckpointPart, _Mapping]] = ...) -> None: ...
+    piece: FilePiece
+    def __init__(self, checkpoint: _Optional[_Union[Checkpoint, _Mapping]] = ..., part: _Optional[_Union[CheckpointPart, _Mapping]] = ..., piece: _Optional[_Union[FilePiece, _Mapping]] = ...) -> None: ...
+
+class FilePiece(_message.Message):
+    __slots__ = ("name", "data", "crc32")
+    NAME_FIELD_NUMBER: _ClassVar[int]
+    DATA_FIELD_NUMBER: _ClassVar[int]
+    CRC32_FIELD_NUMBER: _ClassVar[int]
+    name: str
+    data: bytes
+    crc32: int
+    def __init__(self, name: _Optional[str] = ..., data: _Optional[bytes] = ..., crc32: _Optional[int] = ...) -> None: ...
 
 class Checkpoint(_message.Message):
     __slots__ = ("checkpoint_id", "parts", "catalog", "topics", "run", "since_redrive_s")
@@ -66,16 +82,18 @@ class CheckpointTopic(_message.Message):
     def __init__(self, begin: _Optional[_Union[_common_pb2.PositionVector, _Mapping]] = ..., end: _Optional[_Union[_common_pb2.PositionVector, _Mapping]] = ..., paused: _Optional[bool] = ...) -> None: ...
 
 class CheckpointPart(_message.Message):
-    __slots__ = ("directory", "files", "topic", "positions")
+    __slots__ = ("directory", "files", "topic", "positions", "generation")
     DIRECTORY_FIELD_NUMBER: _ClassVar[int]
     FILES_FIELD_NUMBER: _ClassVar[int]
     TOPIC_FIELD_NUMBER: _ClassVar[int]
     POSITIONS_FIELD_NUMBER: _ClassVar[int]
+    GENERATION_FIELD_NUMBER: _ClassVar[int]
     directory: str
     files: _containers.RepeatedCompositeFieldContainer[CheckpointFile]
     topic: str
     positions: _common_pb2.PositionVector
-    def __init__(self, directory: _Optional[str] = ..., files: _Optional[_Iterable[_Union[CheckpointFile, _Mapping]]] = ..., topic: _Optional[str] = ..., positions: _Optional[_Union[_common_pb2.PositionVector, _Mapping]] = ...) -> None: ...
+    generation: int
+    def __init__(self, directory: _Optional[str] = ..., files: _Optional[_Iterable[_Union[CheckpointFile, _Mapping]]] = ..., topic: _Optional[str] = ..., positions: _Optional[_Union[_common_pb2.PositionVector, _Mapping]] = ..., generation: _Optional[int] = ...) -> None: ...
 
 class CheckpointFile(_message.Message):
     __slots__ = ("name", "chunks")
@@ -110,7 +128,7 @@ class ReadChunkResponse(_message.Message):
     def __init__(self, data: _Optional[bytes] = ...) -> None: ...
 
 class BackupManifest(_message.Message):
-    __slots__ = ("backup_id", "created_us", "run", "topics", "parts", "added_bytes")
+    __slots__ = ("backup_id", "created_us", "run", "topics", "parts", "added_bytes", "revision", "content")
     class TopicsEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -124,10 +142,14 @@ class BackupManifest(_message.Message):
     TOPICS_FIELD_NUMBER: _ClassVar[int]
     PARTS_FIELD_NUMBER: _ClassVar[int]
     ADDED_BYTES_FIELD_NUMBER: _ClassVar[int]
+    REVISION_FIELD_NUMBER: _ClassVar[int]
+    CONTENT_FIELD_NUMBER: _ClassVar[int]
     backup_id: str
     created_us: int
     run: str
     topics: _containers.MessageMap[str, CheckpointTopic]
     parts: _containers.RepeatedCompositeFieldContainer[CheckpointPart]
     added_bytes: int
-    def __init__(self, backup_id: _Optional[str] = ..., created_us: _Optional[int] = ..., run: _Optional[str] = ..., topics: _Optional[_Mapping[str, CheckpointTopic]] = ..., parts: _Optional[_Iterable[_Union[CheckpointPart, _Mapping]]] = ..., added_bytes: _Optional[int] = ...) -> None: ...
+    revision: int
+    content: str
+    def __init__(self, backup_id: _Optional[str] = ..., created_us: _Optional[int] = ..., run: _Optional[str] = ..., topics: _Optional[_Mapping[str, CheckpointTopic]] = ..., parts: _Optional[_Iterable[_Union[CheckpointPart, _Mapping]]] = ..., added_bytes: _Optional[int] = ..., revision: _Optional[int] = ..., content: _Optional[str] = ...) -> None: ...

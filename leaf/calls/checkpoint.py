@@ -15,6 +15,7 @@ from alder.v1 import backup_pb2
 from leaf.calls.readiness import Readiness
 from leaf.node import replica_directory
 from leaf.node.open_shards import Shards
+from leaf.node.repair import check_complete
 from leaf.node.threads import uninterrupted
 from leaf.shard.shard import Shard
 
@@ -39,6 +40,11 @@ class CheckpointCalls:
             self._redrives -= 1
             self._redriven_s = time.monotonic()
 
+    @property
+    def since_redrive_s(self) -> float:
+        """0 while one runs; infinite if there was none."""
+        return 0 if self._redrives else time.monotonic() - self._redriven_s
+
     async def take(
         self, request: backup_pb2.HoldCheckpointRequest, target: Path
     ) -> backup_pb2.Checkpoint:
@@ -47,7 +53,8 @@ class CheckpointCalls:
         Raises AlderError where a shard is not open or can't be copied, and OSError.
         """
         checkpoint = backup_pb2.Checkpoint()
-        for key in sorted({(one.collection_id, one.shard) for one in request.shards}):
+        wanted = {(one.collection_id, one.shard): one.complete for one in request.shards}
+        for key, complete in sorted(wanted.items()):
             self.readiness.check_open()
             await self.readiness.wait_for_shards(key[0], [key[1]])
             with self.shards.using([key]) as held:
@@ -58,12 +65,14 @@ class CheckpointCalls:
                         f"shard {key[1]} of {collection.name if collection else 'a collection'} is "
                         "not open; try again, and see alder status if this lasts",
                     )
+                if complete:
+                    check_complete(held)
                 directory = "/".join(shard.path.parts[-2:])
                 at = await uninterrupted(self.threads, partial(_copy, shard, target / directory))
             checkpoint.parts.add(
                 directory=directory, topic=collection.log_topic, positions=at.to_proto()
             )
-        checkpoint.since_redrive_s = 0 if self._redrives else time.monotonic() - self._redriven_s
+        checkpoint.since_redrive_s = self.since_redrive_s
         return checkpoint
 
 

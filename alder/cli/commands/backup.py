@@ -32,7 +32,7 @@ def backup() -> None:
     """Create, list and restore backups.
 
     STORE is a directory or s3://BUCKET/PREFIX. This command reads and writes it, with the AWS_
-    variables of its own environment; the server does not.
+    variables of its own environment.
     """
 
 
@@ -200,6 +200,8 @@ def _print_restored(plan: Plan, data: Path, elapsed_s: float) -> None:
     )
     if LOG in plan.owners and plan.ends:
         click.echo(f"the log goes up to {vectors_text(plan.ends)}")
+    if CATALOG in plan.owners and LOG not in map(owner, plan.backup.parts):
+        click.echo("the log stays in Kafka: stop all old nodes before a controller starts on this")
     for topic in sorted({part.topic for part in plan.left_out}):
         click.echo(f"shards of {topic} will be filled again from its sources at the start")
     leaves = {*plan.owners} - {LOG, CATALOG}

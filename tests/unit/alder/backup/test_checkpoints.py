@@ -51,7 +51,8 @@ def test_few_are_held_at_once(tmp_path: Path) -> None:
 
 
 def test_neither_a_killed_node_nor_a_caller_that_leaves_early_leaves_files(tmp_path: Path) -> None:
-    (tmp_path / "checkpoints/of-a-killed-node").mkdir(parents=True)
+    (tmp_path / "checkpoints/0123456789abcdef").mkdir(parents=True)
+    (tmp_path / "checkpoints/chunks").mkdir()
     begun, left = asyncio.Event(), asyncio.Event()
 
     async def take(_: HoldCheckpointRequest, target: Path) -> Checkpoint:
@@ -72,4 +73,4 @@ def test_neither_a_killed_node_nor_a_caller_that_leaves_early_leaves_files(tmp_p
         assert left.is_set()
 
     asyncio.run(run())
-    assert list((tmp_path / "checkpoints").iterdir()) == []
+    assert list((tmp_path / "checkpoints").iterdir()) == [tmp_path / "checkpoints/chunks"]

@@ -1,0 +1,62 @@
+"""Streams the files of a checkpoint from leaf to leaf.
+
+The receiver needs every byte, so nothing is hashed beforehand: reading, sending and writing go on
+at the same time.
+"""
+
+import asyncio
+import os
+import zlib
+from collections.abc import Awaitable, Callable, Generator
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+from typing import Final
+
+from alder.backup.objects import make_directory, sync
+from alder.backup.transfer import Tell
+from alder.errors import AlderError, Reason
+from alder.v1.backup_pb2 import FilePiece
+
+PIECE_BYTES: Final = 1 << 20
+"""The event loop copies a message, which takes less than a millisecond at this size."""
+
+
+def pieces_of(directory: Path) -> Generator[FilePiece, None, None]:
+    """All files of a directory. Each step blocks, and may raise OSError."""
+    for path in sorted(filter(Path.is_file, directory.iterdir())):
+        with path.open("rb") as file:
+            while data := file.read(PIECE_BYTES):
+                yield FilePiece(name=path.name, data=data, crc32=zlib.crc32(data))
+        yield FilePiece(name=path.name)
+    yield FilePiece()
+
+
+async def receive(next_piece: Callable[[], Awaitable[FilePiece]], target: Path, tell: Tell) -> None:
+    """Makes the new directory ``target`` of pieces; it is on disk afterwards.
+
+    Raises what ``next_piece`` raises, AlderError(UNAVAILABLE), and OSError. No thread writes then.
+    """
+    writer, syncer = ThreadPoolExecutor(1, "copy-write"), ThreadPoolExecutor(1, "copy-sync")
+    writing, syncs, size_bytes = writer.submit(make_directory, target), [], 0
+
+    def write(piece: FilePiece) -> None:
+        nonlocal size_bytes
+        data = piece.data
+        if os.sep in piece.name or zlib.crc32(data) != piece.crc32:
+            raise AlderError(Reason.UNAVAILABLE, f"{piece.name} was changed on its way")
+        with (target / piece.name).open("ab") as file:
+            size_bytes += file.write(data)
+        if not data:
+            syncs.append(syncer.submit(sync, target / piece.name))
+
+    try:
+        while (piece := await next_piece()).name:
+            await asyncio.wrap_future(writing)
+            writing = writer.submit(write, piece)
+            tell(f"copied {size_bytes / 1e6:,.1f} MB")
+        await asyncio.wrap_future(writing)
+        for one in (*syncs, syncer.submit(sync, target)):
+            await asyncio.wrap_future(one)
+    finally:
+        await asyncio.to_thread(writer.shutdown)
+        syncer.shutdown(wait=False, cancel_futures=True)

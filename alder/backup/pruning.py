@@ -1,0 +1,109 @@
+"""Removes regular checkpoints that nobody needs, and chunks that nothing names. Backups stay."""
+
+import threading
+import time
+from collections.abc import Mapping, Sequence
+from typing import Final, NamedTuple
+
+from alder.backup.claims import CLAIMS, DELETIONS, VALID_S, Notice
+from alder.backup.manifest import SHA256, chunks_of
+from alder.backup.shard_checkpoints import SHARDS, ShardName
+from alder.backup.store import CHUNKS, MANIFESTS, BackupStore, ids_of
+from alder.catalog.model import Collection, Snapshot
+from alder.catalog.shards import ReplicaState
+from alder.errors import AlderError, Reason
+
+KEPT: Final = 2
+"""The one before the newest is used if the newest is damaged."""
+DELETING_S_MAX: Final = VALID_S[DELETIONS] / 5
+"""Deletions end long before their notice expires; the next round does the rest."""
+
+
+class _Summary(NamedTuple):
+    revision: int = 0
+    chunks: frozenset[str] = frozenset()
+
+
+def outdated(
+    snapshot: Snapshot, collection: Collection | None, name: ShardName, revisions: Sequence[int]
+) -> int:
+    """How many of a shard's checkpoints may go. They have these revisions, the oldest first."""
+    is_ours = name.origin == snapshot.origins.of(name.collection_id)
+    if not is_ours or (collection is not None and collection.restore_id != name.restore_id):
+        return 0
+    replicas = () if collection is None else collection.fed_replicas()
+    states = {one.state for one in replicas if one.shard == name.shard}
+    if ReplicaState.JOINING in states:
+        return 0
+    # A snapshot from before a shard was made lacks it, too.
+    is_gone = not states and max(revisions) <= snapshot.revision
+    return len(revisions) if is_gone else max(len(revisions) - KEPT, 0)
+
+
+class Pruner:
+    """Prunes one store. Any number may do so at once, beside writers."""
+
+    def __init__(self, store: BackupStore) -> None:
+        self.stopping = threading.Event()
+        self._store = store
+        self._known: Mapping[str, Mapping[str, _Summary]] = {}
+        """By folder and id. Manifests never change, so each is read once."""
+
+    def prune(self, snapshot: Snapshot) -> None:
+        """One round. Blocks, and raises AlderError and OSError."""
+        collections = {one.collection_id: one for one in snapshot.collections.values()}
+        for folder, stored in self._manifests().items():
+            if stored and (name := ShardName.parse(folder)):
+                revisions = [one.revision for one in stored.values()]
+                count = outdated(snapshot, collections.get(name.collection_id), name, revisions)
+                for one in list(stored)[:count]:
+                    self._store.delete_manifest(one, folder)
+        if unused := {*filter(SHA256.fullmatch, self._store.chunk_sizes())} - self._in_use():
+            self._delete(Notice(self._store.objects, DELETIONS, unused))
+
+    def _delete(self, notice: Notice) -> None:
+        until_s = time.monotonic() + DELETING_S_MAX
+        notice.post()
+        try:
+            # Claims first: a writer withdraws its claim after it has stored its manifest.
+            unclaimed = notice.chunks - notice.contested(CLAIMS)
+            for name in unclaimed - self._in_use():
+                if time.monotonic() > until_s or self.stopping.is_set():
+                    return
+                self._store.objects.delete(f"{CHUNKS}/{name}")
+        finally:
+            notice.withdraw()
+
+    def _in_use(self) -> set[str]:
+        folders = self._manifests().values()
+        return {name for stored in folders for one in stored.values() for name in one.chunks}
+
+    def _manifests(self) -> Mapping[str, Mapping[str, _Summary]]:
+        names = {MANIFESTS: list(self._store.objects.listing(MANIFESTS))}
+        for key in self._store.objects.listing(SHARDS):
+            folder, _, name = f"{SHARDS}/{key}".rpartition("/")
+            names.setdefault(folder, []).append(name)
+        self._known = {
+            folder: {one: found for one in ids_of(some) if (found := self._summary(folder, one))}
+            for folder, some in names.items()
+        }
+        return self._known
+
+    def _summary(self, folder: str, backup_id: str) -> _Summary | None:
+        if known := self._known.get(folder, {}).get(backup_id):
+            return known
+        try:
+            found = self._store.manifest(backup_id, folder)
+        except FileNotFoundError:
+            return None
+        except AlderError as error:
+            if error.reason is not Reason.CORRUPT:
+                raise
+            if folder != MANIFESTS:
+                return _Summary()
+            raise AlderError(
+                Reason.CORRUPT,
+                f"it is not known which chunks backup {backup_id} needs; put a sound copy of "
+                f"{self._store.location}/{folder}/{backup_id}.json in its place, or delete it",
+            ) from error
+        return _Summary(found.revision, frozenset(one.sha256 for one in chunks_of(found.parts)))

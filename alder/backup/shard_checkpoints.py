@@ -1,0 +1,146 @@
+"""Regular checkpoints in a store: for each shard a folder of manifests that have one part.
+
+They share their chunks with each other and with the backups there.
+"""
+
+import asyncio
+import time
+from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import aclosing
+from functools import partial
+from pathlib import Path
+from typing import Final, NamedTuple, TypeVar
+
+from alder.backup.checkpoints import checked_chunk
+from alder.backup.claims import claimed
+from alder.backup.store import BackupStore
+from alder.backup.transfer import AT_ONCE, Tell, download, move_all
+from alder.catalog.model import Collection, Snapshot
+from alder.catalog.shards import Replica, Shard
+from alder.contract.checkpoints import CheckpointClient
+from alder.errors import AlderError, Reason
+from alder.v1.backup_pb2 import BackupManifest, CheckpointPart, FileChunk, HoldCheckpointRequest
+
+SHARDS: Final = "shards"
+T = TypeVar("T")
+
+
+class ShardName(NamedTuple):
+    """Tells a shard from all others. Catalogs that were lost or put back use numbers again."""
+
+    origin: int
+    collection_id: int
+    restore_id: int
+    shard: int
+    slot_begin: int
+    slot_end: int
+
+    @classmethod
+    def of(cls, snapshot: Snapshot, collection: Collection, one: Shard | Replica) -> "ShardName":
+        """The name of a shard of a collection."""
+        number, slots = collection.collection_id, (one.slot_begin, one.slot_end)
+        return cls(snapshot.origins.of(number), number, collection.restore_id, one.shard, *slots)
+
+    @classmethod
+    def parse(cls, folder: str) -> "ShardName | None":
+        """The inverse of :attr:`folder`; None for any other text."""
+        try:
+            name = cls(*map(int, folder.removeprefix(f"{SHARDS}/").split("_")))
+        except (ValueError, TypeError):
+            return None
+        return name if name.folder == folder else None
+
+    @property
+    def folder(self) -> str:
+        """Where its manifests are."""
+        return f"{SHARDS}/{'_'.join(map(str, self))}"
+
+
+class ShardCheckpoints:
+    """A store as a leaf uses it. Methods raise AlderError.
+
+    It has threads of its own, so that a store that does not answer holds up nothing else.
+    """
+
+    def __init__(self, location: str) -> None:
+        # A leaf tries again by itself, and should not wait for many retries when it stops.
+        self.store = BackupStore(location, retries=1)
+        self._threads = ThreadPoolExecutor(AT_ONCE, "checkpoint-store")
+
+    def close(self) -> None:
+        """Lets the threads end."""
+        self._threads.shutdown(wait=False, cancel_futures=True)
+
+    async def run(self, call: Callable[[], T]) -> T:
+        """Runs a call that uses the store."""
+        try:
+            return await asyncio.get_running_loop().run_in_executor(self._threads, call)
+        except OSError as error:
+            raise self._unusable(error) from error
+
+    async def newest(self, name: ShardName, passed_over: int = 0) -> BackupManifest | None:
+        """The newest checkpoint whose manifest is sound, after so many that are passed over."""
+        for one in (await self.run(partial(self.store.ids, name.folder)))[::-1][passed_over:]:
+            try:
+                return await self.run(partial(self.store.manifest, one, name.folder))
+            except AlderError as error:
+                if error.reason is not Reason.CORRUPT:
+                    raise
+        return None
+
+    async def download(
+        self, name: ShardName, stored: BackupManifest, target: Path, tell: Tell
+    ) -> None:
+        """Makes the new directory ``target`` of a checkpoint. Raises OSError for that disk."""
+        part = CheckpointPart(files=stored.parts[0].files)
+        try:
+            await download(
+                [part], lambda one: self.run(partial(self.store.chunk, one)), target, tell
+            )
+        except AlderError as error:
+            if stored.backup_id in await self.run(partial(self.store.ids, name.folder)):
+                raise
+            raise AlderError(Reason.UNAVAILABLE, "a newer checkpoint has replaced it") from error
+
+    async def upload(
+        self, node: CheckpointClient, name: ShardName, revision: int, content: str
+    ) -> None:
+        """Has a leaf take a checkpoint of its complete replica, and stores what is new of it."""
+        manifest = BackupManifest(
+            backup_id=await self.run(partial(self.store.next_id, name.folder)),
+            created_us=time.time_ns() // 1_000,
+            revision=revision,
+            content=content,
+        )
+        request = HoldCheckpointRequest()
+        request.shards.add(collection_id=name.collection_id, shard=name.shard, complete=True)
+        async with aclosing(node.hold(request)) as held:
+            checkpoint_id = (await anext(held)).checkpoint.checkpoint_id
+            manifest.parts.append((await anext(held)).part)
+
+            async def copy(file: str, chunk: FileChunk) -> None:
+                if not await self.run(partial(self.store.has, chunk)):
+                    data = await checked_chunk(node, "", checkpoint_id, Path(file), chunk)
+                    await self.run(partial(self.store.put_chunk, chunk, data))
+                    manifest.added_bytes += len(data)
+
+            moves = {
+                chunk.sha256: (chunk, partial(copy, file.name, chunk))
+                for file in manifest.parts[0].files
+                for chunk in file.chunks
+            }
+            complete = partial(self.store.put_manifest, manifest, name.folder)
+            try:
+                async with claimed(self.store.objects, moves, complete, _ignore, self._threads):
+                    await move_all(list(moves.values()), _ignore)
+            except OSError as error:
+                raise self._unusable(error) from error
+
+    def _unusable(self, error: OSError) -> AlderError:
+        problem = f"{self.store.location} can't be used ({error.strerror})"
+        return AlderError(Reason.UNAVAILABLE, f"{problem}; check checkpoints in the leaf's file")
+
+
+def _ignore(progress: str) -> None:
+    """Nobody waits for an upload."""

@@ -1,0 +1,134 @@
+"""Puts checkpoints of this leaf's shards into the store at an interval, one at a time.
+
+The first live leaf of a shard does it, always the same, since only its own files are in the store
+already. The next ones step in if the stored checkpoint stays old. One leaf of the cluster prunes.
+Nothing but work is lost if two leaves do either at once.
+"""
+
+import asyncio
+import logging
+import math
+import time
+from collections.abc import Awaitable
+from dataclasses import dataclass
+from functools import partial
+from typing import Final
+
+from alder.backup.pruning import Pruner
+from alder.backup.shard_checkpoints import ShardCheckpoints, ShardName
+from alder.catalog.positions import PositionVector
+from alder.contract.checkpoints import CheckpointClient
+from alder.contract.health import problem_of
+from alder.errors import AlderError
+from alder.v1 import catalog_pb2, common_pb2
+from leaf.calls.checkpoint import CheckpointCalls
+from leaf.node.placement import ShardKey
+from leaf.settings import LeafSettings
+
+logger = logging.getLogger(__name__)
+TICK_S: Final = 1.0
+TURNS_PER_RANK: Final = 3
+"""So many intervals a leaf waits for each leaf before it."""
+
+
+@dataclass(slots=True)
+class _Turn:
+    """When a shard was last compared with the store, and how often ``stored_id`` was too old."""
+
+    at_s: float = -math.inf
+    stored_id: str = ""
+    missed: int = 0
+    failure: AlderError | None = None
+
+
+class Uploads:
+    """Runs on the event loop."""
+
+    def __init__(
+        self,
+        node_id: str,
+        calls: CheckpointCalls,
+        node: CheckpointClient,
+        store: ShardCheckpoints,
+        settings: LeafSettings,
+    ) -> None:
+        self._node_id = node_id
+        self._calls = calls
+        self._shards = calls.shards
+        self._node = node
+        self._store = store
+        self._settings = settings
+        self._pruner = Pruner(store.store)
+        self._turns: dict[ShardKey, _Turn] = {}
+        self._pruning = _Turn(time.monotonic())
+
+    async def run_forever(self) -> None:
+        """Works until cancelled."""
+        try:
+            while True:
+                await asyncio.sleep(min(TICK_S, self._settings.checkpoint_interval_s))
+                serving = filter(self._shards.placement.serves, self._shards.owned())
+                self._turns = {key: self._turns.get(key) or _Turn() for key in serving}
+                for key, turn in self._turns.items():
+                    # The log does not tell of a redrive, so only a checkpoint keeps it.
+                    redriven = 0 < self._calls.since_redrive_s < time.monotonic() - turn.at_s
+                    if (redriven or self._is_due(turn)) and self._is_worth_storing(key):
+                        await self._take(turn, self._upload(key, turn))
+                if self._is_due(self._pruning):
+                    await self._take(self._pruning, self._prune())
+        finally:
+            self._pruner.stopping.set()
+
+    def problems(self) -> list[common_pb2.Problem]:
+        """Why checkpoints are not stored, or not pruned."""
+        found = [
+            problem_of(collection.name, f"checkpoint of shard {key[1]} on {self._node_id}", error)
+            for key, turn in self._turns.items()
+            if (error := turn.failure) and (collection := self._shards.collection(key))
+        ]
+        if error := self._pruning.failure:
+            found.append(problem_of("checkpoints", f"pruning on {self._node_id}", error))
+        return found
+
+    def _is_due(self, turn: _Turn) -> bool:
+        interval_s = self._settings.checkpoint_interval_s
+        return time.monotonic() - turn.at_s >= (interval_s / 10 if turn.failure else interval_s)
+
+    def _is_worth_storing(self, key: ShardKey) -> bool:
+        shard = self._shards.get(key) if self._shards.placement.serves(key) else None
+        return shard is not None and not shard.missing and bool(shard.view.positions.offsets)
+
+    async def _take(self, turn: _Turn, work: Awaitable[None]) -> None:
+        turn.at_s = time.monotonic()
+        try:
+            await work
+        except AlderError as error:
+            if turn.failure is None:
+                logger.warning("checkpoints: %s", error.message)
+            turn.failure = error
+        else:
+            turn.failure = None
+
+    async def _upload(self, key: ShardKey, turn: _Turn) -> None:
+        placement, view = self._shards.placement, self._shards.all()[key].view
+        entry = next(one for one in placement.fed[key].shards if one.shard == key[1])
+        name = ShardName.of(placement.snapshot, placement.fed[key], entry)
+        content = f"{view.counters.digest:x}/{view.counters.quarantined}"
+        stored = await self._store.newest(name)
+        if stored is not None:
+            at = PositionVector.from_proto(stored.parts[0].positions)
+            is_behind = not view.positions.reaches(at)
+            if at.reaches(view.positions) and (is_behind or stored.content == content):
+                return
+            if stored.backup_id != turn.stored_id:
+                turn.stored_id, turn.missed = stored.backup_id, 0
+        turn.missed += 1
+        rank = sum(map(placement.is_live, entry.leaves[: entry.leaves.index(self._node_id)]))
+        if turn.missed > TURNS_PER_RANK * rank:
+            await self._store.upload(self._node, name, placement.snapshot.revision, content)
+
+    async def _prune(self) -> None:
+        snapshot = self._shards.placement.snapshot
+        live = (one.node_id for one in snapshot.live_nodes(catalog_pb2.NODE_ROLE_LEAF))
+        if min(live, default="") == self._node_id:
+            await self._store.run(partial(self._pruner.prune, snapshot))
