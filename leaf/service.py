@@ -14,6 +14,7 @@ from functools import partial
 from pathlib import Path
 
 from alder.backup.checkpoints import Checkpoints
+from alder.backup.shard_checkpoints import ShardCheckpoints
 from alder.cluster.source_history import History, WholeHistory
 from alder.contract.fragment_answer import FragmentAnswer, Take
 from alder.contract.interfaces import MakeDocumentColumns
@@ -34,6 +35,7 @@ from leaf.calls.responses import (
     describe_shard,
     fragment_responses,
 )
+from leaf.calls.uploads import Uploads
 from leaf.node.copying.build import BuildTools
 from leaf.node.copying.copier import Copier
 from leaf.node.copying.peers import Peers
@@ -67,15 +69,18 @@ class Leaf:
         disk_free_bytes: Callable[[], int] | None = None,
         documents: MakeDocumentColumns | None = None,
         peers: Peers | None = None,
+        checkpoints: str = "",
     ) -> None:
         """``history`` tells whether a damaged shard can be built again (default: it always can).
 
         ``disk_free_bytes`` tells the room on the disk (default: asks the operating system).
         ``documents`` makes columns of patched documents; without it, collections of patches are
-        refused. ``peers`` finds the leaves from which replicas are copied.
+        refused. ``peers`` finds the leaves from which replicas are copied. ``checkpoints`` is the
+        directory or bucket for regular checkpoints.
         """
         settings = settings or LeafSettings()
         history = history or WholeHistory()
+        self._store = ShardCheckpoints(checkpoints) if checkpoints else None
         self._node_id = node_id
         self._directory = directory
         self._follower = follower
@@ -119,6 +124,7 @@ class Leaf:
             threads,
             settings,
             documents,
+            self._store,
         )
         self._copier = Copier(tools, self._tools, installed, self._readiness.changed)
 
@@ -171,6 +177,9 @@ class Leaf:
         self.prover = ProofCalls(shards, readiness, repair, queries, tools)
         self._copies = CheckpointCalls(shards, readiness, self._maintenance_threads)
         self.checkpoints = Checkpoints(self._directory, self._copies.take)
+        self._uploads = self._store and Uploads(
+            self._node_id, self._copies, self.checkpoints, self._store, settings
+        )
 
     async def start(self) -> None:
         """Opens the shards that the snapshot places here, and follows it from now on."""
@@ -190,6 +199,8 @@ class Leaf:
             asyncio.create_task(self._patrol.scrub_forever(), name="leaf-scrub"),
             asyncio.create_task(self._patrol.replace_forever(), name="leaf-replace"),
         ]
+        if self._uploads:
+            self._tasks.append(asyncio.create_task(self._uploads.run_forever(), name="leaf-upload"))
 
     async def _follow_forever(self) -> None:
         """Opens and removes shards as the catalog changes, until cancelled."""
@@ -225,6 +236,8 @@ class Leaf:
             task.cancel()
         await asyncio.gather(*self._tasks, return_exceptions=True)
         await self._copier.close()
+        if self._store:
+            self._store.close()
         await self._view_partials.drain()
         await self._maintenance.drain()
         await self._repair.drain()
@@ -348,7 +361,8 @@ class Leaf:
 
     def problems(self) -> list[common_pb2.Problem]:
         """What is wrong with the serving replicas here."""
-        return self._repair.problems(self._node_id)
+        of_uploads = self._uploads.problems() if self._uploads else []
+        return self._repair.problems(self._node_id) + of_uploads
 
     async def check_index(
         self, request: leaf_pb2.CheckIndexRequest, timeout_s: float | None = None

@@ -68,6 +68,8 @@ class LeafSettings:
     """Time in which each replica is read once, on average, to find damage; 0: never."""
     copy_timeout_s: float = 20.0
     """How long a leaf from which a replica is copied may be silent or fail."""
+    checkpoint_interval_s: float = 300.0
+    """Time between two checkpoints of a shard that changes, if there is a store for them."""
     ready_lag_s: float = 30.0
     """The leaf is not ready while a replica lacks what another had this long ago."""
     follow_wait_s: float = 2.0

@@ -28,6 +28,14 @@ def wait_for_sources(path: Path, positions: PositionVector) -> None:
         _note(store, keyspace.REFILL_KEY, positions)
 
 
+def note_generation(path: Path, generation: int) -> None:
+    """Lets the copy of another leaf's replica pass for one of a leaf of this generation."""
+    with closing(Store(path, keyspace.FAMILIES)) as store:
+        batch = store.batch()
+        batch.put(keyspace.META, keyspace.GENERATION_KEY, b"%d" % generation)
+        store.write(batch)
+
+
 def _note(store: Store, key: bytes, positions: PositionVector) -> None:
     batch = store.batch()
     batch.put(keyspace.META, key, keyspace.encode_positions(positions))

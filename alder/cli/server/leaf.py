@@ -44,6 +44,7 @@ async def leaf_node(stack: AsyncExitStack, config: NodeConfig) -> str:
         history=SourceHistory(log, TailersReach(follower, directory)),
         documents=merged_documents(limits),
         peers=directory,
+        checkpoints=config.checkpoints,
     )
     await start(stack, leaf.start, leaf.close)
     readiness = Readiness(config.node_id, follower, directory, settings.ready_lag_s)

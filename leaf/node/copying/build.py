@@ -15,6 +15,8 @@ from functools import partial
 from pathlib import Path
 from typing import Final
 
+from alder.backup.manifest import size_bytes
+from alder.backup.shard_checkpoints import ShardCheckpoints, ShardName
 from alder.catalog.model import Collection
 from alder.catalog.positions import PositionVector
 from alder.cluster.source_history import History
@@ -31,7 +33,7 @@ from leaf.reshard.build import build_shard
 from leaf.settings import LeafSettings
 
 logger = logging.getLogger(__name__)
-STORE: Final = "the store of checkpoints"
+STORED: Final = ("the newest stored checkpoint", "the stored checkpoint before the newest")
 
 
 @dataclass(frozen=True, slots=True)
@@ -47,6 +49,7 @@ class BuildTools:
     threads: Executor
     settings: LeafSettings
     documents: MakeDocumentColumns | None
+    store: ShardCheckpoints | None
 
 
 @dataclass(slots=True)
@@ -77,6 +80,15 @@ class Build:
         for leaf in sorted(leaves, key=lambda one: (one != self.tools.node_id, random.random())):
             if path := await self._tried(leaf, shard, partial(self._fetch, leaf, shard)):
                 return path
+        return None
+
+    async def from_store(self) -> Path | None:
+        """A copy of the newest stored checkpoint that is not damaged."""
+        if (store := self.tools.store) is not None:
+            for place, source in enumerate(STORED):
+                path = await self._tried(source, self.key[1], partial(self._download, store, place))
+                if (source, self.key[1]) not in self.damaged:
+                    return path
         return None
 
     async def from_log(self) -> Path | None:
@@ -162,6 +174,19 @@ class Build:
                 await peer.have_checked(self.collection, report.disk_bytes)
             raise
         self._fetched_bytes += report.disk_bytes
+
+    async def _download(self, store: ShardCheckpoints, place: int, target: Path) -> None:
+        placement = self.tools.shards.placement
+        name = ShardName.of(placement.snapshot, self.collection, placement.replicas[self.key])
+        stored = await store.newest(name, place)
+        if stored is None:
+            raise AlderError(Reason.UNAVAILABLE, "there is none")
+        positions = PositionVector.from_proto(stored.parts[0].positions)
+        self._check_further(positions)
+        await self._check_history(positions)
+        with self.tools.staging.room(size_bytes(stored.parts)):
+            await store.download(name, stored, target, self._progress(STORED[place]))
+        await self._adopt(target, behind=True)
 
     async def _link(self, key: ShardKey, target: Path) -> None:
         with self.tools.shards.using([key]) as held:

@@ -71,7 +71,7 @@ class Copier:
     def has_sources(self, key: ShardKey) -> bool:
         """True if there may be a copy to replace this replica with."""
         placement = self._shards.placement
-        return any(map(placement.is_live, placement.peers(key)))
+        return self._tools.store is not None or any(map(placement.is_live, placement.peers(key)))
 
     async def replace(self, key: ShardKey, beyond: PositionVector | None = None) -> bool:
         """Tries once to put a copy in the place of a replica; a sound one stands at ``beyond``."""
@@ -139,7 +139,7 @@ class Copier:
         serves = any(one.shard == number for one in build.collection.shards)
         sound = (leaf for leaf in peers if (leaf, number) not in build.damaged)
         if serves and not (patient and any(map(placement.is_live, sound))):
-            path = await build.from_log()
+            path = await build.from_store() or await build.from_log()
         if path is None:
             build.check_hope(number, peers)
         return path
@@ -153,7 +153,7 @@ class Copier:
             build = Build(
                 self._tools, key, collection, stack, tell, set(), replaces=True, beyond=beyond
             )
-            path = await build.from_peers(key[1], peers)
+            path = await build.from_peers(key[1], peers) or await build.from_store()
             if path is not None:
                 await self._install(build, path)
             elif build.damaged:

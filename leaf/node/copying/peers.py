@@ -1,14 +1,14 @@
 """Calls to the leaves from which replicas are copied. No wait for one of them is unbounded."""
 
 import asyncio
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable
 from contextlib import aclosing, suppress
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final, Protocol, TypeVar
 
-from alder.backup.checkpoints import chunk_of
-from alder.backup.transfer import Tell, download
+from alder.backup.pieces import receive
+from alder.backup.transfer import Tell
 from alder.catalog.model import Collection
 from alder.contract.checkpoints import CheckpointClient
 from alder.contract.interfaces import NodeDirectory
@@ -18,7 +18,7 @@ from leaf.node.placement import ShardKey
 
 T = TypeVar("T")
 READ_BYTES_PER_S_MIN: Final = 20 << 20
-"""A peer is silent while it hashes or checks a replica, and gets more time for a larger one."""
+"""A peer is silent while it flushes or checks a replica, and gets more time for a larger one."""
 
 
 class Peers(NodeDirectory, Protocol):
@@ -57,25 +57,18 @@ class PeerReplica:
     async def fetch(self, target: Path, size_bytes: int, tell: Tell) -> None:
         """Has a checkpoint taken, and makes the new directory ``target`` of it."""
         client = self.peers.checkpoints(self.leaf)
-        request = backup_pb2.HoldCheckpointRequest(node_id=self.leaf)
-        request.shards.add(collection_id=self.key[0], shard=self.key[1])
+        request = backup_pb2.HoldCheckpointRequest(node_id=self.leaf, with_data=True)
+        request.shards.add(collection_id=self.key[0], shard=self.key[1], complete=True)
         async with aclosing(client.hold(request)) as held:
-            first = await self._in_time(anext(held, None))
-            second = await self._in_time(anext(held, None), size_bytes)
-            if first is None or second is None:
-                raise AlderError(Reason.UNAVAILABLE, "it gave up the checkpoint")
-            checkpoint_id = first.checkpoint.checkpoint_id
+            await self._in_time(anext(held, None), size_bytes)
 
-            async def read(chunk: backup_pb2.FileChunk) -> bytes:
-                wanted = backup_pb2.ReadChunkRequest(
-                    node_id=self.leaf, checkpoint_id=checkpoint_id, sha256=chunk.sha256
-                )
-                data = (await self._in_time(client.read_chunk(wanted))).data
-                if await asyncio.to_thread(chunk_of, data) != chunk:
-                    raise AlderError(Reason.CORRUPT, "a file has changed since it was hashed")
-                return data
+            async def next_piece() -> backup_pb2.FilePiece:
+                response = await self._in_time(anext(held, None))
+                if response is None or not response.HasField("piece"):
+                    raise AlderError(Reason.UNAVAILABLE, "it gave up the checkpoint")
+                return response.piece
 
-            await download_to(target, second.part, read, tell)
+            await receive(next_piece, target, tell)
 
     async def have_checked(self, collection: Collection, size_bytes: int) -> None:
         """Has its leaf look for damage, and repair what it finds. Never raises."""
@@ -92,15 +85,3 @@ class PeerReplica:
                 return await call
         except TimeoutError as error:
             raise AlderError(Reason.DEADLINE, f"no answer within {timeout_s:.0f} s") from error
-
-
-async def download_to(
-    target: Path,
-    part: backup_pb2.CheckpointPart,
-    read: Callable[[backup_pb2.FileChunk], Awaitable[bytes]],
-    tell: Tell,
-) -> None:
-    """Writes the files of a part into ``target``, whichever directory the part names."""
-    if not part.files or any("/" in file.name for file in part.files):
-        raise AlderError(Reason.CORRUPT, "the checkpoint does not list the files of a replica")
-    await download([backup_pb2.CheckpointPart(files=part.files)], read, target, tell)

@@ -1,8 +1,9 @@
 """A leaf builds what the catalog calls joining, and deletes only what it calls dropped."""
 
 import asyncio
+from contextlib import aclosing, contextmanager
 from dataclasses import replace
-from unittest.mock import patch
+from unittest.mock import Mock, patch
 
 import pytest
 from leaf_model import push, quarantine_bytes
@@ -14,11 +15,19 @@ from alder.errors import AlderError, Reason
 from alder.v1 import leaf_pb2, quarantine_pb2
 
 
+@contextmanager
 def hanging(leaves: Leaves, name: str):
-    async def never(*_: object) -> None:
-        await asyncio.Future()
+    hold, hangs = leaves.checkpoints(name).hold, Mock()
 
-    return patch.object(leaves.checkpoints(name), "read_chunk", side_effect=never)
+    async def after_the_first_piece(request):
+        async with aclosing(hold(request)) as held:
+            yield await anext(held)
+            yield await anext(held)
+            hangs()
+            await asyncio.Future()
+
+    with patch.object(leaves.checkpoints(name), "hold", after_the_first_piece):
+        yield hangs
 
 
 @with_leaves()
