@@ -5,12 +5,14 @@ import math
 import os
 import shutil
 from collections.abc import Callable
+from contextlib import closing
 from functools import partial
 from pathlib import Path
 
 from alder.backup.checkpoints import CheckpointRouter, Checkpoints
 from alder.backup.create import Backup
 from alder.backup.plan import plan_of
+from alder.backup.shard_checkpoints import ShardCheckpoints, ShardName
 from alder.backup.staging import staged
 from alder.backup.store import BackupStore
 from alder.backup.transfer import download
@@ -20,6 +22,8 @@ from alder.catalog.sources import SkippedRange, Source, SourcePartition
 from alder.contract.checkpoints import CONTROLLER
 from alder.v1 import common_pb2
 from alder.v1.backup_pb2 import BackupManifest, Checkpoint, CheckpointTopic, HoldCheckpointRequest
+
+NAME = ShardName(0, 1, 0, 0, 0, 4096)
 
 
 def at(text: str) -> common_pb2.PositionVector:
@@ -71,6 +75,17 @@ class FakeServer:
 
         return asyncio.run(run())
 
+    def upload(self, store: BackupStore) -> BackupManifest:
+        """Stores a regular checkpoint of the shard."""
+
+        async def run() -> BackupManifest:
+            with closing(ShardCheckpoints(store.location)) as checkpoints:
+                await checkpoints.upload(self.nodes["leaf-0"], NAME, 1, "")
+                await self.nodes["leaf-0"].close()
+                return await checkpoints.newest(NAME)
+
+        return asyncio.run(run())
+
     async def snapshot(self) -> Snapshot:
         shards = (Shard(0, 0, 4096, "leaf-0"),)
         log = Source("log", "log", partitions=(SourcePartition(0, skipped=self.skipped),))
@@ -80,7 +95,7 @@ class FakeServer:
     async def _take(self, request: HoldCheckpointRequest, target: Path) -> Checkpoint:
         self.before_checkpoint(request.node_id)
         end = at(f"log/0:{self.records}")
-        if request.node_id == CONTROLLER:
+        if not request.shards:
             shutil.copy(self.root / "catalog.sqlite", target)
             shutil.copytree(self.root / "log", target / "log", copy_function=os.link)
             return Checkpoint(

@@ -8,7 +8,9 @@ from backup_models import FakeServer, files_in, restore_files
 from s3_server import SECRET_ACCESS_KEY, S3Server
 
 from alder.backup.checkpoints import CHUNK_BYTES
+from alder.backup.pruning import Pruner
 from alder.backup.store import BackupStore
+from alder.catalog.model import Snapshot
 from alder.errors import AlderError
 
 
@@ -34,6 +36,19 @@ def test_a_bucket_gives_back_what_was_backed_up(s3_server: S3Server, tmp_path: P
     lost.unlink()
     with pytest.raises(AlderError, match=f"s3://backups/of/alder/chunks/{lost.name} is missing"):
         restore_files(store, tmp_path / "again")
+
+
+def test_checkpoints_in_a_bucket_share_chunks_and_are_pruned(
+    s3_server: S3Server, tmp_path: Path
+) -> None:
+    s3_server.bucket("regular")
+    store, server = BackupStore("s3://regular/alder"), FakeServer(tmp_path)
+    server.backup(store)
+    kept = store.chunk_sizes()
+    server.write("leaf-0/1-events/0/2.sst", b"more")
+    assert [server.upload(store).added_bytes for _ in range(2)] == [4, 0]
+    Pruner(store).prune(Snapshot(revision=2))
+    assert store.chunk_sizes() == kept
 
 
 def test_what_the_store_refuses_is_named(

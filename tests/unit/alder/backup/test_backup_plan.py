@@ -72,3 +72,8 @@ def test_only_takes_the_parts_of_the_backup() -> None:
     assert ([one.directory for one in plan.parts], plan.whole) == (["log", "leaf-1/1-ev/1"], False)
     with pytest.raises(AlderError, match="has no 'leaf-2'; it has catalog, leaf-0, leaf-1, log"):
         plan_of(backup(1, 2), ["leaf-2"], {}, [])
+
+
+def test_a_log_in_kafka_is_not_cut() -> None:
+    with pytest.raises(AlderError, match="log is in Kafka"):
+        plan_of(BackupManifest(parts=[{"directory": ""}]), [], vectors_of_text("log/0:1"), [])
