@@ -34,7 +34,7 @@ from tailer.sources.model import PartitionSource, Range
 
 @dataclass(frozen=True, slots=True)
 class Feed:
-    """What all lanes of a partition have in common. ``ends`` collects where it ends."""
+    """What a lane works with. ``only_leaf`` is set for one that begins apart from the others."""
 
     source: Source
     partition: SourcePartition
@@ -46,6 +46,7 @@ class Feed:
     settings: TailerSettings
     executor: Executor
     workload: Workload
+    only_leaf: str = ""
 
 
 class Owner(Protocol):
@@ -96,7 +97,7 @@ class Lane:
             self._make_builder,
             feed.executor,
             feed.workload.log_wait_ms if self._reads_log else lambda: feed.settings.read_wait_ms,
-            feed.workload.files,
+            feed.workload.files[feed.only_leaf],
             None if feed.source.is_topic else feed.ends,
         )
         spread_max = RANGES_MAX * feed.settings.batch_rows_max

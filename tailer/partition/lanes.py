@@ -34,9 +34,10 @@ class PartitionLanes:
         self._feed = feed
         self._map = grouping.map_of(collection)
         self._lanes: list[Lane] = []
+        self._applied_us = 0
         self._lanes_changed = asyncio.Event()
         self._is_regrouping = False
-        self._add(self._map.replicas - self._map.joining)
+        self._add(feed, self._map.replicas - self._map.joining)
         self._add_apart(self._map.joining)
 
     @property
@@ -129,16 +130,26 @@ class PartitionLanes:
         told.end_offset = max(one.end_offset for one in reports.values())
         told.held_bytes = sum(one.held_bytes for one in reports.values())
         told.records, told.quarantined = first.records, first.quarantined
+        # A new lane has applied nothing yet.
+        self._applied_us = told.applied_log_time_us = told.applied_log_time_us or self._applied_us
+        # The lag of any replica that answers is computed from this, and must not be too small.
+        asked = (one for lane, one in reports.items() if lane.replicas - self._map.joining)
+        times_us = filter(None, (one.waiting_log_time_us for one in asked))
+        told.waiting_log_time_us = min(times_us, default=0)
+        told.error, told.replica_error = self._errors(positions)
+        return told
+
+    def _errors(self, positions: Offsets) -> tuple[str, str]:
+        """What holds up all serving replicas of a shard, or else what holds up any replica."""
         errors = {one: lane.error for lane in self._lanes if lane.error for one in lane.replicas}
         for shard in self.collection.shards if errors else ():
             if all((shard.shard, leaf) in errors for leaf in shard.leaves):
-                told.error = errors[ReplicaId(shard.shard, shard.leaf)]
-                return told
+                return errors[ReplicaId(shard.shard, shard.leaf)], ""
         # That a joining replica is not open yet is no error.
         if stuck := errors.keys() - self._map.joining.difference(positions):
             one = min(stuck)
-            told.replica_error = f"shard {one.shard} on {one.leaf} falls behind: {errors[one]}"
-        return told
+            return "", f"shard {one.shard} on {one.leaf} falls behind: {errors[one]}"
+        return "", ""
 
     async def _watch(self, lane: Lane) -> None:
         """Takes the replicas of silent leaves out of a lane."""
@@ -152,10 +163,10 @@ class PartitionLanes:
 
     def _add_apart(self, replicas: Replicas, released: Release | None = None) -> None:
         for group in grouping.apart(replicas, self._map.joining):
-            self._add(group, released)
+            self._add(replace(self._feed, only_leaf=min(group).leaf), group, released)
 
-    def _add(self, replicas: Replicas, released: Release | None = None) -> None:
-        self._lanes.append(Lane(self._feed, self, replace(self._map, replicas=replicas), released))
+    def _add(self, feed: Feed, replicas: Replicas, released: Release | None = None) -> None:
+        self._lanes.append(Lane(feed, self, replace(self._map, replicas=replicas), released))
         self._lanes_changed.set()
 
     def _remove(self, lane: Lane) -> None:

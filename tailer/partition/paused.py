@@ -85,7 +85,9 @@ class PausedPartition:
         self._observed.set()
 
     def _lane(self, replicas: Replicas, end: int) -> Lane:
-        feed = replace(self._feed, open=lambda: _UpTo(self._feed.open(), end))
+        feed = replace(
+            self._feed, open=lambda: _UpTo(self._feed.open(), end), only_leaf=min(replicas).leaf
+        )
         return Lane(feed, self, ShardMap(self._map.epoch, replicas))
 
 

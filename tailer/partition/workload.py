@@ -1,6 +1,7 @@
 """What the partitions of one tailer share, so that many cost hardly more than a few."""
 
 import asyncio
+from collections import defaultdict
 from typing import Final
 
 from tailer.settings import TailerSettings
@@ -15,8 +16,13 @@ class Workload:
     """For one event loop."""
 
     def __init__(self, settings: TailerSettings) -> None:
-        self.files = asyncio.Semaphore(2 * settings.worker_threads)
-        """Limits the files that are read at once."""
+        self.files: defaultdict[str, asyncio.Semaphore] = defaultdict(
+            lambda: asyncio.Semaphore(2 * settings.worker_threads)
+        )
+        """Limits the files that are read at once: by common lanes (""), and for each single leaf.
+
+        So a leaf that takes no rows keeps no files from being read for the others.
+        """
         self.busy: set[object] = set()
         """The lanes that are not idle; they share the memory for what is read of logs."""
         self.log_lanes = 0

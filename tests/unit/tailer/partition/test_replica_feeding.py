@@ -5,6 +5,7 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from dataclasses import replace
 from pathlib import Path
+from unittest.mock import AsyncMock
 
 import pytest
 from tailer_world import FAST, FakeLeaf, StoredShard, World
@@ -12,7 +13,7 @@ from waiting import until
 
 from alder.catalog.shards import Replica, ReplicaState, Shard
 from alder.catalog.slots import slot_of_key
-from alder.errors import AlderError
+from alder.errors import AlderError, Reason
 from alder.v1 import quarantine_pb2, tailer_pb2
 from leaf.rows.push_acceptance import AcceptanceState
 from tailer.partition import grouping, state_machine
@@ -169,6 +170,19 @@ def test_a_new_replica_gets_a_finished_file_and_a_paused_source_as_far_as_others
             await until(lambda: max(world.at("c")) >= 205 and world.at("c", "file1") == {2})
             await until(lambda: world.node._workload.log_lanes == 0)
             assert world.at("abc") == {205}
+
+    asyncio.run(main())
+
+
+def test_a_leaf_with_a_full_disk_keeps_no_files_from_being_read(tmp_path: Path) -> None:
+    async def main() -> None:
+        async with replicated(url=f"file://{tmp_path}/*.jsonl") as world:
+            world.leaves["b"].apply = AsyncMock(side_effect=AlderError(Reason.UNAVAILABLE, "full"))
+            shard = world.leaves["a"].shards[0]
+            for n in range(6):
+                (tmp_path / "new").write_text('{"k": 1}\n' * 300)
+                (tmp_path / "new").rename(tmp_path / f"{n}.jsonl")
+                await until(lambda n=n: shard.state.positions["file1", n] == 300)
 
     asyncio.run(main())
 
