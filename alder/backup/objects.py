@@ -78,7 +78,7 @@ class DirectoryObjects:
             paths = list((self._root / folder).iterdir())
         except FileNotFoundError:
             return {}
-        found = {}
+        found: dict[str, Listed] = {}
         for path in paths:
             if path.is_dir():
                 below = self.listing(f"{folder}/{path.name}")

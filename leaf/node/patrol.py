@@ -84,7 +84,9 @@ class Patrol:
         shard, collection = self.shards.get(key), self.shards.collection(key)
         if shard is None or collection is None:
             return False
-        at = shard.view.positions
+        # One that is filled again may have passed over records that its sources have lost.
+        since = shard.completeness.refill_since
+        at = shard.view.positions if since is None else since
         with suppress(AlderError):
             if self._was_emptied(key) or await self.history.missing(collection, at):
                 return await self.copier.replace(key, at)
