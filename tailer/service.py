@@ -17,8 +17,10 @@ from contextlib import suppress
 from typing import Final, Protocol
 
 from alder.catalog.model import LOG_SOURCE, Collection, Snapshot
+from alder.catalog.positions import PositionVector
 from alder.catalog.sources import Source, SourcePartition
 from alder.cluster.rendezvous import owner
+from alder.cluster.source_history import topics_since
 from alder.contract.interfaces import (
     QUARANTINE_RECORDS_MAX,
     CatalogClient,
@@ -188,6 +190,8 @@ class Tailer:
         Raises AlderError: UNKNOWN_COLLECTION, UNAVAILABLE where brokers don't tell.
         """
         collection = self._known(request.collection, request.collection_id)
+        if request.since.positions:
+            collection = topics_since(collection, PositionVector.from_proto(request.since))
         missing = await asyncio.to_thread(missing_of, collection, self._kafka)
         return tailer_pb2.ReachResponse(missing=missing)
 

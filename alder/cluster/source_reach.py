@@ -22,7 +22,9 @@ class TailersReach:
         self._follower = follower
         self._directory = directory
 
-    async def missing(self, collection: Collection, timeout_s: float | None) -> str:
+    async def missing(
+        self, collection: Collection, timeout_s: float | None, since: PositionVector | None = None
+    ) -> str:
         """Which records a rebuild could not read again, as a sentence; empty if it can read all.
 
         Raises AlderError(UNAVAILABLE) without a tailer.
@@ -35,7 +37,9 @@ class TailersReach:
                 "have their beginning; start one",
             )
         request = tailer_pb2.ReachRequest(
-            collection=collection.name, collection_id=collection.collection_id
+            collection=collection.name,
+            collection_id=collection.collection_id,
+            since=None if since is None else since.to_proto(),
         )
         answer = await self._directory.tailer(tailers[0].node_id).reach(request, timeout_s)
         return answer.missing

@@ -241,9 +241,12 @@ class TailerClient(Protocol):
 class SourceReach(Protocol):
     """Finds out which records a collection's topics and files still have."""
 
-    async def missing(self, collection: Collection, timeout_s: float | None) -> str:
+    async def missing(
+        self, collection: Collection, timeout_s: float | None, since: PositionVector | None = None
+    ) -> str:
         """Which records a rebuild could not read again, as a sentence; empty if it can read all.
 
+        With positions in ``since``: which of topics a replica that stands there can't read.
         Raises AlderError if this can't be found out.
         """
         ...

@@ -1,3 +1,4 @@
+from alder.v1 import common_pb2 as _common_pb2
 from alder.v1 import quarantine_pb2 as _quarantine_pb2
 from google.protobuf.internal import containers as _containers
 from google.protobuf import descriptor as _descriptor
@@ -8,12 +9,14 @@ from typing import ClassVar as _ClassVar, Optional as _Optional, Union as _Union
 DESCRIPTOR: _descriptor.FileDescriptor
 
 class ReachRequest(_message.Message):
-    __slots__ = ("collection", "collection_id")
+    __slots__ = ("collection", "collection_id", "since")
     COLLECTION_FIELD_NUMBER: _ClassVar[int]
     COLLECTION_ID_FIELD_NUMBER: _ClassVar[int]
+    SINCE_FIELD_NUMBER: _ClassVar[int]
     collection: str
     collection_id: int
-    def __init__(self, collection: _Optional[str] = ..., collection_id: _Optional[int] = ...) -> None: ...
+    since: _common_pb2.PositionVector
+    def __init__(self, collection: _Optional[str] = ..., collection_id: _Optional[int] = ..., since: _Optional[_Union[_common_pb2.PositionVector, _Mapping]] = ...) -> None: ...
 
 class ReachResponse(_message.Message):
     __slots__ = ("missing",)

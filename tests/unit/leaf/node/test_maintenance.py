@@ -438,7 +438,7 @@ class Sources:
     def __init__(self, told: str) -> None:
         self.told = told
 
-    async def missing(self, collection: Collection, timeout_s: float | None) -> str:
+    async def missing(self, collection: Collection, *_: object) -> str:
         return self.told
 
 

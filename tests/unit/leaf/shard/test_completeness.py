@@ -195,6 +195,9 @@ class Log:
 class Topics:
     """What tailers tell."""
 
+    async def missing(self, *_: object) -> str:
+        return ""
+
     async def ends(self, collection: Collection, timeout_s: float) -> PositionVector:
         return PositionVector({("kafka1", 0): 3})
 
