@@ -84,8 +84,8 @@ def while_leading(
         if leading is None:
             raise AlderError(
                 Reason.UNAVAILABLE,
-                f"controller {node_id} does not lead, and its log says why; other nodes have to "
-                "name all controllers",
+                f"controller {node_id} does not lead now; if no other takes over, see their logs, "
+                "and check that the file of each node names all controllers",
                 **{_STANDBY: node_id},
             )
         return getattr(leading, name)(request, timeout_s=timeout_s)

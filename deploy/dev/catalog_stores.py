@@ -106,7 +106,8 @@ class SeaweedFS:
             "s3.port.iceberg": 0,
             "s3.iam": "false",
         }
-        line = [str(seaweedfs_program()), "-logtostderr", "server", *_flags(options)]
+        # It would take the AWS keys in the environment for the only valid ones.
+        line = ["env", "-i", str(seaweedfs_program()), "-logtostderr", "server", *_flags(options)]
         self._process = start(line, self._port, self._directory / "server.out")
         deadline = time.monotonic() + READY_S_MAX
         while not self._stores_objects():

@@ -1,0 +1,63 @@
+"""Hosts with addresses of their own: network namespaces on a bridge, which can be cut off.
+
+All of it is inside namespaces that :data:`ISOLATED` makes. No packet can leave them, they need no
+privileges, and every process in them ends with the first.
+"""
+
+import ctypes
+import os
+import subprocess
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
+
+ISOLATED = ("unshare", "--map-root-user", "--net", "--pid", "--mount-proc", "--kill-child")
+"""Put before a command."""
+HUB = "hub"
+"""The host of the bridge, and of this process."""
+
+
+class Network:
+    def __init__(self, hosts: Sequence[str]) -> None:
+        assert os.getpid() == 1, "only a process that was started by ISOLATED may change links"
+        numbers = {name: number for number, name in enumerate([HUB, *hosts], 1)}
+        self.addresses = {name: f"10.77.0.{number}" for name, number in numbers.items()}
+        macs = {name: f"02:00:00:00:00:{number:02x}" for name, number in numbers.items()}
+        subprocess.run(["mount", "-t", "tmpfs", "tmpfs", "/run"], check=True)
+        _ip("link add name eth0 type bridge", f"netns attach {HUB} 1")
+        for name in hosts:
+            _ip(f"netns add {name}")
+            _ip(f"link add name {name} up master eth0 type veth peer name eth0 netns {name}")
+        # With fixed neighbours, no failed ARP request tells a sender that its packets are dropped.
+        neighbours = [f"neigh add {self.addresses[to]} lladdr {macs[to]} dev eth0" for to in macs]
+        for name, address in self.addresses.items():
+            with self.on(name):
+                _ip("link set dev lo up", f"link set dev eth0 address {macs[name]} up")
+                _ip(f"address add {address}/24 dev eth0", *neighbours)
+
+    @contextmanager
+    def on(self, host: str) -> Iterator[None]:
+        """The processes that this thread starts meanwhile run on that host."""
+        _enter(host)
+        try:
+            yield
+        finally:
+            _enter(HUB)
+
+    @contextmanager
+    def cut_off(self, hosts: Sequence[str]) -> Iterator[None]:
+        """Drops all packets from and to these hosts, whose links stay up."""
+        _ip(*(f"link set dev {name} nomaster" for name in hosts))
+        try:
+            yield
+        finally:
+            _ip(*(f"link set dev {name} master eth0" for name in hosts))
+
+
+def _enter(host: str) -> None:
+    with open(f"/run/netns/{host}") as namespace:
+        if ctypes.CDLL(None, use_errno=True).setns(namespace.fileno(), 0):
+            raise OSError(ctypes.get_errno(), f"can't enter the network of {host}")
+
+
+def _ip(*commands: str) -> None:
+    subprocess.run(["ip", "-batch", "-"], input="\n".join(commands) + "\n", text=True, check=True)
