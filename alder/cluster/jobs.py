@@ -60,6 +60,7 @@ class Operation:
     serving_min: int = 0
     step: Step = Step.WAITING
     detail: str = ""
+    orphaned: bool = False
 
     @classmethod
     def from_proto(cls, message: cluster_pb2.Operation) -> "Operation":
@@ -74,6 +75,7 @@ class Operation:
             message.serving_min,
             Step(message.step),
             message.detail,
+            message.orphaned,
         )
 
     def to_proto(self) -> cluster_pb2.Operation:
@@ -88,6 +90,7 @@ class Operation:
             serving_min=self.serving_min,
             step=cluster_pb2.OperationStep.Name(self.step),
             detail=self.detail,
+            orphaned=self.orphaned,
         )
 
     @property

@@ -131,7 +131,7 @@ class PlanJobRequest(_message.Message):
     def __init__(self, kind: _Optional[_Union[JobKind, str]] = ..., collection: _Optional[str] = ..., shards: _Optional[_Iterable[int]] = ..., from_leaves: _Optional[_Iterable[str]] = ..., to_leaf: _Optional[str] = ..., by: _Optional[_Union[Measure, str]] = ..., min_serving: _Optional[int] = ..., max_concurrent: _Optional[int] = ...) -> None: ...
 
 class Operation(_message.Message):
-    __slots__ = ("collection", "collection_id", "added", "removed", "size_bytes", "estimated_s", "serving_min", "step", "detail")
+    __slots__ = ("collection", "collection_id", "added", "removed", "size_bytes", "estimated_s", "serving_min", "step", "detail", "orphaned")
     COLLECTION_FIELD_NUMBER: _ClassVar[int]
     COLLECTION_ID_FIELD_NUMBER: _ClassVar[int]
     ADDED_FIELD_NUMBER: _ClassVar[int]
@@ -141,6 +141,7 @@ class Operation(_message.Message):
     SERVING_MIN_FIELD_NUMBER: _ClassVar[int]
     STEP_FIELD_NUMBER: _ClassVar[int]
     DETAIL_FIELD_NUMBER: _ClassVar[int]
+    ORPHANED_FIELD_NUMBER: _ClassVar[int]
     collection: str
     collection_id: int
     added: _containers.RepeatedCompositeFieldContainer[_catalog_pb2.Replica]
@@ -150,7 +151,8 @@ class Operation(_message.Message):
     serving_min: int
     step: OperationStep
     detail: str
-    def __init__(self, collection: _Optional[str] = ..., collection_id: _Optional[int] = ..., added: _Optional[_Iterable[_Union[_catalog_pb2.Replica, _Mapping]]] = ..., removed: _Optional[_Iterable[_Union[_catalog_pb2.Replica, _Mapping]]] = ..., size_bytes: _Optional[int] = ..., estimated_s: _Optional[float] = ..., serving_min: _Optional[int] = ..., step: _Optional[_Union[OperationStep, str]] = ..., detail: _Optional[str] = ...) -> None: ...
+    orphaned: bool
+    def __init__(self, collection: _Optional[str] = ..., collection_id: _Optional[int] = ..., added: _Optional[_Iterable[_Union[_catalog_pb2.Replica, _Mapping]]] = ..., removed: _Optional[_Iterable[_Union[_catalog_pb2.Replica, _Mapping]]] = ..., size_bytes: _Optional[int] = ..., estimated_s: _Optional[float] = ..., serving_min: _Optional[int] = ..., step: _Optional[_Union[OperationStep, str]] = ..., detail: _Optional[str] = ..., orphaned: _Optional[bool] = ...) -> None: ...
 
 class Job(_message.Message):
     __slots__ = ("job_id", "plan_id", "kind", "state", "operations", "drained_leaves", "min_serving", "max_concurrent", "estimated_s", "automatic", "created_us", "ended_us")

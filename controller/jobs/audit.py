@@ -3,14 +3,18 @@
 import asyncio
 import logging
 from collections.abc import Iterator
+from contextlib import suppress
 from itertools import combinations
 
 from alder.catalog.model import Collection, Shard
+from alder.catalog.positions import cut
 from alder.contract.digests import totals_compare
 from alder.contract.health import State
 from alder.contract.replica_digests import agree
+from alder.errors import AlderError
 from alder.v1 import common_pb2, leaf_pb2
 from controller.catalog import Catalog
+from controller.jobs.stored_digests import difference
 from controller.jobs.survey import Survey
 from controller.placement.reports import Reports
 
@@ -26,19 +30,22 @@ class Audit:
         self._interval_s = interval_s
         self._differing: set[tuple[int, int, str, str]] = set()
         """Collection id, shard, and two leaves."""
+        self._read: set[tuple[int, int, str, str]] = set()
+        """Pairs whose stored rows were compared, which is too much work to repeat."""
 
     async def run_forever(self) -> None:
         """Works until cancelled."""
         while True:
             await asyncio.sleep(self._interval_s)
             snapshot = self._catalog.state.snapshot
-            for one in filter(totals_compare, snapshot.collections.values()):
+            for one in snapshot.collections.values():
                 shards = [shard for shard in one.shards if shard.other_leaves]
                 asked = leaf_pb2.ReplicasRequest(collection_id=one.collection_id, with_digests=True)
                 leaves = (leaf for shard in shards for leaf in shard.leaves)
                 reports = await self._survey.reports(snapshot, asked, leaves)
                 for shard in shards:
-                    self._compare(one, shard, reports)
+                    with suppress(AlderError):
+                        await self._compare(one, shard, reports)
 
     def problems(self) -> list[common_pb2.Problem]:
         """What is wrong with the replicas of shards, as far as no single leaf can know it."""
@@ -51,17 +58,25 @@ class Audit:
             for state, message in self._of_shard(collection, shard)
         ]
 
-    def _compare(self, collection: Collection, shard: Shard, reports: Reports) -> None:
+    async def _compare(self, collection: Collection, shard: Shard, reports: Reports) -> None:
         owner = collection.collection_id
-        leaves = [one.leaf for one in shard.replicas if reports.answers(owner, one)]
-        for one, other in combinations(sorted(leaves), 2):
-            key = owner, shard.shard, one, other
-            verdict = agree(reports.of(owner, shard.on(one)), reports.of(owner, shard.on(other)))
+        replicas = [r for r in map(shard.on, sorted(shard.leaves)) if reports.answers(owner, r)]
+        for one, other in combinations(replicas, 2):
+            key = owner, shard.shard, one.leaf, other.leaf
+            verdict = agree(reports.of(owner, one), reports.of(owner, other))
+            if verdict is False and not totals_compare(collection):
+                if key in self._read:
+                    continue
+                at = cut(reports.positions(owner, replica) for replica in (one, other))
+                verdict = not await difference(
+                    self._survey.directory, collection, [one], [other], at
+                )
+                self._read.add(key)
             if verdict:
                 self._differing.discard(key)
             elif verdict is False and key not in self._differing:
                 self._differing.add(key)
-                logger.error("%s", _differ(collection, shard, one, other))
+                logger.error("%s", _differ(collection, shard, one.leaf, other.leaf))
 
     def _of_shard(self, collection: Collection, shard: Shard) -> Iterator[tuple[State, str]]:
         nodes = self._catalog.state.snapshot.nodes

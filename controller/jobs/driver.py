@@ -83,7 +83,8 @@ class StepDriver:
         if self._is_orphaned(running):
             self._ends = self._ends or await self._survey.ends(running.collection)
             return Observed(reports, self._ends, orphaned=True)
-        if self._step is Step.VERIFYING and running.compares_rows and self._difference is None:
+        is_due = self._step is Step.VERIFYING and self._difference is None
+        if is_due and running.compares_rows(reports):
             self._difference = await self._compare_rows(running, reports)
             reports = await self._ask_leaves(running)
         now = running.served_cut(reports)
@@ -105,12 +106,11 @@ class StepDriver:
 
     def _is_orphaned(self, running: Running) -> bool:
         """True if all old replicas are lost, or were down already when the job was asked for."""
-        age_s = time.time() - running.job.created_us / 1e6
-        lost_after_s = min(self._grace_s, max(age_s, 0))
-        down_s = self._survey.down_s(self._catalog.state.snapshot)
-        old = serving(running.collection, running.operation)
         if running.operation.reshards:
             return False
+        lost_after_s = 0 if running.operation.orphaned else self._grace_s
+        down_s = self._survey.down_s(self._catalog.state.snapshot)
+        old = serving(running.collection, running.operation)
         return all(down_s.get(one.leaf, -1) >= lost_after_s for one in old)
 
     async def _compare_rows(self, running: Running, reports: Reports) -> str | None:

@@ -56,11 +56,14 @@ class Running:
         """The operation."""
         return self.job.operations[self.index]
 
-    @property
-    def compares_rows(self) -> bool:
-        """True if stored rows have to be read, because running digests can't be compared."""
-        operation = self.operation
-        return operation.reshards or bool(operation.added and not totals_compare(self.collection))
+    def compares_rows(self, reports: Reports) -> bool:
+        """True if stored rows have to be read, because running digests can't decide."""
+        if self.operation.reshards:
+            return True
+        verdicts = (
+            v for one in self.operation.added for v in self._verdicts(one, reports).values()
+        )
+        return not totals_compare(self.collection) and False in verdicts
 
     def answering(self, reports: Reports) -> list[Replica]:
         """The replicas that serve its slots and can answer."""
@@ -69,9 +72,7 @@ class Running:
 
     def positions(self, reports: Reports, replica: Replica) -> PositionVector:
         """Where a replica stands."""
-        return PositionVector.from_proto(
-            reports.of(self.collection.collection_id, replica).positions
-        )
+        return reports.positions(self.collection.collection_id, replica)
 
     def served_cut(self, reports: Reports) -> PositionVector | None:
         """The newest cut that queries can read of its slots; None if a shard does not answer."""
@@ -139,25 +140,30 @@ class Running:
             return None
         if seen.difference:
             return Step.UNDOING, f"the digests differ: {seen.difference}"
-        if self.compares_rows and seen.difference is None:
-            return Step.VERIFYING, "the rows of old and new replicas are being compared"
-        owner, reports = self.collection.collection_id, seen.reports
+        if self.compares_rows(seen.reports):
+            if seen.difference is None:
+                return Step.VERIFYING, "the rows of old and new replicas are being compared"
+            if not self.operation.reshards:
+                return None
         for one in self.operation.added:
-            witnesses = self._witnesses(one, reports)
-            verdicts = [agree(reports.of(owner, one), reports.of(owner, w)) for w in witnesses]
-            if False in verdicts:
-                other = witnesses[verdicts.index(False)].leaf
-                return Step.UNDOING, f"the digests differ: of {self._name(one)} and on {other}"
-            if True not in verdicts:
+            verdicts = self._verdicts(one, seen.reports)
+            for other, verdict in verdicts.items():
+                if verdict is False:
+                    return Step.UNDOING, f"the digests differ: of {self._name(one)} and on {other}"
+            if not any(verdicts.values()):
                 return Step.VERIFYING, f"{self._name(one)} has no positions in common with another"
         return None
 
-    def _witnesses(self, new: Replica, reports: Reports) -> list[Replica]:
-        """With whom a new replica is compared. One that leaves may do so because it is wrong."""
-        if self.compares_rows:
-            return [one for one in self.operation.added if one.shard == new.shard][:1]
-        old = self.answering(reports)
-        return [one for one in old if one not in self.operation.removed] or old
+    def _verdicts(self, new: Replica, reports: Reports) -> dict[str, bool | None]:
+        """Whether the running digest of a new replica agrees with those of others, by leaf."""
+        if self.operation.reshards:
+            others = [one for one in self.operation.added if one.shard == new.shard][:1]
+        else:
+            # One that leaves may do so because it is wrong.
+            old = self.answering(reports)
+            others = [one for one in old if one not in self.operation.removed] or old
+        owner = self.collection.collection_id
+        return {one.leaf: agree(reports.of(owner, new), reports.of(owner, one)) for one in others}
 
     def _switch(self, reports: Reports, target: PositionVector) -> Outcome:
         if self.job.state is not JobState.RUNNING:

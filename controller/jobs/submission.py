@@ -38,21 +38,24 @@ def submitted(state: CatalogState, plan: Job, now_us: int) -> Sequence[Change]:
     others = [one for job in state.jobs.values() for one in job.operations if not one.has_ended]
     _check_limits(plan, len(others))
     numbered: dict[int, Collection] = {}
+    operations = []
     for one in plan.operations:
         collection = numbered.get(one.collection_id) or collection_of(snapshot, one)
         if collection is None or not _is_possible(collection, one):
             raise _out_of_date(f"the shards of {one.collection} are not as it expects")
         for replica in one.added:
             check_takes_replicas(snapshot, replica.leaf)
+        is_served = any(snapshot.nodes[old.leaf].live for old in serving(collection, one))
+        operations.append(replace(one, orphaned=not is_served))
         if one.reshards:
             next_shard = 1 + max(replica.shard for replica in one.added)
             numbered[one.collection_id] = replace(collection, next_shard=next_shard)
     _check_apart([*others, *plan.operations])
     _check_empties(snapshot, plan, others)
-    job_id = 1 + max(state.jobs, default=0)
+    job = replace(plan, job_id=1 + max(state.jobs, default=0), operations=tuple(operations))
     drained = (replace(found_leaf(snapshot, one), drained=True) for one in plan.drained_leaves)
     return (
-        PutJob(replace(plan, job_id=job_id, state=JobState.RUNNING, created_us=now_us, ended_us=0)),
+        PutJob(replace(job, state=JobState.RUNNING, created_us=now_us, ended_us=0)),
         *map(PutCollection, numbered.values()),
         *map(PutNode, drained),
     )

@@ -2,6 +2,7 @@
 
 from collections.abc import Mapping
 
+from alder.catalog.positions import PositionVector
 from alder.catalog.shards import Replica
 from alder.v1 import leaf_pb2
 
@@ -21,6 +22,10 @@ class Reports:
         """The report of a replica; that of an empty, closed one if there is none."""
         found = self._by_replica.get((collection_id, replica.shard, replica.leaf))
         return found or leaf_pb2.ReplicaReport(incomplete="is not heard of")
+
+    def positions(self, collection_id: int, replica: Replica) -> PositionVector:
+        """Where a replica stands."""
+        return PositionVector.from_proto(self.of(collection_id, replica).positions)
 
     def answers(self, collection_id: int, replica: Replica) -> bool:
         """True if the replica can answer queries."""

@@ -1,0 +1,175 @@
+"""What the controller does and refuses by itself, with real leaves in this process."""
+
+import asyncio
+import shutil
+from dataclasses import replace
+from pathlib import Path
+from unittest.mock import patch
+
+import pytest
+from small_server import SETTINGS, TICK_S, Server, User, patiently, running
+from waiting import until
+
+from alder.catalog.model import Node
+from alder.cluster.jobs import Job, JobKind, JobState, Step
+from alder.errors import AlderError
+from alder.v1 import catalog_pb2, cluster_pb2
+from controller.settings import ControllerSettings, PlacementSettings
+
+
+def server_with(data: Path, leaves: int, **placement: float):
+    controller = ControllerSettings(lease_s=600, placement=PlacementSettings(**placement))
+    return running(data, leaves, replace(SETTINGS, controller=controller))
+
+
+async def filled(server: Server, keyed: bool = True) -> User:
+    user = User(keyed)
+    await user.create(server)
+    await user.append(server, 100)
+    await patiently(lambda: user.ask(server))
+    return user
+
+
+async def newest_job(server: Server) -> Job:
+    listed = await server.parts.cluster.list_jobs(cluster_pb2.ListJobsRequest())
+    return Job.from_proto(listed.jobs[-1]) if listed.jobs else Job(JobKind.MOVE)
+
+
+async def ended(server: Server) -> Job:
+    async def has_ended() -> bool:
+        return (await newest_job(server)).has_ended
+
+    await until(has_ended)
+    return await newest_job(server)
+
+
+async def submit(server: Server, kind: JobKind, **options: object) -> None:
+    request = cluster_pb2.PlanJobRequest(kind=kind, collection="t", **options)
+    await server.parts.cluster.submit_job(await server.parts.cluster.plan_job(request))
+
+
+def placed(server: Server) -> dict[str, list[int]]:
+    return server.parts.controller.snapshot.collections["t"].shards_by_leaf()
+
+
+async def aggregator_says(server: Server, **said: object) -> None:
+    node = Node("far", catalog_pb2.NODE_ROLE_AGGREGATOR, "").to_proto()
+    await server.parts.controller.heartbeat(catalog_pb2.HeartbeatRequest(node=node, **said))
+
+
+def test_an_old_replica_stays_until_no_query_can_use_it(tmp_path: Path) -> None:
+    async def main() -> None:
+        async with server_with(tmp_path, 2, grace_s=TICK_S) as server:
+            user, controller = await filled(server), server.parts.controller
+            await aggregator_says(server, revision_in_use=controller.snapshot.revision)
+            await submit(server, JobKind.MOVE, shards=[0], to_leaf="leaf-1")
+
+            async def waits_or_ends() -> bool:
+                (operation,) = (await newest_job(server)).operations
+                return operation.has_ended or "queries on far" in operation.detail
+
+            await until(waits_or_ends)
+            assert (await newest_job(server)).operations[0].step is Step.DRAINING
+            assert (placed(server), await user.ask(server)) == ({"leaf-1": [0]}, True)
+            assert (tmp_path / "leaf-0/1-t/0").exists()
+            seek = catalog_pb2.ChangeSourcesRequest(collection="t", paused=True, seeks=[{}])
+            with pytest.raises(AlderError, match="on their way"):
+                await controller.change_sources(seek)
+            await aggregator_says(server, revision_in_use=controller.snapshot.revision)
+            assert (await ended(server)).state is JobState.DONE
+            assert not (tmp_path / "leaf-0/1-t/0").exists()
+            await aggregator_says(server, leaving=True)
+            await until(lambda: "far" not in controller.snapshot.nodes)
+
+    asyncio.run(main())
+
+
+def test_the_last_copy_is_kept_if_no_other_can_be_made(tmp_path: Path) -> None:
+    async def main() -> None:
+        async with server_with(tmp_path, 2) as server:
+            user = await filled(server)
+            await submit(server, JobKind.DRAIN, from_leaves=["leaf-0"])
+            await ended(server)
+            undrain = {"node_id": "leaf-0", "change": cluster_pb2.NODE_CHANGE_UNDRAIN}
+            await server.parts.cluster.change_node(cluster_pb2.ChangeNodeRequest(**undrain))
+        with patch("alder.cluster.source_history.missing_in_log", return_value="the log is short"):
+            async with server_with(tmp_path, 1) as server:
+                await submit(server, JobKind.DRAIN, from_leaves=["leaf-1"])
+                job = await ended(server)
+                assert (job.state, placed(server)) == (JobState.FAILED, {"leaf-1": [0]})
+                assert "the log is short" in job.operations[0].detail
+        async with server_with(tmp_path, 1) as server:
+            await submit(server, JobKind.DRAIN, from_leaves=["leaf-1"])
+            assert (await ended(server)).state is JobState.DONE
+            assert await user.ask(server)
+
+    asyncio.run(main())
+
+
+def test_a_catalog_from_before_a_move_deletes_nothing(tmp_path: Path) -> None:
+    async def main() -> None:
+        async with server_with(tmp_path, 2) as server:
+            user = await filled(server)
+            await server.parts.controller.checkpoint(tmp_path / "older")
+            await submit(server, JobKind.MOVE, shards=[0], to_leaf="leaf-1")
+            assert (await ended(server)).state is JobState.DONE
+        shutil.copy(tmp_path / "older", tmp_path / "catalog.sqlite")
+        async with server_with(tmp_path, 2) as server:
+            await patiently(lambda: user.ask(server))
+        assert (tmp_path / "leaf-1/1-t/0").exists()
+
+    asyncio.run(main())
+
+
+def test_replicas_that_lack_or_differ_are_told(tmp_path: Path) -> None:
+    async def main() -> None:
+        async with server_with(tmp_path, 2, audit_interval_s=TICK_S) as server:
+            user = await filled(server)
+            await server.rows("ALTER COLLECTION t SET REPLICAS 3")
+            assert (await ended(server)).state is JobState.DONE
+            assert await server.problems_are([("shard 0", "under_replicated")])
+            await server.rows("ALTER COLLECTION t SET REPLICAS 2")
+            assert await server.problems_are([])
+            with patch("leaf.shard.write_set.digest_rows", side_effect=range(99)):
+                await user.append(server, 1)
+                await until(lambda: server.problems_are([("shard 0", "diverged")]))
+
+    asyncio.run(main())
+
+
+@pytest.mark.parametrize("totals_compare", [True, False])
+def test_digests_decide_whether_a_copy_serves(tmp_path: Path, totals_compare: bool) -> None:
+    """Where running digests may differ, the stored rows decide, which are the same here."""
+
+    async def main() -> None:
+        async with server_with(tmp_path, 2) as server:
+            user = await filled(server)
+            await submit(server, JobKind.MOVE, shards=[0], to_leaf="leaf-1")
+            job = await ended(server)
+            assert (job.state, *placed(server)) == (
+                (JobState.FAILED, "leaf-0") if totals_compare else (JobState.DONE, "leaf-1")
+            )
+            assert [one.parts[-3] for one in tmp_path.glob("leaf-?/1-t/*")] == [*placed(server)]
+            assert await user.ask(server)
+
+    with (
+        patch("controller.jobs.steps.agree", return_value=False),
+        patch("controller.jobs.steps.totals_compare", return_value=totals_compare),
+    ):
+        asyncio.run(main())
+
+
+def test_a_large_shard_is_split_and_spread_without_anybody_asking(tmp_path: Path) -> None:
+    async def main() -> None:
+        async with server_with(tmp_path, 2, auto_interval_s=TICK_S, split_bytes=1) as server:
+            user = await filled(server)
+            await server.parts.cluster.set_auto_balance(cluster_pb2.AutoBalance(enabled=True))
+            await until(lambda: len(placed(server)) == 2)
+            assert await user.ask(server)
+        async with server_with(tmp_path, 2) as server:
+            told = await server.parts.cluster.describe_cluster(cluster_pb2.DescribeClusterRequest())
+            assert told.auto_balance.enabled
+            job = await ended(server)
+            assert (job.state, job.automatic) == (JobState.DONE, True)
+
+    asyncio.run(main())
