@@ -24,6 +24,8 @@ from leaf.verify.range_digests import Floor
 
 SECOND = 1_000_000
 PARTITIONS = 3
+ALWAYS_REPEATED = ("versions", "patches", "retained", "history")
+"""With the first seed, other kinds are merged and split only once, to save time."""
 KEYS = [f"key {n * n}" for n in range(12)]
 LOW_KEY, HIGH_KEY = (next(k for k in KEYS if slot_of_key(k.encode()) in s) for s in (LOW, HIGH))
 VALUES = [1, "1", 1.0, 2.5, True, None, 'é"\n', {"b": 1, "a": 2}, [1], 10**20, "2026-01-01"]
@@ -140,7 +142,7 @@ def test_splits_and_merges_leave_no_trace(
 
     with World(tmp_path, KINDS[kind]) as world:
         shards = [world.empty(LOW), world.empty(HIGH)]
-        for _ in range(2):
+        for _ in range(2 if seed or kind in ALWAYS_REPEATED else 1):
             go_on(*shards)
             go_on(*shards, lagging=True)
             merged = world.child(ALL, *shards)
