@@ -1,0 +1,109 @@
+"""A cluster on paper, without chance. docs/cluster/sizing.md explains each formula."""
+
+import math
+from dataclasses import dataclass
+
+
+@dataclass(frozen=True, slots=True)
+class Costs:
+    """What is measured: seconds of one core for one query, call, row, event or push."""
+
+    query_s: float
+    aggregator_call_s: float
+    leaf_call_s: float
+    row_s: float
+    tailer_event_s: float
+    leaf_event_s: float
+    tailer_push_s: float
+    leaf_push_s: float
+    event_bytes: float
+
+
+@dataclass(frozen=True, slots=True)
+class Assumed:
+    """What is not measured. ``spread``: sigma of the log-normal factor of all work and sizes."""
+
+    round_trip_s: float = 0.0005
+    rows_read: int = 1_000_000
+    stall_share: float = 0.002
+    stall_s: float = 0.5
+    spread: float = 0.2
+    replicas: int = 2
+    leaves_per_tailer: int = 4
+    partitions_per_tailer: int = 4
+    batch_events: int = 16_000
+    replicas_per_leaf: int = 10
+    replica_events: int = 10_000_000
+    copy_bytes_per_s: int = 100 << 20
+    move_s: float = 2.0
+
+
+def works_s(costs: Costs, assumed: Assumed) -> tuple[float, float]:
+    """What a leaf needs for the two rounds of a query: positions, then the fragment."""
+    return costs.leaf_call_s, costs.leaf_call_s + assumed.rows_read * costs.row_s
+
+
+def fan_outs(leaves: int) -> tuple[int, int]:
+    """Of a tree with two levels: the leaves of each inner aggregator, and how many there are."""
+    inner = round(math.sqrt(leaves))
+    return math.ceil(leaves / inner), inner
+
+
+def query_s(costs: Costs, assumed: Assumed, levels: tuple[int, ...]) -> float:
+    """The latency of a query; ``levels`` has the fan-out of each level of aggregators."""
+    total_s, call_s = costs.query_s, costs.aggregator_call_s
+    for round_s in works_s(costs, assumed):
+        for calls in levels:
+            last_s = (calls + 1) * call_s / 2 + assumed.round_trip_s + round_s
+            round_s = max(calls * call_s, last_s)
+        total_s += round_s
+    return total_s
+
+
+def queries_per_s(costs: Costs, leaves: int) -> float:
+    """What one aggregator can take."""
+    return 1 / (costs.query_s + 2 * leaves * costs.aggregator_call_s)
+
+
+def stalled_share(assumed: Assumed, leaves: int) -> float:
+    """The share of queries of which some call stalls."""
+    return 1 - (1 - assumed.stall_share) ** (2 * leaves)
+
+
+def tree_pays_from(costs: Costs, assumed: Assumed, factor: float) -> int:
+    """The fewest leaves with which a tree is faster by this factor."""
+    leaves = 2
+    while query_s(costs, assumed, (leaves,)) < factor * query_s(costs, assumed, fan_outs(leaves)):
+        leaves += 1
+    return leaves
+
+
+def batch_s(costs: Costs, assumed: Assumed, leaves: int) -> tuple[float, float]:
+    """What one batch costs its tailer, and each leaf."""
+    events = assumed.batch_events
+    return (
+        events * costs.tailer_event_s + leaves * costs.tailer_push_s,
+        events * assumed.replicas / leaves * costs.leaf_event_s + costs.leaf_push_s,
+    )
+
+
+def events_per_s(costs: Costs, assumed: Assumed, leaves: int) -> float:
+    """The rate at which either the tailers or the leaves are always busy."""
+    tailer_s, leaf_s = batch_s(costs, assumed, leaves)
+    return assumed.batch_events * min(leaves // assumed.leaves_per_tailer / tailer_s, 1 / leaf_s)
+
+
+def moves(assumed: Assumed, leaves: int, added: int) -> int:
+    """The replicas that new leaves take over."""
+    return leaves * assumed.replicas_per_leaf * added // (leaves + added)
+
+
+def copy_s(costs: Costs, assumed: Assumed) -> float:
+    """The time to copy one replica."""
+    return assumed.replica_events * costs.event_bytes / assumed.copy_bytes_per_s
+
+
+def rebalance_s(costs: Costs, assumed: Assumed, leaves: int, added: int, at_once: int) -> float:
+    """The time until new leaves have their share."""
+    waves = math.ceil(moves(assumed, leaves, added) / min(at_once, added))
+    return waves * (copy_s(costs, assumed) + assumed.move_s)

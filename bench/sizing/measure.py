@@ -1,0 +1,109 @@
+"""Measures the costs in a cluster on this machine, as processor time of each tier.
+
+The cost of one call or push is the difference between a collection on few leaves and one on all.
+"""
+
+import json
+import time
+from collections import Counter
+from collections.abc import Callable
+from functools import partial
+from pathlib import Path
+from typing import Final
+
+import psutil
+
+from alder.client.connection import Connection, connect
+from bench.figures import median
+from bench.generators import jsonbench
+from bench.harness.alder import SEAL_ROWS, await_rows, await_settled
+from bench.harness.cluster import cluster
+from bench.sizing.formulas import Costs
+
+LEAVES: Final = 6
+SHARDS: Final = {"narrow": 2, "wide": LEAVES}
+EVENTS: Final = 300_000
+TURNS: Final = 5
+REPEATS: Final = 100
+IDLE_S: Final = 3.0
+B3_ROWS: Final = 1_000_000
+_ROLES: Final = frozenset({"leaf", "tailer", "aggregator"})
+_DOCUMENTS: Final = [{"user": n, "kind": "abc"[n % 3]} for n in range(60)]
+
+
+class Meter:
+    """The processor time of the nodes that this process has started, less that of idling."""
+
+    def __init__(self) -> None:
+        children = psutil.Process().children()
+        self._nodes = [(role, one) for one in children for role in _ROLES & set(one.cmdline())]
+        self._idle: dict[str, float] = dict.fromkeys(_ROLES, 0.0)
+        idle_s = self.cost_s(lambda: time.sleep(IDLE_S))
+        self._idle = {role: spent_s / IDLE_S for role, spent_s in idle_s.items()}
+
+    def cost_s(self, work: Callable[[], object], times: int = 1) -> dict[str, float]:
+        """By role: what doing the work once costs all of its nodes together."""
+        before, begun_s = self._spent_s(), time.monotonic()
+        for _ in range(times):
+            work()
+        spent, taken_s = self._spent_s() - before, time.monotonic() - begun_s
+        return {role: (spent[role] - idle * taken_s) / times for role, idle in self._idle.items()}
+
+    def _spent_s(self) -> Counter[str]:
+        spent: Counter[str] = Counter()
+        for role, node in self._nodes:
+            spent[role] += sum(sum(one.cpu_times()[:4]) for one in [node, *node.children(True)])
+        return spent
+
+
+def measured(scratch: Path, results: Path) -> Costs:
+    """Starts a cluster in ``scratch``. The cost of a row comes from the saved row B3."""
+    file = jsonbench.write(scratch / "events.jsonl", EVENTS)
+    with cluster(scratch, LEAVES) as target, connect(target, timeout_s=120) as connection:
+        for name, shards in SHARDS.items():
+            connection.create_collection(name, shards=shards, shard_by_path="user")
+            _append(connection, name)
+        meter = Meter()
+        query = _by_leaves(meter, lambda name: _ask(connection, name))
+        both = _by_leaves(meter, lambda name: _append(connection, name))
+        load = meter.cost_s(lambda: _load(connection, file))
+        size_bytes = sum(one.disk_bytes for one in connection.status().shards("events"))
+    lines = json.loads((results / "b3.json").read_text())["lines"]
+    return Costs(
+        query_s=query["aggregator"][0],
+        aggregator_call_s=query["aggregator"][1] / 2,
+        leaf_call_s=query["leaf"][1] / 2,
+        row_s=lines[-1]["ours"] / 1e3 / B3_ROWS,
+        tailer_event_s=load["tailer"] / EVENTS,
+        leaf_event_s=load["leaf"] / EVENTS,
+        tailer_push_s=both["tailer"][1],
+        leaf_push_s=both["leaf"][1] - query["leaf"][1] / 2,
+        event_bytes=size_bytes / EVENTS,
+    )
+
+
+def _by_leaves(meter: Meter, work: Callable[[str], None]) -> dict[str, tuple[float, float]]:
+    """By role: the fixed cost of the work, and the cost for each leaf."""
+    turns = [[meter.cost_s(partial(work, name), REPEATS) for name in SHARDS] for _ in range(TURNS)]
+    found = {}
+    for role in _ROLES:
+        narrow, wide = (median([one[role] for one in costs]) for costs in zip(*turns, strict=True))
+        each_s = (wide - narrow) / (SHARDS["wide"] - SHARDS["narrow"])
+        found[role] = narrow - SHARDS["narrow"] * each_s, each_s
+    return found
+
+
+def _ask(connection: Connection, name: str) -> None:
+    connection.execute(f"SELECT kind, count(*) FROM {name} GROUP BY kind").fetchall()
+
+
+def _append(connection: Connection, name: str) -> None:
+    """One push to each leaf, and one call for positions that waits for it."""
+    token = connection.append(name, _DOCUMENTS)
+    connection.execute(f"EXPLAIN SELECT count(*) FROM {name}", min_positions=token).fetchall()
+
+
+def _load(connection: Connection, file: Path) -> None:
+    connection.create_collection("events", shards=1, source_urls=[f"file://{file}"])
+    await_rows(connection, "events", EVENTS)
+    await_settled(connection, "events", SEAL_ROWS)
