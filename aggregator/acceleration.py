@@ -100,7 +100,7 @@ class Accelerator:
     async def _ask(
         self, request: leaf_pb2.KeepPartialsRequest, leaf: str, shards: list[int], left_s: float
     ) -> Progress:
-        own = leaf_pb2.KeepPartialsRequest()
+        own = leaf_pb2.KeepPartialsRequest(shards=shards)
         own.MergeFrom(request)
         answer = await self._directory.leaf(leaf_of(leaf)).keep_partials(own, timeout_s=left_s)
         return Progress(answer.segments_ready, answer.segments_total)

@@ -103,7 +103,7 @@ class Quarantine:
 
         async def ask(leaf: str, shards: list[int]) -> list[Record]:
             asked = quarantine_pb2.ShardQuarantineRequest(
-                collection_id=collection.collection_id, page=request
+                collection_id=collection.collection_id, page=request, shards=shards
             )
             asked.page.records_max = count
             async with LeafCall(self.queries.scatter.circuits, collection, leaf, shards, runs=True):

@@ -292,7 +292,7 @@ class LeafModel(Streaming):
         self.kept.append(request)
         if self.failures:
             raise self.failures.pop(0)
-        total = len(self.shards) * len(request.kept)
+        total = len(request.shards or self.shards) * len(request.kept)
         return leaf_pb2.KeepPartialsResponse(segments_ready=0, segments_total=total)
 
     def _apart(

@@ -56,8 +56,8 @@ class ReplicaLeaf(Streaming):
 
     async def list_quarantine(self, request, timeout_s):
         """Each shard has one record, whose offset is its number."""
-        await self._enter("execute", [], timeout_s)
-        for number in self.model.shards.keys() - self.dropped:
+        await self._enter("execute", request.shards, timeout_s)
+        for number in set(request.shards) - self.dropped:
             yield common_pb2.QuarantinedRecord(source="log", offset=number)
 
     async def drop_quarantined(self, request, timeout_s):

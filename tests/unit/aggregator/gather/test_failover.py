@@ -233,6 +233,7 @@ def test_commands_count_each_shard_once(make, away):
     cluster.ask("create view v as select count(*) c from ev")
     cluster.ask("alter view v set (accelerate = true)")
     assert [bool(leaf.model.kept) for leaf in cluster.on.values()] == [not away, True, True]
+    assert cluster.ask("show views")[0]["segments_total"].to_pylist() == [3]
 
 
 def test_check_index_finds_the_replica_that_queries_do_not_read(make):
