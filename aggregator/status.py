@@ -89,8 +89,21 @@ async def status(
         tailers=working,
         lags=lags,
         unreachable=sorted({*silent, *down}),
-        problems=[*of_logs.values(), *(one for leaf in described for one in leaf.problems)],
+        problems=[
+            *of_logs.values(),
+            *(one for leaf in described for one in leaf.problems),
+            *_unfed(working),
+        ],
     )
+
+
+def _unfed(tailers: list[tailer_pb2.DescribeTailerResponse]) -> list[common_pb2.Problem]:
+    """For each collection, one of the replicas that take no rows while others do."""
+    reports = (one for tailer in tailers for one in tailer.partitions if one.replica_error)
+    return [
+        problem_of(name, "a replica", AlderError(Reason.UNAVAILABLE, why))
+        for name, why in {one.collection: one.replica_error for one in reports}.items()
+    ]
 
 
 async def replica_problems(
