@@ -1,5 +1,6 @@
 """Runs a query again: on other replicas, by a newer shard map or schema, or with fewer shards."""
 
+import asyncio
 import logging
 import time
 from collections.abc import Awaitable, Callable, Mapping, Sequence
@@ -18,6 +19,9 @@ logger = logging.getLogger(__name__)
 T = TypeVar("T")
 CATALOG_WAIT_S: Final = 0.02
 """Times the number of the attempt: how long to wait for the catalog that a leaf seems to have."""
+RECONNECT_S: Final = 0.1
+RECONNECTS_MAX: Final = 30
+"""Together longer than gRPC waits before it connects again."""
 
 
 class Attempts:
@@ -40,13 +44,15 @@ class Attempts:
         sql: str,
         names: Sequence[str],
         coverage: Coverage,
+        deadline_s: float,
         attempt: Callable[[Mapping[str, Collection]], Awaitable[T]],
     ) -> T:
         """The result of the first attempt that succeeds; each gets the newest collections.
 
         The death of a leaf is not held against a statement that other replicas then answer.
         """
-        refreshed = deadly = 0
+        refreshed = deadly = reconnects = 0
+        half_time_s = (time.monotonic() + deadline_s) / 2
         while True:
             collections = await self._metadata.collections(names)
             dead = len(coverage.died)
@@ -58,9 +64,20 @@ class Attempts:
                 if await self._refreshed(error, by_id, coverage, refreshed + 1):
                     logger.info("a query is planned again: %s", error)
                     refreshed += 1
-                elif not self._rerouted(error, by_id, coverage):
+                elif not isinstance(error, LeafError):
                     self._blame(sql, coverage)
                     raise
+                else:
+                    collection = by_id[error.collection_id]
+                    self._scatter.router.shun(error.collection_id, error.leaf, error.shards)
+                    goes_on = coverage.continue_without(error, collection)
+                    patient = reconnects < RECONNECTS_MAX and time.monotonic() < half_time_s
+                    if patient and self._readmitted(collection, coverage):
+                        await asyncio.sleep(RECONNECT_S if reconnects else 0.0)
+                        reconnects += 1
+                    elif not goes_on:
+                        self._blame(sql, coverage)
+                        raise coverage.explained(error) from error
                 if deadly >= DEATHS_MAX or any(map(coverage.of, by_id.values())):
                     self._blame(sql, coverage)
                     self._poison_statements.check(sql, time.monotonic())
@@ -86,14 +103,26 @@ class Attempts:
             return True
         return not spared and await self._metadata.moved(collection, 0.0)
 
-    def _rerouted(
-        self, error: AlderError, by_id: Mapping[int, Collection], coverage: Coverage
-    ) -> bool:
-        """True if the query can go on without the replicas that failed."""
-        if not isinstance(error, LeafError):
+    def _readmitted(self, collection: Collection, coverage: Coverage) -> bool:
+        """True if each shard without a replica gets one back whose leaf is said to run.
+
+        When leaves restart one after the other, the next may stop before the circuit and the
+        connection of the one before have recovered.
+        """
+        missing = coverage.of(collection)
+        live = set(filter(self._metadata.is_live, coverage.unreachable))
+        hopes = [
+            live.intersection(one.leaves if one.other_leaves else ())
+            for one in collection.shards
+            if one.shard in missing
+        ]
+        if not hopes or not all(hopes):
             return False
-        self._scatter.router.shun(error.collection_id, error.leaf, error.shards)
-        return coverage.continue_without(error, by_id[error.collection_id])
+        leaves = {leaf for own in hopes for leaf in own}
+        coverage.readmit(leaves)
+        for leaf in leaves:
+            self._scatter.circuits.answered(leaf)
+        return True
 
     def _blame(self, sql: str, coverage: Coverage) -> None:
         while coverage.died:

@@ -39,6 +39,11 @@ class Metadata:
             await self.newer(self._wait_s)
             return views.pinned(names, self._follower.snapshot)
 
+    def is_live(self, leaf: str) -> bool:
+        """True if the leaf runs, as far as the catalog knows."""
+        node = self._follower.snapshot.nodes.get(leaf)
+        return node is not None and node.live
+
     async def moved(self, collection: Collection, timeout_s: float) -> bool:
         """True if the catalog has another shard map for it, now or within the time."""
 

@@ -187,7 +187,7 @@ class Queries:
                     raise unavailable(route.collection, one, state.incomplete[one.shard])
             return await call(route, state)
 
-        return await self._attempts.run("", [name], coverage, attempt)
+        return await self._attempts.run("", [name], coverage, time.monotonic() + timeout_s, attempt)
 
     async def schema(self, name: str, timeout_s: float) -> Schema:
         """The schema of a collection. Raises AlderError."""
@@ -217,7 +217,9 @@ class Queries:
         on_trial = self.poison_statements.check(run.sql, time.monotonic())
         ended_well = False
         try:
-            done = await self._attempts.run(run.sql, statement.tables, run.coverage, attempt)
+            done = await self._attempts.run(
+                run.sql, statement.tables, run.coverage, run.deadline_s, attempt
+            )
             ended_well = True
             return done
         finally:

@@ -10,7 +10,7 @@ leaf of its own, so that one damaged shard does not take the others with it. Eve
 a replica or doubts a leaf, so the attempts end.
 """
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Set
 from dataclasses import dataclass, field, replace
 from typing import Final
 
@@ -79,6 +79,8 @@ class Coverage:
     """Why replicas are ruled out: by collection id, then by shard and leaf."""
     died: set[str] = field(default_factory=set)
     """Leaves whose connection broke while they ran a fragment of the query."""
+    unreachable: set[str] = field(default_factory=set)
+    """Other leaves to which there was no connection."""
 
     def continue_without(self, error: LeafError, collection: Collection) -> bool:
         """Rules out what failed; False if the policy then allows no answer."""
@@ -90,6 +92,8 @@ class Coverage:
         if unsure and error.leaf not in self.doubted:
             self.doubted.add(error.leaf)
             return True
+        if not (error.answered or error.reason is Reason.DEADLINE or error.leaf in self.died):
+            self.unreachable.add(error.leaf)
         for shard in error.shards:
             self.leave_out(error.collection_id, Missing(shard, error.leaf, error.why))
         return self.policy.tolerant or not self.of(collection)
@@ -97,6 +101,22 @@ class Coverage:
     def leave_out(self, collection_id: int, missing: Missing) -> None:
         """Rules out the replica of a shard on a leaf from now on."""
         self.failed.setdefault(collection_id, {})[missing.shard, missing.leaf] = missing.why
+
+    def readmit(self, leaves: Set[str]) -> None:
+        """Lets unreachable leaves be asked again."""
+        self.unreachable.difference_update(leaves)
+        for key, failed in self.failed.items():
+            self.failed[key] = {one: why for one, why in failed.items() if one[1] not in leaves}
+
+    def explained(self, error: LeafError) -> AlderError:
+        """The error of the last replica, with those of the others."""
+        others = {
+            f"; before that, leaf {leaf}: {why}"
+            for (shard, leaf), why in self.failed.get(error.collection_id, {}).items()
+            if shard in error.shards and leaf != error.leaf
+        }
+        message = error.message + "".join(sorted(others))
+        return AlderError(error.reason, message, error.retry_s, **error.metadata)
 
     def covered(self, collection: Collection) -> Collection:
         """The collection with only the shards and replicas that the query can read.

@@ -9,7 +9,7 @@ import pyarrow as pa
 import pytest
 from replica_model import EVENTS, Replicated
 
-from aggregator.execution import cut
+from aggregator.execution import attempts, cut
 from aggregator.gather import hedging, routing, survey
 from aggregator.protection.hedge_budget import HedgeSettings
 from alder.catalog.policy import Policy
@@ -58,6 +58,7 @@ def make(monkeypatch, request):
         return cluster
 
     monkeypatch.setattr(hedging, "HANGS_S", 0.03)
+    monkeypatch.setattr(attempts, "RECONNECT_S", 0.0)
     return make
 
 
@@ -123,6 +124,23 @@ def test_a_replica_that_is_not_fed_gives_way_to_one_with_the_writes(make, wish):
         "policy": Policy(staleness_us_max=1).to_proto(),
     }
     assert cluster.rows(COUNT, **{wish: wishes[wish]}) == [(60,)]
+
+
+def test_a_leaf_that_is_back_is_not_refused_for_its_past(make, monkeypatch):
+    cluster = make("ab")
+    monkeypatch.setattr("aggregator.protection.circuits.FAILURES_MAX", 1)
+    cluster.aggregator._queries.scatter.circuits.failed("a", math.inf)
+    back, positions = cluster.on["a"], cluster.on["a"].positions
+
+    async def connects_late(request, timeout_s):
+        back.dies = AWAY if back.deaths < 5 else set()
+        return await positions(request, timeout_s)
+
+    back.positions, cluster.on["b"].dies = connects_late, AWAY
+    assert cluster.rows(COUNT) == [(60,)]
+    back.positions, back.dies = positions, AWAY
+    with pytest.raises(AlderError, match=r"leaf b .*reset; before that, leaf a: .*reset"):
+        cluster.ask(COUNT)
 
 
 def test_surveys_find_the_freshest_replica_and_one_that_is_well_again(make, monkeypatch):
