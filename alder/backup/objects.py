@@ -130,6 +130,8 @@ class S3Objects:
             self._store = S3Store(
                 bucket,
                 prefix=prefix or None,
+                # Not all stores take the request for many deletions.
+                disable_bulk_delete=True,
                 retry_config={"max_retries": retries},
             )
 

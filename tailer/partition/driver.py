@@ -6,7 +6,7 @@ delays, each a task of its own whose outcome becomes an event; events are handle
 
 import asyncio
 import time
-from collections.abc import Callable, Coroutine, Iterable, Mapping
+from collections.abc import Callable, Coroutine, Iterable
 from concurrent.futures import Executor
 from dataclasses import dataclass
 from functools import partial
@@ -20,7 +20,12 @@ from alder.contract.push import Push
 from alder.errors import AlderError, Reason
 from alder.v1 import leaf_pb2, tailer_pb2
 from tailer.partition import events, state_machine
-from tailer.partition.encoded_range import PreparedRange
+from tailer.partition.encoded_range import (
+    PreparedRange,
+    check_generations,
+    check_none_behind,
+    covers,
+)
 from tailer.partition.fence import Fence
 from tailer.partition.grouping import Standing
 from tailer.partition.leaf_calls import LeafAnswers, PositionCalls, failure_of, joined, push
@@ -54,8 +59,8 @@ class Owner(Protocol):
 
     collection: Collection
 
-    def stepped(self, releases: Iterable[events.Release]) -> None:
-        """Called after each event of a lane."""
+    def stepped(self, effects: Iterable[events.Effect]) -> None:
+        """Called after each event of a lane, to perform ``Release``."""
 
     def behind_peers(self) -> events.Offsets:
         """As :func:`tailer.partition.grouping.behind_peers`, among replicas that answer."""
@@ -83,7 +88,7 @@ class Lane:
         self._unanswered: dict[str, float] = {}
         """By leaf: when the first call was sent that it has not answered."""
         self.owed = asyncio.Event()
-        """Set while a leaf owes an answer."""
+        """Set while one of several leaves owes an answer."""
         self._reading: asyncio.Task[None] | None = None
         self._reader_free = asyncio.Lock()
         self._is_closed = False
@@ -148,7 +153,7 @@ class Lane:
 
     def change_map(self, shard_map: events.ShardMap, positions: events.Offsets) -> None:
         """Goes on in another epoch or with other replicas; ``positions``: those of newcomers."""
-        keeps = all(_covers(held, shard_map.replicas) for held in self._prepared.values())
+        keeps = all(covers(held, shard_map.replicas) for held in self._prepared.values())
         self._tell(events.MapChanged(shard_map, positions, keeps))
 
     def release(self, replicas: events.Replicas) -> None:
@@ -243,8 +248,8 @@ class Lane:
                     self._leader_epochs.get(offset, -1),
                 )
                 if self._reads_log:
-                    _check_generations(prepared, self._leader_epochs)
-                if _covers(prepared, self.replicas):
+                    check_generations(prepared, self._leader_epochs)
+                if covers(prepared, self.replicas):
                     return prepared
             except AlderError as error:
                 # An operator can put the embedded log right; a topic or file stays another one.
@@ -261,22 +266,24 @@ class Lane:
     def _tell(self, event: events.Event) -> None:
         if self._is_closed:
             return
-        replicas = self.replicas
+        before = self.state.shard_map
         self.state, effects = state_machine.step(self.state, event)
         self._forget_ranges()
         self._note_busy(bool(self.state.positions) and not self.state.idle)
         self._perform(effects)
-        if self.replicas is not replicas:
-            for leaf in self._unanswered.keys() - {one.leaf for one in self.replicas}:
+        if self.state.shard_map is not before:
+            for leaf in self._unanswered.keys() - self.state.shard_map.leaves:
                 self._hears(leaf)
-        self._owner.stepped(one for one in effects if isinstance(one, events.Release))
+            for leaf in self._unanswered:
+                self._calls(leaf)
+        self._owner.stepped(effects)
 
     def _request(self, effect: events.Push, prepared: PreparedRange) -> Callable[[], Push]:
         collection = self._owner.collection
         behind = self._owner.behind_peers() if prepared.is_gap else {}
 
         def make() -> Push:
-            _check_none_behind(effect, behind)
+            check_none_behind(effect, behind)
             return Push(
                 collection=collection.name,
                 collection_id=collection.collection_id,
@@ -325,7 +332,7 @@ class Lane:
             return answer
 
         begun_s = time.monotonic()
-        answers = joined(await asyncio.gather(*map(ask, sorted({one.leaf for one in replicas}))))
+        answers = joined(await asyncio.gather(*map(ask, sorted(self.state.shard_map.leaves))))
         if effect.number != self.state.waiting_for:
             return
         if answers.errors and replicas.isdisjoint(answers.positions):
@@ -336,9 +343,10 @@ class Lane:
             self._tell(events.Positions(effect.number, self._positions(answers)))
 
     def _calls(self, leaf: str) -> None:
-        if any(one.leaf == leaf for one in self.replicas):
+        if leaf in self.state.shard_map.leaves:
             self._unanswered.setdefault(leaf, time.monotonic())
-            self.owed.set()
+            if len(self.state.shard_map.leaves) > 1:
+                self.owed.set()
 
     def _hears(self, leaf: str) -> None:
         self._unanswered.pop(leaf, None)
@@ -366,34 +374,3 @@ class Lane:
 
     def _make_builder(self) -> Builder:
         return builder_of(self._owner.collection, *self._key, self._feed.settings, self._paths)
-
-
-def _covers(prepared: PreparedRange, replicas: events.Replicas) -> bool:
-    return all(one.shard in prepared.parts for one in replicas)
-
-
-def _check_none_behind(gap: events.Push, behind: events.Offsets) -> None:
-    """A replica that passed over records which another one has would give other answers."""
-    for piece in gap.slices:
-        if (piece.shard, gap.leaf) in behind:
-            raise AlderError(
-                Reason.OUT_OF_RANGE,
-                f"its replica of shard {piece.shard} lacks records that only other replicas still "
-                "have; replace it with `alder move`",
-            )
-
-
-def _check_generations(prepared: PreparedRange, by_position: Mapping[int, int]) -> None:
-    """Raises AlderError(CONFLICT) if a shard inside a range has another generation of the log.
-
-    The log itself compares only at the offset where a read begins. A range has one generation.
-    """
-    for offset, generation in by_position.items():
-        is_inside = prepared.range.begin < offset <= prepared.range.end
-        are_known = generation > 0 and prepared.leader_epoch > 0
-        if is_inside and are_known and generation != prepared.leader_epoch:
-            raise AlderError(
-                Reason.CONFLICT,
-                f"the log has other records before offset {offset} than a shard has; see "
-                "`alder log status`",
-            )

@@ -15,7 +15,9 @@ from alder.catalog.schema import first_seen_fields
 from alder.catalog.shards import Replica, Shard
 from alder.contract.arrow_ipc import from_bytes, to_memory
 from alder.contract.push import ShardRows
+from alder.errors import AlderError, Reason
 from alder.v1 import common_pb2
+from tailer.partition import events
 from tailer.rows.routing import rows_by_shard, take_rows
 from tailer.rows.row_builder import Rows
 from tailer.sources.model import Range
@@ -113,3 +115,35 @@ def _from_offset(encoded: memoryview, column: str, begin: int) -> memoryview:
 
 def _encoded(table: pa.Table) -> memoryview:
     return to_memory(table.combine_chunks()) if table.num_rows else memoryview(b"")
+
+
+def covers(prepared: PreparedRange, replicas: events.Replicas) -> bool:
+    """False if a shard was not known yet when the range was prepared."""
+    return all(one.shard in prepared.parts for one in replicas)
+
+
+def check_none_behind(gap: events.Push, behind: events.Offsets) -> None:
+    """Raises AlderError if a replica would pass over records that another one has."""
+    for piece in gap.slices:
+        if (piece.shard, gap.leaf) in behind:
+            raise AlderError(
+                Reason.OUT_OF_RANGE,
+                f"its replica of shard {piece.shard} lacks records that only other replicas still "
+                "have; its leaf fetches a copy, see `alder shards`",
+            )
+
+
+def check_generations(prepared: PreparedRange, by_position: Mapping[int, int]) -> None:
+    """Raises AlderError(CONFLICT) if a shard inside a range has another generation of the log.
+
+    The log itself compares only at the offset where a read begins. A range has one generation.
+    """
+    for offset, generation in by_position.items():
+        is_inside = prepared.range.begin < offset <= prepared.range.end
+        are_known = generation > 0 and prepared.leader_epoch > 0
+        if is_inside and are_known and generation != prepared.leader_epoch:
+            raise AlderError(
+                Reason.CONFLICT,
+                f"the log has other records before offset {offset} than a shard has; see "
+                "`alder log status`",
+            )

@@ -2,6 +2,7 @@
 
 from collections.abc import Mapping
 from dataclasses import dataclass, field
+from functools import cached_property
 from typing import NamedTuple
 
 from alder.v1 import leaf_pb2
@@ -20,13 +21,18 @@ Offsets = Mapping[ReplicaId, int]
 """The position of each replica in one partition."""
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(frozen=True)
 class ShardMap:
     """The replicas that a lane feeds, and which of the collection's replicas are joining."""
 
     epoch: int
     replicas: Replicas
     joining: Replicas = frozenset()
+
+    @cached_property
+    def leaves(self) -> frozenset[str]:
+        """Those that have one of the replicas."""
+        return frozenset(one.leaf for one in self.replicas)
 
 
 @dataclass(frozen=True, slots=True)

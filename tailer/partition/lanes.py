@@ -19,7 +19,7 @@ from alder.catalog.model import Collection
 from alder.v1 import tailer_pb2
 from tailer.partition import grouping
 from tailer.partition.driver import Feed, Lane
-from tailer.partition.events import Offsets, Release, ReplicaId, Replicas
+from tailer.partition.events import Effect, Offsets, Release, ReplicaId, Replicas
 from tailer.partition.leaf_calls import LeafAnswers
 from tailer.partition.state_machine import Phase
 
@@ -101,10 +101,11 @@ class PartitionLanes:
 
         return frozenset().union(*(lane.replicas for lane in idle)), observe
 
-    def stepped(self, releases: Iterable[Release]) -> None:
+    def stepped(self, effects: Iterable[Effect]) -> None:
         """Gives released replicas new lanes, and merges lanes that have met."""
-        for released in releases:
-            self._add_apart(released.replicas, released)
+        for effect in effects:
+            if isinstance(effect, Release):
+                self._add_apart(effect.replicas, effect)
         if len(self._lanes) == 1 or self._is_regrouping:
             return
         self._is_regrouping = True

@@ -13,7 +13,7 @@ from alder.catalog.model import Collection
 from alder.v1 import tailer_pb2
 from tailer.partition import grouping
 from tailer.partition.driver import Feed, Lane
-from tailer.partition.events import Offsets, Release, Replicas, ShardMap
+from tailer.partition.events import Effect, Offsets, Replicas, ShardMap
 from tailer.partition.leaf_calls import LeafAnswers
 from tailer.sources.model import PartitionSource, RawBatch
 
@@ -52,7 +52,7 @@ class PausedPartition:
         """All replicas, and what takes the positions that they tell."""
         return self._map.replicas, self._observe
 
-    def stepped(self, releases: Iterable[Release]) -> None:
+    def stepped(self, effects: Iterable[Effect]) -> None:
         """Nothing to do: a lane never releases its only replica."""
 
     def behind_peers(self) -> Offsets:

@@ -272,7 +272,8 @@ def _advance(state: PartitionState) -> tuple[PartitionState, list[Effect]]:
         return state, []
     effects: list[Effect] = []
     if not state.pushes:
-        state, effects = _release(state)
+        if state.failed or state.went_back or len(set(state.positions.values())) > 1:
+            state, effects = _release(state)
         if state.trouble or state.failed:
             state, waits = _wait(state)
             return state, effects + waits
@@ -285,8 +286,7 @@ def _advance(state: PartitionState) -> tuple[PartitionState, list[Effect]]:
 
 def _release(state: PartitionState) -> tuple[PartitionState, list[Effect]]:
     replicas, staying = state.shard_map.replicas, _staying(state)
-    if state.went_back:
-        state = replace(state, went_back=frozenset())
+    state = replace(state, went_back=frozenset())
     if staying == replicas:
         return state, []
     rest = replace(
