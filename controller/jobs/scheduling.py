@@ -42,7 +42,7 @@ def steered(job: Job, wanted: int) -> Sequence[Change]:
 
 
 def _advanced(snapshot: Snapshot, job: Job, lost: Container[str]) -> Sequence[Change]:
-    free = job.max_concurrent - sum(one.is_running for one in job.operations)
+    free = job.max_concurrent - sum(one.is_running and _counts(job, one) for one in job.operations)
     operations = list(job.operations)
     changed: dict[int, Collection] = {}
     for index, one in enumerate(job.operations):
@@ -55,13 +55,18 @@ def _advanced(snapshot: Snapshot, job: Job, lost: Container[str]) -> Sequence[Ch
         if why := _given_up(snapshot, job, one, lost):
             step = Step.UNDOING if one.is_running else Step.UNDONE
         elif free > 0 and job.state is JobState.RUNNING and _can_begin(collection, one):
-            step, free = Step.COPYING, free - 1
+            step, free = Step.COPYING, free - _counts(job, one)
         else:
             continue
         operations[index] = replace(one, step=step, detail=why)
         changed[one.collection_id] = at_step(collection, one, step)
     after = replace(job, operations=tuple(operations))
     return () if after == job else (PutJob(after), *map(PutCollection, changed.values()))
+
+
+def _counts(job: Job, operation: Operation) -> bool:
+    """A shard with no copy left may wait for its leaf for ever, and must hold up no repair."""
+    return not (job.automatic and operation.orphaned)
 
 
 def _can_begin(collection: Collection, operation: Operation) -> bool:

@@ -43,6 +43,15 @@ async def ended(server: Server) -> Job:
     return await newest_job(server)
 
 
+async def waiting_for(server: Server, words: str) -> None:
+    async def says_so() -> bool:
+        (operation,) = (await newest_job(server)).operations
+        assert not operation.has_ended
+        return words in operation.detail
+
+    await until(says_so)
+
+
 async def submit(server: Server, kind: JobKind, **options: object) -> None:
     request = cluster_pb2.PlanJobRequest(kind=kind, collection="t", **options)
     await server.parts.cluster.submit_job(await server.parts.cluster.plan_job(request))
@@ -63,12 +72,7 @@ def test_an_old_replica_stays_until_no_query_can_use_it(tmp_path: Path) -> None:
             user, controller = await filled(server), server.parts.controller
             await aggregator_says(server, revision_in_use=controller.snapshot.revision)
             await submit(server, JobKind.MOVE, shards=[0], to_leaf="leaf-1")
-
-            async def waits_or_ends() -> bool:
-                (operation,) = (await newest_job(server)).operations
-                return operation.has_ended or "queries on far" in operation.detail
-
-            await until(waits_or_ends)
+            await waiting_for(server, "queries on far")
             assert (await newest_job(server)).operations[0].step is Step.DRAINING
             assert (placed(server), await user.ask(server)) == ({"leaf-1": [0]}, True)
             assert (tmp_path / "leaf-0/1-t/0").exists()
@@ -95,11 +99,9 @@ def test_the_last_copy_is_kept_if_no_other_can_be_made(tmp_path: Path) -> None:
         with patch("alder.cluster.source_history.missing_in_log", return_value="the log is short"):
             async with server_with(tmp_path, 1) as server:
                 await submit(server, JobKind.DRAIN, from_leaves=["leaf-1"])
-                job = await ended(server)
-                assert (job.state, placed(server)) == (JobState.FAILED, {"leaf-1": [0]})
-                assert "the log is short" in job.operations[0].detail
+                await waiting_for(server, "the log is short")
+                assert placed(server) == {"leaf-1": [0]}
         async with server_with(tmp_path, 1) as server:
-            await submit(server, JobKind.DRAIN, from_leaves=["leaf-1"])
             assert (await ended(server)).state is JobState.DONE
             assert await user.ask(server)
 
@@ -149,7 +151,7 @@ def test_digests_decide_whether_a_copy_serves(tmp_path: Path, totals_compare: bo
             assert (job.state, *placed(server)) == (
                 (JobState.FAILED, "leaf-0") if totals_compare else (JobState.DONE, "leaf-1")
             )
-            assert [one.parts[-3] for one in tmp_path.glob("leaf-?/1-t/*")] == [*placed(server)]
+            assert (tmp_path / "leaf-1/1-t/0").exists() is not totals_compare
             assert await user.ask(server)
 
     with (

@@ -98,6 +98,14 @@ def test_a_repair_is_given_up_when_the_leaf_is_back(cluster: ModelCluster) -> No
     assert cluster.t.shards[0].leaves == ("a0", "b0")
 
 
+def test_shards_without_any_copy_hold_up_no_other_repair(cluster: ModelCluster) -> None:
+    cluster.create(12, name="single")
+    cluster.set_live("a0", False, lost=True)
+    cluster.submit(cluster.plan_repair())
+    assert [one.has_ended for one in cluster.run(20).operations] == [False] * 3 + [True]
+    assert cluster.t.shards[0].leaves == ("b0", "a1")
+
+
 def test_a_job_ends_with_its_collection_and_old_jobs_are_forgotten(cluster: ModelCluster) -> None:
     begin_move(cluster)
     cluster.run(2)
