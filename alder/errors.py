@@ -135,6 +135,10 @@ class Unreachable(AlderError):
     """
 
 
+class Silent(Unreachable):
+    """The server hangs or is cut off. One that died would have closed the connection."""
+
+
 def _unfilled(kind: type[AlderError], args: tuple[object, ...]) -> AlderError:
     """An error to which pickle adds the fields. Its ``__init__`` may need more than these."""
     return kind.__new__(kind, *args)

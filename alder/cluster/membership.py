@@ -195,8 +195,8 @@ class Directory:
         self._provers: dict[str, ProofClient] = {}
         self._checkpoints: dict[str, CheckpointClient] = {}
         self._tailers: dict[str, TailerClient] = {}
-        self._channels: dict[str, grpc.aio.Channel] = {}
-        self._clients: dict[tuple[str, Callable[..., Any]], Any] = {}
+        self._channels: dict[tuple[str, int], grpc.aio.Channel] = {}
+        self._clients: dict[tuple[tuple[str, int], Callable[..., Any]], Any] = {}
 
     def add_leaf(self, node_id: str, leaf: LeafClient, prover: ProofClient) -> None:
         """Registers a leaf of this process, and the service that compares its shards."""
@@ -242,10 +242,12 @@ class Directory:
             raise AlderError(
                 Reason.UNAVAILABLE, f"node {node_id} is not known here (yet); is it running?"
             )
-        key = node.address, client
+        # A leaf that has started again gets a new channel: the old one waits before it reconnects.
+        run = node.address, node.generation
+        key = run, client
         if key not in self._clients:
-            if node.address not in self._channels:
-                self._channels[node.address] = open_channel(node.address, NODE_CHANNEL_OPTIONS)
-            self._clients[key] = client(self._channels[node.address])
+            if run not in self._channels:
+                self._channels[run] = open_channel(node.address, NODE_CHANNEL_OPTIONS)
+            self._clients[key] = client(self._channels[run])
         made: T = self._clients[key]
         return made

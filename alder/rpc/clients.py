@@ -26,7 +26,7 @@ from alder.contract.interfaces import (
     TailerClient,
 )
 from alder.contract.push import serialized
-from alder.errors import DETAILS_KEY, AlderError, Reason, Unreachable, from_rpc_error
+from alder.errors import DETAILS_KEY, AlderError, Reason, Silent, Unreachable, from_rpc_error
 from alder.rpc.methods import CHANNEL_OPTIONS, methods
 from alder.v1 import (
     backup_pb2,
@@ -53,6 +53,9 @@ _PREAMBLES: Final = re.compile(
     r"|Failed to connect to remote host: "
 )
 """What gRPC writes around the address and the cause."""
+_TIMED_OUT: Final = re.compile("timeout|timed out", re.IGNORECASE)
+_WRITE_FAILED: Final = "Internal error from Core"
+"""What gRPC puts in the place of the true status if a call ends while a request is being sent."""
 
 
 def open_channel(
@@ -170,9 +173,12 @@ def _error(failure: grpc.aio.AioRpcError, peer: str) -> AlderError:
     error = from_rpc_error(failure)
     if any(key == DETAILS_KEY for key, _ in failure.trailing_metadata() or ()):
         return error
+    if failure.details() == _WRITE_FAILED:
+        return Unreachable(Reason.UNAVAILABLE, f"{peer} ended the call early; try again")
     if isinstance(error, Unreachable):
         why = _PREAMBLES.sub("", failure.details() or "")
-        return Unreachable(error.reason, f"{peer} can't be reached ({why}); check that it runs")
+        kind = Silent if _TIMED_OUT.search(why) else Unreachable
+        return kind(error.reason, f"{peer} can't be reached ({why}); check that it runs")
     if error.reason is Reason.DEADLINE:
         return AlderError(
             error.reason, f"{peer} did not answer before the deadline; it may hang or be overloaded"

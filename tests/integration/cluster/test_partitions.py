@@ -4,7 +4,6 @@ The test runs this file as a script in a network of its own. With ``--long`` eac
 cut off alone and with each other kind; ``-s`` shows how long the cluster took to get over it.
 """
 
-import asyncio
 import itertools
 import os
 import subprocess
@@ -16,7 +15,7 @@ from pathlib import Path
 import pytest
 from catalog_stores import SeaweedFS
 from checked_load import PARTITIONS, QUESTIONS, CheckedLoad
-from elections import leader_among, shared_cluster
+from elections import ask_cluster, leader_among, shared_cluster
 from hosts import HUB, ISOLATED, Network
 from jvm import ToolsMissing
 from kafka_broker import Broker, prepared_kafka
@@ -24,8 +23,6 @@ from waiting import eventually
 
 from alder.catalog.positions import PositionVector
 from alder.client import Error
-from alder.errors import AlderError
-from alder.rpc.clients import cluster_client, open_channel
 from alder.v1 import cluster_pb2
 
 KINDS = ("leaf", "leader", "tailer", "store")
@@ -134,12 +131,8 @@ class Cluster:
         eventually(lambda: count() > len(QUESTIONS), f"answers for client {client}")
 
     def _describe(self) -> cluster_pb2.DescribeClusterResponse:
-        async def ask():
-            async with open_channel(self.load.target) as channel:
-                request = cluster_pb2.DescribeClusterRequest()
-                return await cluster_client(channel).describe_cluster(request, 30)
-
-        return eventually(lambda: asyncio.run(ask()), "a description", AlderError)
+        request = cluster_pb2.DescribeClusterRequest()
+        return ask_cluster(self.load.target, "describe_cluster", request)
 
     def _wait_until_whole(self) -> None:
         """All nodes are live, and every replica has what any of them has now."""

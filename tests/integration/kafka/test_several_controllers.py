@@ -6,13 +6,14 @@ import time
 import pytest
 from catalog_stores import Etcd
 from checked_load import CheckedLoad
-from elections import leader_among, shared_cluster
+from elections import ask_cluster, leader_among, shared_cluster
 from jvm import free_port
 from waiting import eventually
 
 from alder.backup.store import BackupStore
 from alder.cli.restoring import restore
 from alder.client import Error
+from alder.v1 import cluster_pb2
 
 CONTROLLERS = ("controller-0", "controller-1")
 
@@ -44,6 +45,22 @@ def wait_for_new_events(load):
     load.wait_for_all()
 
 
+def split_a_shard(target):
+    now = ask_cluster(target, "describe_cluster", cluster_pb2.DescribeClusterRequest())
+    shard = now.catalog.collections[0].shards[0].shard
+    wish = cluster_pb2.PlanJobRequest(kind="JOB_KIND_SPLIT", collection="events", shards=[shard])
+    return ask_cluster(target, "submit_job", ask_cluster(target, "plan_job", wish))
+
+
+def end_of(target, job):
+    def state_if_ended():
+        request = cluster_pb2.ListJobsRequest(job_id=job.job_id, wait_ms=5_000)
+        (now,) = ask_cluster(target, "list_jobs", request).jobs
+        return now.ended_us and now.state
+
+    return eventually(state_if_ended, "the end of the job")
+
+
 def test_another_controller_takes_over_and_nothing_is_lost(cluster):
     _, deployment, addresses, load = cluster
     faults = {"kill": "start", "pause": "resume", "stop": "start"}
@@ -52,11 +69,13 @@ def test_another_controller_takes_over_and_nothing_is_lost(cluster):
             create = f"CREATE OR REPLACE VIEW before_{fault} AS SELECT n FROM events"
             eventually(lambda create=create: connection.execute(create), "a view", Error)
             leader = deployment.processes[eventually(lambda: leader_among(addresses), "a leader")]
+            job = split_a_shard(deployment.target)
             began_s = time.monotonic()
             assert not getattr(leader, fault)()
             wait_for_new_events(load)
             print(f"{fault}: new events were answered after {time.monotonic() - began_s:.1f} s")
             getattr(leader, cure)()
+            assert end_of(deployment.target, job) == cluster_pb2.JOB_STATE_DONE
         views = {row[0] for row in connection.execute("SHOW VIEWS").fetchall()}
     assert views == {f"before_{fault}" for fault in faults}
     load.check()

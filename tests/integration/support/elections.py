@@ -1,5 +1,6 @@
 """Clusters with several controllers."""
 
+import asyncio
 import json
 from collections.abc import Mapping
 from contextlib import suppress
@@ -7,8 +8,12 @@ from pathlib import Path
 
 import grpc
 from deployment import Deployment, ManagedProcess
+from google.protobuf.message import Message
 from grpc_health.v1 import health_pb2, health_pb2_grpc
+from waiting import eventually
 
+from alder.errors import AlderError
+from alder.rpc.clients import cluster_client, open_channel
 from alder.rpc.methods import CHANNEL_OPTIONS, LEADER_HEALTH
 
 
@@ -38,6 +43,16 @@ def leader_among(addresses: Mapping[str, str]) -> str | None:
             if answer.status == answer.SERVING:
                 return name
     return None
+
+
+def ask_cluster(target: str, method: str, request: Message) -> Message:
+    """Calls a method of the service Cluster until a leader answers."""
+
+    async def ask() -> Message:
+        async with open_channel(target) as channel:
+            return await getattr(cluster_client(channel), method)(request, 30)
+
+    return eventually(lambda: asyncio.run(ask()), f"an answer to {method}", AlderError)
 
 
 def _controllers(addresses: Mapping[str, str]) -> dict[str, str]:

@@ -3,6 +3,7 @@
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable
 from pathlib import Path
+from types import SimpleNamespace
 from typing import cast
 
 import pytest
@@ -199,3 +200,27 @@ def test_a_directory_prefers_the_leaf_of_its_own_process(tmp_path: Path) -> None
         await directory.close()
 
     asyncio.run(run())
+
+
+def test_a_newer_revision_in_use_is_told_without_waiting_for_the_next_heartbeat() -> None:
+    told, in_use = [], [1]
+
+    async def heartbeat(request, timeout_s):
+        told.append(request.revision_in_use)
+        return catalog_pb2.HeartbeatResponse(lease_ms=36_000_000)
+
+    async def watch(request):
+        yield catalog_pb2.CatalogSnapshot(revision=2)
+        await asyncio.Future()
+
+    async def scenario() -> None:
+        catalog = SimpleNamespace(heartbeat=heartbeat, watch=watch)
+        node = Node("a", catalog_pb2.NODE_ROLE_AGGREGATOR, "")
+        follower = CatalogFollower(catalog, node, revision_in_use=lambda: in_use[0])
+        await follower.start()
+        await until(lambda: told == [1])
+        in_use[0] = 2
+        await until(lambda: told == [1, 2])
+        await follower.stop()
+
+    asyncio.run(scenario())

@@ -4,12 +4,13 @@ import asyncio
 import socket
 from contextlib import AsyncExitStack
 
+import grpc.aio
 import pytest
 from jvm import free_port
 
 from alder.cli.server.parts import CATALOG, LOG
-from alder.errors import AlderError, Unreachable
-from alder.rpc.clients import catalog_client, log_client
+from alder.errors import AlderError, Silent, Unreachable
+from alder.rpc.clients import _error, catalog_client, log_client
 from alder.rpc.leader import Controllers, while_leading
 from alder.rpc.server import Server
 from alder.v1 import catalog_pb2, log_pb2
@@ -136,3 +137,18 @@ def test_a_single_controller_may_have_several_addresses():
 def test_a_wrong_list_is_refused(names):
     with pytest.raises(AlderError, match="controller must be set"):
         Controllers(names)
+
+
+@pytest.mark.parametrize(
+    ("code", "details", "kind"),
+    [
+        ("INTERNAL", "Internal error from Core", Unreachable),
+        ("UNAVAILABLE", "Stream removed (Socket closed)", Unreachable),
+        ("UNAVAILABLE", "Stream removed (ping timeout)", Silent),
+        ("UNAVAILABLE", "Stream removed (recvmsg:Connection timed out (110))", Silent),
+    ],
+)
+def test_a_call_that_breaks_off_may_be_tried_again(code, details, kind):
+    none = grpc.aio.Metadata()
+    error = _error(grpc.aio.AioRpcError(grpc.StatusCode[code], none, none, details), "the node")
+    assert (type(error), error.reason) == (kind, "UNAVAILABLE")
