@@ -18,7 +18,7 @@ from alder.contract.interfaces import LogClient
 from alder.contract.log_read import Read, ReadFields
 from alder.contract.log_records import FIXED_BYTES
 from alder.errors import AlderError, Reason
-from alder.kafka.brokers import Brokers
+from alder.kafka.brokers import Brokers, TopicMissing
 from alder.v1 import log_pb2
 from controller.log.kafka.cursors import Cursors
 from controller.log.kafka.messages import KafkaPartition
@@ -89,10 +89,11 @@ class KafkaLogClient:
             found = await self._look(lambda: self._bounds_at(partitions, moment_us), timeout_s)
             return found or await self._controller.offsets(request, timeout_s)
         found = await self._ask(lambda limit: self._controller.offsets(request, limit), timeout_s)
-        if found is None:
-            found, _ = await self._look(lambda: self._bounds(partitions), timeout_s)
-            found.problem.CopyFrom(problem_of(request.topic, LOG_PART, self._silence))
-        return found
+        if found is not None:
+            return found
+        bounds, _ = await self._look(lambda: self._bounds(partitions), timeout_s)
+        bounds.problem.CopyFrom(problem_of(request.topic, LOG_PART, self._silence))
+        return bounds
 
     def _partitions(self, name: str, topic_id: str = "") -> list[KafkaPartition]:
         """Empty if the catalog, as this node has it, knows no such topic in Kafka."""
@@ -128,6 +129,13 @@ class KafkaLogClient:
         except TimeoutError:
             message = f"the brokers of the log at {self._url} did not answer in time"
             raise AlderError(Reason.DEADLINE, message) from None
+        except TopicMissing:
+            raise AlderError(
+                Reason.UNAVAILABLE,
+                f"the collection has no topic at {self._url}; check that log is the same in the "
+                "files of all nodes, and if the topic was deleted, see 'The log in Kafka' in the "
+                "manual",
+            ) from None
 
     def _read(self, partition: KafkaPartition, request: log_pb2.ReadRequest) -> Read | None:
         """None if the record before the offset is not the one that the reader has (I12)."""

@@ -38,6 +38,8 @@ class Cursor:
         """True if the brokers have given a block since the last move."""
         self._searched = -1, 0
         """Kafka's stable offset at the last search for the end, and the end that was found."""
+        # A consumer would wait in silence for a topic that is missing.
+        brokers.topic(partition.url)
         before = search.last(partition, lambda one: one.first_offset < offset) if offset else None
         self._kept = deque([before] if before else [])
         after = before.kafka_offset + 1 if before else OFFSET_BEGINNING

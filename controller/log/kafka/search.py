@@ -35,6 +35,8 @@ class Search:
         self, partition: KafkaPartition, fits: Callable[[Block], bool] = lambda _: True
     ) -> Fetched | None:
         """The last block that fits; all before it must fit too."""
+        # Questions for offsets do not tell a missing topic from one without leaders.
+        self._brokers.topic(partition.url)
         low, high = self._begin(partition), self.stable_offset(partition)
         # The last offset has the mark that ends a transaction.
         high -= 1

@@ -279,6 +279,8 @@ def test_a_lost_topic_goes_on_after_a_gap(logs: Logs, kafka: KafkaCluster) -> No
         spec, name = log.topics.get("t").spec, logs.topic(log)
         kafka.delete(name)
         eventually(lambda: name not in kafka.admin.list_topics().topics, "the end of the topic")
+        error = await refused(bounds(logs.reader(log)), Reason.UNAVAILABLE)
+        assert "if the topic was deleted" in error.message
         log = await logs.writer()
         assert not log.has_topics
         await log.skip_to(spec, {0: 2})
