@@ -77,3 +77,26 @@ def test_one_of_two_replicas_is_killed(cluster: Replicated, pytestconfig: pytest
             time.sleep(max(0, next_s - time.monotonic()))
     print("p50, p99, max:", np.percentile([1e3 * a.took_s for a in load.answers], [50, 99, 100]))
     finish(cluster, load)
+
+
+def test_one_of_two_replicas_hangs(cluster: Replicated) -> None:
+    connection, sql = cluster.connection, "SELECT count(*), sum(n) FROM frozen"
+    connection.create_collection("frozen", shards=2, replicas=2)
+    token = connection.append("frozen", [{"n": n} for n in range(1_000)])
+    cluster.wait_until_whole("frozen")
+
+    def took_ms() -> list[int]:
+        times_s = [time.monotonic()]
+        for _ in range(10):
+            assert connection.execute(sql, min_positions=token).fetchall() == [(1_000, 499_500)]
+            times_s.append(time.monotonic())
+        return [round(1e3 * one) for one in np.diff(times_s)]
+
+    for leaf in sorted(leaf for shard, leaf in cluster.placed("frozen") if shard == 0):
+        print("ms before:", took_ms())
+        cluster.deployment.processes[leaf].pause()
+        try:
+            print(f"ms while {leaf} hangs:", took_ms())
+        finally:
+            cluster.deployment.processes[leaf].resume()
+    connection.drop_collection("frozen")

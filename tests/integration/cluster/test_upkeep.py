@@ -2,6 +2,7 @@
 
 import asyncio
 import shutil
+from contextlib import asynccontextmanager
 from dataclasses import replace
 from pathlib import Path
 from unittest.mock import patch
@@ -17,9 +18,13 @@ from alder.v1 import catalog_pb2, cluster_pb2
 from controller.settings import ControllerSettings, PlacementSettings
 
 
-def server_with(data: Path, leaves: int, **placement: float):
+@asynccontextmanager
+async def server_with(data: Path, leaves: int, **placement: float):
     controller = ControllerSettings(lease_s=600, placement=PlacementSettings(**placement))
-    return running(data, leaves, replace(SETTINGS, controller=controller))
+    async with running(data, leaves, replace(SETTINGS, controller=controller)) as server:
+        role = catalog_pb2.NODE_ROLE_LEAF
+        await until(lambda: len(server.parts.controller.snapshot.live_nodes(role)) == leaves)
+        yield server
 
 
 async def filled(server: Server, keyed: bool = True) -> User:
