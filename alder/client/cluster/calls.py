@@ -12,7 +12,7 @@ from google.protobuf.message import Message
 from alder.client.calls import checked_count
 from alder.client.channel import Channel, deadline_of
 from alder.client.cluster.model import MEASURES, ClusterDescription, NodeInfo, ShardInfo
-from alder.client.errors import OperationalError, ProgrammingError
+from alder.client.errors import InternalError, NotSupportedError, OperationalError, ProgrammingError
 from alder.cluster.jobs import Job
 from alder.errors import Reason
 from alder.v1 import cluster_pb2
@@ -209,7 +209,15 @@ class Cluster:
         return Job.from_proto(self._call("change_job", request))
 
     def _call(self, method: str, request: Message, timeout_s: float = CALL_S_MAX) -> Any:
-        return self._open_channel().unary(f"Cluster.{method}", request, timeout_s)
+        try:
+            return self._open_channel().unary(f"Cluster.{method}", request, timeout_s)
+        except InternalError as error:
+            # gRPC's words, also where an aggregator passes them on from an older controller.
+            if "Method not found" not in error.message:
+                raise
+            raise NotSupportedError(
+                Reason.UNSUPPORTED, "the server is too old for replicas and jobs; upgrade all nodes"
+            ) from error
 
 
 def _id_of(job: Job | int) -> int:

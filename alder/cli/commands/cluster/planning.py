@@ -161,7 +161,9 @@ def _refuse_beside(given: str, *names: str) -> None:
 @click.command(epilog=EXIT_CODES)
 @click.argument("leaves", nargs=-1, metavar="[LEAF]...")
 @click.option("--zone", metavar="ZONE", help="All leaves of this zone.")
-@click.option("--to", metavar="LEAF", default="", help="The leaf that gets all their replicas.")
+@click.option(
+    "--to", metavar="LEAF", default="", help="The leaf that gets their replicas, if it can."
+)
 @_rule_options
 @_run_options
 def drain(leaves: tuple[str, ...], zone: str | None, to: str, **options: Any) -> None:

@@ -115,6 +115,22 @@ def test_status_begins_with_problems(
     assert [one["collection"] for one in told] == ["a", "b", "c"]
 
 
+def test_a_server_without_replicas_is_named_as_too_old(server: tuple[str, Model]) -> None:
+    assert "too old" in run(server, "shards").stderr
+    assert "too old" in run(server, "collection", "create", "c", "--replicas", "2").stderr
+
+
+def test_nothing_is_skipped_while_a_replica_is_away(
+    server: tuple[str, Model], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("alder.cli.commands.source.STAND_STILL_S_MAX", 0)
+    collection = server[1].collections["gh"]
+    collection.sources[0].paused = True
+    collection.shards[0].other_leaves.append("leaf-2")
+    refused = run(server, "source", "gh", "seek", "log", "5", "--yes")
+    assert "replicas of gh on leaf-2 do not tell" in refused.stderr
+
+
 def test_quarantine(server: tuple[str, Model], model: Model) -> None:
     model.quarantined = [
         common_pb2.QuarantinedRecord(

@@ -32,3 +32,29 @@ def test_the_first_known_end_is_the_target(damage: str, monkeypatch: pytest.Monk
         connection.status.return_value = status(at, end, damage)
         assert next(lines, None) == line
     assert connection.rebuild.call_args.args == ("c", catalog_pb2.REBUILD_STEP_FINISH)
+
+
+def replicated(old: dict[str, int], new: dict[str, int]) -> ClusterStatus:
+    shards = (Shard(0, 0, 4096, "a", ("b",)),)
+    copies = {name: Collection(name, 1, shards=shards) for name in ("c", next_name("c"))}
+    message = query_pb2.StatusResponse(catalog=Snapshot(1, copies).to_proto())
+    for leaf in old:
+        told = message.leaves.add(node_id=leaf).shards
+        for name, at in zip(copies, (old[leaf], new[leaf]), strict=True):
+            told.add(collection=name, positions=PositionVector({("log", 0): at}).to_proto())
+    return ClusterStatus.from_proto(message)
+
+
+def test_all_replicas_that_answer_have_to_reach_the_furthest(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr(rebuild, "POLL_S", 0)
+    connection = Mock()
+    lines = rebuild.building(connection, "c", None)
+    for old, new, line in [
+        ({}, {}, "waiting for a, b: no answer; see `alder status`"),
+        ({"a": 2, "b": 9}, {"a": 9, "b": 4}, "4 of 9 records"),
+        ({"b": 9}, {"b": 9}, None),
+    ]:
+        connection.status.return_value = replicated(old, new)
+        assert next(lines, None) == line
