@@ -1,0 +1,20 @@
+# From the top of the repository: docker build -f deploy/Dockerfile -t alder:0.1.0 .
+FROM python:3.11-slim AS build
+WORKDIR /source
+COPY pyproject.toml README.md deploy/constraints.txt ./
+COPY aggregator aggregator
+COPY alder alder
+COPY controller controller
+COPY leaf leaf
+COPY tailer tailer
+RUN python -m venv /opt/alder && /opt/alder/bin/pip install --no-cache-dir -c constraints.txt .
+
+FROM python:3.11-slim
+COPY --from=build /opt/alder /opt/alder
+RUN useradd --uid 10001 --user-group --home-dir /data alder && install -d -o alder -g alder /data
+ENV PATH=/opt/alder/bin:$PATH
+USER 10001:10001
+WORKDIR /data
+EXPOSE 7700
+ENTRYPOINT ["alder"]
+CMD ["serve", "--data", "/data", "--listen", "0.0.0.0:7700"]

@@ -1,0 +1,53 @@
+{{/* Templates about one role take (list $ role). */}}
+
+{{- define "alder.name" -}}
+{{ (first .).Release.Name }}-{{ last . }}
+{{- end }}
+
+{{- define "alder.labels" -}}
+app.kubernetes.io/name: alder
+app.kubernetes.io/instance: {{ (first .).Release.Name | quote }}
+app.kubernetes.io/component: {{ last . }}
+{{- end }}
+
+{{- define "alder.metadata" -}}
+name: {{ include "alder.name" . }}
+namespace: {{ (first .).Release.Namespace | quote }}
+labels: {{- include "alder.labels" . | nindent 2 }}
+{{- end }}
+
+{{/* Not empty if the role is the controller, and that has the catalog or the log on its disk. */}}
+{{- define "alder.isSoleController" -}}
+{{- $values := (first .).Values }}
+{{- if and (eq (last .) "controller") (not (and $values.catalog $values.log)) }}true{{ end }}
+{{- end }}
+
+{{- define "alder.nodeFile" -}}
+{{- $top := first . }}
+{{- $role := last . -}}
+listen = "0.0.0.0:7700"
+metrics_port = 9700
+data = "/data/alder"
+{{- if ne $role "controller" }}
+controller = "{{ include "alder.name" (list $top "controller") }}:7700"
+{{- end }}
+{{- range $key, $url := pick $top.Values "catalog" "log" "checkpoints" }}
+{{- if $url }}
+{{ $key }} = {{ quote $url }}
+{{- end }}
+{{- end }}
+
+[settings]
+{{ (get $top.Values $role).settings }}
+{{- end }}
+
+{{/* Takes the `storage` of a role. */}}
+{{- define "alder.claim" -}}
+accessModes: [ReadWriteOnce]
+{{- with .className }}
+storageClassName: {{ quote . }}
+{{- end }}
+resources:
+  requests:
+    storage: {{ quote .size }}
+{{- end }}

@@ -1,0 +1,107 @@
+{{- define "alder.pod" -}}
+{{- $values := (first .).Values }}
+{{- $role := last . }}
+{{- $own := get $values $role -}}
+metadata:
+  labels: {{- include "alder.labels" . | nindent 4 }}
+  annotations:
+    {{- /* A node reads its file only when it starts. */}}
+    checksum/config: {{ include "alder.nodeFile" . | sha256sum | quote }}
+    {{- with $values.podAnnotations }}{{ toYaml . | nindent 4 }}{{ end }}
+spec:
+  serviceAccountName: {{ $values.serviceAccountName | default "default" | quote }}
+  automountServiceAccountToken: false
+  enableServiceLinks: false
+  imagePullSecrets: {{ toJson $values.image.pullSecrets }}
+  terminationGracePeriodSeconds: {{ int $values.terminationGracePeriodSeconds }}
+  securityContext:
+    runAsNonRoot: true
+    fsGroup: 10001
+    fsGroupChangePolicy: OnRootMismatch
+    seccompProfile: {type: RuntimeDefault}
+  nodeSelector: {{ toJson $own.nodeSelector }}
+  tolerations: {{ toJson $own.tolerations }}
+  topologySpreadConstraints:
+    - topologyKey: topology.kubernetes.io/zone
+      maxSkew: 1
+      whenUnsatisfiable: {{ $values.zoneSpread }}
+      labelSelector:
+        matchLabels: {{- include "alder.labels" . | nindent 10 }}
+  affinity:
+    podAntiAffinity:
+      preferredDuringSchedulingIgnoredDuringExecution:
+        - weight: 100
+          podAffinityTerm:
+            topologyKey: kubernetes.io/hostname
+            labelSelector:
+              matchLabels: {{- include "alder.labels" . | nindent 16 }}
+  containers:
+    - {{- include "alder.container" . | nindent 6 }}
+  volumes:
+    - {name: config, configMap: {name: {{ include "alder.name" . }}}}
+    - {name: tmp, emptyDir: {}}
+    {{- if include "alder.isSoleController" . }}
+    - {name: data, persistentVolumeClaim: {claimName: {{ include "alder.name" . }}}}
+    {{- else if ne $role "leaf" }}
+    - {name: data, emptyDir: {}}
+    {{- end }}
+    {{- with $values.volumes }}{{ toYaml . | nindent 4 }}{{ end }}
+{{- end }}
+
+{{- define "alder.container" -}}
+{{- $values := (first .).Values }}
+{{- $role := last . }}
+{{- $own := get $values $role }}
+{{- $image := required "set image.repository to an image built from deploy/Dockerfile" $values.image.repository -}}
+name: {{ $role }}
+image: "{{ $image }}:{{ $values.image.tag | default (first .).Chart.AppVersion }}"
+imagePullPolicy: {{ $values.image.pullPolicy }}
+args:
+  - {{ $role }}
+  - --config=/etc/alder/node/node.toml
+  - --node-id=$(POD_NAME)
+  {{- /* Not a name of a Service: a leaf has to be fed before it is ready. */}}
+  - --advertise=$(POD_IP)
+  - --zone=$(POD_ZONE)
+  - --log-format={{ $values.logFormat }}
+env:
+  - {name: POD_NAME, valueFrom: {fieldRef: {fieldPath: metadata.name}}}
+  - {name: POD_IP, valueFrom: {fieldRef: {fieldPath: status.podIP}}}
+  - name: POD_ZONE
+    valueFrom: {fieldRef: {fieldPath: "metadata.labels['topology.kubernetes.io/zone']"}}
+  {{- with $values.env }}{{ toYaml . | nindent 2 }}{{ end }}
+envFrom: {{ toJson $values.envFrom }}
+ports:
+  - {name: grpc, containerPort: 7700}
+  - {name: metrics, containerPort: 9700}
+startupProbe:
+  {{ eq $role "leaf" | ternary "httpGet: {path: /started, port: metrics}" "grpc: {port: 7700}" }}
+  periodSeconds: 5
+  timeoutSeconds: 5
+  failureThreshold: {{ div $own.startupSeconds 5 | max 1 }}
+readinessProbe:
+  {{ eq $role "leaf" | ternary "httpGet: {path: /ready, port: metrics}" "grpc: {port: 7700}" }}
+  periodSeconds: 5
+  timeoutSeconds: 5
+livenessProbe:
+  grpc: {port: 7700}
+  periodSeconds: 20
+  timeoutSeconds: 20
+  failureThreshold: 15
+{{- if eq $role "aggregator" }}
+{{- /* New connections still arrive until every node of Kubernetes knows that the pod goes. */}}
+lifecycle:
+  preStop:
+    exec: {command: [sleep, "5"]}
+{{- end }}
+resources: {{ toJson $own.resources }}
+securityContext:
+  allowPrivilegeEscalation: false
+  readOnlyRootFilesystem: true
+  capabilities: {drop: [ALL]}
+volumeMounts:
+  - {name: config, mountPath: /etc/alder/node, readOnly: true}
+  - {name: tmp, mountPath: /tmp}
+  - {name: data, mountPath: /data}
+  {{- with $values.volumeMounts }}{{ toYaml . | nindent 2 }}{{ end }}
+{{- end }}

@@ -1,0 +1,16 @@
+{{- range $role := list "controller" "leaf" "aggregator" }}
+{{- $it := list $ $role }}
+---
+apiVersion: v1
+kind: Service
+metadata: {{- include "alder.metadata" $it | nindent 2 }}
+spec:
+  {{- if not (or (eq $role "aggregator") (include "alder.isSoleController" $it)) }}
+  {{- /* Nodes need the addresses of all controllers to find the one that leads. */}}
+  clusterIP: None
+  {{- end }}
+  publishNotReadyAddresses: {{ ne $role "aggregator" }}
+  selector: {{- include "alder.labels" $it | nindent 4 }}
+  ports:
+    - {name: grpc, port: 7700, targetPort: grpc}
+{{- end }}

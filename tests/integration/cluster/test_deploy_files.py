@@ -1,0 +1,154 @@
+"""The chart and the Compose file, read by their own tools, by Kubernetes' schemas and by Alder."""
+
+import re
+import shlex
+import subprocess
+import tomllib
+from contextlib import nullcontext
+from pathlib import Path
+from unittest.mock import Mock, patch
+
+import kubernetes_validate
+import pytest
+import yaml
+from click.testing import CliRunner
+from conda_forge import installed
+from jvm import ToolsMissing
+from manual import ROOT
+
+import alder
+from alder.cli.main import cli
+from alder.cli.server.readiness import Readiness
+from alder.cli.server.standalone import StandaloneSettings
+from alder.config import NodeConfig, settings_from
+from controller.log.kafka.url import LogUrl
+
+CHART = ROOT / "deploy/helm"
+POD = {
+    "metadata.name": "pod-7",
+    "status.podIP": "127.0.0.7",
+    "metadata.labels['topology.kubernetes.io/zone']": "west",
+}
+SHARED = (ROOT / "docs/cluster/kubernetes.md").read_text().split("```yaml\n")[1].split("```")[0]
+EXTRAS = """
+env: [{name: TZ, value: UTC}]
+volumes: [{name: logins, secret: {secretName: kafka}}]
+volumeMounts: [{name: logins, mountPath: /etc/alder/logins}]
+podAnnotations: {prometheus.io/port: "9700"}
+leaf: {storage: {className: fast}, tolerations: [{key: storage, operator: Exists}]}
+aggregator: {settings: "[settings.admission]\\nrunning_max = 16"}
+"""
+
+
+def tool(package: str, version: str, program: str, *arguments, stdin: str = "") -> str:
+    try:
+        line = [installed(package, version) / program, *arguments]
+    except ToolsMissing as error:
+        pytest.skip(f"there is no {program}: {error}")
+    ran = subprocess.run(line, input=stdin, capture_output=True, text=True)
+    assert ran.returncode == 0, ran.stdout + ran.stderr
+    return ran.stdout
+
+
+def helm(values: str, *command: str) -> str:
+    given = ("--values", "-", "--set", "image.repository=alder", "--kubeconfig", "/dev/null")
+    return tool("kubernetes-helm", "4.2.0", "helm", *command, CHART, *given, stdin=values)
+
+
+def node_of(arguments: list[str]) -> NodeConfig:
+    """What the command would start a node with."""
+    role, start = arguments[0], Mock()
+    with (
+        patch(f"alder.cli.server.{role}.{role}_node", start),
+        patch.multiple(
+            "alder.cli.commands.node",
+            server_process=lambda *_: nullcontext(),
+            check_ports=Mock(),
+            run_until_signal=lambda build: build(None),
+        ),
+    ):
+        result = CliRunner().invoke(cli, arguments)
+    assert result.exit_code == 0, result.output
+    node = start.call_args.args[1]
+    settings_from(StandaloneSettings, {role: node.settings}, role)
+    if node.log:
+        LogUrl.parse(node.log)
+    return node
+
+
+def node_in_pod(pod: dict, objects: dict, folder: Path) -> NodeConfig:
+    """Mounts the file and fills in variables, as Kubernetes does."""
+    (container,) = pod["containers"]
+    mounts = {one["name"]: one["mountPath"] for one in container["volumeMounts"]}
+    (config,) = (one for one in pod["volumes"] if "configMap" in one)
+    for name, text in objects["ConfigMap", config["configMap"]["name"]]["data"].items():
+        (folder / name).write_text(text)
+    variables = {
+        one["name"]: one.get("value") or POD[one["valueFrom"]["fieldRef"]["fieldPath"]]
+        for one in container["env"]
+    }
+    filled = (re.sub(r"\$\((\w+)\)", lambda at: variables[at[1]], one) for one in container["args"])
+    node = node_of([one.replace(mounts[config["name"]], str(folder)) for one in filled])
+    assert Path(node.data).is_relative_to(mounts["data"])
+    ports = {one["name"]: one["containerPort"] for one in container["ports"]}
+    assert (node.listen, node.metrics_port) == (f"0.0.0.0:{ports['grpc']}", ports["metrics"])
+    return node
+
+
+@pytest.mark.parametrize("values", [EXTRAS, SHARED], ids=["one controller", "three"])
+def test_the_chart_gives_valid_objects_and_nodes(values: str, tmp_path: Path) -> None:
+    helm(values, "lint", "--strict")
+    rendered = filter(None, yaml.safe_load_all(helm(values, "template", "a")))
+    objects = {(one["kind"], one["metadata"]["name"]): one for one in rendered}
+    for one in objects.values():
+        kubernetes_validate.validate(one, "1.35", strict=True)
+    shared = values is SHARED
+    for role in ("controller", "tailer", "aggregator", "leaf"):
+        spec = objects["StatefulSet" if role == "leaf" else "Deployment", f"a-{role}"]["spec"]
+        pod, labels = spec["template"]["spec"], spec["template"]["metadata"]["labels"]
+        node = node_in_pod(pod, objects, tmp_path)
+        assert [node.node_id, node.advertise, node.zone] == list(POD.values())
+        assert node.controller == ("" if role == "controller" else "a-controller:7700")
+        assert bool(node.catalog and node.log and node.checkpoints) == shared
+        budget = objects["PodDisruptionBudget", f"a-{role}"]["spec"]
+        assert budget["selector"] == spec["selector"] == {"matchLabels": labels}
+        assert role == "tailer" or objects["Service", f"a-{role}"]["spec"]["selector"] == labels
+    (leaf,) = pod["containers"]
+    paths = [leaf[probe]["httpGet"]["path"] for probe in ("startupProbe", "readinessProbe")]
+    assert paths == list(Readiness("", Mock(), Mock(), 0).probes)
+    assert leaf["image"] == f"alder:{alder.__version__}"
+    controller = objects["Deployment", "a-controller"]["spec"]
+    assert controller["strategy"]["type"] == ("RollingUpdate" if shared else "Recreate")
+    assert (("PersistentVolumeClaim", "a-controller") in objects) != shared
+    assert (objects["Service", "a-controller"]["spec"].get("clusterIP") == "None") == shared
+
+
+def test_the_chart_refuses_several_controllers_on_one_disk() -> None:
+    with pytest.raises(AssertionError, match="need both catalog and log"):
+        helm("controller: {pods: 2}", "template")
+
+
+def test_compose_gives_nodes_that_find_each_other() -> None:
+    file = ROOT / "deploy/compose.yaml"
+    text = tool("docker-compose", "5.5.1", "docker-compose", "--file", file, "config")
+    services = yaml.safe_load(text)["services"]
+    for name, service in services.items():
+        node = node_of(service["command"])
+        assert (node.node_id, node.listen) == (name, "0.0.0.0:7700")
+        if name != "controller":
+            assert (node.advertise, node.controller) == (name, "controller:7700")
+        if service["command"][0] in ("controller", "leaf"):
+            (volume,) = service["volumes"]
+            assert (volume["source"], volume["target"]) == (name, node.data)
+        assert Path(service["build"]["context"], service["build"]["dockerfile"]).is_file()
+    published = [port["host_ip"] for one in services.values() for port in one.get("ports", ())]
+    assert published == ["127.0.0.1"]
+
+
+def test_the_image_gets_all_that_the_package_is_built_from() -> None:
+    lines = re.findall(r"^COPY (\w.*)", (ROOT / "deploy/Dockerfile").read_text(), re.MULTILINE)
+    copied = {name for line in lines for name in shlex.split(line)[:-1]}
+    project = tomllib.loads((ROOT / "pyproject.toml").read_text())
+    packages = project["tool"]["hatch"]["build"]["targets"]["wheel"]["packages"]
+    assert {*packages, project["project"]["readme"]} <= copied
+    assert all((ROOT / name).exists() for name in copied)
