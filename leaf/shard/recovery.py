@@ -15,7 +15,7 @@ from typing import Final
 from google.protobuf.message import DecodeError
 
 from alder.catalog.model import CollectionSettings
-from alder.catalog.positions import PositionVector
+from alder.catalog.positions import PartitionKey, PositionVector
 from alder.catalog.schema import Schema
 from alder.errors import AlderError, Reason
 from alder.runtime.store.options import StoreMemory
@@ -167,6 +167,20 @@ def recover(store: Store, name: str, cache: PageCache) -> Recovered:
     return Recovered(
         streams, counters, manifest, schema, segments, tail, tombstones, _rebuild_to(store)
     )
+
+
+def outline(store: Store) -> tuple[Manifest, PositionVector, dict[PartitionKey, str]]:
+    """Manifest, positions and the identities of sources, without opening any rows.
+
+    Makes a new store an empty replica. Raises as :func:`recover`.
+    """
+    if store.get(keyspace.META, keyspace.FORMAT_KEY) is None:
+        _initialised(store)
+    _check_format(store)
+    manifest = keyspace.decode_manifest(_required(store, keyspace.MANIFEST_KEY))
+    streams = _streams(store)
+    identities = {(one.source, one.partition): one.identity for one in streams}
+    return manifest, _positions(streams), identities
 
 
 def _initialised(store: Store) -> Recovered:

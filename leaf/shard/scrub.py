@@ -85,6 +85,23 @@ class Scrub:
         except AlderError as error:
             yield f"the live tail of shard {self._name}: {_corrupt(error)}"
 
+    def _is_sound(self, entry: SegmentEntry) -> bool:
+        """By checksums and size alone, which is faster than naming each block."""
+        blocks = size_bytes = 0
+        for _, value in self._scanned(keyspace.number_key(entry.segment)):
+            self._check()
+            try:
+                check_frame(value, "")
+            except AlderError:
+                return False
+            blocks += 1
+            size_bytes += len(value)
+        if size_bytes != entry.size_bytes:
+            return False
+        self.blocks += blocks
+        self.size_bytes += size_bytes
+        return True
+
     def _segment(self, entry: SegmentEntry) -> Iterator[str]:
         what = f"segment {entry.segment} of shard {self._name}"
         prefix = keyspace.number_key(entry.segment)
@@ -95,6 +112,8 @@ class Scrub:
             columns = decode_meta(description, f"the description of {what}").columns
         except AlderError as error:
             yield _corrupt(error)
+            return
+        if self._is_sound(entry):
             return
         named = _Names(columns)
         found: set[bytes] = set()

@@ -161,6 +161,10 @@ class Build:
         report, self.fragments = await peer.report(placement.snapshot.revision)
         reported = PositionVector.from_proto(report.positions)
         self._check_further(reported)
+        here = tools.shards.get(self.key)
+        if self.replaces and not (here and reported.reaches(here.view.positions)):
+            # Or rows that only the replica here has would be lost.
+            await self._check_history(reported)
         try:
             if leaf == tools.node_id:
                 await self._link(peer.key, target)

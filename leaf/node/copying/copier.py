@@ -16,6 +16,7 @@ from typing import Any, Final
 
 from alder.catalog.positions import PositionVector
 from alder.errors import AlderError, Reason
+from alder.runtime.logs.repeats import ALWAYS
 from alder.v1 import leaf_pb2
 from leaf.engine.duckdb_pool import Cancellation
 from leaf.node.copying.build import Build, BuildTools
@@ -169,7 +170,12 @@ class Copier:
             await asyncio.wait([installing])
         if refusal := self._shards.refusal([build.key]):
             raise refusal
-        logger.info("a new replica of shard %d of %s is here", build.key[1], build.collection.name)
+        logger.info(
+            "a new replica of shard %d of %s is here",
+            build.key[1],
+            build.collection.name,
+            extra=ALWAYS,
+        )
         self._installed(build.key)
 
     async def _warm_up(self, key: ShardKey, fragments: Sequence[leaf_pb2.Fragment]) -> None:

@@ -18,11 +18,11 @@ from alder.catalog.model import Collection
 from alder.catalog.positions import PositionVector
 from alder.errors import AlderError, Reason
 from alder.runtime.store.failures import store_failure
+from alder.runtime.store.rocksdb import Store
 from leaf.format import keyspace
 from leaf.node import replica_directory
 from leaf.node.threads import uninterrupted
-from leaf.segment.page_cache import PageCache
-from leaf.shard.recovery import open_replica
+from leaf.shard.recovery import outline
 from leaf.shard.scrub import Scrub
 
 STAGING: Final = "staging"
@@ -91,18 +91,17 @@ def adopt(
     Raises AlderError: CORRUPT if it is damaged; others if it is not ours, or can't be read now.
     """
     replica_directory.check_origin(path, origin)
-    store, recovered = open_replica(path, collection.name, PageCache(0), None)
-    with closing(store):
-        state = recovered.acceptance(collection.collection_id)
-        replica_directory.check_partitions(path, state.identities, collection)
-        scrub = Scrub(store, recovered.manifest, collection.name, check)
+    with closing(Store(path, keyspace.FAMILIES)) as store:
+        manifest, positions, identities = outline(store)
+        replica_directory.check_partitions(path, identities, collection)
+        scrub = Scrub(store, manifest, collection.name, check)
         if damage := next(scrub.damages_everywhere(), ""):
             raise AlderError(Reason.CORRUPT, damage)
         batch = store.batch()
         batch.put(keyspace.META, keyspace.GENERATION_KEY, b"%d" % generation)
         if behind:
-            since = keyspace.encode_positions(state.positions)
+            since = keyspace.encode_positions(positions)
             batch.put(keyspace.META, keyspace.REFILL_KEY, since)
         store.write(batch)
     replica_directory.note_origin(path, origin)
-    return state.positions
+    return positions

@@ -51,6 +51,18 @@ async def test_the_last_replica_is_kept_until_its_peer_is_back(leaves: Leaves) -
     await is_whole_again(leaves)
 
 
+@with_leaves("ab", scrub_every_s=0.05)
+async def test_rows_that_only_the_damaged_replica_has_are_kept(leaves: Leaves) -> None:
+    await leaves.feed("b", 10)
+    flip_a_byte(leaves.path("b"))
+    leaves.begin = leaves.end
+
+    def is_given_up() -> bool:
+        return [one.state for one in leaves.leaf("b").problems()] == ["damaged"]
+
+    assert (await leaves.wait("b", lambda one: one.rows == 300 or is_given_up())).rows == 310
+
+
 @with_leaves("ab")
 async def test_an_emptied_disk_is_filled_from_the_peer(leaves: Leaves) -> None:
     await leaves.feed("b", 1)
