@@ -88,10 +88,12 @@ class Scrub:
     def _is_sound(self, entry: SegmentEntry) -> bool:
         """By checksums and size alone, which is faster than naming each block."""
         blocks = size_bytes = 0
-        for _, value in self._scanned(keyspace.number_key(entry.segment)):
+        for block, value in self._scanned(keyspace.number_key(entry.segment)):
             self._check()
             try:
                 check_frame(value, "")
+                if block != META_SUFFIX:
+                    parts_of(block)  # Raises for a part that only a newer program knows.
             except AlderError:
                 return False
             blocks += 1

@@ -1,11 +1,14 @@
 """Workers give what sealing in place gives."""
 
 import asyncio
+import multiprocessing
 from concurrent.futures import ThreadPoolExecutor
+from functools import partial
 from pathlib import Path
 
 import numpy as np
 import pyarrow as pa
+from waiting import until
 
 from leaf.node.worker_processes import WorkerProcesses
 from leaf.rows.row_ids import pack_row_ids
@@ -34,3 +37,18 @@ def test_rows_of_partitions_that_took_turns_are_sealed_by_births(tmp_path: Path)
         sealed = asyncio.run(workers.seal(tables, (), (), threads))
     assert sealed == seal(tables)
     assert not list(tmp_path.iterdir())
+
+
+def test_work_aside_ends_with_its_caller(tmp_path: Path) -> None:
+    begun, others = tmp_path / "begun", set(multiprocessing.active_children())
+    endless = partial(exec, f"import time; open({str(begun)!r}, 'w').close(); time.sleep(3600)")
+
+    async def cancel() -> None:
+        workers = WorkerProcesses(1, tmp_path)
+        task = asyncio.create_task(workers.run_aside(endless, ThreadPoolExecutor(1)))
+        await until(begun.exists)
+        task.cancel()
+        await asyncio.wait([task])
+
+    asyncio.run(cancel())
+    assert set(multiprocessing.active_children()) <= others
