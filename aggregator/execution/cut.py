@@ -114,6 +114,9 @@ class CutSelector:
             for entry in run.request.as_of
         }
 
+        if not vectors and all(TableName.decode(name).as_of is None for name in collections):
+            return {}
+
         async def cut_of(name: str, collection: Collection) -> AsOfCut | None:
             as_of = TableName.decode(name).as_of
             if as_of is not None:

@@ -47,12 +47,14 @@ class Hedger:
     async def ask_all(self, route: Route, call: Call[T]) -> list[T]:
         """Answers that have each shard of a route once. Raises AlderError."""
         by_leaf = route.collection.shards_by_leaf()
+        if not route.replicas:
+            return await gather([call.send(*asked) for asked in by_leaf.items()])
         found = await gather([self.ask(route, *asked, call) for asked in by_leaf.items()])
         return [answer for answers in found for answer in answers]
 
     async def ask(self, route: Route, leaf: str, shards: list[int], call: Call[T]) -> list[T]:
         """The answer of a leaf, or those of the leaves that overtook it. Raises AlderError."""
-        if not route.replicas or not all(route.spares(shard, leaf) for shard in shards):
+        if not all(route.spares(shard, leaf) for shard in shards):
             return [await call.send(leaf, shards)]
         begun_s, delay_s = time.monotonic(), self._budget.delay_s(call.kind, call.cheap)
         tasks = [asyncio.create_task(self._counted(leaf, shards, call))]

@@ -89,6 +89,9 @@ class Router:
         routes: dict[int, Route] = {}
         # Those with the least choice go first.
         for whole in sorted(collections, key=lambda one: (one.replicas, len(one.shards))):
+            if not (coverage.failed or coverage.doubted or is_replicated(whole)):
+                routes[whole.collection_id] = Route(whole)
+                continue
             missing, doubted = frozenset(coverage.of(whole)), frozenset(coverage.doubted)
             route = Route(coverage.covered(whole), {}, missing, doubted)
             if is_replicated(route.collection):

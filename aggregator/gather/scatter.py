@@ -101,7 +101,7 @@ class Scatter:
                 collection=collection.name,
                 collection_id=collection.collection_id,
                 shards=shards,
-                min_positions=wanted.to_proto(),
+                min_positions=wanted.to_proto() if wanted.offsets else None,
                 wait_ms=max(0, int(wait_s * 1000)),
             )
             async with LeafCall(self.circuits, collection, leaf, shards):
@@ -189,17 +189,17 @@ class Scatter:
             async with LeafCall(self.circuits, route.collection, leaf, shards, True, note):
                 client = self._directory.leaf(leaf_of(leaf))
                 answer = await client.answer(own, take, timeout_s, unfinished)
+            budget.progress.rows_gathered += answer.rows.num_rows
             figures = leaf_answer(first, shards, answer, int((time.monotonic() - begin_s) * 1e6))
             return answer, replace(figures, overtaken_by=leaf_of(leaf)) if hedge else figures
 
         async def ask(leaf: str, shards: list[int]) -> list[Answer]:
+            if not route.replicas:
+                return [await send(leaf, leaf, shards)]
             fits = partial(_may_stand_in, request, len(routed) == 1, joined, leaf)
             call = Call(partial(send, leaf), kind, fits=fits)
             answers = await self._hedger.ask(route, leaf, shards, call)
-            for _, figures in answers:
-                budget.progress.rows_gathered += figures.rows
-                if figures.overtaken_by:
-                    budget.take(figures.size_bytes)
+            budget.take(sum(one.size_bytes for _, one in answers if one.overtaken_by))
             return answers
 
         found = await gather([ask(leaf, shards) for leaf, shards in by_leaf.items()])
