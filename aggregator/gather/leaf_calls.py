@@ -11,7 +11,7 @@ from typing import Final, TypeVar
 from aggregator.gather.coverage import LeafError, leaf_of
 from aggregator.protection.circuits import Circuits
 from alder.catalog.model import Collection
-from alder.errors import AlderError, Reason, Unreachable
+from alder.errors import AlderError, Reason, Silent, Unreachable
 
 T = TypeVar("T")
 HANGS_S: Final = 0.5
@@ -71,7 +71,7 @@ class LeafCall:
         late = isinstance(error, AlderError) and error.reason is Reason.DEADLINE
         if broken or (late and not self._runs):
             self._circuits.failed(self._leaf, time.monotonic())
-            if broken and self._died is not None:
+            if broken and not isinstance(error, Silent) and self._died is not None:
                 self._died(self._leaf)
         elif error is None or (isinstance(error, AlderError) and not late):
             self._circuits.answered(self._leaf)

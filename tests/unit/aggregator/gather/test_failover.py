@@ -15,7 +15,7 @@ from aggregator.protection.hedge_budget import HedgeSettings
 from alder.catalog.policy import Policy
 from alder.catalog.positions import PositionVector
 from alder.catalog.shards import Replica, ReplicaState
-from alder.errors import AlderError, Reason
+from alder.errors import AlderError, Reason, Silent
 from alder.v1 import leaf_pb2, quarantine_pb2, query_pb2
 
 COUNT = "select count(*) from ev"
@@ -161,7 +161,8 @@ def test_a_hedge_wins_is_explained_and_cancels_the_loser(make):
     cluster.on["a"].hangs = cluster.on["b"].hangs = {"execute"}
     plan = "\n".join(line for (line,) in cluster.rows(f"explain analyze {COUNT}"))
     assert "leaf c (hedged: a was late)" in plan
-    cluster.run(asyncio.sleep(0.01))
+    for _ in range(20):  # A cancellation takes a turn of the loop for each task on its way.
+        cluster.run(asyncio.sleep(0))
     assert [cluster.on[name].cancelled for name in "ab"] == [1, 1]
     assert not +cluster.aggregator._queries.scatter.router.in_flight
 
@@ -227,6 +228,15 @@ def test_only_a_statement_that_kills_its_next_replica_too_is_refused(make, monke
             cluster.ask(COUNT)
         assert caught.value.reason is Reason.QUARANTINED
     assert [leaf.deaths for leaf in cluster.on.values()] == [1, 1, 0]
+
+
+def test_a_leaf_that_is_cut_off_has_not_died_of_the_statement(make):
+    cluster = make("a")
+    for _ in range(3):
+        cluster.on["a"].model.failures = [Silent(Reason.UNAVAILABLE, "it is silent")]
+        with pytest.raises(AlderError, match="it is silent"):
+            cluster.ask(COUNT)
+    assert cluster.rows(COUNT) == [(60,)]
 
 
 def quarantined(cluster):
