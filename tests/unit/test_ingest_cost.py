@@ -91,7 +91,7 @@ async def collection_in(log: EmbeddedLog, name: str, number: int) -> Collection:
 async def running(path: Path, idle: int, sync_interval_s: float = 3600) -> AsyncIterator[Tiers]:
     """The collection ``t``, whose tailer knows the shape of its documents, and idle ones."""
     async with AsyncExitStack() as stack:
-        log = EmbeddedLog(path / "log", Clock())
+        log = EmbeddedLog(path / "log", Clock(), LogSettings(retry_s=3600))
         await log.start()
         stack.push_async_callback(log.close)
         names = ["t", *(f"idle{n}" for n in range(idle))]
