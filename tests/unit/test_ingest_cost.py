@@ -21,7 +21,7 @@ from alder.catalog.positions import PositionVector
 from alder.catalog.slots import SLOTS
 from alder.catalog.sources import Source, SourcePartition
 from alder.v1 import catalog_pb2, leaf_pb2, log_pb2
-from controller.log import EmbeddedLog, InProcessLogReader
+from controller.log import EmbeddedLog, InProcessLogReader, LogSettings
 from leaf.service import Leaf
 from leaf.settings import LeafSettings
 from tailer.service import Tailer
