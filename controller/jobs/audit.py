@@ -5,6 +5,7 @@ import logging
 from collections.abc import Iterator
 from contextlib import suppress
 from itertools import combinations
+from typing import Final
 
 from alder.catalog.model import Collection, Shard
 from alder.catalog.positions import cut
@@ -19,6 +20,8 @@ from controller.jobs.survey import Survey
 from controller.placement.reports import Reports
 
 logger = logging.getLogger(__name__)
+_REREAD_S: Final = 86_400.0
+"""Comparing stored rows reads both replicas whole."""
 
 
 class Audit:
@@ -30,8 +33,8 @@ class Audit:
         self._interval_s = interval_s
         self._differing: set[tuple[int, int, str, str]] = set()
         """Collection id, shard, and two leaves."""
-        self._read: set[tuple[int, int, str, str]] = set()
-        """Pairs whose stored rows were compared, which is too much work to repeat."""
+        self._read_s: dict[tuple[int, int, str, str], float] = {}
+        """When the stored rows of a pair were compared."""
 
     async def run_forever(self) -> None:
         """Works until cancelled."""
@@ -65,13 +68,14 @@ class Audit:
             key = owner, shard.shard, one.leaf, other.leaf
             verdict = agree(reports.of(owner, one), reports.of(owner, other))
             if verdict is False and not totals_compare(collection):
-                if key in self._read:
+                now_s = self._survey.monotonic_s()
+                if key in self._read_s and now_s - self._read_s[key] < _REREAD_S:
                     continue
                 at = cut(reports.positions(owner, replica) for replica in (one, other))
                 verdict = not await difference(
                     self._survey.directory, collection, [one], [other], at
                 )
-                self._read.add(key)
+                self._read_s[key] = now_s
             if verdict:
                 self._differing.discard(key)
             elif verdict is False and key not in self._differing:

@@ -4,9 +4,12 @@ import asyncio
 import logging
 import time
 from collections.abc import Sequence
+from dataclasses import replace
 from typing import Final
 
+from alder.catalog.model import LOG_SOURCE, Collection
 from alder.catalog.positions import PositionVector, cut
+from alder.catalog.sources import Source
 from alder.cluster.jobs import Step
 from alder.errors import AlderError
 from alder.v1 import leaf_pb2
@@ -23,6 +26,7 @@ PAUSE_S_MIN: Final = 0.02
 PAUSE_S_MAX: Final = 1.0
 """A new replica has caught up when it is where the old ones were before the last pause."""
 _BUILD_WAIT_MS: Final = 1_000
+_WATCHING_BOTH: Final = Step.CATCHING_UP, Step.VERIFYING, Step.DRAINING
 
 
 class StepDriver:
@@ -39,7 +43,8 @@ class StepDriver:
         self._step = catalog.state.jobs[job_id].operations[index].step
         self._revision = catalog.state.snapshot.revision
         self._earlier: PositionVector | None = None
-        self._ends: PositionVector | None = None
+        self._ends: tuple[tuple[Source, ...], PositionVector] | None = None
+        self._answered_s = survey.monotonic_s()
         self._difference: str | None = None
         self.waits_for = ""
 
@@ -74,23 +79,38 @@ class StepDriver:
         await self._catalog.change(decide)
 
     async def _observe(self, running: Running) -> Observed:
+        reports = await self._ask_leaves(running)
+        if self._step not in _WATCHING_BOTH:
+            return Observed(reports)
+        orphaned = self._is_orphaned(running, reports)
         if self._step is Step.DRAINING:
             readers = self._survey.readers_before(running.snapshot, self._revision)
-            return Observed(Reports({}), readers=readers)
-        reports = await self._ask_leaves(running)
-        if self._step not in (Step.CATCHING_UP, Step.VERIFYING):
-            return Observed(reports)
-        if self._is_orphaned(running):
-            self._ends = self._ends or await self._survey.ends(running.collection)
-            return Observed(reports, self._ends, orphaned=True)
+            return Observed(reports, orphaned=orphaned, readers=readers)
+        if orphaned and not running.operation.reshards:
+            return Observed(reports, await self._ends_of(running.collection), orphaned=True)
         is_due = self._step is Step.VERIFYING and self._difference is None
         if is_due and running.compares_rows(reports):
             self._difference = await self._compare_rows(running, reports)
             reports = await self._ask_leaves(running)
+        return Observed(reports, await self._target(running, reports), difference=self._difference)
+
+    async def _target(self, running: Running, reports: Reports) -> PositionVector | None:
         now = running.served_cut(reports)
-        target = now and (self._earlier or now)
-        self._earlier, self._ends = now, None
-        return Observed(reports, target, difference=self._difference)
+        target, self._earlier = now and (self._earlier or now), now
+        if target is None or set(running.operation.removed) <= set(running.answering(reports)):
+            self._ends = None
+            return target
+        # The silent replica may be the only one with records that a log has dropped since.
+        collection = running.collection
+        logs = (one for one in collection.sources if one.is_topic or one.url == LOG_SOURCE)
+        read = replace(collection, sources=tuple(one for one in logs if not one.paused))
+        return target.merged(await self._ends_of(read))
+
+    async def _ends_of(self, collection: Collection) -> PositionVector:
+        """Asked once, so that a replica can reach them while records arrive."""
+        if self._ends is None or self._ends[0] != collection.sources:
+            self._ends = collection.sources, await self._survey.ends(collection)
+        return self._ends[1]
 
     async def _ask_leaves(self, running: Running) -> Reports:
         operation = running.operation
@@ -100,18 +120,22 @@ class StepDriver:
             wait_ms=_BUILD_WAIT_MS if self._step is Step.COPYING else 0,
         )
         asked = operation.removed if self._step is Step.DROPPING else operation.added
-        if self._step in (Step.CATCHING_UP, Step.VERIFYING):
-            asked += tuple(serving(running.collection, operation))
+        if self._step in _WATCHING_BOTH:
+            asked = *operation.replicas, *serving(running.collection, operation)
         return await self._survey.reports(running.snapshot, request, (one.leaf for one in asked))
 
-    def _is_orphaned(self, running: Running) -> bool:
-        """True if all old replicas are lost, or were down already when the job was asked for."""
-        if running.operation.reshards:
+    def _is_orphaned(self, running: Running, reports: Reports) -> bool:
+        """True after the grace period, or if all leaves were down when the job was asked for."""
+        now_s, operation = self._survey.monotonic_s(), running.operation
+        if running.served_cut(reports) is not None:
+            self._answered_s = now_s
             return False
-        lost_after_s = 0 if running.operation.orphaned else self._grace_s
+        lost_after_s = 0 if operation.orphaned and operation.is_undecided else self._grace_s
         down_s = self._survey.down_s(self._catalog.state.snapshot)
-        old = serving(running.collection, running.operation)
-        return all(down_s.get(one.leaf, -1) >= lost_after_s for one in old)
+        return now_s - self._answered_s >= self._grace_s or all(
+            down_s.get(one.leaf, -1) >= lost_after_s
+            for one in serving(running.collection, operation)
+        )
 
     async def _compare_rows(self, running: Running, reports: Reports) -> str | None:
         """Compares one replica of each old shard with the first of each new one."""

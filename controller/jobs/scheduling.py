@@ -11,6 +11,8 @@ from controller.changes import CatalogState, Change, PutCollection, PutJob, Remo
 from controller.jobs.shard_map import at_step, collection_of, without
 
 ENDED_JOBS_MAX: Final = 100
+_ORPHANS_MAX: Final = 32
+"""Shards that nobody serves are urgent, and copying them burdens no other replica."""
 
 
 def scheduled(state: CatalogState, lost: Container[str], now_us: int) -> Sequence[Change]:
@@ -42,7 +44,7 @@ def steered(job: Job, wanted: int) -> Sequence[Change]:
 
 
 def _advanced(snapshot: Snapshot, job: Job, lost: Container[str]) -> Sequence[Change]:
-    free = job.max_concurrent - sum(one.is_running and _counts(job, one) for one in job.operations)
+    free = _free_turns(job)
     operations = list(job.operations)
     changed: dict[int, Collection] = {}
     for index, one in enumerate(job.operations):
@@ -54,8 +56,11 @@ def _advanced(snapshot: Snapshot, job: Job, lost: Container[str]) -> Sequence[Ch
             continue
         if why := _given_up(snapshot, job, one, lost):
             step = Step.UNDOING if one.is_running else Step.UNDONE
-        elif free > 0 and job.state is JobState.RUNNING and _can_begin(collection, one):
-            step, free = Step.COPYING, free - _counts(job, one)
+        elif (
+            free[one.orphaned] > 0 and job.state is JobState.RUNNING and _can_begin(collection, one)
+        ):
+            step = Step.COPYING
+            free[one.orphaned] -= 1
         else:
             continue
         operations[index] = replace(one, step=step, detail=why)
@@ -64,9 +69,16 @@ def _advanced(snapshot: Snapshot, job: Job, lost: Container[str]) -> Sequence[Ch
     return () if after == job else (PutJob(after), *map(PutCollection, changed.values()))
 
 
-def _counts(job: Job, operation: Operation) -> bool:
-    """A shard with no copy left may wait for its leaf for ever, and must hold up no repair."""
-    return not (job.automatic and operation.orphaned)
+def _free_turns(job: Job) -> dict[bool, int]:
+    """How many operations may begin, by whether they are orphaned.
+
+    Nothing that may wait for ever holds up the others: a shard with no copy left, or a leaf whose
+    failing disk can't delete.
+    """
+    free = {False: job.max_concurrent, True: _ORPHANS_MAX if job.automatic else job.max_concurrent}
+    for one in job.operations:
+        free[one.orphaned] -= Step.WAITING < one.step < Step.DROPPING
+    return free
 
 
 def _can_begin(collection: Collection, operation: Operation) -> bool:

@@ -1,7 +1,7 @@
 """What each step of an operation makes of its collection. Without I/O.
 
-A step and its shard map are written in one commit. Only the step to DRAINING changes who serves, so
-whoever is killed and whenever, either all old replicas serve or all new ones.
+A step and its shard map are written in one commit. So whoever is killed and whenever, either all
+old replicas serve or all new ones.
 """
 
 from collections.abc import Iterable
@@ -33,6 +33,9 @@ def at_step(collection: Collection, operation: Operation, step: Step) -> Collect
         case Step.DROPPING:
             return _marked(collection, operation.removed, ReplicaState.DROPPED)
         case Step.UNDOING:
+            if operation.step is Step.DRAINING:
+                back = replace(operation, added=operation.removed, removed=operation.added)
+                collection = switched(collection, back)
             return _marked(collection, operation.added, ReplicaState.DROPPED)
     return collection
 

@@ -1,7 +1,7 @@
 """The state machine of an operation that has begun. Without I/O.
 
     COPYING -> CATCHING_UP -> VERIFYING -> DRAINING -> DROPPING -> DONE
-       '-------------'------------'-> UNDOING -> UNDONE
+       '-------------'------------'-----------'----> UNDOING -> UNDONE
 
 The step is all that is stored. Everything else is observed anew, so any controller can go on.
 """
@@ -29,9 +29,9 @@ Outcome = tuple[Step, str]
 class Observed:
     """What was found out for one decision.
 
-    ``target``: where the old replicas stood a moment ago; None if they don't answer. ``orphaned``:
-    they are all lost, and the target is where the sources ended. ``difference``: between the stored
-    rows of the old and new replicas, if they are compared; empty for none, None before it is known.
+    ``target``: what new replicas have to reach; None while that is not known. ``orphaned``: no
+    serving replica answers, and none is waited for any longer. ``difference``: between the stored
+    rows of old and new replicas, if they are compared; empty for none, None before it is known.
     ``readers``: aggregators that may still use the old shard map.
     """
 
@@ -91,9 +91,7 @@ class Running:
         if self.operation.is_undecided:
             return self._building(seen)
         if step is Step.DRAINING:
-            if seen.readers:
-                return step, f"queries on {seen.readers[0]} still use the old replicas"
-            return Step.DROPPING, ""
+            return self._draining(seen)
         # A leaf that is down deletes its replica when it is back.
         for one in self._dropped:
             is_live = self.snapshot.nodes[one.leaf].live
@@ -126,13 +124,26 @@ class Running:
         if step is Step.COPYING:
             return Step.CATCHING_UP, ""
         if seen.target is None:
-            return step, "no old replica answers, to compare the new one with"
+            return step, "no old replica answers; they are waited for during the grace period"
         for one in told:
             if not self.positions(seen.reports, one).reaches(seen.target):
                 return step, f"{self._name(one)} has not caught up; see alder status if this lasts"
         if step is Step.CATCHING_UP:
             return Step.VERIFYING, ""
         return self._verified(seen) or self._switch(seen.reports, seen.target)
+
+    def _draining(self, seen: Observed) -> Outcome:
+        """If the new replicas die right after the switch, the old ones may be the last copy."""
+        if self.served_cut(seen.reports) is None:
+            owner, old = self.collection.collection_id, self.operation.removed
+            answering = {one.shard for one in old if seen.reports.answers(owner, one)}
+            if not seen.orphaned:
+                return Step.DRAINING, "the old replicas are kept, since no other answers"
+            if old and answering == {one.shard for one in old}:
+                return Step.UNDOING, "the new replicas were lost, so the old ones serve again"
+        if seen.readers:
+            return Step.DRAINING, f"queries on {seen.readers[0]} still use the old replicas"
+        return Step.DROPPING, ""
 
     def _verified(self, seen: Observed) -> Outcome | None:
         """None if digests let the new replicas serve."""

@@ -9,7 +9,7 @@ from typing import Final
 
 from alder.catalog.model import Snapshot
 from alder.catalog.shards import ReplicaState
-from alder.cluster.jobs import Job, JobKind, Step
+from alder.cluster.jobs import Job, JobKind, JobState, Step
 from alder.v1 import catalog_pb2
 from controller.catalog import Catalog
 from controller.changes import CatalogState, Change, PutCollection, RemoveNode
@@ -75,7 +75,7 @@ class Upkeep:
     async def _balance(self, state: CatalogState) -> None:
         """Waits for calm: the load of a replica that has just moved is not known yet."""
         auto, now_s = state.auto_balance, self._survey.monotonic_s()
-        if not all(job.has_ended for job in state.jobs.values()):
+        if any(job.state is JobState.RUNNING for job in state.jobs.values()):
             self._calm_since_s = now_s
         if not auto.enabled or now_s - self._calm_since_s <= self._settings.auto_interval_s:
             return

@@ -154,7 +154,10 @@ class ModelCluster:
             firsts = {one.shard: one.leaf for one in reversed(operation.added)}
             copies = [self.disks[leaf][operation.collection_id, n] for n, leaf in firsts.items()]
             difference = "rows" if any(one.wrong for one in copies) else ""
-        return Observed(reports, running.served_cut(reports), False, difference, self.readers)
+        orphaned = operation.step is Step.DRAINING and any(
+            r.leaf in self.lost for r in operation.added
+        )
+        return Observed(reports, running.served_cut(reports), orphaned, difference, self.readers)
 
     def run(self, rounds: int = 200) -> Job:
         """Until all jobs have ended, or for so many rounds. Returns the newest job."""

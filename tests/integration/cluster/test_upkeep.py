@@ -12,6 +12,7 @@ from small_server import SETTINGS, TICK_S, Server, User, patiently, running
 from waiting import until
 
 from alder.catalog.model import Node
+from alder.cli.server.standalone import Standalone
 from alder.cluster.jobs import Job, JobKind, JobState, Step
 from alder.errors import AlderError
 from alder.v1 import catalog_pb2, cluster_pb2
@@ -19,12 +20,19 @@ from controller.settings import ControllerSettings, PlacementSettings
 
 
 @asynccontextmanager
-async def server_with(data: Path, leaves: int, **placement: float):
+async def server_with(data: Path, leaves: str, **placement: float):
+    """``leaves``: the numbers of those that run, one digit each."""
     controller = ControllerSettings(lease_s=600, placement=PlacementSettings(**placement))
-    async with running(data, leaves, replace(SETTINGS, controller=controller)) as server:
-        role = catalog_pb2.NODE_ROLE_LEAF
-        await until(lambda: len(server.parts.controller.snapshot.live_nodes(role)) == leaves)
-        yield server
+    with patch.object(Standalone, "leaf_ids", [f"leaf-{number}" for number in leaves]):
+        async with running(data, settings=replace(SETTINGS, controller=controller)) as server:
+            role, catalog = catalog_pb2.NODE_ROLE_LEAF, server.parts.controller
+            await until(lambda: len(catalog.snapshot.live_nodes(role)) == len(leaves))
+            yield server
+
+
+async def expire_log(server: Server, offset: int) -> None:
+    log = server.parts.log
+    await log._change(log._writes.truncate, log.topics.by_name["t"].partitions[0], offset)
 
 
 async def filled(server: Server, keyed: bool = True) -> User:
@@ -48,11 +56,11 @@ async def ended(server: Server) -> Job:
     return await newest_job(server)
 
 
-async def waiting_for(server: Server, words: str) -> None:
+async def waiting_for(server: Server, words: str, job_id: int = 1) -> None:
     async def says_so() -> bool:
-        (operation,) = (await newest_job(server)).operations
-        assert not operation.has_ended
-        return words in operation.detail
+        job = await newest_job(server)
+        assert job.job_id < job_id or not job.has_ended, job.operations[0].detail
+        return any(words in one.detail for one in job.operations)
 
     await until(says_so)
 
@@ -73,7 +81,7 @@ async def aggregator_says(server: Server, **said: object) -> None:
 
 def test_an_old_replica_stays_until_no_query_can_use_it(tmp_path: Path) -> None:
     async def main() -> None:
-        async with server_with(tmp_path, 2, grace_s=TICK_S) as server:
+        async with server_with(tmp_path, "01", grace_s=TICK_S) as server:
             user, controller = await filled(server), server.parts.controller
             await aggregator_says(server, revision_in_use=controller.snapshot.revision)
             await submit(server, JobKind.MOVE, shards=[0], to_leaf="leaf-1")
@@ -95,19 +103,48 @@ def test_an_old_replica_stays_until_no_query_can_use_it(tmp_path: Path) -> None:
 
 def test_the_last_copy_is_kept_if_no_other_can_be_made(tmp_path: Path) -> None:
     async def main() -> None:
-        async with server_with(tmp_path, 2) as server:
+        async with server_with(tmp_path, "0") as server:
             user = await filled(server)
+            await expire_log(server, 100)
+        async with server_with(tmp_path, "1") as server:
             await submit(server, JobKind.DRAIN, from_leaves=["leaf-0"])
-            await ended(server)
-            undrain = {"node_id": "leaf-0", "change": cluster_pb2.NODE_CHANGE_UNDRAIN}
-            await server.parts.cluster.change_node(cluster_pb2.ChangeNodeRequest(**undrain))
-        with patch("alder.cluster.source_history.missing_in_log", return_value="the log is short"):
-            async with server_with(tmp_path, 1) as server:
-                await submit(server, JobKind.DRAIN, from_leaves=["leaf-1"])
-                await waiting_for(server, "the log is short")
-                assert placed(server) == {"leaf-1": [0]}
-        async with server_with(tmp_path, 1) as server:
+            await waiting_for(server, "waits for a source")
+            assert placed(server) == {"leaf-0": [0]}
+        async with server_with(tmp_path, "01") as server:
             assert (await ended(server)).state is JobState.DONE
+            assert await user.ask(server)
+
+    asyncio.run(main())
+
+
+def test_a_replica_that_lacks_rows_for_good_does_not_replace_a_lost_one(tmp_path: Path) -> None:
+    async def main() -> None:
+        async with server_with(tmp_path, "01") as server:
+            user = await filled(server)
+            await server.rows("ALTER COLLECTION t SET REPLICAS 2")
+            await ended(server)
+        async with server_with(tmp_path, "0") as server:
+            await user.append(server, 100)
+            await patiently(lambda: user.ask(server))
+            await expire_log(server, 200)
+        async with server_with(tmp_path, "12", grace_s=2) as server:
+            await waiting_for(server, "has not caught up", job_id=2)
+        async with server_with(tmp_path, "0") as server:
+            assert await user.ask(server)
+
+    asyncio.run(main())
+
+
+def test_a_move_is_taken_back_if_its_target_dies_right_after_the_switch(tmp_path: Path) -> None:
+    async def main() -> None:
+        async with server_with(tmp_path, "01") as server:
+            user = await filled(server)
+            await expire_log(server, 100)
+            await aggregator_says(server)
+            await submit(server, JobKind.MOVE, shards=[0], to_leaf="leaf-1")
+            await waiting_for(server, "queries on far")
+        async with server_with(tmp_path, "0", grace_s=1) as server:
+            assert (await ended(server)).state is JobState.FAILED
             assert await user.ask(server)
 
     asyncio.run(main())
@@ -115,13 +152,13 @@ def test_the_last_copy_is_kept_if_no_other_can_be_made(tmp_path: Path) -> None:
 
 def test_a_catalog_from_before_a_move_deletes_nothing(tmp_path: Path) -> None:
     async def main() -> None:
-        async with server_with(tmp_path, 2) as server:
+        async with server_with(tmp_path, "01") as server:
             user = await filled(server)
             await server.parts.controller.checkpoint(tmp_path / "older")
             await submit(server, JobKind.MOVE, shards=[0], to_leaf="leaf-1")
             assert (await ended(server)).state is JobState.DONE
         shutil.copy(tmp_path / "older", tmp_path / "catalog.sqlite")
-        async with server_with(tmp_path, 2) as server:
+        async with server_with(tmp_path, "01") as server:
             await patiently(lambda: user.ask(server))
         assert (tmp_path / "leaf-1/1-t/0").exists()
 
@@ -130,7 +167,7 @@ def test_a_catalog_from_before_a_move_deletes_nothing(tmp_path: Path) -> None:
 
 def test_replicas_that_lack_or_differ_are_told(tmp_path: Path) -> None:
     async def main() -> None:
-        async with server_with(tmp_path, 2, audit_interval_s=TICK_S) as server:
+        async with server_with(tmp_path, "01", audit_interval_s=TICK_S) as server:
             user = await filled(server)
             await server.rows("ALTER COLLECTION t SET REPLICAS 3")
             assert (await ended(server)).state is JobState.DONE
@@ -149,7 +186,7 @@ def test_digests_decide_whether_a_copy_serves(tmp_path: Path, totals_compare: bo
     """Where running digests may differ, the stored rows decide, which are the same here."""
 
     async def main() -> None:
-        async with server_with(tmp_path, 2) as server:
+        async with server_with(tmp_path, "01") as server:
             user = await filled(server)
             await submit(server, JobKind.MOVE, shards=[0], to_leaf="leaf-1")
             job = await ended(server)
@@ -168,12 +205,12 @@ def test_digests_decide_whether_a_copy_serves(tmp_path: Path, totals_compare: bo
 
 def test_a_large_shard_is_split_and_spread_without_anybody_asking(tmp_path: Path) -> None:
     async def main() -> None:
-        async with server_with(tmp_path, 2, auto_interval_s=TICK_S, split_bytes=1) as server:
+        async with server_with(tmp_path, "01", auto_interval_s=TICK_S, split_bytes=1) as server:
             user = await filled(server)
             await server.parts.cluster.set_auto_balance(cluster_pb2.AutoBalance(enabled=True))
             await until(lambda: len(placed(server)) == 2)
             assert await user.ask(server)
-        async with server_with(tmp_path, 2) as server:
+        async with server_with(tmp_path, "01") as server:
             told = await server.parts.cluster.describe_cluster(cluster_pb2.DescribeClusterRequest())
             assert told.auto_balance.enabled
             job = await ended(server)

@@ -106,6 +106,31 @@ def test_shards_without_any_copy_hold_up_no_other_repair(cluster: ModelCluster) 
     assert cluster.t.shards[0].leaves == ("b0", "a1")
 
 
+def test_the_old_replica_serves_again_if_the_new_one_is_lost_at_once() -> None:
+    cluster = ModelCluster("a0", "a1")
+    cluster.create(1)
+    cluster.readers = ["aggregator"]
+    begin_move(cluster)
+    cluster.run(10)
+    cluster.readers = []
+    cluster.set_live("a1", False)
+    assert cluster.run(10).operations[0].step is Step.DRAINING
+    cluster.set_live("a1", False, lost=True)
+    assert cluster.run().state is JobState.FAILED
+    assert (cluster.t.shards[0].leaves, cluster.disks["a0"]) == (("a0",), {(1, 0): Copy()})
+
+
+def test_a_leaf_that_deletes_nothing_is_emptied_one_replica_at_a_time() -> None:
+    cluster = ModelCluster("a0", "a1")
+    cluster.create(6)
+    cluster.submit(cluster.plan(JobKind.DRAIN, from_leaves=["a0"], max_concurrent=1))
+    for _ in range(30):
+        cluster.control()
+        cluster.work("a1")
+        assert len(cluster.t.fed_replicas()) <= 7
+    assert cluster.counts() == {"a1": 6}
+
+
 def test_a_job_ends_with_its_collection_and_old_jobs_are_forgotten(cluster: ModelCluster) -> None:
     begin_move(cluster)
     cluster.run(2)
