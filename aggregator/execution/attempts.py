@@ -52,6 +52,7 @@ class Attempts:
         The death of a leaf is not held against a statement that other replicas then answer.
         """
         refreshed = deadly = reconnects = 0
+        reconnects_max = 1 if coverage.policy.tolerant else RECONNECTS_MAX
         half_time_s = (time.monotonic() + deadline_s) / 2
         while True:
             collections = await self._metadata.collections(names)
@@ -71,7 +72,7 @@ class Attempts:
                     collection = by_id[error.collection_id]
                     self._scatter.router.shun(error.collection_id, error.leaf, error.shards)
                     goes_on = coverage.continue_without(error, collection)
-                    patient = reconnects < RECONNECTS_MAX and time.monotonic() < half_time_s
+                    patient = reconnects < reconnects_max and time.monotonic() < half_time_s
                     if patient and self._readmitted(collection, coverage):
                         await asyncio.sleep(RECONNECT_S if reconnects else 0.0)
                         reconnects += 1

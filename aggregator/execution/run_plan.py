@@ -100,7 +100,7 @@ class PlanRunner:
             if _reads_latest(run, read):
                 collection = at.collections[read.collection]
                 key = collection.collection_id
-                served[key] = served[key].with_scans(collection, at.states[key], answer.scans)
+                served[key] = served[key].with_scans(collection, at.states[key], answer)
 
     async def _finished(self, run: Run, plan: Plan, answers: Sequence[Gathered]) -> pa.Table:
         """The last step. Small results that never change are cached."""

@@ -28,12 +28,14 @@ class Call(Generic[T]):
 
     ``send`` makes it to a leaf, for some shards. Calls of one ``kind`` take about equally long.
     ``cheap``: it needs no work. ``fits``: True if these leaves together may stand in for one.
+    ``delay_s_max``: it is late after this time, whatever is known of its kind.
     """
 
     send: Callable[[str, list[int]], Awaitable[T]]
     kind: Hashable
     cheap: bool = False
     fits: Callable[[list[str]], bool] = lambda _: True
+    delay_s_max: float = math.inf
 
 
 class Hedger:
@@ -56,7 +58,8 @@ class Hedger:
         """The answer of a leaf, or those of the leaves that overtook it. Raises AlderError."""
         if not all(route.spares(shard, leaf) for shard in shards):
             return [await call.send(leaf, shards)]
-        begun_s, delay_s = time.monotonic(), self._budget.delay_s(call.kind, call.cheap)
+        begun_s = time.monotonic()
+        delay_s = min(self._budget.delay_s(call.kind, call.cheap), call.delay_s_max)
         tasks = [asyncio.create_task(self._counted(leaf, shards, call))]
         try:
             await asyncio.wait(tasks, timeout=min(delay_s, HANGS_S))
@@ -84,10 +87,14 @@ class Hedger:
     ) -> list[T]:
         """The answers of other replicas, asked in ``wait_s``. Raises only LeafHangs."""
         collection = route.collection
+        well = partial(self._router.is_well, collection.collection_id)
         overdue = False
         while True:
             detour = self._router.around(route, leaf, shards)
-            due = wait_s <= 0 and call.fits(list(detour.collection.shards_by_leaf()))
+            others = detour.collection.shards_by_leaf()
+            # Quick positions of a replica that is behind would give the query an old cut.
+            staler = call.cheap and well({leaf: shards}) and not well(others)
+            due = wait_s <= 0 and not staler and call.fits(list(others))
             # A replica that is no longer fed keeps a call for positions waiting, and does not hang.
             if (call.cheap and overdue) or (due and self._budget.take()):
                 try:

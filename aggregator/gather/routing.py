@@ -16,6 +16,7 @@ from typing import Final
 from aggregator.gather.coverage import Coverage, leaf_of, name_for
 from aggregator.reads.distribution import slots_of
 from alder.catalog.model import Collection, Shard, Snapshot
+from alder.catalog.positions import PositionVector
 
 BUSY_CALLS: Final = 2
 """A shard is read elsewhere if its home has so many more calls in flight."""
@@ -36,13 +37,15 @@ class Route:
 
     ``collection`` has the shards that are read, each on one leaf. ``replicas``, by shard: all
     leaves that could answer for it; empty if there is no choice. ``missing``: the other shards.
-    ``doubted`` leaves have a name of their own for each shard.
+    ``doubted`` leaves have a name of their own for each shard. ``told``: where the chosen replicas
+    stood, once they were asked and if there is a choice.
     """
 
     collection: Collection
     replicas: Mapping[int, tuple[str, ...]] = field(default_factory=dict)
     missing: frozenset[int] = frozenset()
     doubted: frozenset[str] = frozenset()
+    told: Mapping[int, PositionVector] = field(default_factory=dict)
 
     def spares(self, shard: int, leaf: str) -> tuple[str, ...]:
         """The leaves that can answer for a shard in the place of this one."""
@@ -121,6 +124,11 @@ class Router:
                 if unwell.get((one.shard, leaf)) is not Unwell.UNAVAILABLE:
                     by_leaf.setdefault(route.name(leaf, one.shard), []).append(one.shard)
         return by_leaf
+
+    def is_well(self, collection_id: int, by_leaf: Mapping[str, Sequence[int]]) -> bool:
+        """True if the newest survey found nothing against these replicas."""
+        unwell = self._known[collection_id].unwell
+        return not any((one, leaf_of(leaf)) in unwell for leaf in by_leaf for one in by_leaf[leaf])
 
     def fittest(self, route: Route, shard: int, leaves: Sequence[str]) -> list[str]:
         """Those of the leaves against whose replica the least is known."""

@@ -27,10 +27,13 @@ from aggregator.protection.running import Progress
 from aggregator.reads.plan import State
 from alder.catalog.model import Collection, Snapshot
 from alder.catalog.positions import PositionVector
+from alder.contract.fragment_answer import Take
 from alder.contract.interfaces import NodeDirectory
 from alder.errors import AlderError, Reason
 from alder.v1 import leaf_pb2
 
+LATE_SHARE: Final = 1 / 3
+"""Any fragment is late after this share of its time."""
 _LITERAL: Final = re.compile(r"'[^']*'|\b\d+")
 _KIND_CHARACTERS_MAX: Final = 1_000
 _SEVERITY: Final = {
@@ -119,6 +122,7 @@ class Scatter:
             raise decisions.not_reached(collection.name, decisions.behind(wanted, positions))
         if route.replicas:
             route = route.moved({own.shard: one.leaf for one in told for own in one.answer.shards})
+            route = replace(route, told=positions)
         return route, State(
             positions,
             self.schemas.union(collection.collection_id, [one.schema for one in told]),
@@ -173,6 +177,11 @@ class Scatter:
         by_leaf = {key: one for key, one in routed.items() if leaves is None or key in leaves}
         kind = _kind(request) if route.replicas else None
         begin_s = time.monotonic()
+        taken = dict.fromkeys(by_leaf, 0)
+
+        def count(leaf: str, size_bytes: int) -> None:
+            taken[leaf] += size_bytes
+            budget.take(size_bytes)
 
         async def send(first: str, leaf: str, shards: list[int]) -> Answer:
             own = request
@@ -183,12 +192,15 @@ class Scatter:
             if joined is not None:
                 own.joined.shards.extend(joined_shards[first])
             hedge = leaf != first
-            # The bytes of a hedge count for the query only if it wins.
-            take = (Budget(budget.left_bytes, Progress()) if hedge else budget).take
+            take: Take = partial(count, first)
+            if hedge:  # Its bytes count only if it wins, and then in the place of the loser's.
+                take = Budget(budget.left_bytes + taken[first], Progress()).take
             note = None if hedge else died
             async with LeafCall(self.circuits, route.collection, leaf, shards, True, note):
                 client = self._directory.leaf(leaf_of(leaf))
                 answer = await client.answer(own, take, timeout_s, unfinished)
+            if hedge and request.latest:
+                _check_as_new(answer.trailer.shards, route.told)
             budget.progress.rows_gathered += answer.rows.num_rows
             figures = leaf_answer(first, shards, answer, int((time.monotonic() - begin_s) * 1e6))
             return answer, replace(figures, overtaken_by=leaf_of(leaf)) if hedge else figures
@@ -197,9 +209,9 @@ class Scatter:
             if not route.replicas:
                 return [await send(leaf, leaf, shards)]
             fits = partial(_may_stand_in, request, len(routed) == 1, joined, leaf)
-            call = Call(partial(send, leaf), kind, fits=fits)
+            call = Call(partial(send, leaf), kind, fits=fits, delay_s_max=timeout_s * LATE_SHARE)
             answers = await self._hedger.ask(route, leaf, shards, call)
-            budget.take(sum(one.size_bytes for _, one in answers if one.overtaken_by))
+            budget.take(sum(one.size_bytes for _, one in answers) - taken[leaf])
             return answers
 
         found = await gather([ask(leaf, shards) for leaf, shards in by_leaf.items()])
@@ -250,6 +262,12 @@ def _kind(request: leaf_pb2.FragmentRequest) -> Hashable:
     return request.collection_id, shape, tuple(one.path for one in fragment.columns)
 
 
+def _check_as_new(scans: Sequence[leaf_pb2.ShardScan], told: Mapping[int, PositionVector]) -> None:
+    """Only the positions that were told are known to be new enough for the query."""
+    if not all(PositionVector.from_proto(one.positions).reaches(told[one.shard]) for one in scans):
+        raise AlderError(Reason.UNAVAILABLE, "the other replica is behind")
+
+
 def _may_stand_in(
     request: leaf_pb2.FragmentRequest,
     sole: bool,
@@ -258,7 +276,7 @@ def _may_stand_in(
     others: list[str],
 ) -> bool:
     """True if the answers of the other leaves together mean the same as that of the one."""
-    if request.latest or request.joined.latest:
+    if request.joined.latest:
         return False  # Their newest rows may be older than the query allows.
     if joined is not None:
         shards = joined.collection.shards_by_leaf()[leaf]

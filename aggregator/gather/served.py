@@ -7,18 +7,18 @@ aggregators is remembered by its leaf (:mod:`leaf.shard.completeness`), except f
 took.
 """
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Mapping
 from dataclasses import dataclass, field
 from functools import reduce
 from typing import Final
 
+from aggregator.gather.answers import Gathered
 from aggregator.gather.coverage import LeafError, leaf_of
 from aggregator.reads.plan import State
 from alder.catalog.model import Collection, Shard
 from alder.catalog.positions import PositionVector
 from alder.catalog.slots import SLOTS
 from alder.errors import AlderError, Reason
-from alder.v1 import leaf_pb2
 
 Slots = tuple[int, int]
 _ALL: Final = (0, SLOTS)
@@ -41,13 +41,13 @@ class Served:
             return self._with(collection, state, {_slots(one): cut for one in collection.shards})
         return self._with(collection, state, {_ALL: cut})
 
-    def with_scans(
-        self, collection: Collection, state: State, scans: Iterable[leaf_pb2.ShardScan]
-    ) -> "Served":
+    def with_scans(self, collection: Collection, state: State, answer: Gathered) -> "Served":
         """After an answer with the newest rows of each shard."""
-        read = {scan.shard: PositionVector.from_proto(scan.positions) for scan in scans}
+        read = {scan.shard: PositionVector.from_proto(scan.positions) for scan in answer.scans}
         cuts = {_slots(one): read[one.shard] for one in collection.shards}
-        return self._with(collection, state, cuts)
+        served = self._with(collection, state, cuts)
+        # A hedge may have read further than the replicas of the route have.
+        return Served(served.cuts) if any(one.overtaken_by for one in answer.leaves) else served
 
     def behind(self, collection: Collection, state: State) -> dict[int, PositionVector]:
         """By shard: the positions that were answered and that its replica has not reached."""

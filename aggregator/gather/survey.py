@@ -96,6 +96,16 @@ class Surveyor:
             task.cancel()
         await asyncio.gather(*self._running.values(), return_exceptions=True)
 
+    async def _of_leaf(
+        self, collection: Collection, leaf: str, shards: Sequence[int]
+    ) -> dict[int, PositionVector]:
+        found = await self.positions(collection, leaf, shards, TIMEOUT_S)
+        if not found and len(shards) > 1:  # One shard that is closed fails the call for all.
+            alone = (self.positions(collection, leaf, [one], TIMEOUT_S) for one in shards)
+            for answer in await asyncio.gather(*alone):
+                found |= answer
+        return found
+
     async def _run(
         self, collection: Collection, survey: _Survey, before: Mapping[int, PositionVector] | None
     ) -> None:
@@ -103,7 +113,7 @@ class Surveyor:
         by_leaf = collection.shards_by_leaf()
         try:
             answers = await asyncio.gather(
-                *(self.positions(collection, *asked, TIMEOUT_S) for asked in by_leaf.items())
+                *(self._of_leaf(collection, *asked) for asked in by_leaf.items())
             )
         finally:
             del self._running[collection.collection_id]

@@ -176,7 +176,7 @@ def test_what_a_sole_leaf_would_finish_is_not_hedged_to_two(make, monkeypatch):
     assert cluster.rows(sql) == [(3,)]
 
 
-def test_newest_rows_are_not_taken_from_a_replica_whose_positions_are_unknown(make):
+def test_newest_rows_are_not_taken_from_a_replica_that_is_behind(make):
     cluster = make("ab", ALWAYS)
     cluster.on["b"].stand_at(50)
     cluster.on["b"].dies = {"positions"}
@@ -184,6 +184,59 @@ def test_newest_rows_are_not_taken_from_a_replica_whose_positions_are_unknown(ma
     cluster.on["a"].model.delay_s = 0.3
     _, trailer = cluster.ask(COUNT, consistency=query_pb2.CONSISTENCY_LATEST)
     assert trailer.collections[0].scans[0].positions.positions[0].next_offset == 60
+
+
+@pytest.mark.parametrize("consistency", [None, query_pb2.CONSISTENCY_LATEST])
+def test_the_first_fragment_of_its_kind_is_hedged_in_the_end(make, monkeypatch, consistency):
+    monkeypatch.setattr("aggregator.gather.scatter.LATE_SHARE", 0.001)
+    cluster = make("ab", ALWAYS)
+    cluster.on["a"].stand_at(50)
+    cluster.on["a"].hangs = {"execute"}
+    count = 60 if consistency else 50
+    assert cluster.rows(COUNT, consistency=consistency) == [(count,)]
+    cluster.on["a"].hangs = set()
+    assert cluster.rows(COUNT) == [(count,)]
+
+
+def test_positions_are_not_hedged_to_a_replica_that_is_behind(make, monkeypatch):
+    monkeypatch.setattr(hedging, "HANGS_S", 60.0)
+    cluster = make("ab", ALWAYS)
+    cluster.on["b"].stand_at(10)
+    cluster.aggregator._queries.scatter.router.surveyed(1, {(0, "b"): routing.Unwell.BEHIND})
+    positions = cluster.on["a"].positions
+
+    async def slow(request, timeout_s):
+        await asyncio.sleep(0.3)
+        return await positions(request, timeout_s)
+
+    cluster.on["a"].positions = slow
+    assert cluster.rows(COUNT) == [(60,)]
+
+
+def test_one_closed_shard_says_nothing_of_the_others_on_its_leaf(make):
+    cluster = make("ab ab ab", learns=True)
+    del cluster.on["b"].model.shards[0]
+    cluster.ask("check index ev")
+    assert sorted(cluster.on["b"].model.checks[-1].shards) == [1, 2]
+
+
+def test_a_query_that_can_do_without_a_shard_does_not_wait_for_its_leaves(make):
+    cluster = make("ab c")
+    cluster.on["a"].dies = cluster.on["b"].dies = AWAY
+    assert cluster.rows(COUNT, policy=Policy(0.5).to_proto()) == [(30,)]
+    assert [cluster.on[name].deaths for name in "ab"] == [2, 2]
+
+
+def test_the_bytes_of_a_call_that_was_overtaken_do_not_count(make):
+    cluster = make("ab", ALWAYS)
+    cluster.ask(COUNT)
+
+    async def stalls(request, take, timeout_s, unfinished):
+        take(cluster.settings.gathered_bytes_max)
+        await asyncio.sleep(timeout_s)
+
+    cluster.on["a"].answer = stalls
+    assert cluster.rows(COUNT) == [(60,)]
 
 
 def test_a_query_follows_a_move_and_keeps_its_plan(make, monkeypatch):
