@@ -186,7 +186,7 @@ class CatalogFollower:
 class Directory:
     """Finds the client for a node by its id: the node itself if it is in this process, else gRPC.
 
-    Connections stay open until :meth:`close`.
+    Connections to the nodes of the catalog stay open until :meth:`close`.
     """
 
     def __init__(self, follower: CatalogFollower) -> None:
@@ -247,7 +247,14 @@ class Directory:
         key = run, client
         if key not in self._clients:
             if run not in self._channels:
+                self._forget_ended_runs()
                 self._channels[run] = open_channel(node.address, NODE_CHANNEL_OPTIONS)
             self._clients[key] = client(self._channels[run])
         made: T = self._clients[key]
         return made
+
+    def _forget_ended_runs(self) -> None:
+        """gRPC closes a channel once no client has it. Closing it here would cancel their calls."""
+        runs = {(node.address, node.generation) for node in self._follower.snapshot.nodes.values()}
+        self._channels = {run: one for run, one in self._channels.items() if run in runs}
+        self._clients = {key: one for key, one in self._clients.items() if key[0] in runs}

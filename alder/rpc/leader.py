@@ -203,24 +203,26 @@ class Controllers:
     async def _ask_all(self) -> AlderError | None:
         """Notes the leader, or says why there is none."""
         addresses = set().union(*await asyncio.gather(*map(_addresses, self._names)))
+        # gRPC closes the channels to former addresses once no call has them.
+        self._channels = {key: one for key, one in self._channels.items() if key[0] in addresses}
         if len(addresses) == 1:
             self._follow(addresses.pop())
             return None
-        asked = [asyncio.create_task(self._ask(address)) for address in addresses]
+        asked = {address: asyncio.create_task(self._ask(address)) for address in addresses}
         roles = set()
         try:
-            for answer in asyncio.as_completed(asked):
+            for answer in asyncio.as_completed(asked.values()):
                 address, role = await answer
                 if role is _Role.ALONE and len(self._names) > 1:
                     return _not_shared(address)
-                if role is _Role.ALONE and self._is_connected():
-                    address = self._leader  # The same controller, as with both ways to localhost.
                 if role in (_Role.LEADER, _Role.ALONE):
-                    self._follow(address)
+                    # A controller with an IPv4 and an IPv6 address must not replace itself.
+                    known = asked.get(self._leader) if self._is_connected() else None
+                    self._follow(self._leader if known and (await known)[1] is role else address)
                     return None
                 roles.add(role)
         finally:
-            for task in asked:
+            for task in asked.values():
                 task.cancel()
         if _Role.STANDBY in roles:
             return self._no_leader()

@@ -1,11 +1,13 @@
 """A node's side of the catalog: it keeps its lease, follows snapshots, and finds other nodes."""
 
 import asyncio
+import gc
 from collections.abc import AsyncIterator, Awaitable, Callable
 from pathlib import Path
 from types import SimpleNamespace
 from typing import cast
 
+import psutil
 import pytest
 from waiting import WAIT_S_MAX, until
 
@@ -16,7 +18,7 @@ from alder.contract.interfaces import LeafClient, ProofClient
 from alder.errors import AlderError, Reason
 from alder.rpc.clients import catalog_client, open_channel
 from alder.rpc.server import Server
-from alder.v1 import catalog_pb2
+from alder.v1 import catalog_pb2, leaf_pb2
 from controller.log import EmbeddedLog
 from controller.service import Controller
 from controller.settings import ControllerSettings
@@ -200,6 +202,26 @@ def test_a_directory_prefers_the_leaf_of_its_own_process(tmp_path: Path) -> None
         await directory.close()
 
     asyncio.run(run())
+
+
+def test_a_leaf_that_starts_again_leaves_no_connection_behind() -> None:
+    def connections(port: int) -> int:
+        gc.collect()
+        return sum(one.raddr[1:] == (port,) for one in psutil.Process().net_connections("tcp"))
+
+    async def scenario() -> None:
+        server, follower = Server(), CatalogFollower(None)
+        port, directory = await server.start("127.0.0.1:0"), Directory(follower)
+        for generation in range(1, 5):
+            leaf = Node("a", catalog_pb2.NODE_ROLE_LEAF, f"127.0.0.1:{port}", generation=generation)
+            follower.snapshot = Snapshot(generation, {}, {"a": leaf})
+            with pytest.raises(AlderError, match="Method not found"):
+                await directory.leaf("a").replicas(leaf_pb2.ReplicasRequest())
+        await until(lambda: connections(port) == 1)
+        await directory.close()
+        await server.stop(0)
+
+    asyncio.run(scenario())
 
 
 def test_a_newer_revision_in_use_is_told_without_waiting_for_the_next_heartbeat() -> None:

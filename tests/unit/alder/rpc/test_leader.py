@@ -99,6 +99,27 @@ def test_a_watch_of_a_silent_leader_ends_when_heartbeats_find_its_successor():
     run(scenario)
 
 
+def test_a_leader_with_two_addresses_does_not_replace_itself(monkeypatch):
+    ask = Controllers._ask
+
+    async def first_answers_last(self, address):
+        await asyncio.sleep(0.1 * address.startswith("127.0.0.1"))
+        return await ask(self, address)
+
+    async def scenario(catalog, _, first, second):
+        await catalog.heartbeat(HEARTBEAT)
+        await second.lead(True)
+        first.hangs = True
+        with pytest.raises(AlderError, match="deadline"):
+            await catalog.heartbeat(HEARTBEAT, timeout_s=0.1)
+        first.hangs = False
+        assert (await catalog.heartbeat(HEARTBEAT)).revision == 1
+
+    monkeypatch.setattr(Controllers, "_ask", first_answers_last)
+    monkeypatch.setattr("alder.rpc.leader._ASK_TIMEOUT_S", 60)
+    run(scenario)
+
+
 def test_the_rest_of_a_refused_append_is_not_sent_to_the_leader():
     async def requests():
         yield log_pb2.AppendRequest()

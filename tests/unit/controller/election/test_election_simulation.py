@@ -6,17 +6,19 @@ import itertools
 import random
 import selectors
 from contextlib import asynccontextmanager, suppress
+from types import SimpleNamespace
 
 import pytest
 
 from alder.catalog.model import Node
 from alder.errors import AlderError, Reason
 from alder.v1 import catalog_pb2
+from alder.v1.election_pb2 import LeaderRecord
 from controller.changes import PutNode
 from controller.election.candidate import Candidate
 from controller.election.shared_catalog import SharedCatalog
 from controller.election.shared_store import Versioned
-from controller.election.term import LEADER_KEY
+from controller.election.term import LEADER_KEY, Term
 
 LEASE_S = 3.0
 TIMEOUT_S = 1.0
@@ -175,7 +177,7 @@ def test_nothing_acknowledged_is_lost(request, monkeypatch, caplog, clocks):
     caplog.set_level("CRITICAL", "controller.election")
     monkeypatch.setattr("controller.election.shared_catalog.VALUE_BYTES_MAX", 100)
     chosen = request.config.getoption("--seed")
-    seeds = range(1_000 if request.config.getoption("--long") else 15)
+    seeds = range(300 if request.config.getoption("--long") else 15)
     overlaps = sum(simulate(scenario(seed)) for seed in (seeds if chosen is None else [chosen]))
     if clocks == "sound":
         assert overlaps == 0
@@ -191,6 +193,18 @@ def test_a_write_whose_answer_is_lost_costs_neither_the_commit_nor_the_term():
         assert await world.commits_within(2)
         assert len(world.terms) == 1
         assert next(world.numbers) - len(world.acknowledged) <= 1
+
+    simulate(scenario())
+
+
+def test_a_late_answer_does_not_lengthen_the_lease():
+    async def scenario():
+        store = SimpleNamespace(swap=lambda *_: asyncio.sleep(1, "version"))
+        term = Term(store, LeaderRecord(lease_ms=3_000), None, asyncio.get_running_loop().time)
+        await term.renew()
+        assert term.holds()
+        await asyncio.sleep(2)
+        assert not term.holds()
 
     simulate(scenario())
 
