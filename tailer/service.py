@@ -163,7 +163,7 @@ class Tailer:
         if len(request.records) > limit:
             raise AlderError(Reason.LIMIT, f"one call redrives {limit} records; name fewer at once")
         collection = self._known(request.collection, request.collection_id)
-        answers = await ask_all_replicas(self._positions, collection)
+        answers = await ask_all_replicas(self._positions, collection, request.records)
         offsets: dict[tuple[str, int], set[int]] = {}
         for record in request.records:
             offsets.setdefault((record.source, record.partition), set()).add(record.offset)

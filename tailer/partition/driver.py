@@ -27,7 +27,7 @@ from tailer.partition.encoded_range import (
     covers,
 )
 from tailer.partition.fence import Fence
-from tailer.partition.grouping import Standing
+from tailer.partition.grouping import Standing, maybe_behind
 from tailer.partition.leaf_calls import LeafAnswers, PositionCalls, failure_of, joined, push
 from tailer.partition.reader import PartitionReader
 from tailer.partition.workload import Workload
@@ -39,7 +39,7 @@ from tailer.sources.model import PartitionSource, Range
 
 @dataclass(frozen=True, slots=True)
 class Feed:
-    """What a lane works with. ``only_leaf`` is set for one that begins apart from the others."""
+    """What all lanes of a partition have in common. ``ends`` collects where it ends."""
 
     source: Source
     partition: SourcePartition
@@ -51,7 +51,6 @@ class Feed:
     settings: TailerSettings
     executor: Executor
     workload: Workload
-    only_leaf: str = ""
 
 
 class Owner(Protocol):
@@ -62,8 +61,8 @@ class Owner(Protocol):
     def stepped(self, effects: Iterable[events.Effect]) -> None:
         """Called after each event of a lane, to perform ``Release``."""
 
-    def behind_peers(self) -> events.Offsets:
-        """As :func:`tailer.partition.grouping.behind_peers`, among replicas that answer."""
+    def positions(self) -> events.Offsets:
+        """Where the replicas of all lanes stood last, as far as is known."""
 
 
 class Lane:
@@ -102,7 +101,7 @@ class Lane:
             self._make_builder,
             feed.executor,
             feed.workload.log_wait_ms if self._reads_log else lambda: feed.settings.read_wait_ms,
-            feed.workload.files[feed.only_leaf],
+            feed.workload.file_gate(owner.collection, shard_map.leaves),
             None if feed.source.is_topic else feed.ends,
         )
         spread_max = RANGES_MAX * feed.settings.batch_rows_max
@@ -272,7 +271,9 @@ class Lane:
         self._note_busy(bool(self.state.positions) and not self.state.idle)
         self._perform(effects)
         if self.state.shard_map is not before:
-            for leaf in self._unanswered.keys() - self.state.shard_map.leaves:
+            leaves = self.state.shard_map.leaves
+            self._reader.change_gate(self._feed.workload.file_gate(self._owner.collection, leaves))
+            for leaf in self._unanswered.keys() - leaves:
                 self._hears(leaf)
             for leaf in self._unanswered:
                 self._calls(leaf)
@@ -280,7 +281,7 @@ class Lane:
 
     def _request(self, effect: events.Push, prepared: PreparedRange) -> Callable[[], Push]:
         collection = self._owner.collection
-        behind = self._owner.behind_peers() if prepared.is_gap else {}
+        behind = maybe_behind(collection, self._owner.positions()) if prepared.is_gap else ()
 
         def make() -> Push:
             check_none_behind(effect, behind)

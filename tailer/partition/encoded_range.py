@@ -5,7 +5,7 @@ a shard stands inside the range (after a crash, or beside another tailer) is its
 encoded again.
 """
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Container, Mapping, Sequence
 from dataclasses import dataclass
 
 import numpy as np
@@ -122,14 +122,14 @@ def covers(prepared: PreparedRange, replicas: events.Replicas) -> bool:
     return all(one.shard in prepared.parts for one in replicas)
 
 
-def check_none_behind(gap: events.Push, behind: events.Offsets) -> None:
+def check_none_behind(gap: events.Push, behind: Container[tuple[int, str]]) -> None:
     """Raises AlderError if a replica would pass over records that another one has."""
     for piece in gap.slices:
         if (piece.shard, gap.leaf) in behind:
             raise AlderError(
                 Reason.OUT_OF_RANGE,
-                f"its replica of shard {piece.shard} lacks records that only other replicas still "
-                "have; its leaf fetches a copy, see `alder shards`",
+                f"its replica of shard {piece.shard} lacks records that only other replicas may "
+                "still have; it waits for them, or for a copy, see `alder shards`",
             )
 
 

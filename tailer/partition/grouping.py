@@ -1,5 +1,6 @@
 """Which replicas share a lane, and how far a collection is by them. Without I/O."""
 
+import sys
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from itertools import combinations
@@ -118,3 +119,9 @@ def behind_peers(collection: Collection, positions: Offsets) -> Offsets:
         if offset < top
     }
     return {one: offset for one, offset in furthest.items() if offset > positions[one]}
+
+
+def maybe_behind(collection: Collection, positions: Offsets) -> Replicas:
+    """Those behind a peer; a serving one whose position is unknown may have everything."""
+    serving = (ReplicaId(one.shard, leaf) for one in collection.shards for leaf in one.leaves)
+    return frozenset(behind_peers(collection, {**dict.fromkeys(serving, sys.maxsize), **positions}))

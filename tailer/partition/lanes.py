@@ -21,7 +21,6 @@ from tailer.partition import grouping
 from tailer.partition.driver import Feed, Lane
 from tailer.partition.events import Effect, Offsets, Release, ReplicaId, Replicas
 from tailer.partition.leaf_calls import LeafAnswers
-from tailer.partition.state_machine import Phase
 
 
 class PartitionLanes:
@@ -37,7 +36,7 @@ class PartitionLanes:
         self._applied_us = 0
         self._lanes_changed = asyncio.Event()
         self._is_regrouping = False
-        self._add(feed, self._map.replicas - self._map.joining)
+        self._add(self._map.replicas - self._map.joining)
         self._add_apart(self._map.joining)
 
     @property
@@ -116,14 +115,13 @@ class PartitionLanes:
             lane.change_map(both, other.state.positions)
         self._is_regrouping = False
 
-    def behind_peers(self) -> Offsets:
-        """As :meth:`tailer.partition.driver.Owner.behind_peers`."""
-        running = [lane for lane in self._lanes if lane.state.phase is Phase.RUNNING]
-        return grouping.behind_peers(self.collection, _positions(running))
+    def positions(self) -> Offsets:
+        """Where the replicas stood last, as far as is known."""
+        return {one: at for lane in self._lanes for one, at in lane.state.positions.items()}
 
     def progress(self) -> tailer_pb2.PartitionProgress:
         """How far the slowest shard is, by its best serving replica, and what holds replicas up."""
-        first, positions = self._lanes[0], _positions(self._lanes)
+        first, positions = self._lanes[0], self.positions()
         slowest = grouping.slowest_needed(self.collection, positions)
         reports = {lane: lane.progress() for lane in self._lanes}
         told = reports[next((lane for lane in self._lanes if slowest in lane.replicas), first)]
@@ -164,17 +162,13 @@ class PartitionLanes:
 
     def _add_apart(self, replicas: Replicas, released: Release | None = None) -> None:
         for group in grouping.apart(replicas, self._map.joining):
-            self._add(replace(self._feed, only_leaf=min(group).leaf), group, released)
+            self._add(group, released)
 
-    def _add(self, feed: Feed, replicas: Replicas, released: Release | None = None) -> None:
-        self._lanes.append(Lane(feed, self, replace(self._map, replicas=replicas), released))
+    def _add(self, replicas: Replicas, released: Release | None = None) -> None:
+        self._lanes.append(Lane(self._feed, self, replace(self._map, replicas=replicas), released))
         self._lanes_changed.set()
 
     def _remove(self, lane: Lane) -> None:
         lane.close()
         self._lanes.remove(lane)
         self._lanes_changed.set()
-
-
-def _positions(lanes: list[Lane]) -> Offsets:
-    return {one: offset for lane in lanes for one, offset in lane.state.positions.items()}

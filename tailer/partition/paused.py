@@ -55,9 +55,9 @@ class PausedPartition:
     def stepped(self, effects: Iterable[Effect]) -> None:
         """Nothing to do: a lane never releases its only replica."""
 
-    def behind_peers(self) -> Offsets:
-        """As :meth:`tailer.partition.driver.Owner.behind_peers`."""
-        return self._behind
+    def positions(self) -> Offsets:
+        """Where the replicas stood last, as far as is known."""
+        return self._positions
 
     def progress(self) -> tailer_pb2.PartitionProgress:
         """Where it stands."""
@@ -85,9 +85,7 @@ class PausedPartition:
         self._observed.set()
 
     def _lane(self, replicas: Replicas, end: int) -> Lane:
-        feed = replace(
-            self._feed, open=lambda: _UpTo(self._feed.open(), end), only_leaf=min(replicas).leaf
-        )
+        feed = replace(self._feed, open=lambda: _UpTo(self._feed.open(), end))
         return Lane(feed, self, ShardMap(self._map.epoch, replicas))
 
 

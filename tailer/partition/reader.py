@@ -67,6 +67,7 @@ class PartitionReader:
         self._wait_ms = wait_ms
         self._gate = gate
         self._holds_gate = False
+        self._queued: asyncio.Timeout | None = None
         self._builder: Builder | None = None
         self._built_to = 0
         self._pending: deque[Rows] = deque()
@@ -105,6 +106,14 @@ class PartitionReader:
         """Size of the rows that were read and are not prepared yet."""
         return sum(rows.table.nbytes for rows in self._pending)
 
+    def change_gate(self, gate: asyncio.Semaphore) -> None:
+        """Gives up its place at the present gate; the next read waits for one at this gate."""
+        if gate is not self._gate:
+            self._leave_gate()
+            self._gate = gate
+            if self._queued is not None and not self._queued.expired():
+                self._queued.reschedule(0)
+
     def close(self) -> None:
         """Gives everything back."""
         self._release()
@@ -116,9 +125,8 @@ class PartitionReader:
         # After a failure, find out at once whether it is over, also if there is no new record.
         wait_ms = 0 if self.error else self._wait_ms()
         while True:
-            if self._source.finite and not self._holds_gate:
-                await self._gate.acquire()
-                self._holds_gate = True
+            while self._source.finite and not self._holds_gate:
+                await self._enter_gate()
             asked_s = time.monotonic()
             self._ends.reads += 1
             try:
@@ -170,6 +178,23 @@ class PartitionReader:
 
     def _release(self) -> None:
         self._builder = None
+        self._leave_gate()
+
+    async def _enter_gate(self) -> None:
+        """Returns without a place if the gate is changed meanwhile."""
+        gate = self._gate
+        try:
+            async with asyncio.timeout(None) as self._queued:
+                await gate.acquire()
+        except TimeoutError:
+            return
+        finally:
+            self._queued = None
+        self._holds_gate = gate is self._gate
+        if not self._holds_gate:
+            gate.release()
+
+    def _leave_gate(self) -> None:
         if self._holds_gate:
             self._holds_gate = False
             self._gate.release()

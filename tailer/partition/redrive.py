@@ -12,7 +12,7 @@ whichever replica lists the quarantine shows a record that one of them still lac
 
 import asyncio
 from collections import defaultdict
-from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from concurrent.futures import Executor
 from dataclasses import dataclass, replace
 from typing import Final
@@ -21,6 +21,7 @@ import numpy as np
 import pyarrow as pa
 
 from alder.catalog import model
+from alder.catalog.positions import PositionVector
 from alder.catalog.slots import slots_of_offsets
 from alder.catalog.sources import Source, SourcePartition
 from alder.contract.arrow_ipc import to_bytes
@@ -28,6 +29,7 @@ from alder.contract.interfaces import PushDirectory
 from alder.errors import AlderError, Reason
 from alder.v1 import quarantine_pb2
 from tailer.partition.encoded_range import without_empty_columns
+from tailer.partition.events import ReplicaId
 from tailer.partition.fence import Fence
 from tailer.partition.grouping import map_of
 from tailer.partition.leaf_calls import LeafAnswers, PositionCalls
@@ -52,7 +54,11 @@ class RedrivenPartition:
     make_builder: Callable[[], Builder]
 
 
-async def ask_all_replicas(calls: PositionCalls, collection: model.Collection) -> LeafAnswers:
+async def ask_all_replicas(
+    calls: PositionCalls,
+    collection: model.Collection,
+    records: Iterable[quarantine_pb2.RecordPosition],
+) -> LeafAnswers:
     """Raises AlderError(CONFLICT, UNAVAILABLE) if a replica would miss a redrive."""
     fed = map_of(collection)
     if fed.joining:
@@ -70,7 +76,37 @@ async def ask_all_replicas(calls: PositionCalls, collection: model.Collection) -
             f"shard {shard} of {collection.name} on {leaf} would miss these records ({why}); "
             "redrive them when it is back or replaced, see `alder shards`",
         )
+    if len(fed.replicas) > len(collection.shards):
+        _check_alike(collection, answers.positions, records)
     return answers
+
+
+def _check_alike(
+    collection: model.Collection,
+    positions: Mapping[ReplicaId, PositionVector],
+    records: Iterable[quarantine_pb2.RecordPosition],
+) -> None:
+    """Raises AlderError(CONFLICT, UNAVAILABLE) if one replica may refuse what another applies."""
+    in_order = sorted(records, key=lambda one: one.offset)
+    past = PositionVector({(one.source, one.partition): one.offset + 1 for one in in_order})
+    wanted = {one.shard: past for one in positions}
+    if collection.key_path:
+        # Whether a late row of a key is taken depends on the rows after it.
+        if not all(source.paused for source in collection.sources):
+            raise AlderError(
+                Reason.CONFLICT,
+                f"{collection.name} has a key, so its replicas must stand still for a redrive; run "
+                f"`alder source {collection.name} pause` before it, and `resume` afterwards",
+            )
+        for one, vector in positions.items():
+            wanted[one.shard] = wanted[one.shard].merged(vector)
+    for one, vector in positions.items():
+        if not vector.reaches(wanted[one.shard]):
+            raise AlderError(
+                Reason.UNAVAILABLE,
+                f"shard {one.shard} of {collection.name} on {one.leaf} is behind; redrive the "
+                "records when it has caught up, see `alder shards`",
+            )
 
 
 class Redriver:
@@ -163,14 +199,10 @@ class Redriver:
     async def _send(
         self, rows: Rows, parts: "Mapping[int, quarantine_pb2.ShardRedrive]"
     ) -> Outcomes:
-        by_leaf: defaultdict[str, list[quarantine_pb2.ShardRedrive]] = defaultdict(list)
-        for replica in self._replicas:
-            if replica.shard in parts:
-                parts[replica.shard].shard = replica.shard
-                by_leaf[replica.leaf].append(parts[replica.shard])
         what = self._what
-        refused: Outcomes = {}
-        for leaf, mine in by_leaf.items():
+        refused: dict[int, Outcomes] = {}
+        for replica in (one for one in self._replicas if one.shard in parts):
+            parts[replica.shard].shard = replica.shard
             request = quarantine_pb2.LeafRedriveRequest(
                 collection=what.collection.name,
                 collection_id=what.collection.collection_id,
@@ -180,15 +212,21 @@ class Redriver:
                 source_identity=what.source.topic_id or what.partition.identity,
                 from_offset=rows.range.begin,
                 to_offset=rows.range.end,
-                shards=mine,
+                shards=[parts[replica.shard]],
                 overflow=rows.overflow,
                 assignment=self._fence.assignment,
             )
             self._fence.check()
             timeout_s = self._settings.push_timeout_s
-            response = await self._directory.leaf(leaf).redrive(request, timeout_s)
-            refused |= {entry.offset: entry.reason for entry in response.refused}
-        return refused
+            response = await self._directory.leaf(replica.leaf).redrive(request, timeout_s)
+            told = {entry.offset: entry.reason for entry in response.refused}
+            if refused.setdefault(replica.shard, told).keys() != told.keys():
+                raise AlderError(
+                    Reason.CONFLICT,
+                    f"a replica of shard {replica.shard} refused a record that another one took, "
+                    f"so they differ; run `alder rebuild {what.collection.name}`",
+                )
+        return {offset: reason for told in refused.values() for offset, reason in told.items()}
 
 
 def chosen_of(raw: RawBatch, wanted: Offsets) -> RawBatch:

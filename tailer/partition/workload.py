@@ -4,6 +4,7 @@ import asyncio
 from collections import defaultdict
 from typing import Final
 
+from alder.catalog.model import Collection
 from tailer.settings import TailerSettings
 
 EMPTY_READS_MAX: Final = 32
@@ -16,18 +17,23 @@ class Workload:
     """For one event loop."""
 
     def __init__(self, settings: TailerSettings) -> None:
-        self.files: defaultdict[str, asyncio.Semaphore] = defaultdict(
+        self._file_gates: defaultdict[frozenset[str], asyncio.Semaphore] = defaultdict(
             lambda: asyncio.Semaphore(2 * settings.worker_threads)
         )
-        """Limits the files that are read at once: by common lanes (""), and for each single leaf.
-
-        So a leaf that takes no rows keeps no files from being read for the others.
-        """
         self.busy: set[object] = set()
         """The lanes that are not idle; they share the memory for what is read of logs."""
         self.log_lanes = 0
         """How many lanes read the embedded log."""
         self._wait_ms = settings.read_wait_ms
+
+    def file_gate(self, collection: Collection, leaves: frozenset[str]) -> asyncio.Semaphore:
+        """Limits the files that are read at once for these leaves of a collection.
+
+        A lane that waits keeps its place, since it keeps its memory. So lanes for only some of the
+        leaves have gates of their own, and keep no files from being read for the others.
+        """
+        is_common = leaves.issuperset(collection.shards_by_leaf())
+        return self._file_gates[frozenset() if is_common else leaves]
 
     def log_wait_ms(self) -> int:
         """How long a read of the embedded log waits. A record ends the wait at once."""

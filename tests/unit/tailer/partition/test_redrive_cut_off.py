@@ -7,6 +7,7 @@ from concurrent.futures import ThreadPoolExecutor
 from dataclasses import replace
 from pathlib import Path
 from types import SimpleNamespace
+from unittest.mock import AsyncMock
 
 import numpy as np
 import pyarrow as pa
@@ -168,6 +169,10 @@ def test_a_record_waits_on_every_replica_until_all_have_its_row(tmp_path: Path) 
             await quarantine_all(leaf)
         broken = leaves | {"other": CutOff(leaves["other"], 1)}
         with pytest.raises(AlderError, match="the connection broke"):
+            await redrive_all(SimpleNamespace(leaf=broken.get), collection)
+        refusal = quarantine_pb2.LeafRedriveResponse(refused=[{"offset": 1, "reason": "no"}])
+        broken["other"] = SimpleNamespace(redrive=AsyncMock(return_value=refusal))
+        with pytest.raises(AlderError, match="so they differ"):
             await redrive_all(SimpleNamespace(leaf=broken.get), collection)
         waiting = await waiting_in(leaves[NODE])
         await redrive_all(SimpleNamespace(leaf=leaves.get), collection)

@@ -147,7 +147,16 @@ def test_a_replica_does_not_pass_over_records_that_only_its_peer_has() -> None:
                 lambda told: "only other" in told.replica_error or world.at("b") != {205}
             )
             await world.fill(450, "a")
+            world.leaves["a"].down = True
+            await world.fill(460, "")
+            await world.tells(lambda told: "leaf a" in told.error or world.at("b") != {205})
+            await asyncio.sleep(5 * SETTINGS.retry_delay_s_max)
             assert world.at("b") == {205}
+        async with world.running(SETTINGS) as (world.node, _):
+            reads = world.log.reads
+            await until(lambda: world.log.reads > reads + 1)
+            await asyncio.sleep(5 * SETTINGS.retry_delay_s_max)
+            assert world.at("b") == {205}, "a new tailer does not know where the peer stands"
 
     asyncio.run(main())
 
@@ -187,10 +196,41 @@ def test_a_leaf_with_a_full_disk_keeps_no_files_from_being_read(tmp_path: Path) 
     asyncio.run(main())
 
 
+def test_files_that_wait_for_a_dead_leaf_keep_no_others_from_being_read(tmp_path: Path) -> None:
+    async def main() -> None:
+        async with replicated(url=f"file://{tmp_path}/*.jsonl") as world:
+            a, b = world.leaves["a"], world.leaves["b"]
+            a.apply, b.down = AsyncMock(side_effect=AlderError(Reason.UNAVAILABLE, "full")), True
+            for n in range(5):
+                if n == 4:
+                    await until(
+                        lambda: len({one.args[0].partition for one in a.apply.mock_calls}) == 4
+                    )
+                    a.down, b.down = True, False
+                (tmp_path / "new").write_text('{"k": 1}\n' * 300)
+                (tmp_path / "new").rename(tmp_path / f"{n}.jsonl")
+            await until(
+                lambda: {b.shards[0].state.positions["file1", n] for n in range(5)} == {300}
+            )
+
+    asyncio.run(main())
+
+
 def test_a_redrive_is_refused_while_a_replica_would_miss_it() -> None:
     async def main() -> None:
         request = quarantine_pb2.TailerRedriveRequest(collection="events", collection_id=7)
         async with replicated() as world:
+            with pytest.raises(AlderError, match="alder source events pause"):
+                await world.node.redrive(request)
+            world.change(sources=(replace(world.collection.sources[0], paused=True),))
+            assert not (await world.node.redrive(request)).records
+            world.leaves["b"].apply = AsyncMock(side_effect=AlderError(Reason.UNAVAILABLE, "full"))
+            world.leaves["b"].lose_last_pushes(1)
+            for key_path, offset in (("k", 0), ("", 204)):
+                world.change(key_path=key_path)
+                request.records.add(source="log", offset=offset)
+                with pytest.raises(AlderError, match="on b is behind"):
+                    await world.node.redrive(request)
             world.leaves["b"].down = True
             with pytest.raises(AlderError, match="shard 0 of events on b would miss"):
                 await world.node.redrive(request)
