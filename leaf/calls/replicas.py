@@ -6,6 +6,7 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from pathlib import Path
 
+from alder.contract.health import State, state_of
 from alder.errors import AlderError, Reason
 from alder.runtime.store.failures import store_failure
 from alder.v1.leaf_pb2 import ReplicaReport, ReplicasRequest, ReplicasResponse
@@ -63,6 +64,8 @@ class ReplicaCalls:
             report.rows = shard.view.rows_stored
         elif refusal := self.shards.refusal([key]):
             report.incomplete = f"does not open: {refusal.message}"
+            if self.shards.placement.joins(key) and state_of(refusal) == State.FOREIGN:
+                report.failure = refusal.message
         else:
             report.incomplete = "is being opened" if key in self.shards.owned() else "is dropped"
         report.incomplete = self.copier.progress.get(key, report.incomplete)

@@ -13,7 +13,6 @@ Everything here runs on the event loop; worker threads open and close.
 
 import asyncio
 import logging
-import os
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from concurrent.futures import Executor
 from contextlib import contextmanager
@@ -235,11 +234,20 @@ class Shards:
         for key, collection in fed.items():
             if key in self._open or key in self._unbuilt or key in self._drops:
                 continue
-            exists = partial(os.path.exists, self._stores.path(collection, key[1]))
-            if self.placement.joins(key) and not await self._on_thread(exists):
-                self._unbuilt.add(key)
-            else:
+            if not self.placement.joins(key) or await self._find_built(key, collection):
                 await self._add(key, self._stores.open)
+
+    async def _find_built(self, key: ShardKey, collection: Collection) -> bool:
+        """True if a joining replica is on the disk; else notes why not."""
+        path = self._stores.path(collection, key[1])
+        try:
+            if await self._on_thread(partial(self._stores.is_built, path)):
+                return True
+            self._refusals.pop(key, None)
+            self._unbuilt.add(key)
+        except OSError as error:
+            self._refusals[key] = store_failure(path, "opened", error)
+        return False
 
     async def _add(self, key: ShardKey, open_function: _OpenFunction) -> None:
         collection = self.collection(key)

@@ -59,6 +59,7 @@ class Patrol:
     async def replace_forever(self) -> None:
         """Has replicas replaced that can't become whole by themselves, or only slowly."""
         while True:
+            self.copier.follow()  # For replicas whose directory could not be looked at before.
             keys = list(filter(self.copier.has_sources, self.shards.owned()))
             turns = self._turns or keys
             asked, self._turns = turns[:ASKED_PER_ROUND], turns[ASKED_PER_ROUND:]

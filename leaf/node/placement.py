@@ -61,6 +61,8 @@ def _sources(collection: Collection) -> dict[int, tuple[str, ...]]:
     """A shard that does not serve yet is made by one leaf, so that all its replicas are equal."""
     sources = {one.shard: one.leaves for one in collection.shards}
     for one in collection.in_transit:
-        if one.state is not ReplicaState.DROPPED:
+        if one.state is ReplicaState.DRAINING:
+            sources[one.shard] = *sources.get(one.shard, ()), one.leaf
+        elif one.state is ReplicaState.JOINING:
             sources.setdefault(one.shard, (one.leaf,))
     return sources

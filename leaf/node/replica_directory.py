@@ -9,6 +9,7 @@ import os
 import shutil
 from collections.abc import Mapping
 from contextlib import suppress
+from itertools import count
 from pathlib import Path
 from typing import Final
 
@@ -18,6 +19,8 @@ from alder.contract.health import State
 from alder.errors import AlderError, Reason
 
 _ORIGIN_FILE: Final = "ORIGIN"
+UNPLACED_FILE: Final = "UNPLACED"
+"""Marks a replica that the catalog did not name, until it is opened again."""
 _DIGITS_MIN: Final = 12
 _DELETED: Final = ".deleted"
 _SUCCESSOR: Final = ".new"
@@ -103,6 +106,12 @@ def delete(path: Path) -> None:
     shutil.rmtree(deleted, ignore_errors=True)
     path.rename(deleted)
     shutil.rmtree(deleted, ignore_errors=True)
+
+
+def move_aside(path: Path) -> Path:
+    """Gives a replica a name that no shard has, and returns it."""
+    names = (path.with_name(f"{path.name}.kept-{number}") for number in count(1))
+    return path.rename(next(name for name in names if not name.exists()))
 
 
 def is_deleted(path: Path) -> bool:

@@ -21,6 +21,7 @@ from alder.errors import AlderError, Reason
 from alder.runtime.store.options import StoreMemory
 from leaf.node import replica_directory
 from leaf.node.placement import Placement, ShardKey
+from leaf.node.replica_directory import UNPLACED_FILE
 from leaf.segment.page_cache import PageCache
 from leaf.settings import LeafSettings
 from leaf.shard.recovery import past_of
@@ -61,7 +62,15 @@ class ReplicaStores:
         except AlderError:
             shard.close()
             raise
+        self.kept.discard(path)
+        with suppress(OSError):
+            (path / UNPLACED_FILE).unlink()
         return shard
+
+    def is_built(self, path: Path) -> bool:
+        """True if the directory of a joining replica is there, and was made for it."""
+        self._move_aside_if_kept(path)
+        return path.exists()
 
     def empty(self, path: Path, collection: Collection, last: int) -> Shard:
         """Replaces a replica; how far it was is on disk before anything of it is deleted."""
@@ -101,6 +110,7 @@ class ReplicaStores:
             if state_of(error) == State.FOREIGN:
                 return
             raise
+        self._move_aside_if_kept(path)
         self.reached.pop(path, None)
         replica_directory.new_successor(path)
         if path.exists():
@@ -112,6 +122,19 @@ class ReplicaStores:
         """For replicas that were opened under a controller that knew of no origins."""
         for key, shard in opened.items():
             replica_directory.note_origin(shard.path, self.origins.of(key[0]))
+
+    def _move_aside_if_kept(self, path: Path) -> None:
+        """An older catalog gives out numbers again; undoing its job must not delete these rows."""
+        if (path in self.kept and path.exists()) or (path / UNPLACED_FILE).exists():
+            aside = replica_directory.move_aside(path)
+            self.kept.add(aside)
+            logger.warning(
+                "%s is kept as %s, because a new replica needs its name; delete it if it is not "
+                "needed",
+                path,
+                aside.name,
+            )
+        self.kept.discard(path)
 
     def _open_in_generation(self, shard: Shard, path: Path, last: int) -> None:
         if not shard.completeness.open_in(self.generation, last):
@@ -180,6 +203,8 @@ class ReplicaStores:
                     "this directory if it is not needed",
                     path,
                 )
+                with suppress(OSError):
+                    (path / UNPLACED_FILE).touch()
         except (AlderError, OSError) as error:
             self.kept.add(path)
             logger.warning("%s can't be removed: %s", path, error)

@@ -33,6 +33,8 @@ from leaf.reshard.build import build_shard
 from leaf.settings import LeafSettings
 
 logger = logging.getLogger(__name__)
+TRANSFERS_MAX: Final = 3
+"""Copies that a leaf fetches and checks at once; more would only take from its queries."""
 STORED: Final = ("the newest stored checkpoint", "the stored checkpoint before the newest")
 
 
@@ -50,6 +52,7 @@ class BuildTools:
     settings: LeafSettings
     documents: MakeDocumentColumns | None
     store: ShardCheckpoints | None
+    transfers: asyncio.Semaphore = field(default_factory=lambda: asyncio.Semaphore(TRANSFERS_MAX))
 
 
 @dataclass(slots=True)
@@ -166,12 +169,14 @@ class Build:
             # Or rows that only the replica here has would be lost.
             await self._check_history(reported)
         try:
-            if leaf == tools.node_id:
-                await self._link(peer.key, target)
-            else:
-                with tools.staging.room(report.disk_bytes):
-                    await peer.fetch(target, report.disk_bytes, self._progress(leaf))
-            if not (await self._adopt(target, behind=self.replaces)).reaches(reported):
+            async with tools.transfers:
+                if leaf == tools.node_id:
+                    await self._link(peer.key, target)
+                else:
+                    with tools.staging.room(report.disk_bytes):
+                        await peer.fetch(target, report.disk_bytes, self._progress(leaf))
+                positions = await self._adopt(target, behind=self.replaces)
+            if not positions.reaches(reported):
                 raise AlderError(Reason.UNAVAILABLE, "it has lost rows meanwhile")
         except AlderError as error:
             if error.reason is Reason.CORRUPT:
@@ -188,9 +193,10 @@ class Build:
         positions = PositionVector.from_proto(stored.parts[0].positions)
         self._check_further(positions)
         await self._check_history(positions)
-        with self.tools.staging.room(size_bytes(stored.parts)):
-            await store.download(name, stored, target, self._progress(STORED[place]))
-        await self._adopt(target, behind=True)
+        async with self.tools.transfers:
+            with self.tools.staging.room(size_bytes(stored.parts)):
+                await store.download(name, stored, target, self._progress(STORED[place]))
+            await self._adopt(target, behind=True)
 
     async def _link(self, key: ShardKey, target: Path) -> None:
         with self.tools.shards.using([key]) as held:

@@ -7,6 +7,7 @@ here runs on the event loop.
 import asyncio
 import itertools
 import logging
+import math
 import time
 from collections.abc import Callable, Coroutine, Sequence
 from contextlib import AsyncExitStack, suppress
@@ -30,7 +31,7 @@ logger = logging.getLogger(__name__)
 FIRST_RETRY_S: Final = 0.05
 WARM_UP_S: Final = 1.0
 REPLACED_AT_ONCE: Final = 2
-"""An emptied disk has lost all its replicas at once. Joining ones are limited by their jobs."""
+"""An emptied disk has lost all its replicas at once, and each asks its peers."""
 
 
 class Copier:
@@ -112,7 +113,7 @@ class Copier:
 
     async def _join(self, key: ShardKey) -> bool:
         settings, tell = self._tools.settings, partial(self.progress.__setitem__, key)
-        delay_s, patient_until_s = FIRST_RETRY_S, time.monotonic() + settings.copy_timeout_s
+        delay_s, patient_until_s = FIRST_RETRY_S, math.inf
         damaged: set[tuple[str, int]] = set()
         while self._shards.is_unbuilt(key):
             try:
@@ -125,6 +126,7 @@ class Copier:
                 await self._warm_up(key, build.fragments)
             except AlderError as error:
                 tell(f"waits for a source ({error.message})")
+                patient_until_s = min(patient_until_s, time.monotonic() + settings.copy_timeout_s)
                 await asyncio.sleep(delay_s)
                 delay_s = min(1.5 * delay_s, settings.retry_s)
         return True

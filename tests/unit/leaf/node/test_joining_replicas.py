@@ -13,6 +13,8 @@ from waiting import until
 from alder.contract.replica_digests import agree
 from alder.errors import AlderError, Reason
 from alder.v1 import leaf_pb2, quarantine_pb2
+from leaf.node.copying import build
+from leaf.node.copying.peers import PeerReplica
 
 
 @contextmanager
@@ -174,3 +176,52 @@ async def test_a_new_shard_is_made_once_and_then_copied(leaves: Leaves) -> None:
     halves = await leaves.numbers("b", 1), await leaves.numbers("c", 2)
     assert all(halves)
     assert sorted(halves[0] + halves[1]) == await leaves.numbers("a") == list(range(300))
+
+
+@with_leaves("ab")
+async def test_a_job_neither_takes_nor_deletes_a_replica_that_is_kept(leaves: Leaves) -> None:
+    await leaves.feed("b", 7)
+    leaves.place("a")
+    assert await leaves.report("b") is None
+    await leaves.stop("b")
+    leaves.place("a", on("b"))
+    await leaves.start("b")
+    assert (await leaves.complete("b")).rows == 300
+    leaves.place("a", on("b", "DROPPED"))
+    await leaves.wait("b", lambda report: report is None)
+    await leaves.stop("b")
+    leaves.path("b").with_name("0.kept-1").rename(leaves.path("b"))
+    leaves.place("b")
+    await leaves.start("b")
+    await leaves.complete("b")
+    assert await leaves.has_all("b")
+    leaves.place("a", on("b", "DROPPED"))
+    await leaves.wait("b", lambda report: report is None)
+    assert not list(leaves.directory.glob("b/1-c/*")), "once it has served again, it can be dropped"
+
+
+@with_leaves()
+async def test_a_directory_of_another_catalog_fails_the_job_and_stays(leaves: Leaves) -> None:
+    leaves.path("c").mkdir(parents=True)
+    (leaves.path("c") / "ORIGIN").write_text("8")
+    leaves.place("a", on("c"))
+    await leaves.start("c")
+    assert "of another catalog" in (await leaves.report("c")).failure
+    leaves.place("a", on("c", "DROPPED"))
+    await leaves.wait("c", lambda report: report is None)
+    assert leaves.path("c").exists()
+
+
+@with_leaves(copy_timeout_s=3600.0)
+async def test_only_a_few_copies_are_fetched_at_once(leaves: Leaves) -> None:
+    async def never(*_: object) -> None:
+        await asyncio.Future()
+
+    ready = await leaves.report("a"), []
+    with (
+        patch.object(PeerReplica, "report", return_value=ready) as asked,
+        patch.object(PeerReplica, "fetch", side_effect=never) as fetched,
+    ):
+        leaves.place("a", *(on("b", shard=n, slots=range(n, n + 1)) for n in range(1, 9)))
+        await until(lambda: asked.call_count == 8)
+        assert fetched.call_count == build.TRANSFERS_MAX

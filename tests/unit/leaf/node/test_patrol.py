@@ -3,7 +3,7 @@
 import shutil
 
 import pytest
-from peer_leaves import Leaves, flip_a_byte, with_leaves
+from peer_leaves import Leaves, flip_a_byte, on, with_leaves
 from waiting import until
 
 from alder.contract.replica_digests import agree
@@ -61,6 +61,16 @@ async def test_rows_that_only_the_damaged_replica_has_are_kept(leaves: Leaves) -
         return [one.state for one in leaves.leaf("b").problems()] == ["damaged"]
 
     assert (await leaves.wait("b", lambda one: one.rows == 300 or is_given_up())).rows == 310
+
+
+@with_leaves("ab")
+async def test_a_draining_replica_is_a_source_too(leaves: Leaves) -> None:
+    leaves.begin = leaves.end
+    leaves.place("b", on("a", "DRAINING"))
+    await leaves.stop("b")
+    shutil.rmtree(leaves.directory / "b")
+    await leaves.start("b")
+    await is_whole_again(leaves)
 
 
 @with_leaves("ab")
