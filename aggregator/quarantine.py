@@ -55,7 +55,8 @@ class Quarantine:
             raise AlderError(
                 Reason.INVALID_ARGUMENT, "a dropped record is never redriven; append it again"
             )
-        positions = list(map(_position, await self.page(request)))
+        # Of all replicas, so that a redrive that broke off half way can be repeated.
+        positions = list(map(_position, await self._page(self.collection, request)))
         if not positions:
             return quarantine_pb2.RedriveResponse()
         tailers = self.snapshot.live_nodes(catalog_pb2.NODE_ROLE_TAILER)
