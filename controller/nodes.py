@@ -7,7 +7,7 @@ from alder.catalog.model import Node, Snapshot
 from alder.errors import AlderError, Reason
 from alder.v1 import catalog_pb2, cluster_pb2
 from controller.changes import CatalogState, Change, PutCollection, PutNode, RemoveNode
-from controller.requests import TEXT_CHARACTERS_MAX
+from controller.collections.requests import TEXT_CHARACTERS_MAX
 
 
 def announced(snapshot: Snapshot, node: Node, nodes_max: int) -> Sequence[Change]:

@@ -7,10 +7,21 @@ positions. Partitions add up independently, so each can be taken back on its own
 from collections import defaultdict
 from typing import Final
 
+from alder.catalog.model import Collection
 from alder.catalog.positions import PartitionKey, PositionVector
 from alder.v1.leaf_pb2 import ReplicaReport
 
 DIGEST_BYTES: Final = 16
+
+
+def totals_compare(collection: Collection) -> bool:
+    """True if replicas at the same positions must have the same running digest and count of rows.
+
+    These include rows that were removed since. A split or merge has to add them up anew, and can't
+    read those rows any more. Digests of the stored rows can always be compared.
+    """
+    removes_rows = collection.settings.retain_us or collection.settings.history_us
+    return not (removes_rows and collection.next_shard)
 
 
 def agree(one: ReplicaReport, other: ReplicaReport) -> bool | None:

@@ -9,9 +9,8 @@ from typing import Final
 
 from alder.catalog.model import Collection, Shard
 from alder.catalog.positions import cut
-from alder.contract.digests import totals_compare
 from alder.contract.health import State
-from alder.contract.replica_digests import agree
+from alder.contract.replica_digests import agree, totals_compare
 from alder.errors import AlderError
 from alder.v1 import common_pb2, leaf_pb2
 from controller.catalog import Catalog

@@ -10,9 +10,10 @@ from dataclasses import replace
 from alder.cluster.jobs import Job, JobKind
 from alder.errors import AlderError, Reason
 from alder.v1 import cluster_pb2
-from controller import nodes, requests
+from controller import nodes
 from controller.catalog import Catalog, Decision
 from controller.changes import CatalogState, Change, PutAutoBalance, PutCollection
+from controller.collections import requests
 from controller.jobs.audit import Audit
 from controller.jobs.runner import JobRunner
 from controller.jobs.scheduling import steered

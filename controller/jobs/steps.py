@@ -15,8 +15,7 @@ from alder.catalog.model import Collection, Snapshot
 from alder.catalog.positions import PositionVector, cut
 from alder.catalog.shards import Replica
 from alder.cluster.jobs import Job, JobState, Operation, Step
-from alder.contract.digests import totals_compare
-from alder.contract.replica_digests import agree
+from alder.contract.replica_digests import agree, totals_compare
 from controller.changes import Change, PutCollection, PutJob
 from controller.jobs.shard_map import at_step, serving, switched, without
 from controller.placement.reports import Reports

@@ -7,10 +7,10 @@ from alder.catalog.shards import Replica
 from alder.cluster.jobs import JobKind, Operation
 from alder.errors import AlderError, Reason
 from alder.v1 import cluster_pb2
+from controller.collections.requests import unknown_collection
 from controller.nodes import check_takes_replicas, found_leaf
 from controller.placement.layout import Layout, Placed
 from controller.placement.rebalance import rebalance
-from controller.requests import unknown_collection
 
 
 def plan(layout: Layout, request: cluster_pb2.PlanJobRequest) -> None:

@@ -15,8 +15,8 @@ from alder.catalog.model import Collection
 from alder.catalog.positions import PositionVector
 from alder.cli.proof import bisect
 from alder.cli.proof.model import Coverage, Finding, Kind, Range, ShardProof
-from alder.contract.digests import totals_compare
 from alder.contract.interfaces import ProofClient
+from alder.contract.replica_digests import totals_compare
 from alder.errors import AlderError, Reason
 from alder.v1 import proof_pb2
 from leaf.calls.proof import ProofCalls

@@ -45,8 +45,8 @@ from alder.contract.interfaces import LeafClient, TailerClient
 from alder.errors import AlderError, Reason
 from alder.sql.size_bounds import TOO_LARGE
 from alder.v1 import catalog_pb2, common_pb2, leaf_pb2, log_pb2, quarantine_pb2, query_pb2
-from controller import definitions
 from controller.changes import CatalogState, Change
+from controller.collections import definitions
 from controller.settings import ControllerSettings
 from leaf.engine.input_tables import engine_inputs, filtered_sql
 

@@ -15,7 +15,7 @@ from alder.contract.arrow_ipc import from_bytes
 from alder.contract.interfaces import LeafClient, TailerClient
 from alder.errors import AlderError, Reason
 from alder.v1 import catalog_pb2, leaf_pb2, log_pb2
-from controller.partitions import registered_files
+from controller.collections.partitions import registered_files
 from leaf.rows.push_acceptance import AcceptanceState, PushHeader, applied, decide
 from tailer.service import Tailer
 from tailer.settings import TailerSettings

@@ -12,10 +12,10 @@ from alder.catalog.sources import Source, SourcePartition
 from alder.errors import AlderError, Reason
 from alder.v1 import catalog_pb2
 from controller.changes import CatalogState, PutCollection, PutNode, RemoveCollection
+from controller.collections.partitions import registered_files, registered_topic
+from controller.collections.rebuild import begun, finished
+from controller.collections.requests import check_create, sources, unknown_collection
 from controller.leases import Leases
-from controller.partitions import registered_files, registered_topic
-from controller.rebuild import begun, finished
-from controller.requests import check_create, sources, unknown_collection
 from controller.settings import ControllerSettings
 
 FILES = st.lists(

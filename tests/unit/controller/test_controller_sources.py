@@ -12,8 +12,8 @@ from alder.catalog.sources import SkippedRange, Source, SourcePartition
 from alder.errors import AlderError, Reason
 from alder.v1 import catalog_pb2
 from controller.changes import CatalogState
+from controller.collections.sources import changed, check_none_paused
 from controller.settings import ControllerSettings
-from controller.sources import changed, check_none_paused
 
 TOPIC = Source("kafka1", "kafka://h/t", "id", (SourcePartition(0), SourcePartition(1, "", "", 5)))
 EVENTS = Collection("events", 7, sources=(Source("log", "log"), TOPIC), epoch=3)

@@ -11,12 +11,12 @@ from hypothesis import strategies as st
 from alder.catalog.model import Collection
 from alder.cli.server.kafka_log import check_kind
 from alder.errors import AlderError, Reason
+from controller.collections.requests import sources
 from controller.log.block import Block
 from controller.log.kafka.messages import KafkaPartition
 from controller.log.kafka.state import FORMAT, INT64, STATE_FORMAT, State
 from controller.log.kafka.url import LogUrl, new_topic_id
 from controller.log.topics import TopicSpec
-from controller.requests import sources
 
 URL = "kafka://a:1,b:2/alder"
 

@@ -10,7 +10,7 @@ from dataclasses import replace
 from alder.catalog.kafka_url import TopicUrl, with_topic
 from alder.catalog.sources import Source
 from alder.errors import AlderError, Reason
-from controller.requests import check_urls, new_source
+from controller.collections.requests import check_urls, new_source
 
 Sources = tuple[Source, ...]
 

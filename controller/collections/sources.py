@@ -17,9 +17,9 @@ from alder.catalog.shards import ReplicaState
 from alder.catalog.sources import SkippedRange, Source, SourcePartition
 from alder.errors import AlderError, Reason
 from alder.v1 import catalog_pb2
-from controller.added_sources import with_topics, with_urls
 from controller.changes import CatalogState, Change, PutCollection
-from controller.requests import check_source_count, found_source
+from controller.collections.added_sources import with_topics, with_urls
+from controller.collections.requests import check_source_count, found_source
 from controller.settings import ControllerSettings
 
 SKIPPED_RANGES_MAX: Final = 1_000

@@ -13,8 +13,8 @@ from alder.catalog.sources import SkippedRange, SourcePartition
 from alder.errors import AlderError, Reason
 from alder.v1 import log_pb2
 from controller.changes import CatalogState, Change, PutCollection, RemoveCollection
+from controller.collections.requests import check_transformed
 from controller.placement.new_shards import place_shards
-from controller.requests import check_transformed
 
 
 def without_lost(collection: Collection, offsets: log_pb2.OffsetsResponse) -> Collection:

@@ -9,7 +9,7 @@ from dataclasses import replace
 from alder.catalog.sources import Source, SourcePartition
 from alder.errors import AlderError, Reason
 from alder.v1 import catalog_pb2
-from controller.requests import TEXT_CHARACTERS_MAX
+from controller.collections.requests import TEXT_CHARACTERS_MAX
 from controller.settings import ControllerSettings
 
 

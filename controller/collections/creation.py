@@ -6,8 +6,8 @@ from typing import Final
 from alder.catalog.model import RULES_NEWEST, Collection, CollectionSettings, Snapshot
 from alder.errors import AlderError, Reason
 from alder.v1 import catalog_pb2, log_pb2
-from controller import requests
 from controller.changes import CatalogState, Change, PutCollection
+from controller.collections import requests
 from controller.nodes import check_upgraded
 from controller.placement.new_shards import open_leaves, place_shards
 from controller.settings import ControllerSettings

@@ -1,0 +1,1 @@
+"""What requests about collections, their sources and views change in the catalog. Without I/O."""
