@@ -32,17 +32,22 @@ from release_folder import (
     FOLDERS,
     ROOT,
     SEALS_AT_ONCE,
+    SHARED,
     answers,
     append,
     await_sealed,
+    catalog_of,
     formats_of_today,
     quarantines,
     serving,
 )
 from waiting import eventually
 
+from alder.catalog.snapshot_messages import SnapshotEncoder
 from alder.cli.commands.rebuild import building
 from alder.client import Connection
+from alder.cluster.jobs import JobState
+from controller.election.encoding import encode_state
 
 CUT_OFF, NO_OBJECT = '{"kind": "cut o', "[1, 2]"
 """Records of the quarantine: the one is dropped, the other stays."""
@@ -81,6 +86,15 @@ def sealed(connection: Connection, root: Path) -> None:
     eventually(lambda: _is_accelerated(connection), "the acceleration of a view")
 
 
+def replicated(connection: Connection, root: Path) -> None:
+    """Splits a shard, gives a collection two replicas, and leaves the jobs in the catalog."""
+    cluster = connection.cluster
+    cluster.wait(cluster.submit(cluster.plan_split("events", 0)))
+    cluster.set_replicas("items", 2)
+    done = [JobState.DONE] * 2
+    eventually(lambda: [job.state for job in cluster.jobs()] == done, "the second replicas")
+
+
 def live(connection: Connection, root: Path) -> None:
     """Adds rows that stay in the live tail."""
     _grow(connection, range(300, 320))
@@ -89,6 +103,7 @@ def live(connection: Connection, root: Path) -> None:
 STAGES: tuple[tuple[Step, str], ...] = (
     (merged, f"{SEALS_AT_ONCE}leaf.merge_factor = 2\ntailer.decode.depth_max = 4"),
     (sealed, f"{SEALS_AT_ONCE}leaf.merge_factor = 0\nleaf.accelerate_every_s = 0.2"),
+    (replicated, "leaf.merge_factor = 0"),
     (live, "leaf.merge_factor = 0"),
 )
 """What is done with a server of these settings."""
@@ -139,6 +154,7 @@ def make(folder: Path, root: Path) -> None:
     folder.mkdir()
     with tarfile.open(folder / DATA, "w:xz", preset=9) as archive:
         archive.add(root / "data", "data", filter=_kept)
+    (folder / SHARED).write_bytes(encode_state(catalog_of(root), SnapshotEncoder()))
     (folder / CONFIG).write_text(every_setting())
     appended = _appended(range(320, 340))
     with serving(root, folder / CONFIG) as connection:

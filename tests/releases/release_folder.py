@@ -11,7 +11,7 @@ import json
 import re
 import tarfile
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from contextlib import contextmanager
+from contextlib import closing, contextmanager
 from pathlib import Path
 
 from deployment import ManagedProcess
@@ -20,10 +20,14 @@ from waiting import eventually
 
 from alder import connect
 from alder.client import Connection, Token
+from controller.changes import CatalogState
+from controller.store import CatalogStore
 
 ROOT = Path(__file__).resolve().parents[2]
 FOLDERS = Path(__file__).parent
 DATA, ANSWERS, CONFIG = "data.tar.xz", "answers.json", "config.toml"
+SHARED = "shared-catalog"
+"""The same catalog, as several controllers keep it in S3 or etcd."""
 SEALS_AT_ONCE = "leaf.seal_age_s = 0\nleaf.seal_rows_min = 1\nleaf.sync_interval_s = 0.1\n"
 """Settings of a server that has hardly any live tail."""
 _FORMAT = re.compile(r'^([A-Z]+)_FORMAT: Final = b?"?(\d+)"?$', re.MULTILINE)
@@ -62,6 +66,11 @@ def unpack(folder: Path, root: Path) -> None:
     """Puts a copy of the release's data at ``root/data``."""
     with tarfile.open(folder / DATA) as archive:
         archive.extractall(root, filter="data")
+
+
+def catalog_of(root: Path) -> CatalogState:
+    with closing(CatalogStore(root / "data" / "catalog.sqlite")) as store:
+        return store.load()
 
 
 def append(connection: Connection, appended: Iterable[Sequence[object]]) -> list[Token]:

@@ -12,9 +12,11 @@ from release_folder import (
     CONFIG,
     FOLDERS,
     SEALS_AT_ONCE,
+    SHARED,
     answers,
     append,
     await_sealed,
+    catalog_of,
     formats_of_today,
     quarantines,
     read_answers,
@@ -23,6 +25,7 @@ from release_folder import (
 )
 
 from alder.client import Connection
+from controller.election.encoding import decode_state
 
 RELEASES = sorted(path.parent for path in FOLDERS.glob(f"*/{ANSWERS}"))
 MERGED = 3
@@ -50,6 +53,14 @@ def test_stored_data_can_be_sealed_and_merged(folder: Path, tmp_path: Path) -> N
     with serving(tmp_path, config) as connection:
         await_sealed(connection, segments_max=MERGED - 1)
         assert answers(connection, before) == before
+
+
+@pytest.mark.parametrize("path", sorted(FOLDERS.glob(f"*/{SHARED}")), ids=lambda p: p.parent.name)
+def test_a_shared_catalog_opens_whole(path: Path, tmp_path: Path) -> None:
+    unpack(path.parent, tmp_path)
+    state = decode_state(path.read_bytes(), "here")
+    assert state.jobs
+    assert state == catalog_of(tmp_path)
 
 
 def check_indexes(connection: Connection) -> None:

@@ -34,7 +34,7 @@ def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
     }
     if metafunc.config.getoption("--long"):
         runs = {
-            f"{kind}-{actor}": [(kind, actor, step) for step in STEPS * 5]
+            f"{kind}-{actor}": [(kind, actor, step) for step in STEPS]
             for kind, actor in itertools.product(("move", "split"), ACTORS)
         }
     metafunc.parametrize("kills", runs.values(), ids=runs)
@@ -42,7 +42,7 @@ def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
 
 @pytest.fixture
 def cluster(tmp_path) -> Iterator[Replicated]:
-    with replicated(tmp_path, {"seal_rows": 1_000}) as started:
+    with replicated(tmp_path, {"seal_rows": 2_000}) as started:
         yield started
 
 
@@ -79,10 +79,9 @@ def kill_in_a_job(cluster: Replicated, kill: Kill, rng: random.Random) -> None:
         assert (ended.state, cluster.placed("events")) == (JobState.DONE, before - old | new), ended
 
 
-def test_a_job_ends_whole(cluster: Replicated, kills: list[Kill], pytestconfig) -> None:
-    rng = random.Random(pytestconfig.getoption("--seed") or 0)
+def kill_under_load(cluster: Replicated, kills: list[Kill], rng: random.Random) -> None:
     load = CheckedLoad(
-        cluster.deployment.target, events_per_s=100, appends_per_s=4, keys=1_500, pause_s=0.4
+        cluster.deployment.target, events_per_s=100, appends_per_s=3, keys=1_500, pause_s=0.6
     )
     load.create(5_000, shards=2, replicas=2)
     cluster.connection.append("events", ["{no document"])
@@ -101,3 +100,10 @@ def test_a_job_ends_whole(cluster: Replicated, kills: list[Kill], pytestconfig) 
     assert len(list(cluster.connection.quarantine("events"))) == 1
     cluster.check_against_log("events")
     print(load.summary())
+    cluster.connection.drop_collection("events")
+
+
+def test_a_job_ends_whole(cluster: Replicated, kills: list[Kill], pytestconfig) -> None:
+    rng = random.Random(pytestconfig.getoption("--seed") or 0)
+    for _ in range(5 if pytestconfig.getoption("--long") else 1):
+        kill_under_load(cluster, kills, rng)

@@ -13,9 +13,11 @@ from alder.cli.server.kafka_log import check_kind
 from alder.errors import AlderError, Reason
 from controller.collections.requests import sources
 from controller.log.block import Block
+from controller.log.history import Bounds, History
 from controller.log.kafka.messages import KafkaPartition
 from controller.log.kafka.state import FORMAT, INT64, STATE_FORMAT, State
 from controller.log.kafka.url import LogUrl, new_topic_id
+from controller.log.place import Recovered, StoredTopic
 from controller.log.topics import TopicSpec
 
 URL = "kafka://a:1,b:2/alder"
@@ -84,3 +86,34 @@ def test_the_other_kind_of_log_is_refused(new_id, right: str, wrong: str, advice
     check_kind(snapshot, right)
     with pytest.raises(AlderError, match=advice):
         check_kind(snapshot, wrong)
+
+
+def test_bytes_of_the_first_format_are_read() -> None:
+    """They stand for what users have in their topics, so they are never changed."""
+    topic, partition = map(
+        bytes.fromhex,
+        ("00000000000000000000000000000007", "0000000000000000000000000000000700000000"),
+    )
+    state = State()
+    state.update(
+        {
+            b"format": (1).to_bytes(8),
+            b"topic/" + topic: (
+                b'{"name": "t", "topic_id": "00000000-0000-0000-0000-000000000007", '
+                b'"partitions": 1, "retention_ms": 0}'
+            ),
+            b"begin/" + partition: (2).to_bytes(8),
+            b"end/" + partition: (5).to_bytes(8),
+            b"producer/" + topic: b"entry",
+            b"timestamp": (8).to_bytes(8),
+        }
+    )
+    spec = TopicSpec("t", uuid.UUID(int=7), 1)
+    stored = StoredTopic(spec, [Bounds(2, 5)], [History()])
+    assert state.recovered(lambda _: True) == Recovered([stored], {topic: b"entry"}, 8, False)
+    key = bytes.fromhex("0000000000000000000000000000000700000000000000000000000200000007")
+    value = bytes.fromhex("02030000000500000000000000872dee38726f7773")
+    url = LogUrl.parse(URL).topic(spec)
+    found = KafkaPartition(url, spec, 0).decode(0, key, value)
+    assert (found.block, found.generation) == (Block(2, 3, 5, b"rows"), 7)
+    assert url.topic == "alder.t.000000000000"
