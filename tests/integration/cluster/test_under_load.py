@@ -1,6 +1,6 @@
 """Replicas move, split and die while events arrive: no question fails, and none is wrong.
 
-``--long -s`` runs the full size, and prints the figures of docs/cluster/replicas.md.
+``--long -s`` runs the full size, and prints latencies.
 """
 
 import itertools
