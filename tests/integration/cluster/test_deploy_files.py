@@ -44,7 +44,7 @@ def tool(package: str, version: str, program: str, *arguments, stdin: str = "") 
     try:
         line = [installed(package, version) / program, *arguments]
     except ToolsMissing as error:
-        pytest.skip(f"there is no {program}: {error}")
+        pytest.skip(f"DEPLOY TESTS SKIPPED: there is no {program}: {error}")
     ran = subprocess.run(line, input=stdin, capture_output=True, text=True)
     assert ran.returncode == 0, ran.stdout + ran.stderr
     return ran.stdout

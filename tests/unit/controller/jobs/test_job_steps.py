@@ -267,6 +267,7 @@ def test_whatever_happens_all_slots_are_served_and_nothing_is_left(seed: int) ->
     cluster.run()
     check_whole(cluster, slots)
     assert [job for job in cluster.state.jobs.values() if not job.has_ended] == []
+    assert cluster.t.epoch > 1, "every plan was refused, so nothing was tried"
     assert cluster.t.in_transit == ()
     stored = {(leaf, shard) for leaf, disk in cluster.disks.items() for _, shard in disk}
     assert stored == {(one.leaf, one.shard) for one in cluster.t.fed_replicas()}
