@@ -24,6 +24,7 @@ class Reason(enum.StrEnum):
 
     SYNTAX = "SYNTAX"
     UNSUPPORTED = "UNSUPPORTED"
+    UNAUTHENTICATED = "UNAUTHENTICATED"
     FORBIDDEN = "FORBIDDEN"
     UNKNOWN_COLLECTION = "UNKNOWN_COLLECTION"
     UNKNOWN_COLUMN = "UNKNOWN_COLUMN"
@@ -49,6 +50,7 @@ class Reason(enum.StrEnum):
 _CODES: Final[Mapping[Reason, grpc.StatusCode]] = {
     Reason.SYNTAX: grpc.StatusCode.INVALID_ARGUMENT,
     Reason.UNSUPPORTED: grpc.StatusCode.UNIMPLEMENTED,
+    Reason.UNAUTHENTICATED: grpc.StatusCode.UNAUTHENTICATED,
     Reason.FORBIDDEN: grpc.StatusCode.PERMISSION_DENIED,
     Reason.UNKNOWN_COLLECTION: grpc.StatusCode.NOT_FOUND,
     Reason.UNKNOWN_COLUMN: grpc.StatusCode.INVALID_ARGUMENT,

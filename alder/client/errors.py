@@ -56,6 +56,7 @@ class NotSupportedError(DatabaseError):
 _CLASSES: Final[Mapping[Reason, type[Error]]] = {
     Reason.SYNTAX: ProgrammingError,
     Reason.UNSUPPORTED: NotSupportedError,
+    Reason.UNAUTHENTICATED: OperationalError,
     Reason.FORBIDDEN: ProgrammingError,
     Reason.UNKNOWN_COLLECTION: ProgrammingError,
     Reason.UNKNOWN_COLUMN: ProgrammingError,

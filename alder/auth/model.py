@@ -1,0 +1,94 @@
+"""Credentials, the identity that they prove, and its rights."""
+
+import enum
+from dataclasses import dataclass, field
+from fnmatch import fnmatchcase
+from typing import Final
+
+from alder.errors import AlderError, Reason
+
+ALL: Final = "*"
+
+
+class Right(enum.StrEnum):
+    """What can be granted. None includes another."""
+
+    QUERY = "query"
+    APPEND = "append"
+    DEFINE = "define"
+    OPERATE = "operate"
+
+
+@dataclass(frozen=True, slots=True)
+class Grant:
+    """A right on the collections, views and saved queries whose names match a pattern."""
+
+    right: Right
+    pattern: str = ALL
+
+
+@dataclass(frozen=True, slots=True)
+class Identity:
+    """A caller whose credentials were accepted. ``node``: it is a process of the cluster."""
+
+    user: str
+    grants: frozenset[Grant] = frozenset()
+    roles: tuple[str, ...] = ()
+    node: bool = False
+
+    def may(self, right: Right, name: str = ALL) -> bool:
+        """True if it has the right on this name; without a name, on all."""
+        return self.node or any(
+            one.right is right and fnmatchcase(name, one.pattern) for one in self.grants
+        )
+
+    def sees(self, name: str) -> bool:
+        """True if it may know whether something of this name exists."""
+        return any(self.may(right, name) for right in Right)
+
+    def require(self, right: Right, name: str = ALL) -> None:
+        """Raises AlderError(FORBIDDEN) unless it has the right."""
+        if not self.may(right, name):
+            raise AlderError(
+                Reason.FORBIDDEN,
+                f"{self.user} lacks the right {right} on {name!r}; ask an operator to grant it",
+            )
+
+
+UNRESTRICTED: Final = Identity("", node=True)
+"""Every caller of a server without authentication, and work that a process does by itself."""
+
+
+@dataclass(frozen=True, slots=True)
+class Credentials:
+    """What a caller has shown. It is checked anew at each call, so that revoking works at once.
+
+    - ``token``: one of Alder's, or a JWT.
+    - ``certificate``: the common name of a client certificate that TLS has verified.
+    - ``proven_token_id``: the id of a token that the caller has proved by SCRAM to know.
+    """
+
+    token: str = field(default="", repr=False)
+    certificate: str = ""
+    proven_token_id: str = ""
+
+
+NO_CREDENTIALS: Final = Credentials()
+
+
+@dataclass(frozen=True, slots=True)
+class ScramKeys:
+    """What SCRAM-SHA-256 (RFC 5802) stores of one token."""
+
+    token_id: str
+    stored_key: bytes = field(repr=False)
+    server_key: bytes = field(repr=False)
+
+
+@dataclass(frozen=True, slots=True)
+class ScramVerifier:
+    """The tokens of a user share a salt, since it is sent before the client proves any of them."""
+
+    salt: bytes
+    iterations: int
+    keys: tuple[ScramKeys, ...]
