@@ -3,38 +3,45 @@
 Most programs need only :func:`connect`. :class:`CollectionSettings` and :class:`IndexSetting` are
 options for ``create_collection``: how the new collection stores and indexes its documents. The
 other names are those that DB-API 2.0 (PEP 249) asks a module for.
+
+The client is loaded when one of these names is first used: every process of Alder imports this
+package, and most need no client.
 """
 
-from alder.catalog.index_settings import IndexSetting
-from alder.catalog.model import CollectionSettings
-from alder.client import (
-    BINARY,
-    DATETIME,
-    NUMBER,
-    ROWID,
-    STRING,
-    Binary,
-    DatabaseError,
-    DataError,
-    Date,
-    DateFromTicks,
-    Error,
-    IntegrityError,
-    InterfaceError,
-    InternalError,
-    NotSupportedError,
-    OperationalError,
-    ProgrammingError,
-    Time,
-    TimeFromTicks,
-    Timestamp,
-    TimestampFromTicks,
-    Warning,
-    apilevel,
-    connect,
-    paramstyle,
-    threadsafety,
-)
+from importlib import import_module
+from typing import TYPE_CHECKING
+
+if TYPE_CHECKING:
+    from alder.catalog.index_settings import IndexSetting
+    from alder.catalog.model import CollectionSettings
+    from alder.client import (
+        BINARY,
+        DATETIME,
+        NUMBER,
+        ROWID,
+        STRING,
+        Binary,
+        DatabaseError,
+        DataError,
+        Date,
+        DateFromTicks,
+        Error,
+        IntegrityError,
+        InterfaceError,
+        InternalError,
+        NotSupportedError,
+        OperationalError,
+        ProgrammingError,
+        Time,
+        TimeFromTicks,
+        Timestamp,
+        TimestampFromTicks,
+        Warning,
+        apilevel,
+        connect,
+        paramstyle,
+        threadsafety,
+    )
 
 __all__ = [
     "BINARY",
@@ -68,3 +75,25 @@ __all__ = [
     "threadsafety",
 ]
 __version__ = "0.1.0"
+
+_HOMES = dict.fromkeys(__all__, "alder.client") | {
+    "CollectionSettings": "alder.catalog.model",
+    "IndexSetting": "alder.catalog.index_settings",
+}
+_MODULES = ("catalog", "client", "config", "contract", "errors", "rpc", "sql", "v1")
+"""Programs reach these after ``import alder`` alone, as in ``alder.errors.Reason``."""
+
+# Hidden from type checkers, which would otherwise accept any misspelled name.
+if not TYPE_CHECKING:
+
+    def __getattr__(name: str) -> object:
+        if name in _MODULES:
+            import_module("alder.client")
+            return import_module(f"alder.{name}")
+        if name not in _HOMES:
+            raise AttributeError(f"module 'alder' has no attribute {name!r}")
+        return globals().setdefault(name, getattr(import_module(_HOMES[name]), name))
+
+
+def __dir__() -> list[str]:
+    return sorted({*globals(), *__all__})

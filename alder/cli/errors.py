@@ -13,9 +13,6 @@ from typing import IO, Any, Final
 
 import click
 
-from alder.errors import AlderError
-from alder.runtime.logs.queries import level_of
-
 logger = logging.getLogger(__name__)
 EXIT_INTERRUPTED: Final = 130
 MESSAGE_LENGTH_MAX: Final = 2000
@@ -46,8 +43,6 @@ def one_sentence_errors() -> Iterator[None]:
         raise
     except KeyboardInterrupt as error:
         raise click.exceptions.Exit(EXIT_INTERRUPTED) from error
-    except AlderError as error:
-        raise CommandError(_with_query_id(error)) from error
     except OSError as error:
         if error.errno == errno.EPIPE:
             raise
@@ -55,14 +50,18 @@ def one_sentence_errors() -> Iterator[None]:
     except MemoryError as error:
         raise CommandError("out of memory; ask for less at once, or write to a file") from error
     except Exception as error:
-        logger.debug("internal error", exc_info=True)
-        raise CommandError(
-            f"internal error, please report it: {type(error).__name__}: {error}"
-        ) from error
+        raise CommandError(_sentence(error)) from error
 
 
-def _with_query_id(error: AlderError) -> str:
+def _sentence(error: Exception) -> str:
     """Names the query if the server's output has a line about it."""
+    # These load gRPC, for which neither the help nor the prompt should wait.
+    from alder.errors import AlderError
+    from alder.runtime.logs.queries import level_of
+
+    if not isinstance(error, AlderError):
+        logger.debug("internal error", exc_info=error)
+        return f"internal error, please report it: {type(error).__name__}: {error}"
     query_id = error.metadata.get("query_id")
     is_logged = query_id and level_of(error) > logging.DEBUG and query_id not in error.message
     return f"{error.message} (query {query_id})" if is_logged else error.message

@@ -17,7 +17,14 @@ def test_the_package_is_a_module_of_db_api() -> None:
         assert name in alder.__all__
 
 
-def test_an_import_loads_no_engine_and_no_data_frames() -> None:
-    code = "import alder, sys; print({'duckdb', 'pandas', 'polars'} & sys.modules.keys())"
-    done = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=True)
-    assert done.stdout == "set()\n"
+def test_libraries_are_loaded_when_they_are_needed() -> None:
+    code = """
+import sys, alder, alder.cli.main
+assert not {'grpc', 'pyarrow', 'numpy', 'rich', 'alder.client'} & sys.modules.keys()
+assert 'connect' in dir(alder) and not hasattr(alder, 'conect')
+assert alder.catalog.model.CollectionSettings is alder.CollectionSettings
+from alder import *
+assert issubclass(Error, alder.errors.AlderError) and connect is alder.client.connect
+assert not {'duckdb', 'pandas', 'polars'} & sys.modules.keys()
+"""
+    subprocess.run([sys.executable, "-c", code], check=True)
