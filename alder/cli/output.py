@@ -22,10 +22,10 @@ from alder.cli.errors import CommandError
 from alder.cli.options import console
 from alder.client.conversion.json_rows import (
     column_names,
-    is_json,
+    csv_header,
+    csv_row,
     json_object,
-    json_text,
-    scalar_text,
+    plain_text,
 )
 from alder.client.values import plain_type
 from alder.runtime import duckdb_engine
@@ -35,8 +35,6 @@ FORMATS: Final = ("table", "csv", "jsonl", "json", "arrow", "parquet")
 BINARY_FORMATS: Final = ("arrow", "parquet")
 TABLE_ROWS_MAX: Final = 1000
 _NUMBERS: Final = (pa.types.is_integer, pa.types.is_floating, pa.types.is_decimal)
-_WITH_COMMAS: Final = ", ',', "
-_CSV_SPECIAL: Final = '[",\\r\\n]'
 _INTERRUPTED: Final = "Query interrupted"
 """What DuckDB raises as a RuntimeError after Ctrl-C, if it does not raise InterruptException."""
 
@@ -47,17 +45,6 @@ def write(form: str, schema: pa.Schema, batches: Iterable[pa.RecordBatch], sink:
         _WRITERS[form](schema, batches, sink)
     except (pa.ArrowNotImplementedError, pa.ArrowInvalid) as error:
         raise CommandError(f"the result can't be written as {form}: {error}") from error
-
-
-def plain_text(data_type: pa.DataType, column: str) -> str:
-    """SQL for a column as text outside of JSON; NULL where the value is NULL."""
-    if is_json(data_type):
-        text = f"{column}::VARCHAR"
-        return f"CASE WHEN starts_with({text}, '\"') THEN {column}::JSON ->> '$' ELSE {text} END"
-    data_type = plain_type(data_type)
-    if pa.types.is_nested(data_type):
-        return json_text(data_type, column)
-    return f"({scalar_text(data_type, column)})::VARCHAR"
 
 
 @contextmanager
@@ -105,24 +92,9 @@ def _write_json(schema: pa.Schema, batches: Iterable[pa.RecordBatch], sink: IO[b
 
 
 def _write_csv(schema: pa.Schema, batches: Iterable[pa.RecordBatch], sink: IO[bytes]) -> None:
-    def quoted(text: str) -> str:
-        return (
-            f"CASE WHEN {text} = '' OR regexp_matches({text}, '{_CSV_SPECIAL}') "
-            f"THEN '\"' || replace({text}, '\"', '\"\"') || '\"' ELSE coalesce({text}, '') END"
-        )
-
-    fields = zip(schema.types, column_names(schema), strict=True)
-    row = _WITH_COMMAS.join(quoted(plain_text(kind, column)) for kind, column in fields)
-    header = ",".join(_csv_field(name) for name in schema.names)
-    sink.write((header + "\n").encode())
-    for lines in _lines(batches, f"concat({row})"):
+    sink.write((csv_header(schema.names) + "\n").encode())
+    for lines in _lines(batches, csv_row(schema, column_names(schema))):
         sink.write(("\n".join(lines.to_pylist()) + "\n").encode())
-
-
-def _csv_field(text: str) -> str:
-    if text and not any(character in text for character in '",\r\n'):
-        return text
-    return '"' + text.replace('"', '""') + '"'
 
 
 def _write_arrow(schema: pa.Schema, batches: Iterable[pa.RecordBatch], sink: IO[bytes]) -> None:

@@ -210,7 +210,7 @@ class ResultStream:
     @cached_property
     def schema(self) -> pa.Schema:
         """The columns; JSON has the extension type ``arrow.json``."""
-        return pa.schema([_marked(field) for field in self._reader.schema])
+        return pa.schema([marked(field) for field in self._reader.schema])
 
     @property
     def info(self) -> ResultInfo | None:
@@ -290,7 +290,7 @@ class _ArrowSource(io.RawIOBase):
         return True
 
 
-def _marked(field: pa.Field) -> pa.Field:
+def marked(field: pa.Field) -> pa.Field:
     """The field, with Arrow's JSON type if it holds JSON text."""
     sql_type = (field.metadata or {}).get(SQL_TYPE_KEY, b"").decode()
     return field.with_type(_json_type(field.type, sql_type))

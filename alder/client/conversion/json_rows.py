@@ -1,4 +1,4 @@
-"""SQL that writes rows as JSON, with one expression per column.
+"""SQL that writes rows as JSON or CSV, with one expression per column.
 
 DuckDB converts whole batches with it, which is much faster than Python code for each row. No digit
 of a number is lost, and JSON columns stay unchanged. Times are written in ISO 8601 (UTC) and bytes
@@ -28,6 +28,7 @@ _BYTES: Final = (
     pa.types.is_binary_view,
     pa.types.is_fixed_size_binary,
 )
+_CSV_SPECIAL: Final = '[",\\r\\n]'
 _WITH_COMMAS: Final = ", ',', "
 
 
@@ -67,6 +68,42 @@ def json_text(data_type: pa.DataType, column: str) -> str:
         row = json_object(pa.schema(list(data_type)), fields)
         return f"CASE WHEN {column} IS NOT NULL THEN {row} END"
     return f"to_json({scalar_text(data_type, column)})::VARCHAR"
+
+
+def plain_text(data_type: pa.DataType, column: str) -> str:
+    """SQL for a column as text outside of JSON; NULL where the value is NULL."""
+    if is_json(data_type):
+        text = f"{column}::VARCHAR"
+        return f"CASE WHEN starts_with({text}, '\"') THEN {column}::JSON ->> '$' ELSE {text} END"
+    data_type = plain_type(data_type)
+    if pa.types.is_nested(data_type):
+        return json_text(data_type, column)
+    return f"({scalar_text(data_type, column)})::VARCHAR"
+
+
+def csv_row(schema: pa.Schema, columns: Iterable[str]) -> str:
+    """SQL for the CSV line of a row, without its end. An empty text has quotes, NULL has none."""
+
+    def quoted(text: str) -> str:
+        return (
+            f"CASE WHEN {text} = '' OR regexp_matches({text}, '{_CSV_SPECIAL}') "
+            f"THEN '\"' || replace({text}, '\"', '\"\"') || '\"' ELSE coalesce({text}, '') END"
+        )
+
+    fields = zip(schema.types, columns, strict=True)
+    row = _WITH_COMMAS.join(quoted(plain_text(kind, column)) for kind, column in fields)
+    return f"concat({row})"
+
+
+def csv_header(names: Iterable[str]) -> str:
+    """The first line of CSV, without its end."""
+    return ",".join(map(_csv_field, names))
+
+
+def _csv_field(text: str) -> str:
+    if text and not any(character in text for character in '",\r\n'):
+        return text
+    return '"' + text.replace('"', '""') + '"'
 
 
 def column_names(schema: pa.Schema) -> list[str]:
