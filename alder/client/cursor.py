@@ -113,7 +113,7 @@ class Cursor:
             )
         script = leading(_sendable(sql))
         settings = script.changed(self.connection.settings)
-        request = _request(settings, params, consistency, plan_class, as_of, policy)
+        request = request_of(settings, params, consistency, plan_class, as_of, policy)
         request.sql = script.rest
         request.min_positions.extend(merged_token(min_positions).to_proto())
         deadline_s = settings.timeout_s if timeout_s is None else timeout_s
@@ -137,7 +137,7 @@ class Cursor:
         self._check_open()
         name, version = unpinned(procname)
         settings = self.connection.settings
-        request = _request(settings, params)
+        request = request_of(settings, params)
         request.saved_query.name = name
         request.saved_query.version = version or 0
         self._forget()
@@ -294,7 +294,7 @@ class Cursor:
         return self._result
 
 
-def _request(
+def request_of(
     settings: Settings,
     params: parameters.Parameters,
     consistency: str | None = None,
