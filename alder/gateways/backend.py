@@ -27,6 +27,8 @@ class Backend:
     """Services that check each call; a gateway sets ``CALLER`` and ``CREDENTIALS`` in its task.
 
     ``login`` is None without authentication. ``tls`` gives the context with the newest certificate.
+    ``unguarded_query`` checks nobody. It is for PostgreSQL's cancel requests, which come with the
+    secret of a session and without credentials.
     """
 
     query: QueryService
@@ -35,3 +37,4 @@ class Backend:
     cluster: ClusterClient
     login: Login | None = None
     tls: Callable[[], ssl.SSLContext] | None = None
+    unguarded_query: QueryService | None = None
