@@ -1,0 +1,67 @@
+"""Errors as JSON, with a status and a cure for each reason."""
+
+import math
+from collections.abc import Mapping
+from typing import Final
+
+import orjson
+from starlette.responses import Response
+
+from alder.errors import AlderError, Reason
+
+JSON: Final = "application/json"
+_AGAIN: Final = 503, "Send the request again in a moment."
+OUTCOMES: Final[Mapping[Reason, tuple[int, str]]] = {
+    Reason.SYNTAX: (400, "Correct the statement."),
+    Reason.UNSUPPORTED: (400, "Do without what the message names."),
+    Reason.UNAUTHENTICATED: (401, "Send a valid token in the header Authorization: Bearer TOKEN."),
+    Reason.FORBIDDEN: (403, "Ask who runs the server for access."),
+    Reason.UNKNOWN_COLLECTION: (404, "SHOW TABLES lists the collections."),
+    Reason.UNKNOWN_COLUMN: (400, "DESCRIBE NAME lists the columns of a collection."),
+    Reason.WRONG_TYPE: (400, "Convert the value with CAST or TRY_CAST."),
+    Reason.INVALID_ARGUMENT: (400, "Correct what the message names."),
+    Reason.ALREADY_EXISTS: (409, "Choose another name."),
+    Reason.OUT_OF_RANGE: (400, "Choose a value within the range."),
+    Reason.CONFLICT: (409, "Check the present state before you send the request again."),
+    Reason.NOT_OWNER: _AGAIN,
+    Reason.STALE_ASSIGNMENT: _AGAIN,
+    Reason.SCHEMA_CHANGED: _AGAIN,
+    Reason.IDENTITY_CHANGED: (409, "`alder status` says what to do."),
+    Reason.UNAVAILABLE: _AGAIN,
+    Reason.DEADLINE: (504, "Allow more time with timeout_s, or ask for less."),
+    Reason.CANCELLED: (409, "Run the query again if you still need it."),
+    Reason.LIMIT: (413, "Send or ask for less at once."),
+    Reason.QUARANTINED: (409, "SHOW QUARANTINED STATEMENTS says why; RELEASE allows it again."),
+    Reason.OVERLOADED: (429, "Wait, then send the request again."),
+    Reason.CORRUPT: (500, "`alder status` says what is damaged, and what to do."),
+    Reason.INTERNAL: (500, "Look into the server's log, and report the error."),
+}
+
+
+def invalid(message: str) -> AlderError:
+    """The error for a request that is wrong."""
+    return AlderError(Reason.INVALID_ARGUMENT, message)
+
+
+def error_response(error: AlderError) -> Response:
+    """The answer to a request that failed."""
+    status, cure = OUTCOMES[error.reason]
+    body = {"reason": error.reason, "message": error.message, "cure": cure}
+    response = json_response({"error": {**body, "details": error.metadata}}, status)
+    if error.retry_s is not None:
+        response.headers["retry-after"] = str(math.ceil(error.retry_s))
+    if error.reason is Reason.UNAUTHENTICATED:
+        response.headers["www-authenticate"] = "Bearer"
+    return response
+
+
+def json_response(value: object, status: int = 200) -> Response:
+    """JSON with a line end, so that a shell's prompt begins on its own line."""
+    return Response(orjson.dumps(value) + b"\n", status, media_type=JSON)
+
+
+def raw_response(message: str) -> bytes:
+    """Status line, headers and body for bytes that never became a request."""
+    response = error_response(invalid(message))
+    headers = b"".join(b"%s: %s\r\n" % header for header in response.raw_headers)
+    return b"HTTP/1.1 400 Bad Request\r\nconnection: close\r\n%s\r\n%s" % (headers, response.body)
