@@ -10,7 +10,6 @@ import asyncio
 import shutil
 from collections.abc import AsyncIterator, Callable, Mapping
 from concurrent.futures import Executor, ThreadPoolExecutor
-from functools import partial
 from pathlib import Path
 
 from alder.backup.checkpoints import Checkpoints
@@ -20,21 +19,21 @@ from alder.contract.fragment_answer import FragmentAnswer, Take
 from alder.contract.interfaces import MakeDocumentColumns
 from alder.contract.push import PushFields
 from alder.runtime.lanes import Workers
+from alder.runtime.machine import machine_if
+from alder.runtime.metrics import Sample
 from alder.v1 import common_pb2, leaf_pb2, quarantine_pb2
 from leaf.calls.activity import Activity
 from leaf.calls.checkpoint import CheckpointCalls
 from leaf.calls.fragment import FragmentCalls, fragment_tools
 from leaf.calls.index_check import IndexCheckCalls
+from leaf.calls.kept_partials import keep_partials
 from leaf.calls.proof import ProofCalls
 from leaf.calls.push import PushCalls
 from leaf.calls.quarantine import QuarantineCalls
 from leaf.calls.readiness import Readiness
 from leaf.calls.replicas import ReplicaCalls
-from leaf.calls.responses import (
-    describe_caches,
-    describe_shard,
-    fragment_responses,
-)
+from leaf.calls.responses import describe_caches, describe_shard, fragment_responses
+from leaf.calls.samples import cache_samples, shard_samples
 from leaf.calls.uploads import Uploads
 from leaf.node.copying.build import BuildTools
 from leaf.node.copying.copier import Copier
@@ -340,18 +339,28 @@ class Leaf:
         for entry in descriptions:
             if entry.damage:
                 self._repair.suspect((ids[entry.collection], entry.shard))
+        return leaf_pb2.DescribeLeafResponse(
+            node_id=self._node_id,
+            shards=descriptions,
+            caches=self._caches(),
+            problems=self.problems(),
+            machine=await machine_if(request.with_machine),
+        )
+
+    async def samples(self) -> list[Sample]:
+        """Replicas and caches for Prometheus."""
+        shards, catalog = self.open_shards(), self._follower.snapshot
+        of_shards = await asyncio.to_thread(shard_samples, shards, catalog)
+        return [*of_shards, *cache_samples(self._caches())]
+
+    def _caches(self) -> list[leaf_pb2.CacheDescription]:
         caches = {
             "pages": self._shards.cache_usage(),
             **self._tools.kernels.cache_usage(),
             "partials": self._tools.partials.usage(),
             "stored partials": self._view_partials.usage(),
         }
-        return leaf_pb2.DescribeLeafResponse(
-            node_id=self._node_id,
-            shards=descriptions,
-            caches=describe_caches(caches),
-            problems=self.problems(),
-        )
+        return describe_caches(caches)
 
     async def replicas(
         self, request: leaf_pb2.ReplicasRequest, timeout_s: float | None = None
@@ -380,21 +389,8 @@ class Leaf:
 
         Raises AlderError: NOT_OWNER, UNAVAILABLE where a shard can't be written.
         """
-        self._readiness.check_open()
-        keys = await self._readiness.wait_for_shards(request.collection_id, [])
-        ready = total = 0
-        with self._shards.using(keys) as shards:
-            if (
-                not shards
-                or self._readiness.collection(request.collection, request.collection_id) is None
-            ):
-                raise self._readiness.refusal(request.collection, keys)
-            for (_, number), shard in shards.items():
-                call = partial(shard.partial_store.keep, request.view, list(request.kept))
-                await uninterrupted(self._maintenance_threads, call)
-                if request.shards and number not in request.shards:
-                    continue
-                done, wanted = shard.partial_store.progress(request.view, shard.view.segments)
-                ready, total = ready + done, total + wanted
+        kept = await keep_partials(
+            request, self._shards, self._readiness, self._maintenance_threads
+        )
         self._view_partials.wake()
-        return leaf_pb2.KeepPartialsResponse(segments_ready=ready, segments_total=total)
+        return kept

@@ -29,6 +29,7 @@ from alder.contract.interfaces import (
 )
 from alder.contract.source_state import problems
 from alder.errors import AlderError, Reason
+from alder.runtime.machine import machine_if
 from alder.v1 import catalog_pb2, quarantine_pb2, tailer_pb2
 from tailer.discovery.discoveries import Discoveries, DiscoveryId
 from tailer.discovery.end_offsets import EndOffsets, FollowedPartition
@@ -147,7 +148,11 @@ class Tailer:
         if request.collection:
             partitions = [one for one in partitions if one.collection == request.collection]
         partitions.sort(key=lambda entry: (entry.collection, entry.source, entry.partition))
-        return tailer_pb2.DescribeTailerResponse(node_id=self._node_id, partitions=partitions)
+        return tailer_pb2.DescribeTailerResponse(
+            node_id=self._node_id,
+            partitions=partitions,
+            machine=await machine_if(request.with_machine),
+        )
 
     async def redrive(
         self, request: quarantine_pb2.TailerRedriveRequest, timeout_s: float | None = None

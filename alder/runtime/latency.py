@@ -1,7 +1,7 @@
 """Histograms of how long the stages of appends, pushes and queries take.
 
 They are in memory that forked processes share, a row for each, so that one port tells of a whole
-server. Only the event loop of a process counts, so nothing is locked.
+server. Nothing is locked: the interpreter switches no thread while it adds to a cell.
 """
 
 import mmap
@@ -10,16 +10,16 @@ from bisect import bisect_left
 from collections.abc import Iterator
 from contextlib import contextmanager
 from enum import IntEnum
+from itertools import accumulate
 from typing import Final
-
-import numpy as np
 
 PROCESSES_MAX: Final = 65
 BOUNDS_S: Final = (0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1, 2.5, 10, 60)
+_ROW: Final = len(BOUNDS_S) + 2
 
 
 class Timed(IntEnum):
-    """The kind of work, and its stage."""
+    """The kind of work, and its stage; of an answer, its plan class."""
 
     APPEND_TOTAL = 0
     APPEND_WRITE = 1
@@ -31,22 +31,33 @@ class Timed(IntEnum):
     QUERY_PLAN = 7
     QUERY_LEAVES = 8
     QUERY_FINISH = 9
+    ANSWER_PARTIALS = 10
+    ANSWER_ROWS = 11
+    ANSWER_GATHER = 12
+    ANSWER_NONE = 13
+    FRAGMENT_TOTAL = 14
+    SEGMENT_SEAL = 15
+    SEGMENT_MERGE = 16
+
+
+def shared_cells(count: int) -> "memoryview[float]":
+    """Zeros that processes forked later share. A cell is changed faster than one of numpy."""
+    return memoryview(mmap.mmap(-1, 8 * count)).cast("d")
 
 
 class Latencies:
     """For each stage a count per bound, one of longer times, and the sum of all."""
 
     def __init__(self) -> None:
-        shape = PROCESSES_MAX, len(Timed), len(BOUNDS_S) + 2
-        self._cells = np.frombuffer(mmap.mmap(-1, 8 * int(np.prod(shape)))).reshape(shape)
+        self._cells = [shared_cells(PROCESSES_MAX * _ROW) for _ in Timed]
         self.process = 0
         """The row of this process."""
 
     def observe(self, stage: Timed, seconds: float) -> None:
         """Counts a duration."""
-        cells = self._cells[self.process, stage]
-        cells[bisect_left(BOUNDS_S, seconds)] += 1
-        cells[-1] += seconds
+        cells, first = self._cells[stage], self.process * _ROW
+        cells[first + bisect_left(BOUNDS_S, seconds)] += 1
+        cells[first + _ROW - 1] += seconds
 
     @contextmanager
     def timing(self, stage: Timed) -> Iterator[None]:
@@ -57,8 +68,8 @@ class Latencies:
 
     def totals(self, stage: Timed) -> tuple[list[float], float]:
         """Of all processes: the durations up to each bound and in all, and their sum."""
-        cells = self._cells[:, stage].sum(axis=0)
-        return np.cumsum(cells[:-1]).tolist(), float(cells[-1])
+        *counts, sum_s = (sum(self._cells[stage][column::_ROW]) for column in range(_ROW))
+        return list(accumulate(counts)), sum_s
 
 
 LATENCIES: Final = Latencies()

@@ -83,3 +83,47 @@ class Problem(_message.Message):
     state: str
     message: str
     def __init__(self, collection: _Optional[str] = ..., part: _Optional[str] = ..., state: _Optional[str] = ..., message: _Optional[str] = ...) -> None: ...
+
+class Disk(_message.Message):
+    __slots__ = ("path", "free_bytes", "size_bytes", "writable")
+    PATH_FIELD_NUMBER: _ClassVar[int]
+    FREE_BYTES_FIELD_NUMBER: _ClassVar[int]
+    SIZE_BYTES_FIELD_NUMBER: _ClassVar[int]
+    WRITABLE_FIELD_NUMBER: _ClassVar[int]
+    path: str
+    free_bytes: int
+    size_bytes: int
+    writable: bool
+    def __init__(self, path: _Optional[str] = ..., free_bytes: _Optional[int] = ..., size_bytes: _Optional[int] = ..., writable: _Optional[bool] = ...) -> None: ...
+
+class Certificate(_message.Message):
+    __slots__ = ("path", "expires_us")
+    PATH_FIELD_NUMBER: _ClassVar[int]
+    EXPIRES_US_FIELD_NUMBER: _ClassVar[int]
+    path: str
+    expires_us: int
+    def __init__(self, path: _Optional[str] = ..., expires_us: _Optional[int] = ...) -> None: ...
+
+class Machine(_message.Message):
+    __slots__ = ("node", "version", "time_us", "clock_ahead_us", "disks", "memory_bytes", "memory_available_bytes", "open_files", "open_files_max", "certificates")
+    NODE_FIELD_NUMBER: _ClassVar[int]
+    VERSION_FIELD_NUMBER: _ClassVar[int]
+    TIME_US_FIELD_NUMBER: _ClassVar[int]
+    CLOCK_AHEAD_US_FIELD_NUMBER: _ClassVar[int]
+    DISKS_FIELD_NUMBER: _ClassVar[int]
+    MEMORY_BYTES_FIELD_NUMBER: _ClassVar[int]
+    MEMORY_AVAILABLE_BYTES_FIELD_NUMBER: _ClassVar[int]
+    OPEN_FILES_FIELD_NUMBER: _ClassVar[int]
+    OPEN_FILES_MAX_FIELD_NUMBER: _ClassVar[int]
+    CERTIFICATES_FIELD_NUMBER: _ClassVar[int]
+    node: str
+    version: str
+    time_us: int
+    clock_ahead_us: int
+    disks: _containers.RepeatedCompositeFieldContainer[Disk]
+    memory_bytes: int
+    memory_available_bytes: int
+    open_files: int
+    open_files_max: int
+    certificates: _containers.RepeatedCompositeFieldContainer[Certificate]
+    def __init__(self, node: _Optional[str] = ..., version: _Optional[str] = ..., time_us: _Optional[int] = ..., clock_ahead_us: _Optional[int] = ..., disks: _Optional[_Iterable[_Union[Disk, _Mapping]]] = ..., memory_bytes: _Optional[int] = ..., memory_available_bytes: _Optional[int] = ..., open_files: _Optional[int] = ..., open_files_max: _Optional[int] = ..., certificates: _Optional[_Iterable[_Union[Certificate, _Mapping]]] = ...) -> None: ...

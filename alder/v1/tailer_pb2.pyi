@@ -25,12 +25,14 @@ class ReachResponse(_message.Message):
     def __init__(self, missing: _Optional[str] = ...) -> None: ...
 
 class DescribeTailerRequest(_message.Message):
-    __slots__ = ("collection", "look")
+    __slots__ = ("collection", "look", "with_machine")
     COLLECTION_FIELD_NUMBER: _ClassVar[int]
     LOOK_FIELD_NUMBER: _ClassVar[int]
+    WITH_MACHINE_FIELD_NUMBER: _ClassVar[int]
     collection: str
     look: bool
-    def __init__(self, collection: _Optional[str] = ..., look: _Optional[bool] = ...) -> None: ...
+    with_machine: bool
+    def __init__(self, collection: _Optional[str] = ..., look: _Optional[bool] = ..., with_machine: _Optional[bool] = ...) -> None: ...
 
 class EndSeen(_message.Message):
     __slots__ = ("end_offset", "age_us")
@@ -77,9 +79,11 @@ class PartitionProgress(_message.Message):
     def __init__(self, collection: _Optional[str] = ..., source: _Optional[str] = ..., partition: _Optional[int] = ..., next_offset: _Optional[int] = ..., end_offset: _Optional[int] = ..., records: _Optional[int] = ..., quarantined: _Optional[int] = ..., error: _Optional[str] = ..., ends: _Optional[_Iterable[_Union[EndSeen, _Mapping]]] = ..., applied_log_time_us: _Optional[int] = ..., waiting_log_time_us: _Optional[int] = ..., paused: _Optional[bool] = ..., held_bytes: _Optional[int] = ..., at_open_transaction: _Optional[bool] = ..., begin_offset: _Optional[int] = ..., replica_error: _Optional[str] = ...) -> None: ...
 
 class DescribeTailerResponse(_message.Message):
-    __slots__ = ("node_id", "partitions")
+    __slots__ = ("node_id", "partitions", "machine")
     NODE_ID_FIELD_NUMBER: _ClassVar[int]
     PARTITIONS_FIELD_NUMBER: _ClassVar[int]
+    MACHINE_FIELD_NUMBER: _ClassVar[int]
     node_id: str
     partitions: _containers.RepeatedCompositeFieldContainer[PartitionProgress]
-    def __init__(self, node_id: _Optional[str] = ..., partitions: _Optional[_Iterable[_Union[PartitionProgress, _Mapping]]] = ...) -> None: ...
+    machine: _common_pb2.Machine
+    def __init__(self, node_id: _Optional[str] = ..., partitions: _Optional[_Iterable[_Union[PartitionProgress, _Mapping]]] = ..., machine: _Optional[_Union[_common_pb2.Machine, _Mapping]] = ...) -> None: ...

@@ -15,6 +15,7 @@ from typing import Final, TypeVar, TypeVarTuple
 from alder.contract.health import LOG_PART, problem_of
 from alder.contract.log_read import message_of
 from alder.errors import AlderError, Reason
+from alder.runtime import metrics
 from alder.runtime.latency import LATENCIES, Timed
 from alder.v1 import common_pb2, log_pb2
 from controller.log.appending import ANY_PARTITION, AppendCall, Submission, payloads, token_of
@@ -103,6 +104,15 @@ class EmbeddedLog:
         names = sorted({*self.topics.by_name, *self.topics.gone_back})
         return [problem for name in names if (problem := self._problem(name))]
 
+    async def samples(self) -> list[metrics.Sample]:
+        """The topics for Prometheus."""
+        names = {*self.topics.by_name, *self.topics.gone_back}
+        return [metrics.LOG_WRITABLE.of(self._refusal(name) is None, name) for name in names] + [
+            metrics.LOG_RECORDS.of(one.bounds.end - one.bounds.begin, name)
+            for name, topic in self.topics.by_name.items()
+            for one in topic.partitions
+        ]
+
     async def create_topic(
         self, request: log_pb2.CreateTopicRequest, timeout_s: float | None = None
     ) -> log_pb2.CreateTopicResponse:
@@ -153,9 +163,13 @@ class EmbeddedLog:
             async with asyncio.timeout(timeout_s) as deadline:
                 with LATENCIES.timing(Timed.APPEND_TOTAL):
                     return await self._append(requests)
+        except AlderError as error:
+            metrics.APPEND_ERRORS.add(1, error.reason)
+            raise
         except TimeoutError as error:
             if not deadline.expired():
                 raise
+            metrics.APPEND_ERRORS.add(1, Reason.DEADLINE)
             raise AlderError(
                 Reason.DEADLINE,
                 "the deadline passed before the records were on disk; some may be in the log",

@@ -9,6 +9,7 @@ from typing import Final
 from alder.contract.health import State
 from alder.errors import AlderError, Reason
 from alder.runtime.latency import LATENCIES, Timed
+from alder.runtime.metrics import APPENDED_BYTES, APPENDED_RECORDS
 from controller.log.committer import Timestamps
 from controller.log.disk import LogDisk
 from controller.log.group import Group
@@ -82,6 +83,8 @@ class Writes:
             await self._disk.write(lambda store: store.write(blocks, histories, group.producers))
         for block in blocks:
             self._newest.add(block)
+            APPENDED_RECORDS.add(block.records)
+            APPENDED_BYTES.add(sum([payload.size_bytes for payload in block.payloads]))
 
     async def create(self, spec: TopicSpec) -> Topic:
         """The topic of this name, which is created unless it exists. Raises AlderError(LIMIT)."""

@@ -20,7 +20,9 @@ from alder.catalog.positions import PositionVector
 from alder.contract.fragment_answer import FragmentAnswer, Take
 from alder.errors import AlderError
 from alder.runtime.lanes import Workers
+from alder.runtime.latency import LATENCIES, Timed
 from alder.runtime.logs.queries import QUERY_ID, level_of
+from alder.runtime.traces import server_span
 from alder.v1 import leaf_pb2
 from leaf.calls.activity import Activity
 from leaf.calls.readiness import Readiness
@@ -118,7 +120,14 @@ class FragmentCalls:
         Raises AlderError: NOT_OWNER, UNAVAILABLE, DEADLINE, and what :func:`run_fragment` raises.
         """
         # An aggregator in this process has set the id, and logs the query itself.
-        with nullcontext() if QUERY_ID.get() == request.query_id else _logged(request):
+        with (
+            server_span("alder.fragment", request.traceparent, request.query_id) as span,
+            nullcontext() if QUERY_ID.get() == request.query_id else _logged(request),
+            LATENCIES.timing(Timed.FRAGMENT_TOTAL),
+        ):
+            if span is not None:
+                span.set_attribute("db.collection.name", request.collection)
+                span.set_attribute("alder.shards", list(request.shards))
             return await self._run_when_ready(request, timeout_s, unfinished, respond)
 
     async def _run_when_ready(

@@ -15,12 +15,14 @@ from alder.contract.fragment_answer import FragmentAnswer, Take
 from alder.contract.interfaces import LeafClient
 from alder.errors import AlderError, Reason
 from alder.runtime.lanes import Workers
+from alder.runtime.metrics import Sample
 from alder.runtime.store.options import StoreMemory
 from alder.v1 import leaf_pb2
 from leaf.calls.activity import Activity
 from leaf.calls.fragment import FragmentCalls, fragment_tools
 from leaf.calls.readiness import Readiness
 from leaf.calls.responses import describe_caches
+from leaf.calls.samples import cache_samples
 from leaf.engine.duckdb_pool import Cancellation
 from leaf.following.followed_shards import FollowedShards
 from leaf.following.linked_segments import LinkedSegments
@@ -96,6 +98,10 @@ class FollowingLeaves:
         """The caches of this process."""
         kernels, partials = self._tools.kernels.cache_usage(), self._tools.partials.usage()
         return describe_caches({"pages": self._pages.usage(), **kernels, "partials": partials})
+
+    def samples(self) -> list[Sample]:
+        """The caches for Prometheus."""
+        return list(cache_samples(self.caches()))
 
 
 class _FollowingLeaf:

@@ -5,6 +5,7 @@ output of ``alder status``, so both always agree. The same port answers probes.
 """
 
 import asyncio
+import os
 from collections.abc import Callable, Coroutine, Iterable, Iterator, Mapping, Sequence
 from contextlib import AsyncExitStack
 from itertools import groupby
@@ -32,10 +33,13 @@ from alder.contract.interfaces import TailerClient
 from alder.contract.lag import US_PER_S
 from alder.contract.source_state import State, state_of
 from alder.errors import AlderError
-from alder.runtime.latency import BOUNDS_S, LATENCIES, Timed
+from alder.runtime.latency import BOUNDS_S, LATENCIES, PROCESSES_MAX, Timed, shared_cells
+from alder.runtime.metrics import ACTIVE_QUERIES, Sample, Shared
 from alder.v1 import tailer_pb2
 
 SCRAPE_S_MAX: Final = 5.0
+SHARE_EVERY_S: Final = 1.0
+PIDS: Final = shared_cells(PROCESSES_MAX)
 _LABELS: Final = ("collection", "source", "partition")
 Probes = Mapping[str, Callable[[], Coroutine[None, None, list[str]]]]
 """By their paths. Each returns why it fails; nothing if it does not."""
@@ -48,6 +52,7 @@ async def serve_metrics(
     tailers: Sequence[TailerClient],
     keepers: Sequence[Keeper] = (),
     probes: Probes | None = None,
+    token_file: str | None = None,
 ) -> None:
     """Serves HTTP on a port until the stack ends; nothing for port 0. Raises OSError."""
     if not port:
@@ -66,6 +71,27 @@ async def serve_metrics(
         thread.join()
 
     stack.push_async_callback(asyncio.to_thread, close)
+
+
+def share_metrics(stack: AsyncExitStack, port: int, samples: Callable[[], list[Sample]]) -> None:
+    """For a query process: keeps its figures where the process with the port finds them."""
+
+    async def share_forever() -> None:
+        counted: dict[tuple[str, ...], float] = {}
+        while True:
+            for metric, labels, value in samples():
+                assert isinstance(metric, Shared)
+                if metric.is_counter:  # It goes on from where an earlier process left it.
+                    metric.add(value - counted.get((metric.name, *labels), 0), *labels)
+                    counted[metric.name, *labels] = value
+                else:
+                    metric.set(value, *labels)
+            await asyncio.sleep(SHARE_EVERY_S)
+
+    if port:
+        PIDS[LATENCIES.process] = os.getpid()
+        ACTIVE_QUERIES.set(0)
+        stack.callback(asyncio.create_task(share_forever()).cancel)
 
 
 def _with_probes(metrics: WSGIApplication, probes: Probes) -> WSGIApplication:

@@ -8,7 +8,7 @@ import orjson
 
 from alder.errors import AlderError, Reason
 
-FIELDS: Final = ("query_id", "reason", "client", "sql", "held_back")
+FIELDS: Final = ("query_id", "trace_id", "reason", "user", "client", "sql", "held_back")
 """What a record may have beside its message, by ``extra``."""
 _MAIN_PROCESS: Final = "MainProcess"
 
@@ -17,13 +17,14 @@ class TextLines(logging.Formatter):
     """For people."""
 
     def format(self, record: logging.LogRecord) -> str:
-        """One line; a traceback follows indented."""
+        """One line; a plan or a traceback follows indented."""
         process = "" if record.processName == _MAIN_PROCESS else f"[{record.processName}] "
         line = f"{self.formatTime(record)} {record.levelname} {process}{record.name}: "
         line += message_of(record)
         if fields := _fields(record):
             line += f" [{' '.join(f'{name}={value!r}' for name, value in fields.items())}]"
-        return "\n  ".join(map(printable, [line, *_traceback(self, record).splitlines()]))
+        below = [*getattr(record, "plan", ()), *_traceback(self, record).splitlines()]
+        return "\n  ".join(map(printable, [line, *below]))
 
 
 class JsonLines(logging.Formatter):
@@ -45,6 +46,8 @@ class JsonLines(logging.Formatter):
             "message": message_of(record),
             **_fields(record),
         }
+        if plan := getattr(record, "plan", ()):
+            entry["plan"] = "\n".join(plan)
         if traceback := _traceback(self, record):
             entry["traceback"] = traceback
         return orjson.dumps({name: _encodable(value) for name, value in entry.items()}).decode()

@@ -8,6 +8,8 @@ from alder.errors import AlderError, Reason
 
 QUERY_ID: Final[ContextVar[str]] = ContextVar("query_id", default="")
 """Every line that the task logs has it. Each call has a task of its own, so nobody resets it."""
+TRACEPARENT: Final[ContextVar[str]] = ContextVar("traceparent", default="")
+"""The span that the task works for, as ``version-trace-span-flags``; empty without traces."""
 _LEVELS: Final = {
     Reason.INTERNAL: logging.ERROR,
     Reason.CORRUPT: logging.ERROR,
@@ -28,6 +30,8 @@ def level_of(error: AlderError) -> int:
 
 
 def add_query_id(record: logging.LogRecord) -> bool:
-    """A filter that lets every record through, with the id of its query."""
+    """A filter that lets every record through, with the ids of its query and its trace."""
     record.__dict__.setdefault("query_id", QUERY_ID.get())
+    if traceparent := TRACEPARENT.get():
+        record.__dict__["trace_id"] = traceparent.split("-")[1]
     return True

@@ -1,0 +1,111 @@
+"""What a process finds on its machine: disks, memory, open files, the clock, certificates.
+
+Status, doctor and metrics all take it from here. What the system does not tell is left at 0.
+"""
+
+import asyncio
+import os
+import resource
+import shutil
+import time
+from collections.abc import Iterator, Sequence
+from contextlib import suppress
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Final
+
+from alder import __version__
+from alder.v1 import common_pb2
+
+
+@dataclass(slots=True)
+class Host:
+    """Where to look. An empty path stands for none."""
+
+    node: str = ""
+    data: str = ""
+    certificates: Sequence[str] = ()
+
+    def use(self, node: str, data: str, *certificates: str) -> None:
+        """A server says this once, before it forks."""
+        self.node, self.data, self.certificates = node, data, certificates
+
+    def measure(self) -> common_pb2.Machine:
+        """Reads files, so it belongs on a thread."""
+        machine = common_pb2.Machine(node=self.node, version=__version__)
+        machine.open_files_max = max(resource.getrlimit(resource.RLIMIT_NOFILE)[1], 0)
+        with suppress(OSError):
+            machine.open_files = len(os.listdir("/proc/self/fd"))
+        with suppress(OSError, KeyError):
+            machine.memory_available_bytes, machine.memory_bytes = memory()
+        if self.data:
+            machine.disks.extend(_disks(Path(self.data).absolute()))
+        for path in sorted(set(self.certificates) - {"", "system"}):
+            machine.certificates.append(_certificate(path))
+        machine.time_us = time.time_ns() // 1_000
+        return machine
+
+
+THIS_HOST: Final = Host()
+
+
+async def machine_if(asked: bool) -> common_pb2.Machine | None:
+    """This machine, for an answer that has it on request."""
+    return await asyncio.to_thread(THIS_HOST.measure) if asked else None
+
+
+def memory(root: Path = Path("/")) -> tuple[int, int]:
+    """Available and total bytes, within the limits of a container or service. Raises OSError."""
+    kibibytes = _numbers(root / "proc/meminfo")
+    available, total = kibibytes["MemAvailable:"] << 10, kibibytes["MemTotal:"] << 10
+    own = Path((root / "proc/self/cgroup").read_text().partition("0::/")[2].strip())
+    for group in (root / "sys/fs/cgroup" / one for one in (own, *own.parents)):
+        with suppress(OSError, ValueError):  # without a limit the file says "max"
+            limit = int((group / "memory.max").read_text())
+            parts = _numbers(group / "memory.stat")
+            # Cached files count as used, but the system gives them up when memory is needed.
+            cached = parts["active_file"] + parts["inactive_file"]
+            used = int((group / "memory.current").read_text()) - cached
+            available, total = min(available, max(limit - used, 0)), min(total, limit)
+    return available, total
+
+
+def clock_ahead_us(read_us: int, asked_us: int, answered_us: int) -> int:
+    """How far another clock is ahead at least, or behind; a slow answer adds nothing to it."""
+    return read_us - min(max(read_us, asked_us), answered_us)
+
+
+def _numbers(path: Path) -> dict[str, int]:
+    return {words[0]: int(words[1]) for words in map(str.split, path.read_text().splitlines())}
+
+
+def _disks(data: Path) -> Iterator[common_pb2.Disk]:
+    """Of the directory, which may not exist yet, and of its folders that are on other disks."""
+    places = {data: next(filter(os.path.exists, (data, *data.parents)))}
+    with suppress(OSError):
+        places |= {one: one for one in sorted(data.iterdir()) if one.is_dir()}
+    devices = set()
+    for path, existing in places.items():
+        with suppress(OSError):
+            if (device := existing.stat().st_dev) not in devices:
+                devices.add(device)
+                usage = shutil.disk_usage(existing)
+                yield common_pb2.Disk(
+                    path=os.fsencode(path).decode(errors="replace"),
+                    free_bytes=usage.free,
+                    size_bytes=usage.used + usage.free,
+                    writable=os.access(existing, os.W_OK),
+                )
+
+
+def _certificate(path: str) -> common_pb2.Certificate:
+    from cryptography import x509  # only a server with TLS pays for it
+
+    found = common_pb2.Certificate(path=path)
+    with suppress(OSError, ValueError):
+        inside = x509.load_pem_x509_certificates(Path(path).read_bytes())
+        # A chain ends with its first link; of several authorities an old one may run out unused.
+        is_chain = any(one.issuer != one.subject for one in inside)
+        ends = (min if is_chain else max)(one.not_valid_after_utc for one in inside)
+        found.expires_us = round(ends.timestamp() * 1e6)
+    return found

@@ -1,0 +1,137 @@
+"""OpenTelemetry spans of a query. Unless they are turned on, OpenTelemetry is not even imported.
+
+A span's parent comes in the request, as a W3C ``traceparent``. So it takes the same way within a
+process as between two, and no other call passes an interceptor.
+"""
+
+import os
+from collections.abc import Iterator, Mapping
+from contextlib import AbstractContextManager, contextmanager, nullcontext
+from functools import cache
+from typing import TYPE_CHECKING, Final
+
+from alder.errors import AlderError, Reason
+from alder.runtime.logs.queries import TRACEPARENT
+from alder.v1 import query_pb2
+
+if TYPE_CHECKING:
+    from opentelemetry.sdk.trace import TracerProvider
+    from opentelemetry.trace import Span, Tracer
+
+ON: Final = os.environ.get("ALDER_TRACES", "").lower() in ("1", "on", "true")
+EXPORT_S_MAX: Final = 2.0
+"""A collector that is away delays the end of a process by so much."""
+_NO_SPAN: Final = nullcontext()
+
+
+@contextmanager
+def exporting() -> Iterator[None]:
+    """For a server process, once it is forked. Raises AlderError if the extra is missing."""
+    provider = _provider("alder") if ON else None
+    try:
+        yield
+    finally:
+        if provider is not None:
+            provider.shutdown()
+
+
+def server_span(name: str, parent: str, query_id: str) -> AbstractContextManager["Span | None"]:
+    """A span of a server, or None. With a parent that can't be read it begins a trace."""
+    return _server_span(name, parent, query_id) if ON else _NO_SPAN
+
+
+def client_span(request: query_pb2.ExecuteRequest) -> AbstractContextManager[None]:
+    """A span below the program's current one; the request gets it as its parent."""
+    return _client_span(request) if ON else _NO_SPAN
+
+
+@contextmanager
+def _server_span(name: str, parent: str, query_id: str) -> Iterator["Span"]:
+    from opentelemetry.trace import SpanKind
+    from opentelemetry.trace.propagation.tracecontext import TraceContextTextMapPropagator
+
+    context = TraceContextTextMapPropagator().extract({"traceparent": parent})
+    span = _tracer("alder").start_span(name, context, SpanKind.SERVER, _attributes(query_id))
+    # Not by a token: an answer that is streamed may end in another task than it began in.
+    before = TRACEPARENT.get()
+    TRACEPARENT.set(_traceparent(span))
+    try:
+        with _ending(span):
+            yield span
+    finally:
+        TRACEPARENT.set(before)
+
+
+@contextmanager
+def _client_span(request: query_pb2.ExecuteRequest) -> Iterator[None]:
+    _check_extra()
+    from opentelemetry import trace
+
+    has_none = isinstance(trace.get_tracer_provider(), trace.ProxyTracerProvider)
+    tracer = _tracer("alder-client") if has_none else trace.get_tracer("alder")
+    attributes = _attributes(request.query_id)
+    span = tracer.start_span("alder.execute", None, trace.SpanKind.CLIENT, attributes)
+    request.traceparent = _traceparent(span)
+    with _ending(span):
+        yield
+
+
+@contextmanager
+def _ending(span: "Span") -> Iterator[None]:
+    """Of an error only the reason is sent, since its message may quote data."""
+    from opentelemetry.trace import StatusCode
+
+    try:
+        yield
+    except Exception as error:
+        reason = error.reason if isinstance(error, AlderError) else Reason.INTERNAL
+        span.set_attribute("error.type", reason.value)
+        span.set_status(StatusCode.ERROR)
+        raise
+    finally:
+        span.end()
+
+
+def _attributes(query_id: str) -> Mapping[str, str]:
+    return {"db.system.name": "alder", "alder.query_id": query_id}
+
+
+def _traceparent(span: "Span") -> str:
+    own = span.get_span_context()
+    return f"00-{own.trace_id:032x}-{own.span_id:016x}-{own.trace_flags:02x}"
+
+
+@cache
+def _tracer(service: str) -> "Tracer":
+    return _provider(service).get_tracer("alder")
+
+
+@cache
+def _provider(service: str) -> "TracerProvider":
+    """Where to send and what to sample is in OpenTelemetry's own variables."""
+    _check_extra()
+    from opentelemetry.exporter.otlp.proto.grpc.trace_exporter import OTLPSpanExporter
+    from opentelemetry.sdk.resources import Resource
+    from opentelemetry.sdk.trace import TracerProvider
+    from opentelemetry.sdk.trace.export import BatchSpanProcessor
+
+    from alder.runtime.machine import THIS_HOST
+
+    names = {"service.name": os.environ.get("OTEL_SERVICE_NAME") or service}
+    if THIS_HOST.node:
+        names["service.instance.id"] = THIS_HOST.node
+    provider = TracerProvider(resource=Resource.create(names))
+    timeout_s = None if "OTEL_EXPORTER_OTLP_TIMEOUT" in os.environ else EXPORT_S_MAX
+    provider.add_span_processor(BatchSpanProcessor(OTLPSpanExporter(timeout=timeout_s)))
+    return provider
+
+
+def _check_extra() -> None:
+    try:
+        import opentelemetry.exporter.otlp.proto.grpc  # noqa: F401
+    except ImportError as error:
+        raise AlderError(
+            Reason.UNSUPPORTED,
+            "ALDER_TRACES is on, but OpenTelemetry is missing; install Alder with the extra "
+            "`traces`, or unset the variable",
+        ) from error

@@ -1,0 +1,22 @@
+"""The catalog as samples of metrics."""
+
+from collections.abc import Iterator
+
+from alder.runtime import metrics
+from alder.v1 import catalog_pb2
+from controller.changes import CatalogState
+
+
+def catalog_samples(state: CatalogState) -> Iterator[metrics.Sample]:
+    """A drained leaf that has no replica left may be stopped, so it is left out."""
+    snapshot = state.snapshot
+    yield metrics.REVISION.of(snapshot.revision)
+    for name, collection in snapshot.collections.items():
+        yield metrics.SHARDS.of(len(collection.shards), name)
+    for job in state.jobs.values():
+        yield metrics.JOBS.of(1, job.state.name.lower())
+    owners = {leaf for one in snapshot.collections.values() for leaf in one.shards_by_leaf()}
+    for node in snapshot.nodes.values():
+        if not node.drained or node.node_id in owners:
+            role = catalog_pb2.NodeRole.Name(node.role).removeprefix("NODE_ROLE_").lower()
+            yield metrics.NODE_LIVE.of(node.live, node.node_id, role)

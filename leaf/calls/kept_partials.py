@@ -1,0 +1,32 @@
+"""The call by which an aggregator has the partials of an accelerated view kept on disk."""
+
+from concurrent.futures import Executor
+from functools import partial
+
+from alder.v1 import leaf_pb2
+from leaf.calls.readiness import Readiness
+from leaf.node.open_shards import Shards
+from leaf.node.threads import uninterrupted
+
+
+async def keep_partials(
+    request: leaf_pb2.KeepPartialsRequest,
+    open_shards: Shards,
+    readiness: Readiness,
+    threads: Executor,
+) -> leaf_pb2.KeepPartialsResponse:
+    """Tells each shard what to keep, and counts the segments that have it."""
+    readiness.check_open()
+    keys = await readiness.wait_for_shards(request.collection_id, [])
+    ready = total = 0
+    with open_shards.using(keys) as shards:
+        if not shards or readiness.collection(request.collection, request.collection_id) is None:
+            raise readiness.refusal(request.collection, keys)
+        for (_, number), shard in shards.items():
+            call = partial(shard.partial_store.keep, request.view, list(request.kept))
+            await uninterrupted(threads, call)
+            if request.shards and number not in request.shards:
+                continue
+            done, wanted = shard.partial_store.progress(request.view, shard.view.segments)
+            ready, total = ready + done, total + wanted
+    return leaf_pb2.KeepPartialsResponse(segments_ready=ready, segments_total=total)

@@ -1,0 +1,36 @@
+"""The replicas and caches of a leaf as samples of metrics. No store is read for them."""
+
+from collections.abc import Iterable, Iterator, Mapping
+
+from alder.catalog.model import Snapshot
+from alder.runtime import metrics
+from alder.v1 import leaf_pb2
+from leaf.node.open_shards import ShardKey
+from leaf.shard.shard import Shard
+
+
+def shard_samples(shards: Mapping[ShardKey, Shard], catalog: Snapshot) -> list[metrics.Sample]:
+    """Lists directories, so it belongs on a thread."""
+    names = {one.collection_id: one.name for one in catalog.collections.values()}
+    return [
+        metric.of(value, names[owner])
+        for (owner, _), shard in shards.items()
+        if owner in names
+        for metric, value in (
+            (metrics.ROWS, shard.view.rows_stored),
+            (metrics.SEGMENTS, len(shard.view.segments)),
+            (metrics.TAIL_BYTES, shard.view.tail_bytes),
+            (metrics.STORED_BYTES, shard.size_bytes()),
+            (metrics.QUARANTINED, shard.view.counters.quarantined),
+        )
+    ]
+
+
+def cache_samples(caches: Iterable[leaf_pb2.CacheDescription]) -> Iterator[metrics.Sample]:
+    """Since the start of the process."""
+    for cache in caches:
+        yield metrics.CACHE_BYTES.of(cache.size_bytes, cache.name)
+        yield metrics.CACHE_LIMIT.of(cache.size_bytes_max, cache.name)
+        yield metrics.CACHE_HITS.of(cache.hits, cache.name)
+        yield metrics.CACHE_MISSES.of(cache.misses, cache.name)
+        yield metrics.CACHE_EVICTIONS.of(cache.evictions, cache.name)
