@@ -234,6 +234,9 @@ class FakeQuery:
             finish_us=500,
         )
 
+    async def describe_statement(self, request: object, timeout_s: float | None = None) -> None:
+        raise AlderError(Reason.UNSUPPORTED, "the Python client does not describe statements")
+
     async def describe_collection(
         self, request: query_pb2.DescribeCollectionRequest, timeout_s: float | None = None
     ) -> query_pb2.DescribeCollectionResponse:
