@@ -6,11 +6,12 @@ at the same time.
 
 import asyncio
 import os
-import zlib
 from collections.abc import Awaitable, Callable, Generator
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Final
+
+from zlib_ng.zlib_ng import crc32
 
 from alder.backup.objects import make_directory, sync
 from alder.backup.transfer import Tell
@@ -26,7 +27,7 @@ def pieces_of(directory: Path) -> Generator[FilePiece, None, None]:
     for path in sorted(filter(Path.is_file, directory.iterdir())):
         with path.open("rb") as file:
             while data := file.read(PIECE_BYTES):
-                yield FilePiece(name=path.name, data=data, crc32=zlib.crc32(data))
+                yield FilePiece(name=path.name, data=data, crc32=crc32(data))
         yield FilePiece(name=path.name)
     yield FilePiece()
 
@@ -42,7 +43,7 @@ async def receive(next_piece: Callable[[], Awaitable[FilePiece]], target: Path, 
     def write(piece: FilePiece) -> None:
         nonlocal size_bytes
         data = piece.data
-        if os.sep in piece.name or zlib.crc32(data) != piece.crc32:
+        if os.sep in piece.name or crc32(data) != piece.crc32:
             raise AlderError(Reason.UNAVAILABLE, f"{piece.name} was changed on its way")
         with (target / piece.name).open("ab") as file:
             size_bytes += file.write(data)

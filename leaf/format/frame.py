@@ -7,10 +7,10 @@ its own zstd contexts, because creating one takes longer than decompressing a sm
 
 import struct
 import threading
-import zlib
 from typing import Final
 
 import zstandard
+from zlib_ng.zlib_ng import crc32
 
 from alder.errors import AlderError, Reason
 
@@ -79,7 +79,7 @@ def check_frame(data: bytes, what: str) -> None:
             "run the version that wrote it",
         )
     body = memoryview(data)[_HEADER.size :]
-    if zlib.crc32(body, zlib.crc32(data[: _HEADER.size - 4])) != checksum:
+    if crc32(body, crc32(data[: _HEADER.size - 4])) != checksum:
         raise _corrupt(what)
 
 
@@ -90,7 +90,7 @@ def payload_bytes(data: bytes) -> int:
 
 def _with_head(version: int, payload: bytes, body: bytes) -> bytes:
     head = _HEADER.pack(version, len(payload), 0)[:-4]
-    return head + zlib.crc32(body, zlib.crc32(head)).to_bytes(4, "big") + body
+    return head + crc32(body, crc32(head)).to_bytes(4, "big") + body
 
 
 def _corrupt(what: str) -> AlderError:

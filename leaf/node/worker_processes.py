@@ -21,6 +21,7 @@ from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import BrokenExecutor, Executor, ProcessPoolExecutor
 from contextlib import contextmanager, suppress
 from functools import partial
+from multiprocessing.context import SpawnContext, SpawnProcess
 from pathlib import Path
 from tempfile import NamedTemporaryFile
 from typing import Final, ParamSpec, TypeVar
@@ -115,11 +116,11 @@ class WorkerProcesses:
             finally:
                 await stopped(job, _do_nothing)
         loop = asyncio.get_running_loop()
-        pool = ProcessPoolExecutor(1, multiprocessing.get_context("spawn"), _begin_worker)
+        pool = ProcessPoolExecutor(1, _LowPriority(), _begin_worker)
         try:
             process_id = await loop.run_in_executor(pool, os.getpid)
             try:
-                return await loop.run_in_executor(pool, _at_low_priority, call)
+                return await loop.run_in_executor(pool, call)
             except asyncio.CancelledError:
                 with suppress(ProcessLookupError):
                     os.kill(process_id, signal.SIGKILL)
@@ -196,6 +197,20 @@ class _ProcessCompute:
             ) from error
 
 
+class _LowPriorityProcess(SpawnProcess):
+    """Gives way from its start on: for a small shard, its imports are most of its work."""
+
+    def start(self) -> None:
+        super().start()
+        if self.pid:
+            with suppress(ProcessLookupError):
+                os.setpriority(os.PRIO_PROCESS, self.pid, os.nice(0) + LOW_PRIORITY)
+
+
+class _LowPriority(SpawnContext):
+    Process = _LowPriorityProcess
+
+
 def _do_nothing() -> None:
     """The first task of a worker process, so that it starts before it is needed."""
 
@@ -225,11 +240,6 @@ def _read(path: Path) -> pa.Table:
 def _first_row_id(table: pa.Table) -> int:
     row_id: int = table.column("_birth")[0].as_py()
     return row_id
-
-
-def _at_low_priority(call: Callable[[], T]) -> T:
-    os.nice(LOW_PRIORITY)
-    return call()
 
 
 def _begin_merge_worker() -> None:

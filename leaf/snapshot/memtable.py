@@ -11,7 +11,6 @@ logarithmic number of times.
 
 import itertools
 import struct
-import zlib
 from dataclasses import dataclass
 from functools import cached_property
 from typing import Final
@@ -19,6 +18,7 @@ from typing import Final
 import numpy as np
 import pyarrow as pa
 from numpy.typing import NDArray
+from zlib_ng.zlib_ng import crc32
 
 from alder.contract.arrow_ipc import exceeds, from_bytes, to_bytes
 from alder.errors import AlderError, Reason
@@ -49,7 +49,7 @@ class TailBlock:
         compression = "lz4" if exceeds(self.table, COMPRESSED_BYTES_MIN) else None
         payload = to_bytes(self.table, compression)
         head = _HEADER.pack(TAIL_FORMAT, self.stream, self.from_offset, self.to_offset, 0)
-        checksum = zlib.crc32(payload, zlib.crc32(head))
+        checksum = crc32(payload, crc32(head))
         return head[:-4] + checksum.to_bytes(4, "big") + payload
 
     @classmethod
@@ -66,7 +66,7 @@ class TailBlock:
             )
         payload = data[_HEADER.size :]
         head = _HEADER.pack(version, stream, from_offset, to_offset, 0)
-        if zlib.crc32(payload, zlib.crc32(head)) != checksum:
+        if crc32(payload, crc32(head)) != checksum:
             raise AlderError(Reason.CORRUPT, "a block of the live tail has a wrong checksum")
         return cls(stream, from_offset, to_offset, from_bytes(payload))
 
