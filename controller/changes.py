@@ -3,6 +3,7 @@
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 
+from alder.auth.access_list import AccessList
 from alder.catalog.definitions import Definition
 from alder.catalog.model import Collection, Node, Snapshot
 from alder.cluster.jobs import Job
@@ -79,6 +80,13 @@ class NewOrigin:
     origin: int
 
 
+@dataclass(frozen=True, slots=True)
+class PutAccess:
+    """Replaces all users, roles and tokens."""
+
+    access: AccessList
+
+
 Change = (
     PutCollection
     | RemoveCollection
@@ -90,6 +98,7 @@ Change = (
     | PutDefinition
     | RemoveDefinition
     | NewOrigin
+    | PutAccess
 )
 
 
@@ -108,7 +117,7 @@ class CatalogState:
         nodes = dict(self.snapshot.nodes)
         definitions = dict(self.snapshot.definitions)
         next_collection_id = self.next_collection_id
-        origins = self.snapshot.origins
+        origins, access = self.snapshot.origins, self.snapshot.access
         jobs, auto_balance = dict(self.jobs), self.auto_balance
         for change in changes:
             match change:
@@ -133,8 +142,15 @@ class CatalogState:
                     definitions.pop(name, None)
                 case NewOrigin(origin):
                     origins = origins.with_next(next_collection_id, origin)
+                case PutAccess():
+                    access = change.access
         snapshot = Snapshot(
-            self.snapshot.revision + 1, collections, nodes, definitions, origins=origins
+            self.snapshot.revision + 1,
+            collections,
+            nodes,
+            definitions,
+            origins=origins,
+            access=access,
         )
         assignment = self.snapshot.assignment
         if _tailers(snapshot) != _tailers(self.snapshot):

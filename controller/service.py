@@ -24,6 +24,7 @@ from alder.contract.log_reach import missing_in_log
 from alder.errors import AlderError, Reason
 from alder.sql.transformation import ordinal_bits_of
 from alder.v1 import catalog_pb2, log_pb2
+from controller.access.service import Access
 from controller.catalog import Catalog, Decision, Store
 from controller.changes import CatalogState, Change, PutCollection, RemoveCollection
 from controller.collections import definitions, rebuild, requests, sources
@@ -64,6 +65,7 @@ class Controller:
         self._monotonic_s = monotonic_s
         self._revisions_in_use: dict[str, int] = {}
         self.checkpoint = self._catalog.checkpoint
+        self.access = Access(self._catalog)
 
     async def guard_log(self, log: EmbeddedLog, directory: PushDirectory) -> None:
         """Begins to compare the log with the shards. Call it before the log is served."""

@@ -19,17 +19,19 @@ from typing import Final
 import xxhash
 from google.protobuf.message import DecodeError
 
+from alder.auth.access_list import AccessList
 from alder.catalog.definitions import Definition
 from alder.catalog.model import Collection, Node, Snapshot
 from alder.catalog.origins import Origins
 from alder.cluster.jobs import Job
 from alder.errors import AlderError, Reason
 from alder.runtime.store.failures import gone
-from alder.v1 import catalog_pb2, cluster_pb2
+from alder.v1 import access_pb2, catalog_pb2, cluster_pb2
 from controller.changes import (
     CatalogState,
     Change,
     NewOrigin,
+    PutAccess,
     PutAutoBalance,
     PutCollection,
     PutDefinition,
@@ -41,9 +43,9 @@ from controller.changes import (
     RemoveNode,
 )
 
-CATALOG_FORMAT: Final = 3
+CATALOG_FORMAT: Final = 4
 """SQLite's ``user_version``. Opening adds what earlier formats lack: the first, which has 0 there,
-a checksum; the second the tables of jobs."""
+a checksum; the second the tables of jobs; the third the table of users, roles and tokens."""
 FIRST_REVISION: Final = 1
 """Not 0, because a new watcher asks for snapshots newer than revision 0."""
 _HEADER_BYTES: Final = 100
@@ -63,6 +65,9 @@ CREATE TABLE IF NOT EXISTS jobs (job_id INTEGER PRIMARY KEY, message BLOB NOT NU
 CREATE TABLE IF NOT EXISTS auto_balance (
     one INTEGER PRIMARY KEY CHECK (one = 1), message BLOB NOT NULL
 ) STRICT;
+CREATE TABLE IF NOT EXISTS access (
+    one INTEGER PRIMARY KEY CHECK (one = 1), message BLOB NOT NULL
+) STRICT;
 CREATE TABLE IF NOT EXISTS origins (
     first_collection_id INTEGER PRIMARY KEY, origin INTEGER NOT NULL
 ) STRICT;
@@ -79,6 +84,7 @@ _KEYS: Final = {
     "definitions": "name",
     "jobs": "job_id",
     "auto_balance": "one",
+    "access": "one",
     "origins": "first_collection_id",
 }
 """The tables that the checksum covers, with their first column."""
@@ -144,7 +150,12 @@ class CatalogStore:
             auto_balance = cluster_pb2.AutoBalance()
             for (message,) in self._connection.execute("SELECT message FROM auto_balance"):
                 auto_balance.ParseFromString(message)
-        snapshot = Snapshot(revision, collections, nodes, definitions, origins=origins)
+            access = AccessList()
+            for (message,) in self._connection.execute("SELECT message FROM access"):
+                access = AccessList(access_pb2.AccessList.FromString(message))
+        snapshot = Snapshot(
+            revision, collections, nodes, definitions, origins=origins, access=access
+        )
         return CatalogState(snapshot, next_collection_id, jobs, auto_balance)
 
     def commit(self, expected: CatalogState, changes: Sequence[Change]) -> CatalogState:
@@ -170,6 +181,7 @@ class CatalogStore:
             *map(PutDefinition, state.snapshot.definitions.values()),
             *map(PutJob, state.jobs.values()),
             PutAutoBalance(state.auto_balance),
+            PutAccess(state.snapshot.access),
             NewOrigin(state.snapshot.origins.of(state.next_collection_id)),
         ]
         with self._translated(), self._transaction("IMMEDIATE"):
@@ -204,7 +216,7 @@ class CatalogStore:
     def _prepare(self) -> None:
         execute = self._connection.execute
         (version,) = execute("PRAGMA user_version").fetchone()
-        if version not in (0, 2, CATALOG_FORMAT):
+        if version not in (0, 2, 3, CATALOG_FORMAT):
             raise AlderError(
                 Reason.UNSUPPORTED,
                 f"{self._path} is stored in format {version}, this program knows formats up to "
@@ -320,6 +332,8 @@ def _rows(change: Change, following: CatalogState) -> list[tuple[str, str | int,
             return [("jobs", job_id, None)]
         case PutAutoBalance(auto_balance):
             return [("auto_balance", 1, (auto_balance.SerializeToString(),))]
+        case PutAccess(access):
+            return [("access", 1, (access.message.SerializeToString(),))]
         case PutDefinition(definition):
             return [("definitions", definition.name, (definition.to_proto().SerializeToString(),))]
         case RemoveDefinition(name):

@@ -8,8 +8,9 @@ import re
 from dataclasses import dataclass
 from typing import Final
 
+from alder.auth.model import Publisher
 from alder.errors import AlderError, Reason
-from alder.v1 import catalog_pb2
+from alder.v1 import access_pb2, catalog_pb2
 
 _PINNED: Final = re.compile(r"(.+)@([1-9][0-9]{0,8})\Z", re.DOTALL)
 
@@ -28,6 +29,7 @@ class Version:
 
     ``columns``: new names for the first columns of a view. ``parameters``: those of a saved query.
     ``reads``: the collections and views that the statement reads, such as ``v`` or ``v@2``.
+    ``publisher``: None if it was published without authentication; it then lends no rights.
     """
 
     number: int
@@ -35,10 +37,12 @@ class Version:
     columns: tuple[str, ...] = ()
     parameters: tuple[Parameter, ...] = ()
     reads: tuple[str, ...] = ()
+    publisher: Publisher | None = None
 
     @classmethod
     def from_proto(cls, message: catalog_pb2.DefinitionVersion) -> "Version":
         """The version in a snapshot or a request."""
+        by = message.publisher
         return cls(
             message.version,
             message.sql,
@@ -48,10 +52,12 @@ class Version:
                 for entry in message.parameters
             ),
             tuple(message.reads),
+            Publisher(by.user, tuple(by.claimed_roles)) if by.user else None,
         )
 
     def to_proto(self) -> catalog_pb2.DefinitionVersion:
         """The version as a protobuf message."""
+        by = self.publisher
         return catalog_pb2.DefinitionVersion(
             version=self.number,
             sql=self.sql,
@@ -61,6 +67,7 @@ class Version:
                 for entry in self.parameters
             ],
             reads=self.reads,
+            publisher=by and access_pb2.Publisher(user=by.user, claimed_roles=by.claimed_roles),
         )
 
 

@@ -11,6 +11,7 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from typing import Final
 
+from alder.auth.access_list import AccessList
 from alder.catalog.definitions import Definition
 from alder.catalog.index_settings import IndexSetting
 from alder.catalog.origins import Origins
@@ -230,7 +231,8 @@ class Node:
     """A node of the cluster. The address is empty if it runs in the controller's own process.
 
     ``generation`` grows each time a leaf starts; 0 if it is unknown. Nodes of one ``zone`` may fail
-    together. A ``drained`` leaf takes no replicas.
+    together. A ``drained`` leaf takes no replicas. An ``unprotected`` node listens beyond loopback
+    without authentication.
     """
 
     node_id: str
@@ -241,6 +243,7 @@ class Node:
     zone: str = ""
     drained: bool = False
     protocol: int = PROTOCOL
+    unprotected: bool = False
 
     @classmethod
     def from_proto(cls, message: catalog_pb2.Node) -> "Node":
@@ -254,6 +257,7 @@ class Node:
             message.zone,
             message.drained,
             message.protocol,
+            message.unprotected,
         )
 
     def to_proto(self) -> catalog_pb2.Node:
@@ -267,6 +271,7 @@ class Node:
             zone=self.zone,
             drained=self.drained,
             protocol=self.protocol,
+            unprotected=self.unprotected,
         )
 
 
@@ -284,6 +289,7 @@ class Snapshot:
     definitions: Mapping[str, Definition] = field(default_factory=dict)
     assignment: int = 0
     origins: Origins = field(default_factory=Origins)
+    access: AccessList = field(default_factory=AccessList, repr=False)
 
     @classmethod
     def from_proto(
@@ -299,10 +305,11 @@ class Snapshot:
             {entry.name: Definition.from_proto(entry) for entry in message.definitions},
             message.assignment,
             Origins({entry.first_collection_id: entry.origin for entry in message.origins}),
+            AccessList.copy_of(message.access),
         )
 
     def to_proto(self) -> catalog_pb2.CatalogSnapshot:
-        """The snapshot as a protobuf message."""
+        """The snapshot as a protobuf message, without ``access``, which is not for clients."""
         return catalog_pb2.CatalogSnapshot(
             revision=self.revision,
             collections=[entry.to_proto() for entry in self.collections.values()],

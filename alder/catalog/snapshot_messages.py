@@ -13,10 +13,12 @@ class SnapshotEncoder:
         self._known: dict[str, tuple[Collection, bytes]] = {}
 
     def encode(self, snapshot: Snapshot) -> catalog_pb2.CatalogSnapshot:
-        """The same as ``snapshot.to_proto()``."""
+        """``snapshot.to_proto()`` with users, roles and tokens: for nodes and stores."""
         self._known = {name: self._entry(one) for name, one in snapshot.collections.items()}
         message = replace(snapshot, collections={}).to_proto()
         message.MergeFromString(b"".join(data for _, data in self._known.values()))
+        if snapshot.access:
+            message.access.CopyFrom(snapshot.access.message)
         return message
 
     def _entry(self, collection: Collection) -> tuple[Collection, bytes]:

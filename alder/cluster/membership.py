@@ -8,7 +8,7 @@ working with the snapshot that it has.
 import asyncio
 import logging
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from typing import Any, Final, TypeVar
 
@@ -34,6 +34,7 @@ from alder.v1 import catalog_pb2
 
 logger = logging.getLogger(__name__)
 T = TypeVar("T")
+OpenChannel = Callable[[str, Sequence[tuple[str, int | str]]], grpc.aio.Channel]
 RECONNECT_DELAY_S: Final = 0.2
 OBSERVATIONS_PER_LEASE: Final = 10
 IN_USE_POLL_S: Final = 0.02
@@ -189,7 +190,8 @@ class Directory:
     Connections to the nodes of the catalog stay open until :meth:`close`.
     """
 
-    def __init__(self, follower: CatalogFollower) -> None:
+    def __init__(self, follower: CatalogFollower, open_channel: OpenChannel = open_channel) -> None:
+        self._open_channel = open_channel
         self._follower = follower
         self._leaves: dict[str, LeafClient] = {}
         self._provers: dict[str, ProofClient] = {}
@@ -248,7 +250,7 @@ class Directory:
         if key not in self._clients:
             if run not in self._channels:
                 self._forget_ended_runs()
-                self._channels[run] = open_channel(node.address, NODE_CHANNEL_OPTIONS)
+                self._channels[run] = self._open_channel(node.address, NODE_CHANNEL_OPTIONS)
             self._clients[key] = client(self._channels[run])
         made: T = self._clients[key]
         return made

@@ -1,3 +1,4 @@
+from alder.v1 import access_pb2 as _access_pb2
 from google.protobuf.internal import containers as _containers
 from google.protobuf.internal import enum_type_wrapper as _enum_type_wrapper
 from google.protobuf import descriptor as _descriptor
@@ -50,7 +51,7 @@ REBUILD_STEP_FINISH: RebuildStep
 REBUILD_STEP_ABORT: RebuildStep
 
 class Node(_message.Message):
-    __slots__ = ("node_id", "role", "address", "live", "generation", "zone", "drained", "protocol")
+    __slots__ = ("node_id", "role", "address", "live", "generation", "zone", "drained", "protocol", "unprotected")
     NODE_ID_FIELD_NUMBER: _ClassVar[int]
     ROLE_FIELD_NUMBER: _ClassVar[int]
     ADDRESS_FIELD_NUMBER: _ClassVar[int]
@@ -59,6 +60,7 @@ class Node(_message.Message):
     ZONE_FIELD_NUMBER: _ClassVar[int]
     DRAINED_FIELD_NUMBER: _ClassVar[int]
     PROTOCOL_FIELD_NUMBER: _ClassVar[int]
+    UNPROTECTED_FIELD_NUMBER: _ClassVar[int]
     node_id: str
     role: NodeRole
     address: str
@@ -67,7 +69,8 @@ class Node(_message.Message):
     zone: str
     drained: bool
     protocol: int
-    def __init__(self, node_id: _Optional[str] = ..., role: _Optional[_Union[NodeRole, str]] = ..., address: _Optional[str] = ..., live: _Optional[bool] = ..., generation: _Optional[int] = ..., zone: _Optional[str] = ..., drained: _Optional[bool] = ..., protocol: _Optional[int] = ...) -> None: ...
+    unprotected: bool
+    def __init__(self, node_id: _Optional[str] = ..., role: _Optional[_Union[NodeRole, str]] = ..., address: _Optional[str] = ..., live: _Optional[bool] = ..., generation: _Optional[int] = ..., zone: _Optional[str] = ..., drained: _Optional[bool] = ..., protocol: _Optional[int] = ..., unprotected: _Optional[bool] = ...) -> None: ...
 
 class SourcePartition(_message.Message):
     __slots__ = ("partition", "name", "identity", "begin_offset", "skipped", "rules")
@@ -216,18 +219,20 @@ class QueryParameter(_message.Message):
     def __init__(self, name: _Optional[str] = ..., default_sql: _Optional[str] = ...) -> None: ...
 
 class DefinitionVersion(_message.Message):
-    __slots__ = ("version", "sql", "columns", "parameters", "reads")
+    __slots__ = ("version", "sql", "columns", "parameters", "reads", "publisher")
     VERSION_FIELD_NUMBER: _ClassVar[int]
     SQL_FIELD_NUMBER: _ClassVar[int]
     COLUMNS_FIELD_NUMBER: _ClassVar[int]
     PARAMETERS_FIELD_NUMBER: _ClassVar[int]
     READS_FIELD_NUMBER: _ClassVar[int]
+    PUBLISHER_FIELD_NUMBER: _ClassVar[int]
     version: int
     sql: str
     columns: _containers.RepeatedScalarFieldContainer[str]
     parameters: _containers.RepeatedCompositeFieldContainer[QueryParameter]
     reads: _containers.RepeatedScalarFieldContainer[str]
-    def __init__(self, version: _Optional[int] = ..., sql: _Optional[str] = ..., columns: _Optional[_Iterable[str]] = ..., parameters: _Optional[_Iterable[_Union[QueryParameter, _Mapping]]] = ..., reads: _Optional[_Iterable[str]] = ...) -> None: ...
+    publisher: _access_pb2.Publisher
+    def __init__(self, version: _Optional[int] = ..., sql: _Optional[str] = ..., columns: _Optional[_Iterable[str]] = ..., parameters: _Optional[_Iterable[_Union[QueryParameter, _Mapping]]] = ..., reads: _Optional[_Iterable[str]] = ..., publisher: _Optional[_Union[_access_pb2.Publisher, _Mapping]] = ...) -> None: ...
 
 class Definition(_message.Message):
     __slots__ = ("name", "kind", "versions", "accelerate")
@@ -250,20 +255,22 @@ class Origin(_message.Message):
     def __init__(self, first_collection_id: _Optional[int] = ..., origin: _Optional[int] = ...) -> None: ...
 
 class CatalogSnapshot(_message.Message):
-    __slots__ = ("revision", "collections", "nodes", "definitions", "assignment", "origins")
+    __slots__ = ("revision", "collections", "nodes", "definitions", "assignment", "origins", "access")
     REVISION_FIELD_NUMBER: _ClassVar[int]
     COLLECTIONS_FIELD_NUMBER: _ClassVar[int]
     NODES_FIELD_NUMBER: _ClassVar[int]
     DEFINITIONS_FIELD_NUMBER: _ClassVar[int]
     ASSIGNMENT_FIELD_NUMBER: _ClassVar[int]
     ORIGINS_FIELD_NUMBER: _ClassVar[int]
+    ACCESS_FIELD_NUMBER: _ClassVar[int]
     revision: int
     collections: _containers.RepeatedCompositeFieldContainer[Collection]
     nodes: _containers.RepeatedCompositeFieldContainer[Node]
     definitions: _containers.RepeatedCompositeFieldContainer[Definition]
     assignment: int
     origins: _containers.RepeatedCompositeFieldContainer[Origin]
-    def __init__(self, revision: _Optional[int] = ..., collections: _Optional[_Iterable[_Union[Collection, _Mapping]]] = ..., nodes: _Optional[_Iterable[_Union[Node, _Mapping]]] = ..., definitions: _Optional[_Iterable[_Union[Definition, _Mapping]]] = ..., assignment: _Optional[int] = ..., origins: _Optional[_Iterable[_Union[Origin, _Mapping]]] = ...) -> None: ...
+    access: _access_pb2.AccessList
+    def __init__(self, revision: _Optional[int] = ..., collections: _Optional[_Iterable[_Union[Collection, _Mapping]]] = ..., nodes: _Optional[_Iterable[_Union[Node, _Mapping]]] = ..., definitions: _Optional[_Iterable[_Union[Definition, _Mapping]]] = ..., assignment: _Optional[int] = ..., origins: _Optional[_Iterable[_Union[Origin, _Mapping]]] = ..., access: _Optional[_Union[_access_pb2.AccessList, _Mapping]] = ...) -> None: ...
 
 class CreateCollectionRequest(_message.Message):
     __slots__ = ("name", "key_path", "time_path", "shard_by_path", "shards", "source_urls", "log_partitions", "settings", "replicas")

@@ -12,6 +12,7 @@ from typing import Final
 from alder.catalog.definitions import Definition, Version, no_version, unpinned
 from alder.catalog.model import Snapshot, check_collection_name
 from alder.errors import AlderError, Reason
+from alder.rpc.caller import IDENTITY
 from alder.v1 import catalog_pb2
 from controller.changes import Change, PutDefinition, RemoveDefinition
 from controller.settings import ControllerSettings
@@ -111,8 +112,9 @@ def check_unread(snapshot: Snapshot, name: str) -> None:
     for other in snapshot.definitions.values():
         reads = {unpinned(entry)[0] for entry in other.newest.reads}
         if other.is_view and other.name != name and name in reads:
+            view = other.name if IDENTITY.get().sees(other.name) else "of another user"
             raise AlderError(
-                Reason.CONFLICT, f"the view {other.name} reads {name}; drop or replace it first"
+                Reason.CONFLICT, f"the view {view} reads {name}; drop or replace it first"
             )
 
 

@@ -21,6 +21,7 @@ from alder.catalog.periods import PERIOD_US_MAX
 from alder.catalog.slots import SLOTS
 from alder.catalog.sources import Source, SourcePartition
 from alder.errors import AlderError, Reason
+from alder.rpc.caller import IDENTITY
 from alder.v1 import catalog_pb2
 from controller.settings import ControllerSettings
 
@@ -241,8 +242,8 @@ def already_exists(name: str) -> AlderError:
 
 
 def unknown_collection(name: str, collections: Iterable[str]) -> AlderError:
-    """The error for an unknown collection; it suggests the most similar name that exists."""
-    near = difflib.get_close_matches(name, sorted(collections), n=1)
+    """The error for an unknown collection; it suggests a similar name that the caller sees."""
+    near = difflib.get_close_matches(name, sorted(filter(IDENTITY.get().sees, collections)), n=1)
     hint = f"; did you mean {near[0]}?" if near else ""
     return AlderError(Reason.UNKNOWN_COLLECTION, f"there is no collection {name!r}{hint}")
 

@@ -13,14 +13,17 @@ from alder.errors import AlderError, Reason
 from alder.v1.election_pb2 import StoredCatalog
 from controller.changes import CatalogState
 
-SHARED_FORMAT: Final = 1
+SHARED_FORMAT: Final = 2
+"""Of a catalog with users or roles, which an earlier program would drop without a word."""
+_FIRST: Final = 1
+"""All else is written in the first version, so that controllers can be upgraded one by one."""
 _CHECKSUM_BYTES: Final = 8
 _Message = TypeVar("_Message", bound=Message)
 
 
-def encode(message: Message) -> bytes:
+def encode(message: Message, version: int = _FIRST) -> bytes:
     """The bytes to store."""
-    body = bytes([SHARED_FORMAT]) + zstandard.compress(message.SerializeToString(), 1)
+    body = bytes([version]) + zstandard.compress(message.SerializeToString(), 1)
     return xxhash.xxh3_64_digest(body) + body
 
 
@@ -29,10 +32,10 @@ def decode(kind: type[_Message], data: bytes, url: str) -> _Message:
     checksum, body = data[:_CHECKSUM_BYTES], data[_CHECKSUM_BYTES:]
     if not body or checksum != xxhash.xxh3_64_digest(body):
         raise damaged(url, "its checksum does not match")
-    if body[0] != SHARED_FORMAT:
+    if not _FIRST <= body[0] <= SHARED_FORMAT:
         raise AlderError(
             Reason.UNSUPPORTED,
-            f"the catalog {url} is stored in format {body[0]}, this program knows format "
+            f"the catalog {url} is stored in format {body[0]}, this program knows formats up to "
             f"{SHARED_FORMAT}; run the version that wrote it",
         )
     return kind.FromString(zstandard.decompress(body[1:]))
@@ -55,7 +58,8 @@ def encode_state(state: CatalogState, snapshots: SnapshotEncoder) -> bytes:
             next_collection_id=state.next_collection_id,
             jobs=[job.to_proto() for job in state.jobs.values()],
             auto_balance=state.auto_balance,
-        )
+        ),
+        SHARED_FORMAT if state.snapshot.access else _FIRST,
     )
 
 

@@ -1,0 +1,104 @@
+"""Checks the JWTs of one issuer. Import it late: its cryptography takes a while to load."""
+
+import logging
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
+from typing import Any, Final
+
+from joserfc import jws, jwt
+from joserfc.errors import ExpiredTokenError, JoseError
+
+from alder.auth.access_list import expired, is_name
+from alder.auth.issuer_keys import IssuerKeys, Key
+from alder.auth.model import JWT, Principal, not_accepted
+from alder.auth.settings import JwtSettings
+from alder.errors import AlderError
+from alder.runtime.lru import Recent
+
+logger = logging.getLogger(__name__)
+CHARACTERS_MAX: Final = 16_384
+CLOCK_SKEW_S: Final = 60
+"""How far the issuer's clock may be ahead. Expiry gets no such grace."""
+_VERIFIED_MAX: Final = 1_000
+_LAST_SECOND: Final = 2**53
+_REGISTRY: Final = jws.JWSRegistry(
+    algorithms=[
+        *(f"{family}{bits}" for family in ("RS", "PS", "ES") for bits in (256, 384, 512)),
+        "EdDSA",
+        "Ed25519",
+    ],
+    # Issuers add headers of their own.
+    strict_check_header=False,
+)
+_MALFORMED: Final = (JoseError, ValueError, TypeError, KeyError, AttributeError, RecursionError)
+
+
+class Jwts:
+    """Checks the signature of a token once, and again when the keys were read anew."""
+
+    def __init__(self, settings: JwtSettings, keys: IssuerKeys) -> None:
+        self._settings = settings
+        self._keys = keys
+        self._verified: Recent[str, tuple[Sequence[Key], Principal]] = Recent(_VERIFIED_MAX)
+        self._claims = jwt.JWTClaimsRegistry(
+            leeway=CLOCK_SKEW_S,
+            iss={"essential": True, "value": settings.issuer},
+            aud={"essential": True, "value": settings.audience},
+            exp={"essential": True},
+        )
+
+    async def principal_of(self, token: str) -> Principal:
+        """Whom it proves, and until when. Raises AlderError(UNAUTHENTICATED, UNAVAILABLE)."""
+        keys = self._keys.current()
+        known = self._verified.get(token)
+        if known is not None and known[0] is keys:
+            return known[1]
+        key_id = _key_id(token)
+        if not any(key.kid and key.kid == key_id for key in keys):
+            keys = await self._keys.newest()
+        principal = self._principal(_signed_claims(token, key_id, keys))
+        self._verified.put(token, (keys, principal))
+        return principal
+
+    def _principal(self, claims: dict[str, Any]) -> Principal:
+        try:
+            self._claims.validate(claims)
+        except ExpiredTokenError:
+            raise expired() from None
+        except JoseError as error:
+            raise _refused(error.description) from None
+        user = _claim(claims, self._settings.user_claim)
+        if not is_name(user):
+            raise _refused(f"its claim {self._settings.user_claim} names no user")
+        claimed = _claim(claims, self._settings.roles_claim)
+        roles = filter(is_name, claimed if isinstance(claimed, list) else [claimed])
+        return Principal(user, JWT, tuple(roles), min(claims["exp"], _LAST_SECOND))
+
+
+def _key_id(token: str) -> object:
+    if len(token) <= CHARACTERS_MAX:
+        with suppress(*_MALFORMED):
+            return jws.extract_compact(token.encode()).headers().get("kid")
+    raise not_accepted()
+
+
+def _signed_claims(token: str, key_id: object, keys: Sequence[Key]) -> dict[str, Any]:
+    for key in keys:
+        if key_id is None or key.kid in (None, key_id):
+            with suppress(*_MALFORMED):
+                return jwt.decode(token, key, registry=_REGISTRY).claims
+    raise _refused("no key of auth.jwt.keys has signed it")
+
+
+def _claim(claims: object, name: str) -> Any:
+    """Dots lead into objects, unless a claim has the whole name, as one that is a URL does."""
+    if not name or not isinstance(claims, Mapping):
+        return None
+    outer, _, inner = name.partition(".")
+    return claims[name] if name in claims else _claim(claims.get(outer), inner)
+
+
+def _refused(why: str) -> AlderError:
+    """The operator is told why, the caller is not."""
+    logger.info("a JWT was refused: %s", why)
+    return not_accepted()

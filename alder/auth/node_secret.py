@@ -1,0 +1,68 @@
+"""The secret by which nodes prove themselves. Whoever can read it may do everything."""
+
+import logging
+import os
+import re
+import secrets
+import stat
+from pathlib import Path
+from tempfile import NamedTemporaryFile
+from typing import Final
+
+from alder.auth.settings import AuthSettings
+from alder.errors import AlderError, Reason
+
+logger = logging.getLogger(__name__)
+SECRET_FILE: Final = "node-secret"
+_SECRET: Final = re.compile(rb"[!-~]{32,512}")
+_FILE_BYTES_MAX: Final = 4_096
+
+
+def node_secrets(settings: AuthSettings, data: Path | None) -> tuple[str, ...]:
+    """The secrets that a process accepts; it sends the first. Raises AlderError.
+
+    ``data``: the directory of a server that is all nodes at once, and so can make its own.
+    """
+    if settings.secret_file:
+        return read_secrets(Path(settings.secret_file))
+    if settings.required and data is not None:
+        if not (data / SECRET_FILE).exists():
+            new_secret_file(data / SECRET_FILE)
+        return read_secrets(data / SECRET_FILE)
+    if settings.required and not settings.node_certificate:
+        raise AlderError(
+            Reason.INVALID_ARGUMENT,
+            "with authentication, nodes have to prove themselves to each other; give all the same "
+            "secret_file in [auth] (`alder certs dev` makes one), or set node_certificate",
+        )
+    return ()
+
+
+def read_secrets(path: Path) -> tuple[str, ...]:
+    """The lines of the file: it has two while a secret is replaced. Raises AlderError."""
+    try:
+        with path.open("rb") as file:
+            lines = file.read(_FILE_BYTES_MAX).split()
+            mode = os.fstat(file.fileno()).st_mode
+    except OSError as error:
+        # Without the path, since the secret itself may have been given in its place.
+        message = f"can't read the file with the nodes' secret ({error.strerror}); check its path"
+        raise AlderError(Reason.INVALID_ARGUMENT, message) from None
+    if not lines or not all(map(_SECRET.fullmatch, lines)):
+        raise AlderError(
+            Reason.INVALID_ARGUMENT,
+            f"{path} must have a line of 32 to 512 random ASCII characters without spaces, such as "
+            "`openssl rand -hex 32` prints",
+        )
+    if mode & stat.S_IROTH:
+        logger.warning("all users of this machine may read the secret in %s; chmod o-r it", path)
+    return tuple(line.decode() for line in lines)
+
+
+def new_secret_file(path: Path) -> None:
+    """Writes a new secret, for its owner alone. Raises OSError."""
+    path.parent.mkdir(parents=True, exist_ok=True)
+    with NamedTemporaryFile("w", dir=path.parent, prefix=f".{path.name}", delete=False) as file:
+        print(secrets.token_hex(32), file=file, flush=True)
+        os.fsync(file.fileno())
+    Path(file.name).replace(path)

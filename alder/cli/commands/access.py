@@ -1,0 +1,221 @@
+"""``alder token``, ``alder role``, ``alder user`` and ``alder whoami``."""
+
+from collections.abc import Callable, Iterable
+from dataclasses import asdict
+from datetime import UTC, datetime
+from functools import wraps
+from pathlib import Path
+from typing import Any
+
+import click
+
+from alder.auth.model import Grant, Right
+from alder.auth.node_secret import read_secrets
+from alder.catalog.periods import parse_period
+from alder.cli.connecting import connect
+from alder.cli.options import format_option, print_json, print_table, server_option
+from alder.client.access import Access
+
+_rights = click.argument(
+    "rights", nargs=-1, required=True, type=click.Choice([right.value for right in Right])
+)
+_on = click.option(
+    "--on",
+    metavar="PATTERN",
+    required=True,
+    help="Name of a collection, view or saved query; * stands for any characters.",
+)
+
+
+def _connected(command: Callable[..., None]) -> Callable[..., None]:
+    """Adds the options that all commands here have; the command gets ``access`` and ``form``."""
+
+    @format_option
+    @server_option
+    @click.option(
+        "--secret-file",
+        type=click.Path(path_type=Path),
+        help="Use the nodes' secret instead of a token: for the first token, or after losing it.",
+    )
+    @wraps(command)
+    def run(server: str | None, secret_file: Path | None, **arguments: Any) -> None:
+        secret = read_secrets(secret_file)[0] if secret_file else None
+        with connect(server, token=secret) as connection:
+            command(connection.access, **arguments)
+
+    return run
+
+
+@click.group()
+def token() -> None:
+    """Create, list and revoke the tokens by which users prove who they are."""
+
+
+@token.command("create")
+@click.argument("name", metavar="USER")
+@click.option("--role", "roles", multiple=True, help="Give the user this role, for all its tokens.")
+@click.option("--expires", type=parse_period, metavar="PERIOD", help="Such as 90d; default: never.")
+@click.option("--note", default="", help="What the token is for.")
+@_connected
+def create_token(
+    access: Access, name: str, roles: tuple[str, ...], expires: int | None, note: str, form: str
+) -> None:
+    """Print a new token of USER, who is made if new. It can't be shown again."""
+    made = access.create_token(name, roles, None if expires is None else expires / 1e6, note)
+    if form == "json":
+        print_json(made)
+        return
+    click.echo(made.secret)
+    click.echo(f"made token {made.token_id} of {name}; keep it, it can't be shown again", err=True)
+
+
+@token.command("list")
+@_connected
+def list_tokens(access: Access, form: str) -> None:
+    """Show all tokens, without their secrets. Times are in UTC."""
+    found = access.tokens()
+    if form == "json":
+        print_json([{k: v for k, v in asdict(one).items() if k != "secret"} for one in found])
+        return
+    print_table(
+        ("id", "user", "created", "expires", "note"),
+        (
+            (one.token_id, one.user, f"{one.created:%F %R}", _expiry_text(one.expires), one.note)
+            for one in found
+        ),
+    )
+
+
+@token.command("revoke")
+@click.argument("token_id", metavar="ID")
+@_connected
+def revoke_token(access: Access, token_id: str, form: str) -> None:
+    """Delete a token. Calls that run with it end."""
+    access.revoke_token(token_id)
+    _print_done("revoked", "the token", form)
+
+
+@click.group()
+def role() -> None:
+    """Grant rights to roles, and revoke them. The role admin is built in and has all."""
+
+
+@role.command()
+@click.argument("name", metavar="ROLE")
+@_rights
+@_on
+@_connected
+def grant(access: Access, name: str, rights: tuple[str, ...], on: str, form: str) -> None:
+    """Give rights to ROLE, which is made if it is new."""
+    access.grant(name, rights, on)
+    _print_done("granted", f"{', '.join(rights)} on {on} to {name}", form)
+
+
+@role.command()
+@click.argument("name", metavar="ROLE")
+@_rights
+@_on
+@_connected
+def revoke(access: Access, name: str, rights: tuple[str, ...], on: str, form: str) -> None:
+    """Take back rights that ROLE was granted on the same pattern."""
+    access.revoke(name, rights, on)
+    _print_done("revoked", f"{', '.join(rights)} on {on} from {name}", form)
+
+
+@role.command("drop")
+@click.argument("name", metavar="ROLE")
+@_connected
+def drop_role(access: Access, name: str, form: str) -> None:
+    """Delete ROLE, and take it from all users."""
+    access.drop_role(name)
+    _print_done("dropped", name, form)
+
+
+@role.command("list")
+@_connected
+def list_roles(access: Access, form: str) -> None:
+    """Show all roles with their grants."""
+    found = access.roles().items()
+    if form == "json":
+        print_json([{"role": name, "grants": grants} for name, grants in found])
+    else:
+        print_table(("role", "grants"), ((name, _grants_text(grants)) for name, grants in found))
+
+
+@click.group()
+def user() -> None:
+    """Give roles to users, and take them away."""
+
+
+@user.command()
+@click.argument("name", metavar="USER")
+@click.argument("roles", nargs=-1, required=True)
+@_connected
+def assign(access: Access, name: str, roles: tuple[str, ...], form: str) -> None:
+    """Give ROLES to USER, who is made if new."""
+    access.assign(name, roles)
+    _print_done("assigned", f"{', '.join(roles)} to {name}", form)
+
+
+@user.command()
+@click.argument("name", metavar="USER")
+@click.argument("roles", nargs=-1, required=True)
+@_connected
+def unassign(access: Access, name: str, roles: tuple[str, ...], form: str) -> None:
+    """Take ROLES from USER."""
+    access.unassign(name, roles)
+    _print_done("unassigned", f"{', '.join(roles)} from {name}", form)
+
+
+@user.command("drop")
+@click.argument("name", metavar="USER")
+@_connected
+def drop_user(access: Access, name: str, form: str) -> None:
+    """Delete USER with all its tokens. Views that it published lose its rights."""
+    access.drop_user(name)
+    _print_done("dropped", name, form)
+
+
+@user.command("list")
+@_connected
+def list_users(access: Access, form: str) -> None:
+    """Show all users with their roles."""
+    found = access.users().items()
+    if form == "json":
+        print_json([{"user": name, "roles": roles} for name, roles in found])
+    else:
+        print_table(("user", "roles"), ((name, ", ".join(roles)) for name, roles in found))
+
+
+@click.command()
+@_connected
+def whoami(access: Access, form: str) -> None:
+    """Show your user, roles and rights."""
+    me = access.whoami()
+    if form == "json":
+        print_json({"user": me.user, "roles": me.roles, "grants": sorted(me.grants)})
+    elif me.user:
+        row = me.user, ", ".join(me.roles), _grants_text(me.grants)
+        print_table(("user", "roles", "grants"), [row])
+    else:
+        click.echo("you may do everything: authentication is off, or you count as a node")
+
+
+def _print_done(verb: str, what: str, form: str) -> None:
+    if form == "json":
+        print_json({verb: True})
+    else:
+        click.echo(f"{verb} {what}")
+
+
+def _grants_text(grants: Iterable[Grant]) -> str:
+    rights: dict[str, list[str]] = {}
+    for one in sorted(grants):
+        rights.setdefault(one.pattern, []).append(one.right)
+    return "; ".join(f"{', '.join(rights[pattern])} on {pattern}" for pattern in sorted(rights))
+
+
+def _expiry_text(expires: datetime | None) -> str:
+    if expires is None:
+        return "never"
+    return f"{expires:%F %R}{' (expired)' * (expires <= datetime.now(UTC))}"

@@ -1,0 +1,132 @@
+"""Manages tokens, roles and users: ``connection.access``."""
+
+import math
+from collections.abc import Callable, Iterable
+from dataclasses import dataclass, field
+from datetime import UTC, datetime, timedelta
+from typing import Any, Final
+
+from google.protobuf.message import Message
+
+from alder.auth.access_list import grants_from
+from alder.auth.model import ALL, Grant, Identity
+from alder.auth.tokens import id_of
+from alder.catalog.periods import PERIOD_US_MAX
+from alder.client.channel import Channel
+from alder.client.errors import ProgrammingError
+from alder.errors import Reason
+from alder.v1 import access_pb2
+
+_CALL_S_MAX: Final = 30.0
+_EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
+
+
+@dataclass(frozen=True, slots=True)
+class AccessToken:
+    """``secret`` is the token itself; only :meth:`Access.create_token` tells it."""
+
+    token_id: str
+    user: str
+    note: str
+    created: datetime
+    expires: datetime | None
+    secret: str = field(default="", repr=False)
+
+
+class Access:
+    """All methods but :meth:`whoami` need the role admin. They raise subclasses of Error.
+
+    ``rights`` are "query", "append", "define" and "operate". ``on`` is the name of a collection,
+    view or saved query, in which ``*`` stands for any characters.
+    """
+
+    def __init__(self, open_channel: Callable[[], Channel]) -> None:
+        self._open_channel = open_channel
+
+    def create_token(
+        self,
+        user: str,
+        roles: Iterable[str] = (),
+        lifetime_s: float | None = None,
+        note: str = "",
+    ) -> AccessToken:
+        """Makes a token, and its user if that is new. The user gets ``roles`` beside its own."""
+        if lifetime_s is not None and not 0 < lifetime_s * 1e6 <= PERIOD_US_MAX:
+            message = "the lifetime of a token must be above 0 and at most 1,000 years"
+            raise ProgrammingError(Reason.INVALID_ARGUMENT, message)
+        request = access_pb2.CreateTokenRequest(user=user, roles=_listed(roles), note=note)
+        request.lifetime_us = math.ceil((lifetime_s or 0) * 1e6)
+        made = self._call("create_token", request)
+        return _token(made.token_id, made.token, made.secret)
+
+    def revoke_token(self, token_id: str) -> None:
+        """Deletes a token, named by its id or by itself."""
+        request = access_pb2.RevokeTokenRequest(token_id=id_of(token_id) or token_id)
+        self._call("revoke_token", request)
+
+    def tokens(self) -> list[AccessToken]:
+        """All tokens, also expired ones, the oldest first."""
+        found = (_token(*entry) for entry in self._describe().tokens.items())
+        return sorted(found, key=lambda one: one.created)
+
+    def grant(self, role: str, rights: Iterable[str], on: str = ALL) -> None:
+        """Gives rights to a role, which is made if it is new."""
+        request = access_pb2.ChangeRoleRequest(role=role, granted=_grants(rights, on))
+        self._call("change_role", request)
+
+    def revoke(self, role: str, rights: Iterable[str], on: str = ALL) -> None:
+        """Takes back what :meth:`grant` gave with the same ``on``."""
+        request = access_pb2.ChangeRoleRequest(role=role, revoked=_grants(rights, on))
+        self._call("change_role", request)
+
+    def drop_role(self, role: str) -> None:
+        """Deletes a role, and takes it from all users."""
+        self._call("change_role", access_pb2.ChangeRoleRequest(role=role, drop=True))
+
+    def roles(self) -> dict[str, tuple[Grant, ...]]:
+        """The grants of each role."""
+        roles = self._describe().roles
+        return {name: grants_from(roles[name].grants) for name in sorted(roles)}
+
+    def assign(self, user: str, roles: Iterable[str]) -> None:
+        """Gives roles to a user, who is made if new."""
+        self._call("change_user", access_pb2.ChangeUserRequest(user=user, assigned=_listed(roles)))
+
+    def unassign(self, user: str, roles: Iterable[str]) -> None:
+        """Takes roles from a user."""
+        request = access_pb2.ChangeUserRequest(user=user, unassigned=_listed(roles))
+        self._call("change_user", request)
+
+    def drop_user(self, user: str) -> None:
+        """Deletes a user with all its tokens."""
+        self._call("change_user", access_pb2.ChangeUserRequest(user=user, drop=True))
+
+    def users(self) -> dict[str, tuple[str, ...]]:
+        """The roles of each user."""
+        users = self._describe().users
+        return {name: tuple(users[name].roles) for name in sorted(users)}
+
+    def whoami(self) -> Identity:
+        """The user of this connection; it has no name where the server checks nothing."""
+        me = self._call("who_am_i", access_pb2.WhoAmIRequest())
+        return Identity(me.user, frozenset(grants_from(me.grants)), tuple(me.roles))
+
+    def _describe(self) -> Any:
+        return self._call("describe_access", access_pb2.DescribeAccessRequest())
+
+    def _call(self, method: str, request: Message) -> Any:
+        return self._open_channel().unary(f"Access.{method}", request, _CALL_S_MAX)
+
+
+def _listed(names: Iterable[str]) -> list[str]:
+    return [names] if isinstance(names, str) else list(names)
+
+
+def _grants(rights: Iterable[str], pattern: str) -> list[access_pb2.Grant]:
+    return [access_pb2.Grant(right=right, pattern=pattern) for right in _listed(rights)]
+
+
+def _token(token_id: str, known: access_pb2.AccessToken, secret: str = "") -> AccessToken:
+    created = _EPOCH + timedelta(microseconds=known.created_us)
+    expires = _EPOCH + timedelta(microseconds=known.expires_us) if known.expires_us else None
+    return AccessToken(token_id, known.user, known.note, created, expires, secret)

@@ -1,0 +1,1 @@
+"""Stands before the services of a process: authenticates, checks, audits, filters answers."""

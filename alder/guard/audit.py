@@ -1,0 +1,133 @@
+"""The audit log: who asked for what, from where, and whether it was allowed.
+
+What repeats within a minute is written once and then counted, so a busy client costs no line per
+call. Each user has a number of lines per minute, so a flood neither fills the disk nor hides what
+others do.
+"""
+
+import asyncio
+import logging
+import os
+import time
+from collections import Counter
+from datetime import UTC, datetime
+from typing import Final, NamedTuple
+
+import orjson
+
+from alder.auth.tokens import without_secrets
+from alder.errors import AlderError, Reason
+from alder.runtime.logs.repeats import ALWAYS
+
+logger = logging.getLogger("alder.audit")
+WINDOW_S: Final = 60.0
+LINES_MAX: Final = 200
+"""Per window and user, for each of: changes, other calls, refusals. Strangers count as one user."""
+TEXT_CHARACTERS_MAX: Final = 500
+OTHERS: Final = "others"
+_WAITING_MAX: Final = 10_000
+
+
+class Event(NamedTuple):
+    """``proof``: see :class:`Principal`. ``refusal``: the reason; empty if it was allowed."""
+
+    user: str
+    proof: str
+    client: str
+    action: str
+    about: str
+    refusal: str
+
+
+class AuditLog:
+    """Use between :meth:`start` and :meth:`close`, on one event loop."""
+
+    def __init__(self, path: str) -> None:
+        """Without a path, lines go to the log of the process."""
+        self._path = path
+        self._repeats: dict[Event, int] = {}
+        self._written: Counter[tuple[str, str, bool]] = Counter()
+        self._window: asyncio.TimerHandle | None = None
+        self._waiting: list[tuple[float, Event, int]] = []
+        self._writing: asyncio.Task[None] | None = None
+
+    async def start(self) -> None:
+        """Raises AlderError(INVALID_ARGUMENT) if the file can't be written."""
+        try:
+            if self._path:
+                await asyncio.to_thread(self._append, b"")
+        except OSError as error:
+            message = f"can't write the audit log {self._path}: {error.strerror}"
+            raise AlderError(Reason.INVALID_ARGUMENT, message) from error
+
+    async def close(self) -> None:
+        """Writes what was only counted so far."""
+        self._end_window()
+        if self._writing is not None:
+            await self._writing
+
+    def record(self, event: Event, is_change: bool = False) -> None:
+        """A change gets its line even if it repeats, since the order of changes matters."""
+        if not is_change and event in self._repeats:
+            self._repeats[event] += 1
+            return
+        if self._window is None:
+            self._window = asyncio.get_running_loop().call_later(WINDOW_S, self._end_window)
+        budget = event.user, event.refusal, is_change
+        if self._written[budget] < LINES_MAX:
+            self._written[budget] += 1
+            self._repeats.setdefault(event, 0)
+            self._write(event, 1)
+        else:
+            rest = Event(event.user, "", "", OTHERS, "", event.refusal)
+            self._repeats[rest] = self._repeats.get(rest, 0) + 1
+
+    def _end_window(self) -> None:
+        if self._window is not None:
+            self._window.cancel()
+        for event, calls in self._repeats.items():
+            if calls:
+                self._write(event, calls)
+        self._window, self._repeats, self._written = None, {}, Counter()
+
+    def _write(self, event: Event, calls: int) -> None:
+        if not self._path or len(self._waiting) >= _WAITING_MAX:
+            _log(event, calls)
+            return
+        self._waiting.append((time.time(), event, calls))
+        if self._writing is None or self._writing.done():
+            self._writing = asyncio.create_task(self._write_waiting())
+
+    async def _write_waiting(self) -> None:
+        while self._waiting:
+            taken, self._waiting = self._waiting, []
+            try:
+                await asyncio.to_thread(self._append, b"".join(_line(*one) for one in taken))
+            except OSError as error:
+                logger.error("can't write %s, so its lines come here: %s", self._path, error)
+                for _, event, calls in taken:
+                    _log(event, calls)
+
+    def _append(self, data: bytes) -> None:
+        """Opens the file each time, so that it can be rotated, and shared by processes."""
+        flags = os.O_WRONLY | os.O_APPEND | os.O_CREAT
+        with os.fdopen(os.open(self._path, flags, 0o600), "ab") as file:
+            file.write(data)
+
+
+def _fields(event: Event, calls: int) -> dict[str, object]:
+    texts = {
+        name: without_secrets(text).encode(errors="replace").decode()
+        for name, text in event._asdict().items()
+    }
+    return {**texts, "allowed": not event.refusal, "calls": calls}
+
+
+def _line(time_s: float, event: Event, calls: int) -> bytes:
+    moment = datetime.fromtimestamp(time_s, UTC).isoformat(timespec="milliseconds")
+    return orjson.dumps({"time": moment, **_fields(event, calls)}) + b"\n"
+
+
+def _log(event: Event, calls: int) -> None:
+    level = logging.WARNING if event.refusal else logging.INFO
+    logger.log(level, "%s", orjson.dumps(_fields(event, calls)).decode(), extra=ALWAYS)

@@ -1,0 +1,65 @@
+"""Finds out whom credentials prove, and tells that to the node to which a call is passed on."""
+
+import math
+from collections.abc import Sequence
+from fnmatch import fnmatchcase
+from typing import TYPE_CHECKING, Final
+
+import orjson
+
+from alder.auth import tokens
+from alder.auth.access_list import AccessList
+from alder.auth.model import CERTIFICATE, NODE, Credentials, Principal
+from alder.auth.settings import AuthSettings, JwtSettings
+from alder.errors import AlderError, Reason
+
+if TYPE_CHECKING:
+    from alder.auth.jwts import Jwts
+
+A_NODE: Final = Principal("", NODE)
+
+
+class Authenticator:
+    """A token counts before a certificate, so users can share a connection with mutual TLS."""
+
+    def __init__(self, settings: AuthSettings, secrets: Sequence[str]) -> None:
+        self._secrets = frozenset(map(tokens.digest_of, secrets))
+        self._node_certificate = settings.node_certificate
+        self._jwts = _jwts(settings.jwt) if settings.jwt.issuer else None
+
+    async def principal_of(self, shown: Credentials, access: AccessList) -> Principal:
+        """Raises AlderError(UNAUTHENTICATED, UNAVAILABLE)."""
+        if shown.token:
+            if tokens.digest_of(shown.token) in self._secrets:
+                return A_NODE
+            if self._jwts is not None and "." in shown.token:
+                return await self._jwts.principal_of(shown.token)
+            return access.principal_of_token(shown.token)
+        if shown.proven_token_id:
+            return access.principal_of_id(shown.proven_token_id)
+        if shown.certificate:
+            is_node = fnmatchcase(shown.certificate, self._node_certificate)
+            return A_NODE if is_node else Principal(shown.certificate, CERTIFICATE)
+        raise AlderError(
+            Reason.UNAUTHENTICATED,
+            "this server needs a token; set ALDER_TOKEN, or send `Authorization: Bearer TOKEN` "
+            "(`alder token create` makes one)",
+        )
+
+
+def header_of(principal: Principal, roles: Sequence[str], client: str) -> bytes:
+    """Says whose call it is. ``roles``: the claimed ones that exist, since a header is small."""
+    return orjson.dumps([principal.user, principal.proof, roles, principal.expires_s, client])
+
+
+def from_header(header: bytes) -> tuple[Principal, str]:
+    """The user and the client that a node has named. JSON has null for infinity."""
+    user, proof, roles, expires_s, client, *_ = orjson.loads(header)
+    return Principal(user, proof, tuple(roles), expires_s or math.inf), client
+
+
+def _jwts(settings: JwtSettings) -> "Jwts":
+    from alder.auth.issuer_keys import IssuerKeys
+    from alder.auth.jwts import Jwts
+
+    return Jwts(settings, IssuerKeys(settings.keys))

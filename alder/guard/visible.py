@@ -1,0 +1,53 @@
+"""Answers without what their caller may not see. Each function changes its message in place."""
+
+from collections.abc import Callable
+from typing import Any
+
+from alder.auth.model import Identity, Right
+from alder.catalog.definitions import unpinned
+from alder.v1 import catalog_pb2, cluster_pb2, query_pb2
+
+
+def snapshot(message: catalog_pb2.CatalogSnapshot, caller: Identity) -> None:
+    """The text of a view tells about what it hides, so its readers get only its name."""
+    message.ClearField("access")
+    _keep(message.collections, lambda one: caller.sees(one.name))
+    _keep(message.definitions, lambda one: caller.sees(one.name))
+    for definition in message.definitions:
+        if not caller.may(Right.DEFINE, definition.name):
+            for version in definition.versions:
+                if not all(caller.may(Right.QUERY, unpinned(one)[0]) for one in version.reads):
+                    version.ClearField("sql")
+                    version.ClearField("reads")
+
+
+def status(message: query_pb2.StatusResponse, caller: Identity) -> None:
+    """Nodes stay; problems that belong to no collection are for operators."""
+    snapshot(message.catalog, caller)
+    _of_collections(message.lags, caller)
+    _of_collections(message.problems, caller)
+    for leaf in message.leaves:
+        _of_collections(leaf.shards, caller)
+        _of_collections(leaf.problems, caller)
+    for tailer in message.tailers:
+        _of_collections(tailer.partitions, caller)
+
+
+def cluster(message: cluster_pb2.DescribeClusterResponse, caller: Identity) -> None:
+    """Others than operators get only problems."""
+    snapshot(message.catalog, caller)
+    _of_collections(message.problems, caller)
+    if not caller.may(Right.OPERATE):
+        message.ClearField("leaves")
+
+
+def _of_collections(entries: Any, caller: Identity) -> None:
+    if not caller.may(Right.OPERATE):
+        seen = {name for name in {one.collection for one in entries} if name and caller.sees(name)}
+        _keep(entries, lambda one: one.collection in seen)
+
+
+def _keep(entries: Any, wanted: Callable[[Any], bool]) -> None:
+    for index in reversed(range(len(entries))):
+        if not wanted(entries[index]):
+            del entries[index]

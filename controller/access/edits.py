@@ -1,0 +1,133 @@
+"""What requests make of users, roles and tokens. Each function changes a copy, or raises."""
+
+import re
+import secrets
+from collections.abc import Iterable, Sized
+from typing import Final
+
+from alder.auth import tokens
+from alder.auth.access_list import NAME_CHARACTERS_MAX, grant_messages, grants_from, is_name
+from alder.auth.model import ADMIN, Grant, Right
+from alder.catalog.periods import PERIOD_US_MAX
+from alder.errors import AlderError, Reason
+from alder.v1 import access_pb2
+from alder.v1.access_pb2 import AccessList
+
+ENTRIES_MAX: Final = 10_000
+"""Of users, of roles and of tokens: every snapshot has them all."""
+EACH_MAX: Final = 100
+"""Of a user's roles and tokens, and of a role's grants: logins and calls go through them."""
+_PATTERN: Final = re.compile(r"[A-Za-z0-9_*]{1,63}")
+
+
+def create_token(
+    access: AccessList, request: access_pb2.CreateTokenRequest, token: str, now_us: int
+) -> None:
+    """Adds the token, and its user if that is new."""
+    if not 0 <= request.lifetime_us <= PERIOD_US_MAX:
+        raise _invalid("the lifetime of a token must be above 0 and at most 1,000 years")
+    _check_count(request.note, NAME_CHARACTERS_MAX, "characters in a note")
+    change_user(access, access_pb2.ChangeUserRequest(user=request.user, assigned=request.roles))
+    access.salt_seed = access.salt_seed or secrets.token_bytes(32)
+    access.tokens[tokens.id_of(token)].CopyFrom(
+        access_pb2.AccessToken(
+            user=request.user,
+            note=request.note,
+            created_us=now_us,
+            expires_us=request.lifetime_us and now_us + request.lifetime_us,
+            hashes=tokens.hashes_of(token, tokens.salt_of(request.user, access.salt_seed)),
+        )
+    )
+    _check_count(access.tokens, ENTRIES_MAX, "tokens")
+    _check_count(_tokens_of(access, request.user), EACH_MAX, "tokens of one user")
+
+
+def revoke_token(access: AccessList, request: access_pb2.RevokeTokenRequest) -> None:
+    """Deletes a token."""
+    if request.token_id not in access.tokens:
+        raise _invalid("no token has this id; see `alder token list`")
+    del access.tokens[request.token_id]
+
+
+def change_role(access: AccessList, request: access_pb2.ChangeRoleRequest) -> None:
+    """Revoking what was never granted fails, since a wider pattern may still allow it."""
+    name = _checked_name(request.role, "role")
+    if name == ADMIN:
+        raise _invalid(f"the role {ADMIN} is built in and can't be changed; make another one")
+    if request.drop or request.revoked:
+        _check_role(access, name)
+    if request.drop:
+        del access.roles[name]
+        for user in access.users.values():
+            user.roles[:] = [role for role in user.roles if role != name]
+        return
+    _check_count([*request.granted, *request.revoked], EACH_MAX, "grants in one call")
+    grants = {*grants_from(access.roles[name].grants), *_checked_grants(request.granted)}
+    for one in _checked_grants(request.revoked):
+        if one not in grants:
+            raise _invalid(
+                f"the role {name} has no grant of {one.right} on {one.pattern!r}; name it as "
+                "`alder role list` does"
+            )
+        grants.remove(one)
+    access.roles[name].CopyFrom(access_pb2.Role(grants=grant_messages(grants)))
+    _check_count(grants, EACH_MAX, "grants of one role")
+    _check_count(access.roles, ENTRIES_MAX, "roles")
+
+
+def change_user(access: AccessList, request: access_pb2.ChangeUserRequest) -> None:
+    """Changes the roles of a user, or drops it with its tokens."""
+    name = _checked_name(request.user, "user")
+    if request.drop:
+        if name not in access.users:
+            raise _invalid(f"there is no user {name!r}; see `alder user list`")
+        del access.users[name]
+        for token_id in _tokens_of(access, name):
+            del access.tokens[token_id]
+        return
+    roles = {*access.users[name].roles, *request.assigned}
+    for role in request.assigned:
+        _check_role(access, role)
+    if lacking := set(request.unassigned) - roles:
+        raise _invalid(f"{name} does not have the role {min(lacking)!r}; see `alder user list`")
+    access.users[name].roles[:] = sorted(roles - set(request.unassigned))
+    _check_count(access.users[name].roles, EACH_MAX, "roles of one user")
+    _check_count(access.users, ENTRIES_MAX, "users")
+
+
+def _tokens_of(access: AccessList, user: str) -> list[str]:
+    return [token_id for token_id, one in access.tokens.items() if one.user == user]
+
+
+def _checked_name(name: str, what: str) -> str:
+    if not is_name(name) or tokens.id_of(name):
+        raise _invalid(
+            f"the name of a {what} has 1 to {NAME_CHARACTERS_MAX} printable characters, no spaces "
+            "at its ends, and is not a token"
+        )
+    return name
+
+
+def _checked_grants(grants: Iterable[access_pb2.Grant]) -> set[Grant]:
+    for one in grants:
+        if one.right not in set(Right):
+            raise _invalid(f"there is no right {one.right!r}; choose from {', '.join(Right)}")
+        if not _PATTERN.fullmatch(one.pattern):
+            raise _invalid(
+                f"{one.pattern!r} is not a pattern; write a name, with * for any characters"
+            )
+    return set(grants_from(grants))
+
+
+def _check_role(access: AccessList, role: str) -> None:
+    if role != ADMIN and role not in access.roles:
+        raise _invalid(f"there is no role {role!r}; `alder role grant` makes one")
+
+
+def _check_count(entries: Sized, count_max: int, what: str) -> None:
+    if len(entries) > count_max:
+        raise AlderError(Reason.LIMIT, f"the limit is {count_max:,} {what}; remove some first")
+
+
+def _invalid(message: str) -> AlderError:
+    return AlderError(Reason.INVALID_ARGUMENT, tokens.without_secrets(message))
