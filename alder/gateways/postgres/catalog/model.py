@@ -1,0 +1,49 @@
+"""What the system catalog shows to one caller."""
+
+import zlib
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import dataclass
+from typing import Final
+
+_OIDS: Final = range(16_384, 1 << 31)
+"""PostgreSQL reserves smaller ones, and JDBC reads larger ones as negative."""
+
+
+@dataclass(frozen=True, slots=True)
+class SessionInfo:
+    """The caller's connection. ``settings`` are those that SHOW answers."""
+
+    user: str
+    database: str
+    pid: int
+    settings: Mapping[str, str]
+
+
+@dataclass(frozen=True, slots=True)
+class Column:
+    """A column with PostgreSQL's numbers for its type; ``modifier`` is -1 if it has none."""
+
+    name: str
+    type_oid: int
+    modifier: int = -1
+
+
+@dataclass(frozen=True, slots=True)
+class Relation:
+    """A collection, or a view if it has a ``definition``."""
+
+    oid: int
+    name: str
+    definition: str | None = None
+    columns: Sequence[Column] = ()
+
+
+def oids_of(names: Iterable[str]) -> dict[str, int]:
+    """Distinct object ids. Tools use them in later queries, so they are hashes of the names."""
+    taken: dict[int, str] = {}
+    for name in sorted(names):
+        place = zlib.crc32(name.encode())
+        while (oid := _OIDS[place % len(_OIDS)]) in taken:
+            place += 1
+        taken[oid] = name
+    return {name: oid for oid, name in taken.items()}

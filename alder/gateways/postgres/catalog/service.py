@@ -1,0 +1,86 @@
+"""Answers queries of the system catalog with what the guarded services show to the caller."""
+
+from collections.abc import Sequence
+from dataclasses import replace
+from typing import Final
+
+import pyarrow as pa
+
+from alder.catalog.field_types import quote
+from alder.contract.arrow_ipc import from_bytes, join_chunks
+from alder.errors import AlderError, Reason
+from alder.gateways.backend import Backend
+from alder.gateways.postgres.catalog.model import Column, Relation, SessionInfo, oids_of
+from alder.gateways.postgres.catalog.process import EngineProcess
+from alder.gateways.postgres.types import modifier_of, oid_of_field
+from alder.v1.query_pb2 import DescribeStatementRequest, ExecuteRequest
+
+__all__ = ["SessionInfo", "SystemCatalog"]
+
+SQL_CHARACTERS_MAX: Final = 1 << 18
+_UNREADABLE: Final = frozenset(
+    {Reason.FORBIDDEN, Reason.UNKNOWN_COLLECTION, Reason.UNKNOWN_COLUMN, Reason.WRONG_TYPE}
+)
+"""The caller may not query it, it was just dropped, or it is a view that no longer fits its data.
+Other errors fail the query: a tool would take missing columns for dropped ones."""
+
+
+class SystemCatalog:
+    """One for all connections of a process. Methods raise AlderError."""
+
+    def __init__(self, backend: Backend) -> None:
+        self._backend = backend
+        self._engine = EngineProcess()
+
+    async def describe(self, sql: str, session: SessionInfo) -> tuple[list[int], pa.Schema]:
+        """The OIDs of the parameters, 0 if unknown, and the columns of the result."""
+        await self._admit(sql)
+        oids, schema = await self._engine.call("describe", sql)
+        return oids, schema
+
+    async def run(self, sql: str, parameters: Sequence[object], session: SessionInfo) -> pa.Table:
+        """The result of a query."""
+        await self._admit(sql)
+        inputs = await self._engine.call("inputs", sql)
+        relations = await self._relations() if inputs & {"relations", "columns"} else []
+        if "columns" in inputs:
+            relations = [replace(one, columns=await self._columns(one)) for one in relations]
+        session = replace(session, settings=dict(session.settings))
+        return await self._engine.call("run", sql, parameters, session, relations)
+
+    def close(self) -> None:
+        """Ends the engine's process."""
+        self._engine.close()
+
+    async def _admit(self, sql: str) -> None:
+        if self._backend.login is not None:
+            await self._backend.login.authenticate("postgres.catalog")
+        if len(sql) > SQL_CHARACTERS_MAX:
+            raise AlderError(
+                Reason.LIMIT,
+                f"a query of the system catalog has at most {SQL_CHARACTERS_MAX} characters; "
+                "pass long lists as parameters",
+            )
+
+    async def _relations(self) -> list[Relation]:
+        tables = await self._ask("SHOW TABLES")
+        views = await self._ask("SHOW VIEWS")
+        definitions = {one["name"]: one["sql"] or "" for one in views.to_pylist()}
+        oids = oids_of([*tables["name"].to_pylist(), *definitions])
+        return [Relation(oid, name, definitions.get(name)) for name, oid in oids.items()]
+
+    async def _columns(self, relation: Relation) -> list[Column]:
+        items = "*, _id, _time" if relation.definition is None else "*"
+        sql = f"SELECT {items} FROM {quote(relation.name)}"
+        try:
+            answer = await self._backend.query.describe_statement(DescribeStatementRequest(sql=sql))
+        except AlderError as error:
+            if error.reason in _UNREADABLE:
+                return []
+            raise
+        schema = from_bytes(answer.arrow).schema
+        return [Column(one.name, oid_of_field(one), modifier_of(one.type)) for one in schema]
+
+    async def _ask(self, sql: str) -> pa.Table:
+        request = ExecuteRequest(sql=sql)
+        return join_chunks([one.arrow async for one in self._backend.query.execute(request)])

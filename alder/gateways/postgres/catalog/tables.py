@@ -1,0 +1,14 @@
+"""The tables that `tables.sql` defines, and the inputs that each of them reads."""
+
+import re
+from importlib.resources import files
+from typing import Final
+
+DEFINITIONS: Final = files(__package__).joinpath("tables.sql").read_text()
+INPUTS: Final = {
+    name: frozenset(re.findall(r"input\.(\w+)", body))
+    for name, body in re.findall(
+        r"^CREATE (?:TABLE|VIEW) (pg_\w+|info\.\w+)([^;]*)", DEFINITIONS, re.MULTILINE
+    )
+}
+"""By table, such as ``pg_class`` or ``info.columns``."""
