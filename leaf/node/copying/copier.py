@@ -181,7 +181,13 @@ class Copier:
         self._installed(build.key)
 
     async def _warm_up(self, key: ShardKey, fragments: Sequence[leaf_pb2.Fragment]) -> None:
-        """Runs what the source was asked of late, so that the first queries find full caches."""
+        """Runs what the source was asked of late, so that the first queries find full caches.
+
+        Not while a replica of the shard is down: making up for that one comes first.
+        """
+        placement = self._shards.placement
+        if not all(map(placement.is_live, placement.peers(key))):
+            return
         self.progress[key] = "is filling its caches"
         stop = Cancellation()
         with self._shards.using([key]) as held, suppress(AlderError):

@@ -71,6 +71,18 @@ async def test_a_new_replica_has_run_what_its_peer_was_asked(leaves: Leaves) -> 
 
 
 @with_leaves("ab")
+async def test_the_successor_of_a_lost_replica_does_not_wait_for_caches(leaves: Leaves) -> None:
+    assert await leaves.has_all("a")
+    await leaves.start("c")
+    await leaves.stop("b")
+    with patch("leaf.node.copying.copier.run_fragment") as run:
+        leaves.place("ab", on("c"))
+        await leaves.complete("c")
+    assert not run.called
+    assert await leaves.has_all("c")
+
+
+@with_leaves("ab")
 async def test_a_catalog_that_does_not_know_of_a_move_deletes_nothing(leaves: Leaves) -> None:
     leaves.begin = leaves.end
     await leaves.stop("a")
