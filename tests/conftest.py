@@ -1,5 +1,6 @@
 """Options of the test run, and which tests one worker runs as a whole."""
 
+import os
 import re
 from typing import Final
 
@@ -12,6 +13,11 @@ _PLACE: Final = re.compile(
 )
 """The deployment of a test in a module that has several."""
 _BROKER: Final = re.compile(r"integration/kafka/test_\w+\.py")
+
+# Servers of tests take no default port, and clients no credentials of whoever runs the tests.
+os.environ.update(ALDER_PG_PORT="off", ALDER_CREDENTIALS="")
+for _name in ("TOKEN", "TOKEN_FILE", "TLS_CA", "TLS_CERT", "TLS_KEY"):
+    os.environ.pop(f"ALDER_{_name}", None)
 
 # An example may take as long as the machine needs.
 settings.register_profile(
