@@ -6,11 +6,13 @@ import re
 import time
 import uuid
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Sequence
+from functools import partial
 from pathlib import Path
 from typing import Final
 
 from aggregator import status
 from aggregator.acceleration import Accelerator
+from aggregator.commands.dry_run import described
 from aggregator.commands.model import Answer, Command, Server
 from aggregator.commands.registry import command_of
 from aggregator.commands.saved_queries import Execute, execute_request
@@ -125,10 +127,7 @@ class Aggregator:
                 query.runs_until(None)
             except TimeoutError as error:
                 query.check()
-                raise AlderError(
-                    Reason.DEADLINE,
-                    "the deadline passed before the answer was complete; ask with a longer timeout",
-                ) from error
+                raise _too_late() from error
             run.progress.stage = Stage.SENDING
             trailer = _trailer(run, answer)
             log_missing_shards(trailer)
@@ -141,6 +140,22 @@ class Aggregator:
                 yield query_pb2.ExecuteResponse(arrow=piece)
             query.check()
             yield query_pb2.ExecuteResponse(trailer=trailer)
+
+    async def describe_statement(
+        self, request: query_pb2.DescribeStatementRequest, timeout_s: float | None = None
+    ) -> query_pb2.DescribeStatementResponse:
+        """The columns and the types of parameters of a statement. Nothing is run or changed."""
+        check_size(request.sql)
+        limit_s = self._limit(timeout_s)
+        asked = query_pb2.ExecuteRequest(sql=request.sql, parameters=request.parameters)
+        run = Run(self._new_query_id(), asked, asked.sql, time.monotonic() + limit_s * LEAVES_SHARE)
+        try:
+            async with asyncio.timeout(limit_s):
+                with self._gate.place(CALLER.get(), limit_s) as place:
+                    describe = partial(described, run, self._command(asked), self._server)
+                    return await place.run(describe)
+        except TimeoutError as error:
+            raise _too_late() from error
 
     async def describe_collection(
         self, request: query_pb2.DescribeCollectionRequest, timeout_s: float | None = None
@@ -185,11 +200,8 @@ class Aggregator:
         self, request: query_pb2.ListQueriesRequest, timeout_s: float | None = None
     ) -> query_pb2.ListQueriesResponse:
         """The queries that run here."""
-        if not request.this_process:
-            return query_pb2.ListQueriesResponse(queries=await self._running.of_server())
-        return query_pb2.ListQueriesResponse(
-            queries=[query.to_proto() for query in self._running.all()]
-        )
+        listed = self._running.of_process if request.this_process else self._running.of_server
+        return query_pb2.ListQueriesResponse(queries=await listed(request.query_id))
 
     async def cancel_query(
         self, request: query_pb2.CancelQueryRequest, timeout_s: float | None = None
@@ -258,6 +270,13 @@ class Aggregator:
         if command is not None:
             return await command.run(run, self._server)
         return Answer.of_query(await self._queries.answer(run))
+
+
+def _too_late() -> AlderError:
+    return AlderError(
+        Reason.DEADLINE,
+        "the deadline passed before the answer was complete; ask with a longer timeout",
+    )
 
 
 def _observe(run: Run, asked_s: float, begun_s: float) -> None:

@@ -5,7 +5,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import ClassVar, Final
 
-from aggregator.commands.model import Answer, Server
+from aggregator.commands.model import Answer, Columns, Server
 from aggregator.commands.parsing import only_name
 from aggregator.execution.model import Run
 from alder.sql.tokens import Token
@@ -24,6 +24,10 @@ class CheckIndex:
     """Checks the indexes of a collection; each run looks for other values."""
 
     always_runs: ClassVar[bool] = False
+    result: ClassVar[Columns] = [
+        ("shard", "INTEGER"), ("path", "VARCHAR"), ("predicates", "BIGINT"),
+        ("rows_compared", "BIGINT"), ("verdict", "VARCHAR"), ("detail", "VARCHAR"),
+    ]  # fmt: skip
     name: str
 
     async def run(self, run: Run, server: Server) -> Answer:
@@ -35,10 +39,6 @@ class CheckIndex:
             queries.left_s(run),
             lambda route, _: queries.scatter.check_index(route, seed, queries.left_s(run)),
         )
-        columns = [
-            ("shard", "INTEGER"), ("path", "VARCHAR"), ("predicates", "BIGINT"),
-            ("rows_compared", "BIGINT"), ("verdict", "VARCHAR"), ("detail", "VARCHAR"),
-        ]  # fmt: skip
         rows = [
             (
                 one.shard,
@@ -50,7 +50,7 @@ class CheckIndex:
             )
             for one in found
         ]
-        return Answer.of_rows(columns, rows)
+        return Answer.of_rows(self.result, rows)
 
 
 def parse(sql: str, first: Sequence[Token]) -> CheckIndex | None:

@@ -8,13 +8,14 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import ClassVar, Final
 
-from aggregator.commands.model import Answer, Command, Server
+from aggregator.commands.model import Answer, Columns, Command, Server
 from aggregator.commands.parsing import Words
 from aggregator.execution.model import Run
 from alder.errors import AlderError, Reason
 from alder.sql.tokens import Token, statements
 from alder.v1 import catalog_pb2
 
+DEFINED: Final = [("name", "VARCHAR"), ("version", "INTEGER")]
 _KINDS: Final[Mapping[str, catalog_pb2.DefinitionKind]] = {
     "VIEW": catalog_pb2.DEFINITION_KIND_VIEW,
     "QUERY": catalog_pb2.DEFINITION_KIND_QUERY,
@@ -58,8 +59,7 @@ class Creation:
         )
         response = await server.catalog.define(request, timeout_s=server.queries.left_s(run))
         await wait_for_revision(server, run, response.revision)
-        columns = [("name", "VARCHAR"), ("version", "INTEGER")]
-        return Answer.of_rows(columns, [(self.name, response.version)])
+        return Answer.of_rows(DEFINED, [(self.name, response.version)])
 
 
 @dataclass(frozen=True, slots=True)
@@ -67,6 +67,7 @@ class Drop:
     """``DROP VIEW|QUERY [IF EXISTS] NAME``: drops all versions, unless another view reads it."""
 
     always_runs: ClassVar[bool] = True
+    result: ClassVar[Columns] = [("name", "VARCHAR")]
     what: str
     name: str
     if_exists: bool
@@ -78,7 +79,7 @@ class Drop:
         )
         response = await server.catalog.undefine(request, timeout_s=server.queries.left_s(run))
         await wait_for_revision(server, run, response.revision)
-        return Answer.of_rows([("name", "VARCHAR")], [(self.name,)])
+        return Answer.of_rows(self.result, [(self.name,)])
 
 
 def parse(sql: str, first: Sequence[Token]) -> Command | None:

@@ -1,11 +1,11 @@
 """``SHOW TABLES`` and ``DESCRIBE NAME``: the collections, and the columns of one or of a view."""
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import ClassVar
 
 from aggregator import status
-from aggregator.commands.model import Answer, Command, Server
+from aggregator.commands.model import Answer, Columns, Command, Server
 from aggregator.commands.parsing import check_end, only_table
 from aggregator.execution.model import Run
 from aggregator.statement.names import SYSTEM_TYPES
@@ -19,13 +19,13 @@ class ShowTables:
     """Lists the collections by name."""
 
     always_runs: ClassVar[bool] = True
+    result: ClassVar[Columns] = [
+        ("name", "VARCHAR"), ("key_path", "VARCHAR"), ("time_path", "VARCHAR"),
+        ("shard_by_path", "VARCHAR"), ("shards", "INTEGER"), ("sources", "VARCHAR[]"),
+    ]  # fmt: skip
 
     async def run(self, run: Run, server: Server) -> Answer:
         """One row per collection; a path that is not set is NULL."""
-        columns = [
-            ("name", "VARCHAR"), ("key_path", "VARCHAR"), ("time_path", "VARCHAR"),
-            ("shard_by_path", "VARCHAR"), ("shards", "INTEGER"), ("sources", "VARCHAR[]"),
-        ]  # fmt: skip
         rows = [
             (
                 one.name,
@@ -37,7 +37,7 @@ class ShowTables:
             )
             for _, one in sorted(server.follower.snapshot.collections.items())
         ]
-        return Answer.of_rows(columns, rows)
+        return Answer.of_rows(self.result, rows)
 
 
 @dataclass(frozen=True, slots=True)
@@ -45,6 +45,9 @@ class Describe:
     """Lists the columns of a collection or view as SQL sees them."""
 
     always_runs: ClassVar[bool] = True
+    result: ClassVar[Columns] = [
+        ("column_name", "VARCHAR"), ("column_type", "VARCHAR"), ("physical_types", "VARCHAR[]"),
+    ]  # fmt: skip
     name: str
 
     async def run(self, run: Run, server: Server) -> Answer:
@@ -52,11 +55,13 @@ class Describe:
         if await server.queries.views([self.name]):
             run.sql = f"SELECT * FROM {quote(self.name)}"
             schema = await server.queries.columns(run)
-            return _answer((one.name, one.metadata[SQL_TYPE_KEY].decode(), []) for one in schema)
+            return Answer.of_rows(
+                self.result, ((one.name, one.metadata[SQL_TYPE_KEY].decode(), []) for one in schema)
+            )
         answer = await status.described(server.queries, self.name, server.queries.left_s(run))
         rows = [(column.path, column.sql_type, list(column.types)) for column in answer.columns]
         rows += [(name, sql_type, []) for name, sql_type in SYSTEM_TYPES.items()]
-        return _answer(rows)
+        return Answer.of_rows(self.result, rows)
 
 
 def parse(sql: str, first: Sequence[Token]) -> Command | None:
@@ -70,10 +75,3 @@ def parse(sql: str, first: Sequence[Token]) -> Command | None:
         case ["DESCRIBE" | "DESC" as verb, *_]:
             return Describe(only_table(sql, verb))
     return None
-
-
-def _answer(rows: Iterable[Sequence[object]]) -> Answer:
-    columns = [
-        ("column_name", "VARCHAR"), ("column_type", "VARCHAR"), ("physical_types", "VARCHAR[]"),
-    ]  # fmt: skip
-    return Answer.of_rows(columns, rows)

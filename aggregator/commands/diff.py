@@ -13,7 +13,7 @@ from typing import ClassVar, Final
 
 import pyarrow as pa
 
-from aggregator.commands.model import Answer, Server
+from aggregator.commands.model import Answer, Columns, Server
 from aggregator.commands.parsing import Words, blanked
 from aggregator.engine.engine import Input
 from aggregator.execution.model import Run
@@ -44,6 +44,7 @@ class Diff:
     """Compares the answers of a query at two cuts, which are texts of positions."""
 
     always_runs: ClassVar[bool] = False
+    result: ClassVar[Columns] = [("_change", "VARCHAR"), ("_offsets", "VARCHAR[]")]
     sql: str
     earlier: str
     later: str

@@ -8,7 +8,7 @@ from typing import ClassVar, Final
 
 from aggregator import status
 from aggregator.commands import explain_report
-from aggregator.commands.model import Answer, Server
+from aggregator.commands.model import Answer, Columns, Server
 from aggregator.commands.parsing import TOKENS_MAX, blanked
 from aggregator.commands.saved_queries import parse_execute
 from aggregator.execution.model import Answered, Run
@@ -22,6 +22,7 @@ class Explain:
     """Explains a SELECT or an EXECUTE; ``analyze``: runs it, too."""
 
     always_runs: ClassVar[bool] = False
+    result: ClassVar[Columns] = [("plan", "VARCHAR")]
     sql: str
     analyze: bool
 
@@ -54,7 +55,7 @@ def parse(sql: str, first: Sequence[Token]) -> Explain | None:
 
 
 def _answer(lines: Sequence[str]) -> Answer:
-    return Answer.of_rows([("plan", "VARCHAR")], ([line] for line in lines))
+    return Answer.of_rows(Explain.result, ([line] for line in lines))
 
 
 async def _log_ends(server: Server, answered: Answered) -> explain_report.Ends:

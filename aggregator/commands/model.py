@@ -17,6 +17,8 @@ from alder.contract.interfaces import CatalogClient, LogClient
 from alder.sql.tokens import Token
 from alder.v1 import query_pb2
 
+Columns = Sequence[tuple[str, str]]
+"""Names and SQL types."""
 _ARROW_TYPES: Final = {
     "VARCHAR": pa.string(),
     "VARCHAR[]": pa.list_(pa.string()),
@@ -50,9 +52,7 @@ class Answer:
     references: Sequence[query_pb2.ReferenceRead] = ()
 
     @classmethod
-    def of_rows(
-        cls, columns: Sequence[tuple[str, str]], rows: Iterable[Sequence[object]]
-    ) -> "Answer":
+    def of_rows(cls, columns: Columns, rows: Iterable[Sequence[object]]) -> "Answer":
         """Rows under columns given by name and SQL type."""
         fields = [
             pa.field(name, _ARROW_TYPES[sql_type], metadata={SQL_TYPE_KEY: sql_type.encode()})
@@ -79,6 +79,11 @@ class Command(Protocol):
     """
 
     always_runs: ClassVar[bool]
+
+    @property
+    def result(self) -> Columns:
+        """The columns that it gives, after those of its query if it gives the rows of one."""
+        ...
 
     async def run(self, run: Run, server: Server) -> Answer:
         """Executes it; adds the times of the queries that it runs to ``run``. Raises AlderError."""

@@ -6,7 +6,7 @@ from dataclasses import dataclass
 from typing import ClassVar, Final
 
 from aggregator.commands.definitions import wait_for_revision
-from aggregator.commands.model import Answer, Server
+from aggregator.commands.model import Answer, Columns, Server
 from aggregator.commands.parsing import Words
 from aggregator.execution.model import Run
 from alder.errors import AlderError, Reason
@@ -22,6 +22,7 @@ class SetReplicas:
     """Sets the number. The controller adds or drops replicas in the background."""
 
     always_runs: ClassVar[bool] = True
+    result: ClassVar[Columns] = [("name", "VARCHAR"), ("replicas", "INTEGER")]
     name: str
     replicas: int
 
@@ -35,8 +36,7 @@ class SetReplicas:
         request = cluster_pb2.SetReplicasRequest(collection=name, replicas=self.replicas)
         response = await server.cluster.set_replicas(request, timeout_s=server.queries.left_s(run))
         await wait_for_revision(server, run, response.revision)
-        columns = [("name", "VARCHAR"), ("replicas", "INTEGER")]
-        return Answer.of_rows(columns, [(name, self.replicas)])
+        return Answer.of_rows(self.result, [(name, self.replicas)])
 
 
 def parse(sql: str, first: Sequence[Token]) -> SetReplicas | None:

@@ -8,9 +8,10 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import ClassVar
 
-from aggregator.commands.model import Answer, Command, Server
+from aggregator.commands.model import Answer, Columns, Command, Server
 from aggregator.commands.parsing import check_end, only_text
 from aggregator.execution.model import Run
+from alder.rpc.caller import IDENTITY
 from alder.sql.tokens import Token
 
 
@@ -20,13 +21,17 @@ class ShowQueries:
 
     always_runs: ClassVar[bool] = True
 
-    async def run(self, run: Run, server: Server) -> Answer:
-        """One row per query."""
-        columns = [
+    @property
+    def result(self) -> Columns:
+        """A server with authentication also tells the user."""
+        return [
             ("query_id", "VARCHAR"), ("stage", "VARCHAR"), ("started", "TIMESTAMP"),
             ("client", "VARCHAR"), ("rows_gathered", "BIGINT"), ("bytes_gathered", "BIGINT"),
-            ("sql", "VARCHAR"),
+            ("sql", "VARCHAR"), *([("user", "VARCHAR")] if IDENTITY.get().user else []),
         ]  # fmt: skip
+
+    async def run(self, run: Run, server: Server) -> Answer:
+        """One row per query."""
         rows = [
             (
                 one.query_id,
@@ -36,10 +41,11 @@ class ShowQueries:
                 one.rows_gathered,
                 one.size_bytes_gathered,
                 one.sql,
+                one.user,
             )
             for one in await server.running.of_server()
         ]
-        return Answer.of_rows(columns, rows)
+        return Answer.of_rows(self.result, rows)
 
 
 @dataclass(frozen=True, slots=True)
@@ -47,12 +53,13 @@ class Cancel:
     """Ends a query that runs on this server, and the work of leaves for it."""
 
     always_runs: ClassVar[bool] = True
+    result: ClassVar[Columns] = [("cancelled", "VARCHAR")]
     query_id: str
 
     async def run(self, run: Run, server: Server) -> Answer:
         """One row: the id of the query."""
         await server.running.cancel_on_server(self.query_id)
-        return Answer.of_rows([("cancelled", "VARCHAR")], [(self.query_id,)])
+        return Answer.of_rows(self.result, [(self.query_id,)])
 
 
 @dataclass(frozen=True, slots=True)
@@ -60,13 +67,13 @@ class ShowQuarantined:
     """Lists the statements that are refused because leaves died while they ran them."""
 
     always_runs: ClassVar[bool] = True
+    result: ClassVar[Columns] = [
+        ("statement", "VARCHAR"), ("leaves", "VARCHAR[]"), ("seconds_left", "BIGINT"),
+        ("sql", "VARCHAR"),
+    ]  # fmt: skip
 
     async def run(self, run: Run, server: Server) -> Answer:
         """One row per statement; with ``seconds_left`` 0 the next query like it runs as a trial."""
-        columns = [
-            ("statement", "VARCHAR"), ("leaves", "VARCHAR[]"), ("seconds_left", "BIGINT"),
-            ("sql", "VARCHAR"),
-        ]  # fmt: skip
         now_s = time.monotonic()
         rows = [
             (
@@ -77,7 +84,7 @@ class ShowQuarantined:
             )
             for one in server.queries.poison_statements.refused()
         ]
-        return Answer.of_rows(columns, rows)
+        return Answer.of_rows(self.result, rows)
 
 
 @dataclass(frozen=True, slots=True)
@@ -85,12 +92,13 @@ class Release:
     """Lets a refused statement run again; ``statement`` is its id in the list and the refusal."""
 
     always_runs: ClassVar[bool] = True
+    result: ClassVar[Columns] = [("released", "VARCHAR")]
     statement: str
 
     async def run(self, run: Run, server: Server) -> Answer:
         """One row: the id of the statement."""
         server.queries.poison_statements.release(self.statement)
-        return Answer.of_rows([("released", "VARCHAR")], [(self.statement,)])
+        return Answer.of_rows(self.result, [(self.statement,)])
 
 
 def parse(sql: str, first: Sequence[Token]) -> Command | None:

@@ -8,8 +8,8 @@ from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from typing import ClassVar, Final
 
-from aggregator.commands.definitions import Creation, select_text
-from aggregator.commands.model import Answer, Command, Server
+from aggregator.commands.definitions import DEFINED, Creation, select_text
+from aggregator.commands.model import Answer, Columns, Command, Server
 from aggregator.commands.parsing import Words, check_end
 from aggregator.execution.model import Run
 from aggregator.statement import tree, views
@@ -40,6 +40,7 @@ class CreateQuery:
     """
 
     always_runs: ClassVar[bool] = False
+    result: ClassVar[Columns] = DEFINED
     creation: Creation
     parameters: str
     sql: str
@@ -106,6 +107,7 @@ class Execute:
     """
 
     always_runs: ClassVar[bool] = False
+    result: ClassVar[Columns] = ()
     name: str
     version: int | None
     arguments: str = ""
@@ -140,13 +142,13 @@ class ShowSavedQueries:
     """Lists the newest version of each saved query."""
 
     always_runs: ClassVar[bool] = True
+    result: ClassVar[Columns] = [
+        ("name", "VARCHAR"), ("version", "INTEGER"), ("parameters", "VARCHAR[]"),
+        ("sql", "VARCHAR"),
+    ]  # fmt: skip
 
     async def run(self, run: Run, server: Server) -> Answer:
         """One row per saved query."""
-        columns = [
-            ("name", "VARCHAR"), ("version", "INTEGER"), ("parameters", "VARCHAR[]"),
-            ("sql", "VARCHAR"),
-        ]  # fmt: skip
         rows = [
             (
                 one.name,
@@ -157,7 +159,7 @@ class ShowSavedQueries:
             for _, one in sorted(server.follower.snapshot.definitions.items())
             if not one.is_view
         ]
-        return Answer.of_rows(columns, rows)
+        return Answer.of_rows(self.result, rows)
 
 
 def parse(sql: str, first: Sequence[Token]) -> Command | None:

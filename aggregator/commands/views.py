@@ -5,8 +5,8 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import ClassVar, Final
 
-from aggregator.commands.definitions import Creation, select_text, wait_for_revision
-from aggregator.commands.model import Answer, Command, Server
+from aggregator.commands.definitions import DEFINED, Creation, select_text, wait_for_revision
+from aggregator.commands.model import Answer, Columns, Command, Server
 from aggregator.commands.parsing import Words, check_end, only_table
 from aggregator.execution.model import Run
 from aggregator.statement import views
@@ -25,6 +25,7 @@ class CreateView:
     """Defines a version of a view; ``columns`` are names for its first columns."""
 
     always_runs: ClassVar[bool] = False
+    result: ClassVar[Columns] = DEFINED
     creation: Creation
     columns: tuple[str, ...]
     sql: str
@@ -69,6 +70,7 @@ class AlterView:
     """Turns acceleration of a view on or off: whether leaves keep its partial aggregates."""
 
     always_runs: ClassVar[bool] = False
+    result: ClassVar[Columns] = [("name", "VARCHAR"), ("accelerated", "BOOLEAN")]
     name: str
     accelerate: bool
 
@@ -87,8 +89,7 @@ class AlterView:
         await wait_for_revision(server, run, response.revision)
         if self.accelerate:
             await server.accelerator.keep(view, server.queries.left_s(run))
-        columns = [("name", "VARCHAR"), ("accelerated", "BOOLEAN")]
-        return Answer.of_rows(columns, [(view.name, self.accelerate)])
+        return Answer.of_rows(self.result, [(view.name, self.accelerate)])
 
 
 @dataclass(frozen=True, slots=True)
@@ -96,14 +97,14 @@ class ShowViews:
     """Lists the newest version of each view, and how far leaves have accelerated it."""
 
     always_runs: ClassVar[bool] = True
+    result: ClassVar[Columns] = [
+        ("name", "VARCHAR"), ("version", "INTEGER"), ("reads", "VARCHAR[]"),
+        ("accelerated", "BOOLEAN"), ("segments_ready", "BIGINT"), ("segments_total", "BIGINT"),
+        ("sql", "VARCHAR"),
+    ]  # fmt: skip
 
     async def run(self, run: Run, server: Server) -> Answer:
         """One row per view."""
-        columns = [
-            ("name", "VARCHAR"), ("version", "INTEGER"), ("reads", "VARCHAR[]"),
-            ("accelerated", "BOOLEAN"), ("segments_ready", "BIGINT"), ("segments_total", "BIGINT"),
-            ("sql", "VARCHAR"),
-        ]  # fmt: skip
         rows = []
         for _, one in sorted(server.follower.snapshot.definitions.items()):
             if one.is_view:
@@ -111,7 +112,7 @@ class ShowViews:
                 newest = one.newest
                 about = (one.name, newest.number, list(newest.reads), one.accelerate)
                 rows.append((*about, *progress, newest.sql))
-        return Answer.of_rows(columns, rows)
+        return Answer.of_rows(self.result, rows)
 
 
 @dataclass(frozen=True, slots=True)
@@ -119,6 +120,7 @@ class ShowCreateView:
     """Gives the statement that creates a view, or a version of it named as ``v@2``."""
 
     always_runs: ClassVar[bool] = True
+    result: ClassVar[Columns] = [("name", "VARCHAR"), ("version", "INTEGER"), ("sql", "VARCHAR")]
     name: str
 
     async def run(self, run: Run, server: Server) -> Answer:
@@ -131,8 +133,7 @@ class ShowCreateView:
         version = found.version
         names = f" ({', '.join(map(quote, version.columns))})" if version.columns else ""
         sql = f"CREATE VIEW {found.name}{names} AS {version.sql}"
-        columns = [("name", "VARCHAR"), ("version", "INTEGER"), ("sql", "VARCHAR")]
-        return Answer.of_rows(columns, [(found.name, version.number, sql)])
+        return Answer.of_rows(self.result, [(found.name, version.number, sql)])
 
 
 def parse(sql: str, first: Sequence[Token]) -> Command | None:

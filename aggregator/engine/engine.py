@@ -163,6 +163,7 @@ def run(
     sql: str,
     inputs: Sequence[Input],
     user_names: Mapping[str, str],
+    only_columns: bool = False,
 ) -> pa.Table:
     """Runs a statement over its inputs; each field of the result has its SQL type as metadata.
 
@@ -170,7 +171,7 @@ def run(
     """
     while True:
         try:
-            return _result(engine, session, sql, inputs)
+            return _result(engine, session, sql, inputs, only_columns)
         except duckdb.OutOfMemoryException as error:
             if not session.copies.clear(session.cursor):
                 raise translated(error, user_names) from error
@@ -178,7 +179,9 @@ def run(
             raise translated(error, user_names) from error
 
 
-def _result(engine: Engine, session: Session, sql: str, inputs: Sequence[Input]) -> pa.Table:
+def _result(
+    engine: Engine, session: Session, sql: str, inputs: Sequence[Input], only_columns: bool
+) -> pa.Table:
     """Runs a statement. Raises duckdb.Error, and AlderError(LIMIT) if the result is too large."""
     cursor, settings = session.cursor, engine.settings
     pending = [one for entry in inputs for one in entry.pending]
@@ -191,7 +194,7 @@ def _result(engine: Engine, session: Session, sql: str, inputs: Sequence[Input])
         if any("VARIANT" in entry for entry in types):
             relation = cursor.sql(_variant_as_json(sql, types))
             types = [str(entry) for entry in relation.types]
-        reader = relation.to_arrow_reader(BATCH_ROWS)
+        reader = (relation.limit(0) if only_columns else relation).to_arrow_reader(BATCH_ROWS)
         table = collected(
             reader.schema,
             reader,

@@ -4,15 +4,16 @@ Leaves send schema and positions in one answer. So the planner knows every field
 cut, and a new field needs no second attempt.
 """
 
+import math
 import time
 from collections.abc import Callable, Mapping
 from contextlib import suppress
-from functools import reduce
+from functools import partial, reduce
 from typing import Final
 
 from aggregator.execution.as_of import AsOfCut, as_of_cut, positions_of
 from aggregator.execution.model import AggregatorSettings, Cut, Run, left_s, since_us
-from aggregator.execution.staleness import LagSources, leave_out_stale
+from aggregator.execution.staleness import LagSources, cut_lag_us, leave_out_stale
 from aggregator.gather import decisions
 from aggregator.gather.coverage import leaf_of
 from aggregator.gather.leaf_calls import gather
@@ -29,6 +30,7 @@ from alder.v1 import query_pb2
 
 CATCH_UP_S_MAX: Final = 5.0
 """How long a query waits for a replica that is behind an earlier answer."""
+LAG_S_MAX: Final = 1.0
 
 
 class CutSelector:
@@ -62,7 +64,22 @@ class CutSelector:
         while found is None:
             found = await self._try_select(run, collections)
         run.scatter_us += since_us(begin)
+        run.progress.begin_attempt()
+        run.progress.lag_us = partial(self._lag_us, found)
         return found
+
+    async def _lag_us(self, cut: Cut) -> int | None:
+        """How far a cut is behind its sources by now; None if that is not known."""
+        sources, now_us = self._lag_sources(), self._wall_clock_us()
+        try:
+            lags_us = [
+                await cut_lag_us(sources, one, cut.positions[name], now_us, LAG_S_MAX)
+                for name, one in cut.collections.items()
+            ]
+        except AlderError:
+            return None
+        worst_us = max(lags_us, default=math.inf)
+        return None if math.isinf(worst_us) else round(worst_us)
 
     async def _try_select(self, run: Run, collections: Mapping[str, Collection]) -> Cut | None:
         """The cut; None if stale replicas were left out, so that others are asked."""

@@ -59,6 +59,7 @@ async def combine(
     sql: str,
     inputs: Sequence[Input],
     user_names: Mapping[str, str],
+    only_columns: bool = False,
 ) -> pa.Table:
     """Runs a statement over its inputs; see :func:`aggregator.engine.engine.run`.
 
@@ -69,7 +70,7 @@ async def combine(
 
     def finished_rows() -> pa.Table:
         with engine.session() as session, runs.on(session.cursor):
-            return run(engine, session, sql, inputs, user_names)
+            return run(engine, session, sql, inputs, user_names, only_columns)
 
     async def attempt() -> pa.Table:
         job = workers.threads.submit(finished_rows)

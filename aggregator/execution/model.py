@@ -63,6 +63,7 @@ class Run:
         self.plan_us = self.scatter_us = self.finish_us = 0
         self.progress.stage = Stage.WAITING
         self.progress.rows_gathered = self.progress.size_bytes_gathered = 0
+        self.progress.begin_attempt()
 
 
 @dataclass(frozen=True, slots=True)

@@ -18,7 +18,7 @@ import pyarrow as pa
 from aggregator.engine.engine import Engine, Input
 from aggregator.execution.attempts import Attempts
 from aggregator.execution.cut import CutSelector
-from aggregator.execution.finish import combine, finish
+from aggregator.execution.finish import combine
 from aggregator.execution.metadata import Metadata
 from aggregator.execution.model import (
     AggregatorSettings,
@@ -127,12 +127,14 @@ class Queries:
         request = query_pb2.ExecuteRequest()
         request.CopyFrom(run.request)
         request.plan_class = PlanClass.GATHER
-        prepared = await self.prepare(replace(run, request=request))
+        plan = (await self.prepare(replace(run, request=request))).plan
         inputs = [
             Input(read.table, read.columns, pa.table({n: pa.nulls(0) for n, _ in read.columns}))
-            for read in prepared.plan.reads
+            for read in plan.reads
         ]
-        result = await finish(self._engine, self._finishing, prepared.plan, inputs)
+        result = await combine(
+            self._engine, self._finishing, plan.sql, inputs, plan.user_names, only_columns=True
+        )
         return result.schema
 
     async def with_parser(self, call: Callable[[Parser], T]) -> T:

@@ -77,6 +77,21 @@ async def leave_out_stale(
     return max(allowed, default=0.0) if len(allowed) == len(positions) else None
 
 
+async def cut_lag_us(
+    lag_sources: LagSources,
+    collection: Collection,
+    cut: PositionVector,
+    now_us: int,
+    timeout_s: float,
+) -> float:
+    """The lag of a cut in microseconds; infinite if unknown. Raises what the log raises."""
+    of_log, of_topics = await asyncio.gather(
+        log_lags_us(lag_sources.log, collection, {0: cut}, now_us, timeout_s),
+        _topic_lags(lag_sources, collection, {0: cut}, now_us, timeout_s),
+    )
+    return max(of_log[0], of_topics[0].us)
+
+
 async def log_lags_us(
     log: LogClient,
     collection: Collection,

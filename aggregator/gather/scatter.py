@@ -206,8 +206,16 @@ class Scatter:
             return answer, replace(figures, overtaken_by=leaf_of(leaf)) if hedge else figures
 
         async def ask(leaf: str, shards: list[int]) -> list[Answer]:
-            if not route.replicas:
-                return [await send(leaf, leaf, shards)]
+            budget.progress.shards_total += len(shards)
+            answers = (
+                await hedged(leaf, shards) if route.replicas else [await send(leaf, leaf, shards)]
+            )
+            budget.progress.shards_done += len(shards)
+            scans = (scan for answer, _ in answers for scan in answer.trailer.shards)
+            budget.progress.rows_read += sum(scan.rows_scanned for scan in scans)
+            return answers
+
+        async def hedged(leaf: str, shards: list[int]) -> list[Answer]:
             fits = partial(_may_stand_in, request, len(routed) == 1, joined, leaf)
             call = Call(partial(send, leaf), kind, fits=fits, delay_s_max=timeout_s * LATE_SHARE)
             answers = await self._hedger.ask(route, leaf, shards, call)

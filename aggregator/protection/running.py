@@ -1,14 +1,19 @@
-"""The queries that run here: what SHOW QUERIES lists and CANCEL ends."""
+"""The queries that run here: what SHOW QUERIES lists and CANCEL ends.
+
+For a caller without the right to operate, the queries of other users do not exist.
+"""
 
 import asyncio
 import enum
-from collections.abc import Callable, Iterator, Sequence
-from contextlib import contextmanager, suppress
+from collections.abc import Awaitable, Callable, Iterator, Sequence
+from contextlib import contextmanager
 from dataclasses import dataclass, field
 from typing import Final
 
+from alder.auth.model import Right
 from alder.contract.interfaces import QueryService
 from alder.errors import AlderError, Reason
+from alder.rpc.caller import IDENTITY
 from alder.v1 import query_pb2
 
 SIBLING_S_MAX: Final = 10.0
@@ -30,13 +35,22 @@ class Stage(enum.StrEnum):
 class Progress:
     """How far a query is, and how much leaves have sent for it so far.
 
-    ``revision``: that of the catalog when it began; it uses no older one.
+    ``revision``: that of the catalog when it began; it uses no older one. ``lag_us``: asks how
+    far its cut is behind the sources, which takes calls that few queries need.
     """
 
     stage: Stage = Stage.WAITING
     rows_gathered: int = 0
     size_bytes_gathered: int = 0
     revision: int = 0
+    shards_done: int = 0
+    shards_total: int = 0
+    rows_read: int = 0
+    lag_us: Callable[[], Awaitable[int | None]] | None = None
+
+    def begin_attempt(self) -> None:
+        """Forgets the shards of an earlier attempt, some of which will never answer."""
+        self.shards_done = self.shards_total = self.rows_read = 0
 
 
 @dataclass(slots=True)
@@ -48,6 +62,7 @@ class RunningQuery:
     client: str
     started_us: int
     progress: Progress
+    user: str
     _cancelled: bool = False
     _deadline: asyncio.Timeout | None = field(default=None)
 
@@ -78,6 +93,10 @@ class RunningQuery:
             stage=self.progress.stage.value,
             rows_gathered=self.progress.rows_gathered,
             size_bytes_gathered=self.progress.size_bytes_gathered,
+            user=self.user,
+            shards_done=self.progress.shards_done,
+            shards_total=self.progress.shards_total,
+            rows_read=self.progress.rows_read,
         )
 
 
@@ -96,7 +115,9 @@ class Running:
     ) -> Iterator[RunningQuery]:
         """Lists a query for as long as the context lasts."""
         text = sql if len(sql) <= SQL_CHARACTERS_MAX else sql[: SQL_CHARACTERS_MAX - 1] + "…"
-        query = RunningQuery(query_id, text, client, self._wall_clock_us(), progress)
+        query = RunningQuery(
+            query_id, text, client, self._wall_clock_us(), progress, IDENTITY.get().user
+        )
         self._queries[query_id] = query
         try:
             yield query
@@ -113,27 +134,52 @@ class Running:
     def cancel(self, query_id: str) -> None:
         """Cancels a query. Raises AlderError(INVALID_ARGUMENT) if none of that id runs here."""
         query = self._queries.get(query_id)
-        if query is None:
+        if query is None or not _is_visible(query.user):
             raise AlderError(
                 Reason.INVALID_ARGUMENT,
                 f"no query {query_id!r} runs here (any more); SHOW QUERIES lists those that do",
             )
         query.cancel()
 
-    async def of_server(self) -> list[query_pb2.RunningQuery]:
-        """The queries of all processes that answer, the oldest first."""
-        found = [query.to_proto() for query in self.all()]
-        request = query_pb2.ListQueriesRequest(this_process=True)
+    async def of_process(self, query_id: str = "") -> list[query_pb2.RunningQuery]:
+        """The queries of this process, the oldest first; or that of one id, with its lag."""
+        if not query_id:
+            return [query.to_proto() for query in self.all() if _is_visible(query.user)]
+        query = self._queries.get(query_id)
+        if query is None or not _is_visible(query.user):
+            return []
+        found, ask = query.to_proto(), query.progress.lag_us
+        if ask is not None and (lag_us := await ask()) is not None:
+            found.lag_us = lag_us
+        return [found]
+
+    async def of_server(self, query_id: str = "") -> list[query_pb2.RunningQuery]:
+        """As :meth:`of_process`, for all processes that answer."""
+        found = await self.of_process(query_id)
         for sibling in self._siblings:
-            with suppress(AlderError):
-                found += (await sibling.list_queries(request, SIBLING_S_MAX)).queries
+            found += await _of_sibling(sibling, query_id)
         return sorted(found, key=lambda query: query.started_us)
 
     async def cancel_on_server(self, query_id: str) -> None:
         """Cancels a query in whichever process it runs. Raises as :meth:`cancel`."""
         request = query_pb2.CancelQueryRequest(query_id=query_id, this_process=True)
         for sibling in () if query_id in self._queries else self._siblings:
-            with suppress(AlderError):
+            if any(one.query_id == query_id for one in await _of_sibling(sibling, "")):
                 await sibling.cancel_query(request, SIBLING_S_MAX)
                 return
         self.cancel(query_id)
+
+
+async def _of_sibling(sibling: QueryService, query_id: str) -> list[query_pb2.RunningQuery]:
+    """A sibling is asked by this process, not by the user, so its answer is filtered here."""
+    request = query_pb2.ListQueriesRequest(this_process=True, query_id=query_id)
+    try:
+        answer = await sibling.list_queries(request, SIBLING_S_MAX)
+    except AlderError:
+        return []
+    return [query for query in answer.queries if _is_visible(query.user)]
+
+
+def _is_visible(user: str) -> bool:
+    caller = IDENTITY.get()
+    return caller.user == user or caller.may(Right.OPERATE)

@@ -27,14 +27,14 @@ def literals(statement: Statement, parameters: Sequence[query_pb2.Parameter]) ->
     Raises AlderError: INVALID_ARGUMENT if values and parameters don't match, LIMIT for a long list.
     """
     values = _by_name(parameters)
-    missing = sorted(statement.parameters - values.keys(), key=_natural)
+    missing = in_order(statement.parameters - values.keys())
     if missing:
         raise AlderError(
             Reason.INVALID_ARGUMENT,
             f"the statement has {_count(len(statement.parameters))}, but no value is given for "
             f"{', '.join('$' + name for name in missing)}",
         )
-    unused = sorted(values.keys() - statement.parameters, key=_natural)
+    unused = in_order(values.keys() - statement.parameters)
     if unused:
         raise AlderError(
             Reason.INVALID_ARGUMENT,
@@ -42,6 +42,11 @@ def literals(statement: Statement, parameters: Sequence[query_pb2.Parameter]) ->
             f"{', '.join('$' + name for name in unused)} has no place",
         )
     return {name: _literal(parameter) for name, parameter in values.items()}
+
+
+def in_order(names: Collection[str]) -> list[str]:
+    """Names of parameters, numbers ascending."""
+    return sorted(names, key=_natural)
 
 
 def only(

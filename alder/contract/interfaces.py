@@ -263,6 +263,10 @@ class QueryService(Protocol):
         self, request: query_pb2.ExecuteRequest, timeout_s: float | None = None
     ) -> AsyncIterator[query_pb2.ExecuteResponse]: ...
 
+    async def describe_statement(
+        self, request: query_pb2.DescribeStatementRequest, timeout_s: float | None = None
+    ) -> query_pb2.DescribeStatementResponse: ...
+
     async def describe_collection(
         self, request: query_pb2.DescribeCollectionRequest, timeout_s: float | None = None
     ) -> query_pb2.DescribeCollectionResponse: ...

@@ -189,14 +189,40 @@ class ExecuteResponse(_message.Message):
     trailer: ExecuteTrailer
     def __init__(self, arrow: _Optional[bytes] = ..., trailer: _Optional[_Union[ExecuteTrailer, _Mapping]] = ...) -> None: ...
 
+class DescribeStatementRequest(_message.Message):
+    __slots__ = ("sql", "parameters")
+    SQL_FIELD_NUMBER: _ClassVar[int]
+    PARAMETERS_FIELD_NUMBER: _ClassVar[int]
+    sql: str
+    parameters: _containers.RepeatedCompositeFieldContainer[Parameter]
+    def __init__(self, sql: _Optional[str] = ..., parameters: _Optional[_Iterable[_Union[Parameter, _Mapping]]] = ...) -> None: ...
+
+class ParameterType(_message.Message):
+    __slots__ = ("name", "sql_type")
+    NAME_FIELD_NUMBER: _ClassVar[int]
+    SQL_TYPE_FIELD_NUMBER: _ClassVar[int]
+    name: str
+    sql_type: str
+    def __init__(self, name: _Optional[str] = ..., sql_type: _Optional[str] = ...) -> None: ...
+
+class DescribeStatementResponse(_message.Message):
+    __slots__ = ("arrow", "parameters")
+    ARROW_FIELD_NUMBER: _ClassVar[int]
+    PARAMETERS_FIELD_NUMBER: _ClassVar[int]
+    arrow: bytes
+    parameters: _containers.RepeatedCompositeFieldContainer[ParameterType]
+    def __init__(self, arrow: _Optional[bytes] = ..., parameters: _Optional[_Iterable[_Union[ParameterType, _Mapping]]] = ...) -> None: ...
+
 class ListQueriesRequest(_message.Message):
-    __slots__ = ("this_process",)
+    __slots__ = ("this_process", "query_id")
     THIS_PROCESS_FIELD_NUMBER: _ClassVar[int]
+    QUERY_ID_FIELD_NUMBER: _ClassVar[int]
     this_process: bool
-    def __init__(self, this_process: _Optional[bool] = ...) -> None: ...
+    query_id: str
+    def __init__(self, this_process: _Optional[bool] = ..., query_id: _Optional[str] = ...) -> None: ...
 
 class RunningQuery(_message.Message):
-    __slots__ = ("query_id", "sql", "client", "started_us", "stage", "rows_gathered", "size_bytes_gathered")
+    __slots__ = ("query_id", "sql", "client", "started_us", "stage", "rows_gathered", "size_bytes_gathered", "user", "shards_done", "shards_total", "rows_read", "lag_us")
     QUERY_ID_FIELD_NUMBER: _ClassVar[int]
     SQL_FIELD_NUMBER: _ClassVar[int]
     CLIENT_FIELD_NUMBER: _ClassVar[int]
@@ -204,6 +230,11 @@ class RunningQuery(_message.Message):
     STAGE_FIELD_NUMBER: _ClassVar[int]
     ROWS_GATHERED_FIELD_NUMBER: _ClassVar[int]
     SIZE_BYTES_GATHERED_FIELD_NUMBER: _ClassVar[int]
+    USER_FIELD_NUMBER: _ClassVar[int]
+    SHARDS_DONE_FIELD_NUMBER: _ClassVar[int]
+    SHARDS_TOTAL_FIELD_NUMBER: _ClassVar[int]
+    ROWS_READ_FIELD_NUMBER: _ClassVar[int]
+    LAG_US_FIELD_NUMBER: _ClassVar[int]
     query_id: str
     sql: str
     client: str
@@ -211,7 +242,12 @@ class RunningQuery(_message.Message):
     stage: str
     rows_gathered: int
     size_bytes_gathered: int
-    def __init__(self, query_id: _Optional[str] = ..., sql: _Optional[str] = ..., client: _Optional[str] = ..., started_us: _Optional[int] = ..., stage: _Optional[str] = ..., rows_gathered: _Optional[int] = ..., size_bytes_gathered: _Optional[int] = ...) -> None: ...
+    user: str
+    shards_done: int
+    shards_total: int
+    rows_read: int
+    lag_us: int
+    def __init__(self, query_id: _Optional[str] = ..., sql: _Optional[str] = ..., client: _Optional[str] = ..., started_us: _Optional[int] = ..., stage: _Optional[str] = ..., rows_gathered: _Optional[int] = ..., size_bytes_gathered: _Optional[int] = ..., user: _Optional[str] = ..., shards_done: _Optional[int] = ..., shards_total: _Optional[int] = ..., rows_read: _Optional[int] = ..., lag_us: _Optional[int] = ...) -> None: ...
 
 class ListQueriesResponse(_message.Message):
     __slots__ = ("queries",)
@@ -280,17 +316,19 @@ class SourceLag(_message.Message):
     def __init__(self, collection: _Optional[str] = ..., source: _Optional[str] = ..., partition: _Optional[int] = ..., next_offset: _Optional[int] = ..., end_offset: _Optional[int] = ..., lag_us: _Optional[int] = ..., applied_log_time_us: _Optional[int] = ...) -> None: ...
 
 class StatusResponse(_message.Message):
-    __slots__ = ("catalog", "leaves", "tailers", "lags", "unreachable", "problems")
+    __slots__ = ("catalog", "leaves", "tailers", "lags", "unreachable", "problems", "warnings")
     CATALOG_FIELD_NUMBER: _ClassVar[int]
     LEAVES_FIELD_NUMBER: _ClassVar[int]
     TAILERS_FIELD_NUMBER: _ClassVar[int]
     LAGS_FIELD_NUMBER: _ClassVar[int]
     UNREACHABLE_FIELD_NUMBER: _ClassVar[int]
     PROBLEMS_FIELD_NUMBER: _ClassVar[int]
+    WARNINGS_FIELD_NUMBER: _ClassVar[int]
     catalog: _catalog_pb2.CatalogSnapshot
     leaves: _containers.RepeatedCompositeFieldContainer[_leaf_pb2.DescribeLeafResponse]
     tailers: _containers.RepeatedCompositeFieldContainer[_tailer_pb2.DescribeTailerResponse]
     lags: _containers.RepeatedCompositeFieldContainer[SourceLag]
     unreachable: _containers.RepeatedScalarFieldContainer[str]
     problems: _containers.RepeatedCompositeFieldContainer[_common_pb2.Problem]
-    def __init__(self, catalog: _Optional[_Union[_catalog_pb2.CatalogSnapshot, _Mapping]] = ..., leaves: _Optional[_Iterable[_Union[_leaf_pb2.DescribeLeafResponse, _Mapping]]] = ..., tailers: _Optional[_Iterable[_Union[_tailer_pb2.DescribeTailerResponse, _Mapping]]] = ..., lags: _Optional[_Iterable[_Union[SourceLag, _Mapping]]] = ..., unreachable: _Optional[_Iterable[str]] = ..., problems: _Optional[_Iterable[_Union[_common_pb2.Problem, _Mapping]]] = ...) -> None: ...
+    warnings: _containers.RepeatedScalarFieldContainer[str]
+    def __init__(self, catalog: _Optional[_Union[_catalog_pb2.CatalogSnapshot, _Mapping]] = ..., leaves: _Optional[_Iterable[_Union[_leaf_pb2.DescribeLeafResponse, _Mapping]]] = ..., tailers: _Optional[_Iterable[_Union[_tailer_pb2.DescribeTailerResponse, _Mapping]]] = ..., lags: _Optional[_Iterable[_Union[SourceLag, _Mapping]]] = ..., unreachable: _Optional[_Iterable[str]] = ..., problems: _Optional[_Iterable[_Union[_common_pb2.Problem, _Mapping]]] = ..., warnings: _Optional[_Iterable[str]] = ...) -> None: ...

@@ -17,6 +17,7 @@ def test_queries_are_listed_with_their_stage_while_they_run() -> None:
     ask, running = asker(cluster), cluster.aggregator._running
     slow = cluster.leaves["ev-leaf-0"]
     slow.delay_s = 30.0
+    slow.shards[0].next_offset -= 2
 
     async def play() -> None:
         asked = ask("select n from ev")
@@ -29,6 +30,10 @@ def test_queries_are_listed_with_their_stage_while_they_run() -> None:
         assert one.started_us == 1_600_000_000_000_000
         assert one.rows_gathered == len(cluster.leaves["ev-leaf-1"].shards[1].rows)
         assert one.size_bytes_gathered > 0
+        assert (one.shards_done, one.shards_total, one.rows_read) == (1, 3, one.rows_gathered)
+        assert not one.HasField("lag_us")
+        named = await cluster.aggregator.list_queries(query_pb2.ListQueriesRequest(query_id="q0"))
+        assert [one.lag_us for one in named.queries] == [2_000_000]
         await ask("cancel 'q0'")
         with pytest.raises(AlderError, match="query q0 was cancelled") as caught:
             await asked

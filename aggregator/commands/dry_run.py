@@ -1,0 +1,146 @@
+"""Describes a statement without running it: the types of its parameters, and its columns.
+
+Parameters become literals when a statement is planned, so an example of its type stands in for each
+one that has no value yet.
+"""
+
+from collections.abc import Mapping
+from dataclasses import replace
+from functools import partial
+from typing import Final
+
+import pyarrow as pa
+
+from aggregator.commands.diff import Diff
+from aggregator.commands.explain import Explain
+from aggregator.commands.model import Answer, Command, Server
+from aggregator.commands.registry import command_of
+from aggregator.commands.saved_queries import Execute
+from aggregator.execution.model import Run
+from aggregator.execution.queries import Queries
+from aggregator.statement import parameters, tree
+from aggregator.statement.syntax import Parser
+from aggregator.values.parameter_places import POLYGON, Place, places
+from alder.catalog.field_types import NULL_TYPE
+from alder.contract.arrow_ipc import SQL_TYPE_KEY, to_bytes
+from alder.errors import AlderError, Reason
+from alder.v1 import query_pb2
+from alder.v1.query_pb2 import Parameter
+
+PROBES_MAX: Final = 64
+"""Different expressions whose type is looked up for one statement; each has to be planned."""
+_NULL: Final = Parameter(null_value=True)
+_TEXT: Final = Parameter(string_value="day")
+"""It also does as a part of a date, a format, a pattern and a text query."""
+_EXAMPLES: Final = {
+    "": _TEXT,
+    "VARCHAR": _TEXT,
+    "BIGINT": Parameter(int_value=1 << 31),
+    "INTEGER": Parameter(int_value=1),
+    "DOUBLE": Parameter(float_value=0.5),
+    "BOOLEAN": Parameter(bool_value=True),
+    "TIMESTAMP": Parameter(timestamp_us_value=0),
+    "DATE": Parameter(date_value=0),
+    POLYGON: Parameter(string_value="POLYGON((0 0, 1 0, 1 1, 0 0))"),
+}
+_WIDER: Final = {"INTEGER": "BIGINT", "DECIMAL": "DOUBLE", "JSON": "", NULL_TYPE: ""}
+"""What may stand beside a value of a type. Text can be compared with values of mixed types."""
+_MISFITS: Final = frozenset(
+    {
+        Reason.WRONG_TYPE, Reason.INVALID_ARGUMENT, Reason.OUT_OF_RANGE, Reason.LIMIT,
+        Reason.UNSUPPORTED, Reason.UNKNOWN_COLUMN, Reason.UNKNOWN_COLLECTION, Reason.SYNTAX,
+    }
+)  # fmt: skip
+"""Errors that an example may have caused, or taking an expression out of its statement."""
+
+
+async def described(
+    run: Run, command: Command | None, server: Server
+) -> query_pb2.DescribeStatementResponse:
+    """Raises the AlderError that planning the statement would raise."""
+    run, queries = replace(run), server.queries
+    types: Mapping[str, str] = {}
+    fields: list[pa.Field] = []
+    match command:
+        case None:
+            types, fields = await _Select(run, queries).described()
+        case Diff(sql):
+            types, fields = await _Select(replace(run, sql=sql), queries).described()
+        case Explain(sql) if command_of(sql) is None:
+            types, _ = await _Select(replace(run, sql=sql), queries).described()
+        case Execute():
+            await command.prepare(run, server)
+            fields = list(await queries.columns(run))
+    if command is not None:
+        fields += Answer.of_rows(command.result, []).rows.schema
+    return query_pb2.DescribeStatementResponse(
+        arrow=to_bytes(pa.Table.from_batches([], pa.schema(fields))),
+        parameters=[
+            query_pb2.ParameterType(name=name, sql_type="VARCHAR" if one == POLYGON else one)
+            for name, one in types.items()
+        ],
+    )
+
+
+class _Select:
+    """Describes one SELECT."""
+
+    def __init__(self, run: Run, queries: Queries) -> None:
+        self._run = run
+        self._queries = queries
+        self._types: dict[str, str] = {}
+        self._given: dict[str, Parameter] = {}
+        self._probed: dict[str, str] = {}
+
+    async def described(self) -> tuple[dict[str, str], list[pa.Field]]:
+        """The types of the parameters by name, and the columns."""
+        statement = (await self._queries.statement(self._run.sql)).statement
+        given = parameters.only(self._run.request.parameters, statement.parameters)
+        self._given = {one.name: one for one in given}
+        self._types = dict.fromkeys(parameters.in_order(statement.parameters), "")
+        if statement.parameters - self._given.keys():
+            for place in await self._queries.with_parser(lambda _: places(statement.node)):
+                if place.name not in self._given and not self._types.get(place.name):
+                    self._types[place.name] = await self._type(place)
+        return self._types, list(await self._columns(self._run.sql))
+
+    async def _type(self, place: Place) -> str:
+        if isinstance(place.hint, str):
+            return place.hint
+        found = await self._probe(place.hint)
+        if place.exact:
+            return found
+        element = found.removesuffix("[]")
+        wider = _WIDER.get(element.partition("(")[0], element)
+        return wider if element == found else f"{wider or 'VARCHAR'}[]"
+
+    async def _probe(self, query: tree.Node) -> str:
+        """The type of the column of a query; "" if it can't stand alone."""
+        if len(self._probed) >= PROBES_MAX:
+            return ""
+        sql = await self._queries.with_parser(partial(Parser.to_sql, query=query))
+        if sql not in self._probed:
+            try:
+                self._probed[sql] = (await self._columns(sql))[0].metadata[SQL_TYPE_KEY].decode()
+            except AlderError as error:
+                if error.reason not in _MISFITS:
+                    raise
+                self._probed[sql] = ""
+        return self._probed[sql]
+
+    async def _columns(self, sql: str) -> pa.Schema:
+        names = (await self._queries.statement(sql)).statement.parameters
+
+        async def with_examples(examples: Mapping[str, Parameter]) -> pa.Schema:
+            request = query_pb2.ExecuteRequest()
+            for name in names:
+                value = self._given.get(name, examples.get(self._types[name], _NULL))
+                request.parameters.add(name=name).MergeFrom(value)
+            return await self._queries.columns(replace(self._run, sql=sql, request=request))
+
+        try:
+            return await with_examples(_EXAMPLES)
+        except AlderError as error:
+            if error.reason not in _MISFITS or names <= self._given.keys():
+                raise
+            return await with_examples({**_EXAMPLES, "": _NULL, "BIGINT": _EXAMPLES["INTEGER"]})
