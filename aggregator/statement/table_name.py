@@ -13,6 +13,7 @@ POSITION: Final = "POSITION"
 TIMESTAMP: Final = "TIMESTAMP"
 _DEFAULT_SCHEMAS: Final = frozenset(
     {("main",), ("alder",), ("alder", "main"), ("memory",), ("memory", "main")}
+    | {("public",), ("alder", "public")}
 )
 _KINDS: Final = {POSITION[0]: POSITION, TIMESTAMP[0]: TIMESTAMP}
 _ENCODED: Final = re.compile(
@@ -26,7 +27,7 @@ def is_default_schema(qualifier: Sequence[str]) -> bool:
     """True for what tools write before the name of a collection, such as ``main`` or nothing.
 
     All collections are in the schema ``main`` of the catalog ``alder``, which tools that were made
-    for DuckDB call ``memory``.
+    for DuckDB call ``memory``. Tools for PostgreSQL call the schema ``public``.
     """
     return not qualifier or tuple(part.lower() for part in qualifier) in _DEFAULT_SCHEMAS
 
