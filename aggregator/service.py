@@ -16,8 +16,9 @@ from aggregator.commands.dry_run import described
 from aggregator.commands.model import Answer, Command, Server
 from aggregator.commands.registry import command_of
 from aggregator.commands.saved_queries import Execute, execute_request
+from aggregator.commands.slow_log import SlowLog
 from aggregator.execution.model import AggregatorSettings, Run
-from aggregator.execution.outcome import log_missing_shards, logged
+from aggregator.execution.outcome import log_missing_shards, observed
 from aggregator.execution.queries import Queries
 from aggregator.protection.admission import Gate, Place
 from aggregator.protection.running import Running, Stage
@@ -71,6 +72,7 @@ class Aggregator:
         self._new_query_id = new_query_id or _query_ids()
         self._queries = Queries(follower, directory, self._settings, wall_clock_us, log, spill)
         self._running = Running(wall_clock_us, siblings)
+        self._slow_log = SlowLog(self._queries, self._settings.slow_query_s)
         self._gate = Gate(self._settings.admission, time.monotonic)
         self._accelerator = Accelerator(self._queries, directory, follower)
         self._server = Server(
@@ -91,6 +93,7 @@ class Aggregator:
         if self._accelerating is not None:
             self._accelerating.cancel()
             await asyncio.gather(self._accelerating, return_exceptions=True)
+        await self._slow_log.close()
         await self._queries.close()
 
     def revision_in_use(self) -> int:
@@ -107,16 +110,16 @@ class Aggregator:
         Each Arrow field has its SQL type under the metadata key ``alder.type``. JSON and VARIANT
         are sent as JSON text, HUGEINT as decimal128(38, 0).
         """
-        check_size(request.sql)
         limit_s = self._limit(timeout_s)
         client = CALLER.get()
         leaves_until_s = time.monotonic() + limit_s * LEAVES_SHARE
         run = Run(self._query_id(request), request, request.sql, leaves_until_s)
         run.progress.revision = self._follower.snapshot.revision
         with (
-            logged(run, client),
+            observed(run),
             self._running.listed(run.query_id, run.sql, client, run.progress) as query,
         ):
+            check_size(request.sql)
             command = self._command(request)
             free = self._needs_no_place(request.sql, command)
             place = None if free else self._gate.place(client, limit_s)
@@ -128,6 +131,8 @@ class Aggregator:
             except TimeoutError as error:
                 query.check()
                 raise _too_late() from error
+            finally:
+                self._slow_log.ended(run)
             run.progress.stage = Stage.SENDING
             trailer = _trailer(run, answer)
             log_missing_shards(trailer)
@@ -189,12 +194,9 @@ class Aggregator:
         """The catalog, and the reports of all nodes that answer."""
         limit_s = min(self._limit(timeout_s), 5.0)
         snapshot, now_us = self._follower.snapshot, self._wall_clock_us()
-        response, problems = await asyncio.gather(
-            status.status(snapshot, self._directory, self._log, now_us, limit_s),
-            status.replica_problems(self._cluster, limit_s),
+        return await status.status(
+            snapshot, self._directory, self._log, self._cluster, now_us, limit_s
         )
-        response.problems.extend(problems)
-        return response
 
     async def list_queries(
         self, request: query_pb2.ListQueriesRequest, timeout_s: float | None = None

@@ -1,21 +1,31 @@
 """Answers about the fields of a collection and the state of the cluster."""
 
 import asyncio
-from collections.abc import Awaitable
+import time
+from collections.abc import Awaitable, Callable
+from dataclasses import dataclass
 from typing import TypeVar
 
 from aggregator.execution.queries import Queries
 from aggregator.execution.staleness import lag_of
 from aggregator.statement.names import Names
+from alder.auth.model import Right
 from alder.catalog.model import LOG_SOURCE, Collection, Snapshot
 from alder.catalog.positions import PartitionKey, PositionVector, cut
 from alder.contract.cluster import ClusterClient
 from alder.contract.health import LOG_PART, problem_of
 from alder.contract.interfaces import LogClient, NodeDirectory
 from alder.errors import AlderError, Reason
+from alder.rpc.caller import IDENTITY
+from alder.runtime.machine import clock_ahead_us, machine_if
 from alder.v1 import catalog_pb2, cluster_pb2, common_pb2, leaf_pb2, log_pb2, query_pb2, tailer_pb2
 
-T = TypeVar("T")
+Described = (
+    leaf_pb2.DescribeLeafResponse
+    | tailer_pb2.DescribeTailerResponse
+    | cluster_pb2.DescribeClusterResponse
+)
+T = TypeVar("T", bound=Described)
 
 
 async def described(
@@ -38,8 +48,67 @@ async def described(
     )
 
 
+@dataclass(frozen=True, slots=True)
+class _Asking:
+    """Asks nodes to describe themselves; None stands for one that does not answer in time."""
+
+    snapshot: Snapshot
+    directory: NodeDirectory
+    timeout_s: float
+    with_machines: bool
+
+    async def leaf(self, node_id: str) -> leaf_pb2.DescribeLeafResponse | None:
+        request = leaf_pb2.DescribeLeafRequest(with_machine=self._has_machine(node_id))
+        return await self._ask(
+            lambda: self.directory.leaf(node_id).describe(request, self.timeout_s)
+        )
+
+    async def tailer(self, node_id: str) -> tailer_pb2.DescribeTailerResponse | None:
+        request = tailer_pb2.DescribeTailerRequest(
+            look=True, with_machine=self._has_machine(node_id)
+        )
+        return await self._ask(
+            lambda: self.directory.tailer(node_id).describe(request, self.timeout_s)
+        )
+
+    async def controller(
+        self, cluster: ClusterClient | None
+    ) -> cluster_pb2.DescribeClusterResponse:
+        """Empty without an answer: the problem of each log then names the controller."""
+        request = cluster_pb2.DescribeClusterRequest(
+            only_problems=True, with_machine=self.with_machines
+        )
+        answer = None
+        if cluster is not None:
+            answer = await self._ask(lambda: cluster.describe_cluster(request, self.timeout_s))
+        return answer or cluster_pb2.DescribeClusterResponse()
+
+    def _has_machine(self, node_id: str) -> bool:
+        """A node without an address is in the controller's process."""
+        node = self.snapshot.nodes.get(node_id)
+        return self.with_machines and bool(node and node.address)
+
+    async def _ask(self, call: Callable[[], Awaitable[T]]) -> T | None:
+        asked_us = time.time_ns() // 1_000
+        try:
+            async with asyncio.timeout(self.timeout_s):
+                answer = await call()
+        except (AlderError, TimeoutError):
+            return None
+        if read_us := answer.machine.time_us:
+            answer.machine.clock_ahead_us = clock_ahead_us(
+                read_us, asked_us, time.time_ns() // 1_000
+            )
+        return answer
+
+
 async def status(
-    snapshot: Snapshot, directory: NodeDirectory, log: LogClient, now_us: int, timeout_s: float
+    snapshot: Snapshot,
+    directory: NodeDirectory,
+    log: LogClient,
+    cluster: ClusterClient | None,
+    now_us: int,
+    timeout_s: float,
 ) -> query_pb2.StatusResponse:
     """The state of the cluster; lists nodes that don't answer in time.
 
@@ -49,21 +118,14 @@ async def status(
     owners = {leaf for one in snapshot.collections.values() for leaf in one.shards_by_leaf()}
     leaf_ids = sorted({*leaf_ids, *owners})
     tailer_ids = [node.node_id for node in snapshot.live_nodes(catalog_pb2.NODE_ROLE_TAILER)]
-
-    async def leaf(node_id: str) -> leaf_pb2.DescribeLeafResponse:
-        client = directory.leaf(node_id)
-        return await client.describe(leaf_pb2.DescribeLeafRequest(), timeout_s=timeout_s)
-
-    async def tailer(node_id: str) -> tailer_pb2.DescribeTailerResponse:
-        client = directory.tailer(node_id)
-        request = tailer_pb2.DescribeTailerRequest(look=True)
-        return await client.describe(request, timeout_s=timeout_s)
-
+    ask = _Asking(snapshot, directory, timeout_s, IDENTITY.get().may(Right.OPERATE))
     collections = list(snapshot.collections.values())
-    leaves, tailers, ends = await asyncio.gather(
-        asyncio.gather(*(_attempt(leaf(one), timeout_s) for one in leaf_ids)),
-        asyncio.gather(*(_attempt(tailer(one), timeout_s) for one in tailer_ids)),
+    leaves, tailers, ends, controller, own = await asyncio.gather(
+        asyncio.gather(*map(ask.leaf, leaf_ids)),
+        asyncio.gather(*map(ask.tailer, tailer_ids)),
         asyncio.gather(*(_offsets(log, one, timeout_s) for one in collections)),
+        ask.controller(cluster),
+        machine_if(ask.with_machines),
     )
     silent = [
         node_id
@@ -93,7 +155,9 @@ async def status(
             *of_logs.values(),
             *(one for leaf in described for one in leaf.problems),
             *_unfed(working),
+            *controller.problems,
         ],
+        machines=_machines(own, [controller, *described, *working]),
     )
 
 
@@ -106,15 +170,10 @@ def _unfed(tailers: list[tailer_pb2.DescribeTailerResponse]) -> list[common_pb2.
     ]
 
 
-async def replica_problems(
-    cluster: ClusterClient | None, timeout_s: float
-) -> list[common_pb2.Problem]:
-    """Shards with too few replicas, or with replicas that differ; none without a controller."""
-    if cluster is None:
-        return []
-    request = cluster_pb2.DescribeClusterRequest(only_problems=True)
-    answer = await _attempt(cluster.describe_cluster(request, timeout_s=timeout_s), timeout_s)
-    return [] if answer is None else list(answer.problems)
+def _machines(own: common_pb2.Machine | None, answers: list[Described]) -> list[common_pb2.Machine]:
+    """One for each node. Of a server with query processes, that of the applying one."""
+    told = [own, *(answer.machine for answer in answers)]
+    return list({one.node: one for one in told if one and one.version}.values())
 
 
 async def log_ends(
@@ -194,11 +253,3 @@ def _lags(
             )
         )
     return lags
-
-
-async def _attempt(call: Awaitable[T], timeout_s: float) -> T | None:
-    try:
-        async with asyncio.timeout(timeout_s):
-            return await call
-    except (AlderError, TimeoutError):
-        return None

@@ -35,6 +35,7 @@ class AggregatorSettings:
     gathered_bytes_max: int = 2 << 30
     timeout_s_default: float = 60.0
     killers_refused_s: float = 600.0
+    slow_query_s: float = 10.0
     margin_s: float = 0.05
     catalog_wait_s: float = 0.3
     query_threads: int = 4
@@ -57,6 +58,10 @@ class Run:
     finish_us: int = 0
     progress: Progress = field(default_factory=Progress)
     coverage: Coverage = field(default_factory=Coverage)
+    begun_s: float = field(default_factory=time.monotonic)
+    prepared: "Prepared | None" = None
+    answered: "Answered | None" = None
+    """Until the slow-query log has seen it: it holds all that leaves have sent."""
 
     def begin_anew(self) -> None:
         """Forgets a trial that was stopped; the query waits again."""

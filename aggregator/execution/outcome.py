@@ -1,4 +1,4 @@
-"""One line in the server's output for each query that failed, was slow, or missed shards."""
+"""Tells how each query ended: to the server's output, to the metrics, and to its trace."""
 
 import asyncio
 import logging
@@ -8,43 +8,69 @@ from contextlib import contextmanager
 from typing import Final
 
 from aggregator.execution.model import Run
-from alder.errors import AlderError
+from alder.errors import AlderError, Reason
+from alder.rpc.caller import CALLER, IDENTITY
+from alder.runtime import metrics
+from alder.runtime.latency import LATENCIES, Timed
 from alder.runtime.logs.queries import QUERY_ID, level_of
+from alder.runtime.traces import server_span
 from alder.v1 import query_pb2
 
 logger = logging.getLogger(__name__)
-SLOW_S: Final = 10.0
 SQL_CHARACTERS_MAX: Final = 200
+ANSWERED: Final = "answered"
+_OUTCOMES: Final = {
+    Reason.CANCELLED: "cancelled",
+    Reason.DEADLINE: "timeout",
+    **dict.fromkeys((Reason.OVERLOADED, Reason.QUARANTINED), "refused"),
+    **dict.fromkeys((Reason.UNAVAILABLE, Reason.CORRUPT, Reason.INTERNAL), "failed"),
+    **dict.fromkeys((Reason.NOT_OWNER, Reason.SCHEMA_CHANGED, Reason.IDENTITY_CHANGED), "failed"),
+}
+"""For any other reason the statement is `invalid`, which is no cause to wake an operator."""
 
 
 @contextmanager
-def logged(run: Run, client: str) -> Iterator[None]:
-    """Logs how a query ends, and puts its id into its error and into all lines of its task."""
+def observed(run: Run) -> Iterator[None]:
+    """Around a whole query. Puts its id into its error and into all lines of its task."""
     QUERY_ID.set(run.query_id)
-    begun_s = time.monotonic()
+    outcome = ANSWERED  # also if the reader closes the stream of its answer
+    with server_span("alder.query", run.request.traceparent, run.query_id) as span:
+        metrics.ACTIVE_QUERIES.add(1)
+        try:
+            yield
+            _log(run, logging.DEBUG, "was answered")
+        except asyncio.CancelledError:
+            outcome = "timeout" if time.monotonic() >= run.deadline_s else "cancelled"
+            _log(run, logging.INFO, "ended: its client left or ran out of time")
+            raise
+        except Exception as error:
+            outcome = _failed(run, error)
+            raise
+        finally:
+            plan_class = run.prepared.plan.plan_class.label if run.prepared else "none"
+            metrics.ACTIVE_QUERIES.add(-1)
+            metrics.QUERIES.add(1, outcome, plan_class)
+            if outcome == ANSWERED:
+                LATENCIES.observe(Timed[f"ANSWER_{plan_class.upper()}"], _since(run.begun_s))
+            if span is not None:
+                span.set_attributes(_attributes(run, outcome, plan_class))
 
-    def log(level: int, how: str, reason: str = "") -> None:
-        if logger.isEnabledFor(level):
-            sql = run.sql[:SQL_CHARACTERS_MAX]
-            fields = {"query_id": run.query_id, "reason": reason, "client": client, "sql": sql}
-            logger.log(level, "after %.3f s a query %s", _since(begun_s), how, extra=fields)
 
-    try:
-        yield
-    except AlderError as error:
-        error.metadata["query_id"] = run.query_id
-        log(level_of(error), f"failed: {error}", error.reason.value)
-        raise
-    except asyncio.CancelledError:
-        log(logging.INFO, "ended: its client left or ran out of time")
-        raise
-    log(logging.INFO if _since(begun_s) >= SLOW_S else logging.DEBUG, "was answered")
+def fields_of(run: Run, sql_characters_max: int = SQL_CHARACTERS_MAX) -> dict[str, object]:
+    """What a line says of a query, beside its message."""
+    return {
+        "query_id": run.query_id,
+        "user": IDENTITY.get().user,
+        "client": CALLER.get(),
+        "sql": run.sql[:sql_characters_max],
+    }
 
 
 def log_missing_shards(trailer: query_pb2.ExecuteTrailer) -> None:
     """The client's policy allowed it, but the operator has something to mend."""
-    for read in trailer.collections:
-        if read.shards_missing:
+    if incomplete := [read for read in trailer.collections if read.shards_missing]:
+        metrics.PARTIAL_ANSWERS.add(1)
+        for read in incomplete:
             first = read.shards_missing[0]
             logger.warning(
                 "a query was answered without %d of the shards of %s; shard %d on %s: %s",
@@ -54,6 +80,33 @@ def log_missing_shards(trailer: query_pb2.ExecuteTrailer) -> None:
                 first.leaf,
                 first.reason,
             )
+
+
+def _failed(run: Run, error: Exception) -> str:
+    """The outcome. A defect is logged by whoever accepted the call."""
+    reason = Reason.INTERNAL
+    if isinstance(error, AlderError):
+        reason = error.reason
+        error.metadata["query_id"] = run.query_id
+        _log(run, level_of(error), f"failed: {error}", reason.value)
+    metrics.QUERY_ERRORS.add(1, reason)
+    return _OUTCOMES.get(reason, "invalid")
+
+
+def _log(run: Run, level: int, how: str, reason: str = "") -> None:
+    if logger.isEnabledFor(level):
+        fields = {**fields_of(run), "reason": reason}
+        logger.log(level, "after %.3f s a query %s", _since(run.begun_s), how, extra=fields)
+
+
+def _attributes(run: Run, outcome: str, plan_class: str) -> dict[str, str | int]:
+    return {
+        "alder.outcome": outcome,
+        "alder.plan_class": plan_class,
+        "alder.plan_us": run.plan_us,
+        "alder.leaves_us": run.scatter_us,
+        "alder.finish_us": run.finish_us,
+    }
 
 
 def _since(begun_s: float) -> float:

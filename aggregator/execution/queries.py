@@ -109,7 +109,8 @@ class Queries:
 
     async def answer(self, run: Run) -> Answered:
         """Runs a query."""
-        return await self._with_retries(run, lambda prepared: self._plan_runner.run(run, prepared))
+        run.answered = await self._with_retries(run, lambda one: self._plan_runner.run(run, one))
+        return run.answered
 
     async def statement(self, sql: str) -> ParsedStatement:
         """Parses and checks a statement; views stay names. Raises AlderError."""
@@ -214,7 +215,8 @@ class Queries:
 
         async def attempt(collections: Mapping[str, Collection]) -> T:
             at = await self._cut_selector.select(run, collections)
-            return await step(await self._subqueries.prepare(run, statement, at))
+            run.prepared = await self._subqueries.prepare(run, statement, at)
+            return await step(run.prepared)
 
         on_trial = self.poison_statements.check(run.sql, time.monotonic())
         ended_well = False

@@ -34,6 +34,7 @@ from alder.contract.plan_classes import PlanClass
 from alder.contract.switches import copy_switches
 from alder.errors import AlderError
 from alder.runtime.lanes import Workers
+from alder.runtime.logs.queries import TRACEPARENT
 from alder.runtime.lru import Recent
 from alder.v1 import leaf_pb2, query_pb2
 
@@ -177,6 +178,7 @@ def _request(run: Run, at: Cut, read: Read, colocated: Read | None) -> leaf_pb2.
         fragment=read.fragment,
         latest=_reads_latest(run, read),
         query_id=run.query_id,
+        traceparent=TRACEPARENT.get(),
     )
     copy_switches(run.request, request)
     if not request.latest:

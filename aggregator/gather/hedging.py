@@ -18,6 +18,7 @@ from aggregator.gather.routing import Route, Router
 from aggregator.gather.survey import Surveyor
 from aggregator.protection.hedge_budget import HedgeBudget
 from alder.errors import AlderError
+from alder.runtime.metrics import HEDGES, HEDGES_WON
 
 T = TypeVar("T")
 
@@ -97,6 +98,7 @@ class Hedger:
             due = wait_s <= 0 and not staler and call.fits(list(others))
             # A replica that is no longer fed keeps a call for positions waiting, and does not hang.
             if (call.cheap and overdue) or (due and self._budget.take()):
+                HEDGES.add(1)
                 try:
                     answers = await self.ask_all(detour, call)
                 except AlderError as error:
@@ -105,6 +107,7 @@ class Hedger:
                         self._router.shun(error.collection_id, error.leaf, error.shards)
                 else:
                     self._router.shun(collection.collection_id, leaf_of(leaf), shards)
+                    HEDGES_WON.add(1)
                     return answers
             if leaf_of(leaf) not in route.doubted and await self._hangs(leaf, shards, detour):
                 raise LeafHangs(collection, leaf, shards)

@@ -8,6 +8,7 @@ import enum
 from typing import Final, Protocol
 
 from alder.errors import AlderError, Reason
+from alder.runtime.metrics import Sample
 from alder.v1 import common_pb2
 
 LOG_PART: Final = "log"
@@ -41,6 +42,10 @@ class Keeper(Protocol):
 
     def problems(self) -> list[common_pb2.Problem]:
         """What is wrong with the data that it keeps."""
+        ...
+
+    async def samples(self) -> list[Sample]:
+        """What it keeps, for Prometheus."""
         ...
 
 

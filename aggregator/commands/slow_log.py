@@ -1,0 +1,60 @@
+"""The slow-query log: the report of EXPLAIN for each statement that took long, however it ended."""
+
+import asyncio
+import logging
+import time
+from collections.abc import Callable
+from functools import partial
+from typing import Final
+
+from aggregator.commands import explain_report
+from aggregator.execution.model import Run
+from aggregator.execution.outcome import fields_of
+from aggregator.execution.queries import Queries
+from aggregator.statement.syntax import Parser
+from alder.runtime.logs.repeats import ALWAYS
+from alder.runtime.metrics import SLOW_QUERIES
+
+logger = logging.getLogger(__name__)
+SQL_CHARACTERS_MAX: Final = 4_000
+LINES_MAX: Final = 100
+PENDING_MAX: Final = 16
+"""Reports that may wait for the parser, each with its rows. Further entries have no plan."""
+Report = Callable[[Parser], list[str]]
+
+
+class SlowLog:
+    """Reports are made beside the query, which does not wait for them."""
+
+    def __init__(self, queries: Queries, slow_s: float) -> None:
+        self._queries = queries
+        self._slow_s = slow_s
+        self._pending: set[asyncio.Task[None]] = set()
+
+    def ended(self, run: Run) -> None:
+        """For a statement that has its answer or has failed; a slow reader makes none slow."""
+        answered, run.answered = run.answered, None
+        if (took_s := time.monotonic() - run.begun_s) < self._slow_s:
+            return
+        SLOW_QUERIES.add(1)
+        report: Report | None = None
+        if run.prepared and len(self._pending) < PENDING_MAX:
+            report = (
+                partial(explain_report.analyzed, run, answered, {})
+                if answered
+                else partial(explain_report.planned, run.prepared)
+            )
+        task = asyncio.create_task(self._write(run, took_s, report))
+        self._pending.add(task)
+        task.add_done_callback(self._pending.discard)
+
+    async def close(self) -> None:
+        """Writes what is left."""
+        await asyncio.gather(*self._pending, return_exceptions=True)
+
+    async def _write(self, run: Run, took_s: float, report: Report | None) -> None:
+        plan = await self._queries.with_parser(report) if report else []
+        if len(plan) > LINES_MAX:
+            plan[LINES_MAX:] = [f"… and {len(plan) - LINES_MAX:,} more lines"]
+        fields = {**ALWAYS, **fields_of(run, SQL_CHARACTERS_MAX), "plan": plan}
+        logger.info("slow query: %.3f s", took_s, extra=fields)
