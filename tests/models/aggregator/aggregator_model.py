@@ -226,7 +226,11 @@ class LeafModel(Streaming):
         yield leaf_pb2.FragmentResponse(arrow=data[:half])
         yield leaf_pb2.FragmentResponse(arrow=data[half:])
         scans = [
-            leaf_pb2.ShardScan(shard=number, positions=self._vector(self.shards[number]).to_proto())
+            leaf_pb2.ShardScan(
+                shard=number,
+                rows_scanned=len(self.shards[number].rows),
+                positions=self._vector(self.shards[number]).to_proto(),
+            )
             for number in request.shards
             if number not in self.silent_shards
         ]

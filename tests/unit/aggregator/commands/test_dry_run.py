@@ -68,7 +68,7 @@ def test_places_tell_the_types_of_parameters(cluster: Cluster, sql: str, types: 
         "describe v",
         "explain execute saved(2)",
         "execute saved(2)",
-        "diff (select s from ev) between position 'log/0:1' and 'log/0:3'",
+        "diff (select s from ev, range(1)) between position 'log/0:1' and 'log/0:3'",
         "create view other as select 1 one",
     ],
 )

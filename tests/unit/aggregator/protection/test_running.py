@@ -17,7 +17,7 @@ def test_queries_are_listed_with_their_stage_while_they_run() -> None:
     ask, running = asker(cluster), cluster.aggregator._running
     slow = cluster.leaves["ev-leaf-0"]
     slow.delay_s = 30.0
-    slow.shards[0].next_offset -= 2
+    cluster.aggregator._log.ends["ev"] += 2
 
     async def play() -> None:
         asked = ask("select n from ev")
