@@ -132,6 +132,8 @@ class RunningQuery:
     ``client``: the network address of the client. ``started_us``: when the query arrived, in
     microseconds since 1970 UTC. ``stage``: waiting, planning, gathering, finishing or sending.
     ``rows_gathered`` and ``size_bytes_gathered``: the data that leaves have sent for it so far.
+    ``shards_done`` of ``shards_total`` have answered, and read ``rows_read`` rows. ``lag_s``: the
+    age of the oldest record that the answer lacks; None unless the query was asked for by its id.
     """
 
     query_id: str
@@ -141,6 +143,11 @@ class RunningQuery:
     stage: str
     rows_gathered: int
     size_bytes_gathered: int
+    user: str = ""
+    shards_done: int = 0
+    shards_total: int = 0
+    rows_read: int = 0
+    lag_s: float | None = None
 
     @classmethod
     def from_proto(cls, message: query_pb2.RunningQuery) -> "RunningQuery":
@@ -153,6 +160,11 @@ class RunningQuery:
             stage=message.stage,
             rows_gathered=message.rows_gathered,
             size_bytes_gathered=message.size_bytes_gathered,
+            user=message.user,
+            shards_done=message.shards_done,
+            shards_total=message.shards_total,
+            rows_read=message.rows_read,
+            lag_s=message.lag_us / US_PER_S if message.HasField("lag_us") else None,
         )
 
 
@@ -359,6 +371,9 @@ class ClusterStatus:
     lags: tuple[PartitionLag, ...]
     unreachable: tuple[str, ...]
     problems: tuple[Problem, ...] = ()
+    warnings: tuple[str, ...] = ()
+    """Unsafe settings, each with its cure."""
+    machines: tuple[common_pb2.Machine, ...] = ()
 
     @classmethod
     def from_proto(cls, message: query_pb2.StatusResponse) -> "ClusterStatus":
@@ -382,6 +397,8 @@ class ClusterStatus:
             lags=tuple(PartitionLag.from_proto(lag) for lag in message.lags),
             unreachable=tuple(message.unreachable),
             problems=tuple(map(Problem.from_proto, message.problems)),
+            warnings=tuple(message.warnings),
+            machines=tuple(message.machines),
         )
 
     def replicas(self, collection: str) -> dict[tuple[int, str], ShardState]:
