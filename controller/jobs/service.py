@@ -9,6 +9,8 @@ from dataclasses import replace
 
 from alder.cluster.jobs import Job, JobKind
 from alder.errors import AlderError, Reason
+from alder.runtime.machine import machine_if
+from alder.runtime.metrics import Sample
 from alder.v1 import cluster_pb2
 from controller import nodes
 from controller.catalog import Catalog, Decision
@@ -23,6 +25,7 @@ from controller.jobs.upkeep import Upkeep
 from controller.placement.forecast import forecast
 from controller.placement.layout import Layout
 from controller.placement.requested import plan
+from controller.samples import catalog_samples
 from controller.settings import PlacementSettings
 
 
@@ -48,18 +51,24 @@ class Cluster:
             task.cancel()
         await asyncio.gather(*self._tasks, return_exceptions=True)
 
+    async def samples(self) -> list[Sample]:
+        """The catalog for Prometheus."""
+        return list(catalog_samples(self._catalog.state))
+
     async def describe_cluster(
         self, request: cluster_pb2.DescribeClusterRequest, timeout_s: float | None = None
     ) -> cluster_pb2.DescribeClusterResponse:
         """Asks all leaves, unless only the problems are wanted."""
         self._catalog.check_open()
+        machine = await machine_if(request.with_machine)
         if request.only_problems:
-            return cluster_pb2.DescribeClusterResponse(problems=self.problems())
+            return cluster_pb2.DescribeClusterResponse(problems=self.problems(), machine=machine)
         state = self._catalog.state
         return cluster_pb2.DescribeClusterResponse(
             catalog=state.snapshot.to_proto(),
             auto_balance=state.auto_balance,
             problems=self.problems(),
+            machine=machine,
             leaves=(await self._survey.reports(state.snapshot)).by_leaf,
         )
 

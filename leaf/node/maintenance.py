@@ -14,6 +14,7 @@ from functools import partial
 from typing import Final
 
 from alder.errors import AlderError, Reason
+from alder.runtime.latency import LATENCIES, Timed
 from alder.runtime.memory_allocator import give_back_memory
 from leaf.node.open_shards import ShardKey, Shards
 from leaf.node.worker_processes import WorkerProcesses
@@ -227,7 +228,10 @@ class Maintenance:
         if plan is None:
             return
         try:
-            with self._workers.merging(lambda: self._shards.get(key) is shard) as compute:
+            with (
+                LATENCIES.timing(Timed.SEGMENT_MERGE),
+                self._workers.merging(lambda: self._shards.get(key) is shard) as compute,
+            ):
                 shard.compaction.merge(plan, compute)
         finally:
             shard.compaction.end(plan)
@@ -269,9 +273,10 @@ class Maintenance:
                     return
                 try:
                     tables = [chunk.table for chunk in plan.tail]
-                    sealed = await self._workers.seal(
-                        tables, plan.cluster_by, plan.indexes, self._threads
-                    )
+                    with LATENCIES.timing(Timed.SEGMENT_SEAL):
+                        sealed = await self._workers.seal(
+                            tables, plan.cluster_by, plan.indexes, self._threads
+                        )
                     await loop.run_in_executor(self._threads, shard.publish_seal, plan, sealed)
                 except AlderError as error:
                     logger.error("shard %s could not be sealed, trying again: %s", key, error)
