@@ -15,10 +15,12 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final
 
+from alder.defaults import DEFAULT_ADDRESS as DEFAULT_ADDRESS
+from alder.defaults import SERVER_VARIABLE as SERVER_VARIABLE
 from alder.errors import AlderError, Reason
 
-DEFAULT_ADDRESS: Final = "127.0.0.1:7700"
-SERVER_VARIABLE: Final = "ALDER_SERVER"
+SYSTEM_CA: Final = "system"
+"""In the place of a file of authorities: the public ones."""
 WITHOUT_EFFECT: Final[Mapping[str, Mapping[str, str]]] = {
     "LeafSettings": {
         "merge_retry_s": "a merge that failed is always tried again after a minute",
@@ -79,6 +81,31 @@ def check_listen(address: str) -> None:
 
 
 @dataclass(frozen=True, slots=True)
+class TlsSettings:
+    """The table ``[tls]``. Files are in PEM format.
+
+    - ``cert``, ``key``: what this process shows, as a server and as a client.
+    - ``ca``: the authorities that it trusts; by default the public ones.
+    - ``mutual``: whoever connects has to show a certificate of ``ca``.
+    - ``peer_name``: the name in the certificates of other nodes, if that is not their host.
+    """
+
+    cert: str = ""
+    key: str = ""
+    ca: str = ""
+    mutual: bool = False
+    peer_name: str = ""
+
+    def __post_init__(self) -> None:
+        if bool(self.cert) != bool(self.key):
+            message = "TLS needs a certificate and its key together; name both files"
+            raise AlderError(Reason.INVALID_ARGUMENT, message)
+        if self.mutual and self.ca in ("", SYSTEM_CA):
+            message = "mutual TLS needs the file of an authority of your own; name it with --tls-ca"
+            raise AlderError(Reason.INVALID_ARGUMENT, message)
+
+
+@dataclass(frozen=True, slots=True)
 class NodeConfig:
     """The file of ``alder leaf|tailer|aggregator|controller``.
 
@@ -92,6 +119,8 @@ class NodeConfig:
     - ``catalog``: where several controllers keep the catalog; by default one has it in ``data``.
     - ``log``: the Kafka brokers that keep appended records; by default the controller does.
     - ``checkpoints``: where leaves keep checkpoints, from which new replicas start.
+    - ``pg_port``, ``http_port``: of an aggregator's gateways; a number, or ``"off"``.
+    - ``auth``, ``tls``: who may call it, and how connections are encrypted.
     """
 
     node_id: str
@@ -105,6 +134,10 @@ class NodeConfig:
     catalog: str = ""
     log: str = ""
     checkpoints: str = ""
+    pg_port: int | str = ""
+    http_port: int | str = ""
+    auth: Mapping[str, object] = field(default_factory=dict)
+    tls: TlsSettings = field(default_factory=TlsSettings)
 
     def __post_init__(self) -> None:
         check_listen(self.listen)
@@ -115,8 +148,21 @@ def load_node(path: Path | None, **options: object) -> NodeConfig:
 
     Raises AlderError(INVALID_ARGUMENT) with the mistake and its place.
     """
+    return settings_from(NodeConfig, load_with_options(path, options), str(path or "options"))
+
+
+def load_with_options(path: Path | None, options: Mapping[str, object]) -> dict[str, object]:
+    """A file with options in the place of its values; ``tls_ca`` stands for ``ca`` in ``[tls]``."""
     table = load_table(path) if path else {}
-    return settings_from(NodeConfig, table | options, str(path or "options"))
+    for option, value in options.items():
+        if value in (None, ""):
+            continue
+        group, _, name = option.partition("_")
+        if group not in ("auth", "tls"):
+            table[option] = value
+        elif isinstance(inner := table.setdefault(group, {}), dict):
+            inner[name] = value
+    return table
 
 
 def load_table(path: Path) -> dict[str, object]:
@@ -127,7 +173,7 @@ def load_table(path: Path) -> dict[str, object]:
     except OSError as error:
         message = f"can't read the settings file {path}: {error.strerror}"
         raise AlderError(Reason.INVALID_ARGUMENT, message) from error
-    except tomllib.TOMLDecodeError as error:
+    except (tomllib.TOMLDecodeError, UnicodeDecodeError) as error:
         message = f"{path} is not valid TOML: {error}"
         raise AlderError(Reason.INVALID_ARGUMENT, message) from error
 

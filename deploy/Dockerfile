@@ -17,4 +17,4 @@ USER 10001:10001
 WORKDIR /data
 EXPOSE 7700
 ENTRYPOINT ["alder"]
-CMD ["serve", "--data", "/data", "--listen", "0.0.0.0:7700"]
+CMD ["serve", "--data", "/data", "--listen", "0.0.0.0:7700", "--auth", "required"]

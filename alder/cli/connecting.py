@@ -19,10 +19,10 @@ _PAUSE_S: Final = 0.1
 _PROBE_S: Final = 1.0
 
 
-def connect(server: str | None) -> Connection:
+def connect(server: str | None, token: str | None = None) -> Connection:
     """Like :func:`alder.client.connect`, but first waits for a server that is still starting."""
     wait_until_heard(server)
-    return client.connect(server)
+    return client.connect(server, token=token)
 
 
 def wait_until_heard(server: str | None) -> str:

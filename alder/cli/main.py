@@ -26,6 +26,7 @@ class LazyCommand:
     help: str
 
 
+_ACCESS: Final = "alder.cli.commands.access"
 _CLUSTER: Final = "alder.cli.commands.cluster"
 COMMANDS: Final[Mapping[str, LazyCommand]] = {
     "serve": LazyCommand("alder.cli.commands.serve", "Run everything on this machine."),
@@ -56,6 +57,11 @@ COMMANDS: Final[Mapping[str, LazyCommand]] = {
     "rebalance": LazyCommand(f"{_CLUSTER}.planning", "Move replicas until the leaves are even."),
     "drain": LazyCommand(f"{_CLUSTER}.planning", "Move all replicas off some leaves."),
     "jobs": LazyCommand(f"{_CLUSTER}.jobs", "List, pause, resume, cancel and wait for jobs."),
+    "token": LazyCommand(_ACCESS, "Create, list and revoke tokens."),
+    "role": LazyCommand(_ACCESS, "Grant rights to roles, and revoke them."),
+    "user": LazyCommand(_ACCESS, "Give roles to users, and take them away."),
+    "whoami": LazyCommand(_ACCESS, "Show your user, roles and rights."),
+    "certs": LazyCommand("alder.cli.commands.certs", "Make certificates for trying TLS out."),
     "leaf": LazyCommand("alder.cli.commands.node", "Run a leaf of a cluster."),
     "tailer": LazyCommand("alder.cli.commands.node", "Run a tailer of a cluster."),
     "aggregator": LazyCommand("alder.cli.commands.node", "Run an aggregator of a cluster."),
@@ -97,7 +103,8 @@ def cli() -> None:
     """Alder: live analytics on event streams.
 
     The commands talk to the server that --server or ALDER_SERVER names (host:port, default
-    127.0.0.1:7700).
+    127.0.0.1:7700). Where it asks for them, give a token in ALDER_TOKEN, and the file of its
+    authority for TLS in ALDER_TLS_CA.
     """
 
 
@@ -118,6 +125,8 @@ def main() -> None:
     """Runs the command line; the entry point of the script ``alder``."""
     _prefer_own_tiers()
     leave_out_pandas()
+    # gRPC's core would report a failed handshake by itself, before the sentence that explains it.
+    os.environ.setdefault("GRPC_VERBOSITY", "NONE")
     try:
         cli.main(prog_name="alder")
     except KeyboardInterrupt:

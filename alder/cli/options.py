@@ -1,21 +1,23 @@
-"""Options and output that several commands use: --server, tables for people, JSON for programs."""
+"""Options and output that several commands use: --server, tables for people, JSON for programs.
+
+Slow imports are inside the functions, so that the prompt opens quickly.
+"""
 
 import dataclasses
 import enum
 import sys
 from collections.abc import Callable, Iterable, Sequence
+from functools import partial
 from pathlib import Path
-from typing import Any, Final, TypeVar
+from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 import click
 import orjson
-from rich.console import Console
-from rich.table import Table
-from rich.text import Text
 
-from alder.catalog.positions import PositionVector
-from alder.config import DEFAULT_ADDRESS, SERVER_VARIABLE
-from alder.runtime.logs.lines import printable
+from alder.defaults import DEFAULT_ADDRESS, SERVER_VARIABLE
+
+if TYPE_CHECKING:
+    from rich.console import Console
 
 Function = TypeVar("Function", bound=Callable[..., Any])
 WIDTH_WITHOUT_TERMINAL: Final = 200
@@ -53,6 +55,51 @@ def metrics_port_option(function: Function) -> Function:
     )(function)
 
 
+def gateway_options(function: Function) -> Function:
+    """Adds ``--pg-port`` and ``--http-port``, as texts that are empty if they are not given."""
+    postgres = click.option(
+        "--pg-port",
+        metavar="PORT|off",
+        default="",
+        help="Port for PostgreSQL's clients, on the host of --listen; 0 for any free one "
+        "[env: ALDER_PG_PORT; default: 5433 on 127.0.0.1, if it is free].",
+    )
+    http = click.option(
+        "--http-port",
+        metavar="PORT|off",
+        default="",
+        help="Port for HTTP and the web page, likewise [default: off].",
+    )
+    return postgres(http(function))
+
+
+def security_options(function: Function) -> Function:
+    """Adds the options of a server that stand for settings in ``[auth]`` and ``[tls]``."""
+    file = partial(click.option, metavar="FILE")
+    options = [
+        click.option(
+            "--auth",
+            "auth_mode",
+            type=click.Choice(["off", "required"]),
+            help="Whether callers need a token or a client certificate [default: off].",
+        ),
+        file("--secret-file", "auth_secret_file", help="The secret that nodes share."),
+        file("--metrics-token-file", "auth_metrics_token_file", help="Prometheus' token."),
+        file("--tls-cert", help="Its certificate; turns TLS on."),
+        file("--tls-key", help="The key of its certificate."),
+        file("--tls-ca", help="The authorities that it trusts."),
+        click.option(
+            "--tls-mutual",
+            is_flag=True,
+            default=None,
+            help="Whoever connects needs a certificate of --tls-ca.",
+        ),
+    ]
+    for option in reversed(options):
+        function = option(function)
+    return function
+
+
 def log_options(function: Function) -> Function:
     """Adds ``--log-format`` and ``--log-level``."""
     form = click.option(
@@ -81,6 +128,11 @@ def print_table(
     columns: Sequence[str], rows: Iterable[Sequence[object]], right: Iterable[str] = ()
 ) -> None:
     """A table on stdout; the columns in ``right`` are aligned to the right."""
+    from rich.table import Table
+    from rich.text import Text
+
+    from alder.runtime.logs.lines import printable
+
     table = Table(box=None, pad_edge=False, header_style="bold")
     aligned = set(right)
     for column in columns:
@@ -94,8 +146,10 @@ def print_table(
     console().print(table)
 
 
-def console() -> Console:
+def console() -> "Console":
     """A console on stdout, wide where it is no terminal."""
+    from rich.console import Console
+
     width = None if sys.stdout.isatty() else WIDTH_WITHOUT_TERMINAL
     return Console(file=sys.stdout, width=width, highlight=False, soft_wrap=False)
 
@@ -110,6 +164,8 @@ def plain(value: object) -> object:
 
     Dataclasses become dicts, numbered states words, and positions ``{"source/partition": offset}``.
     """
+    from alder.catalog.positions import PositionVector
+
     if isinstance(value, enum.IntEnum):
         return value.name.lower()
     if isinstance(value, PositionVector):

@@ -13,7 +13,8 @@ from typing import Any, Final, TypeVar
 
 from google.protobuf.message import Message
 
-from alder.client.endpoint import Endpoint, NoAnswer, NotSent, ResponseStream, nobody_at
+from alder.client.credentials import Given, credentials_for
+from alder.client.endpoint import Endpoint, NoAnswer, NotSent, ResponseStream, TlsFailed, nobody_at
 from alder.client.errors import Error, OperationalError, ProgrammingError
 from alder.config import DEFAULT_ADDRESS, SERVER_VARIABLE, is_address
 from alder.errors import Reason
@@ -26,6 +27,8 @@ _Result = TypeVar("_Result")
 _SCHEME: Final = "alder://"
 _READING_METHODS: Final = frozenset(
     {
+        "Access.describe_access",
+        "Access.who_am_i",
         "Catalog.watch",
         "Cluster.describe_cluster",
         "Cluster.list_jobs",
@@ -47,6 +50,11 @@ def resolve_target(target: str | None) -> str:
     ProgrammingError for a malformed address.
     """
     given = target or os.environ.get(SERVER_VARIABLE) or DEFAULT_ADDRESS
+    if "@" in given or "?" in given:
+        raise ProgrammingError(
+            Reason.INVALID_ARGUMENT,
+            "a server's address is host:port alone; give a token as token= or in ALDER_TOKEN",
+        )
     addresses = [part.strip().removeprefix(_SCHEME).removesuffix("/") for part in given.split(",")]
     if not all(map(is_address, addresses)):
         raise ProgrammingError(
@@ -70,12 +78,15 @@ def left_s(deadline_s: float) -> float | None:
 class Channel:
     """The way to a server, or to several of one cluster. Thread-safe."""
 
-    def __init__(self, address: str) -> None:
-        """``address``: as :func:`resolve_target` returns it."""
+    def __init__(self, address: str, **credentials: Given) -> None:
+        """``address``: as :func:`resolve_target` returns it; the rest as ``connect`` takes it."""
         self.address = address
         self.closed = threading.Event()
         addresses = address.split(",")
-        self._endpoints = [Endpoint(one, has_spare=len(addresses) > 1) for one in addresses]
+        self._endpoints = [
+            Endpoint(one, len(addresses) > 1, credentials_for(one, **credentials))
+            for one in addresses
+        ]
         self._current = 0
 
     @property
@@ -112,6 +123,9 @@ class Channel:
         for endpoint in self._endpoints[first:] + self._endpoints[:first]:
             try:
                 return call(endpoint)
+            except TlsFailed as error:
+                self.leave(endpoint)
+                lost = lost or error
             except NotSent:
                 self.leave(endpoint)
             except NoAnswer as error:

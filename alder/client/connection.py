@@ -14,11 +14,13 @@ from typing import Final
 from alder.catalog.model import LOG_SOURCE, Collection, CollectionSettings, Snapshot
 from alder.catalog.positions import PositionVector
 from alder.client import errors
+from alder.client.access import Access
 from alder.client.appends import Appends
 from alder.client.calls import checked_count
 from alder.client.channel import Channel, resolve_target
 from alder.client.cluster.calls import Cluster
 from alder.client.conversion.tables import Table
+from alder.client.credentials import Given
 from alder.client.cursor import Cursor
 from alder.client.documents import Document, Target
 from alder.client.model import (
@@ -36,6 +38,7 @@ from alder.client.results import ResultStream
 from alder.client.settings import Change, Settings
 from alder.client.token import Token
 from alder.errors import Reason
+from alder.runtime.traces import client_span
 from alder.v1 import catalog_pb2, log_pb2, query_pb2
 
 # Programs may import the values of the inherited methods from here, too.
@@ -45,17 +48,32 @@ QUERY_TIMEOUT_S: Final = 300.0
 CATALOG_TIMEOUT_S: Final = 30.0
 
 
-def connect(target: str | None = None, *, timeout_s: float = QUERY_TIMEOUT_S) -> "Connection":
+def connect(
+    target: str | None = None,
+    *,
+    timeout_s: float = QUERY_TIMEOUT_S,
+    token: str | None = None,
+    tls_ca: Given = None,
+    tls_cert: Given = None,
+    tls_key: Given = None,
+) -> "Connection":
     """Returns a connection to ``host:port`` or ``alder://host:port``.
 
     ``a:7700,b:7700`` names several aggregators of one cluster; calls go to one that answers.
 
     Without a target, the address is taken from the environment variable ALDER_SERVER; if that is
     not set, it is 127.0.0.1:7700. Nothing is sent to the server before the first call.
-    ``timeout_s`` is the time limit of queries that have none of their own. Raises ProgrammingError
-    for a malformed target.
+    ``timeout_s`` is the time limit of queries that have none of their own.
+
+    ``token`` says who calls. ``tls_ca`` turns TLS on: the file of the server's authority, or
+    ``"system"`` for the public ones. ``tls_cert`` and ``tls_key`` are a client certificate. What is
+    not given comes from ALDER_TOKEN, ALDER_TLS_CA and so on, or else from the credentials file.
+
+    Raises ProgrammingError for a malformed target, or credentials that can't be used.
     """
-    return Connection(Channel(resolve_target(target)), timeout_s)
+    address = resolve_target(target)
+    channel = Channel(address, token=token, tls_ca=tls_ca, tls_cert=tls_cert, tls_key=tls_key)
+    return Connection(channel, timeout_s)
 
 
 class Connection(QuarantineCalls):
@@ -93,6 +111,11 @@ class Connection(QuarantineCalls):
     def cluster(self) -> Cluster:
         """Where replicas are, and the jobs that move, split and merge them."""
         return Cluster(self._open_channel)
+
+    @property
+    def access(self) -> Access:
+        """Tokens, roles and users."""
+        return Access(self._open_channel)
 
     def change(self, changes: Iterable[Change]) -> None:
         """Changes the settings. Cursors call this for SET and RESET."""
@@ -134,7 +157,8 @@ class Connection(QuarantineCalls):
         """Starts a query. Cursors call this; programs use :meth:`execute`."""
         deadline_s = self._timeout_s if timeout_s is None else timeout_s
         request.query_id = request.query_id or secrets.token_hex(16)
-        return ResultStream(self._open_channel().stream("Query.execute", request, deadline_s))
+        with client_span(request):
+            return ResultStream(self._open_channel().stream("Query.execute", request, deadline_s))
 
     def append(
         self,
@@ -318,10 +342,14 @@ class Connection(QuarantineCalls):
         )
         return ClusterStatus.from_proto(response)
 
-    def queries(self, timeout_s: float | None = None) -> list[RunningQuery]:
-        """Returns the queries that run or wait on the server, the oldest first."""
+    def queries(self, timeout_s: float | None = None, *, query_id: str = "") -> list[RunningQuery]:
+        """Returns the queries that run or wait on the server, the oldest first.
+
+        With ``query_id``: only that query, with its freshness.
+        """
+        request = query_pb2.ListQueriesRequest(query_id=query_id)
         response = self._open_channel().unary(
-            "Query.list_queries", query_pb2.ListQueriesRequest(), timeout_s or self._timeout_s
+            "Query.list_queries", request, timeout_s or self._timeout_s
         )
         return [RunningQuery.from_proto(query) for query in response.queries]
 

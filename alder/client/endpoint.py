@@ -8,6 +8,7 @@ import threading
 from collections import deque
 from collections.abc import Callable, Iterator
 from dataclasses import replace
+from functools import partial
 from itertools import chain, islice
 from typing import Any, Final, cast
 
@@ -20,7 +21,8 @@ from alder.client.errors import Error, OperationalError, as_client_error
 from alder.config import SERVER_VARIABLE
 from alder.errors import DETAILS_KEY, Reason, from_rpc_error
 from alder.rpc.methods import CHANNEL_OPTIONS, methods
-from alder.v1 import catalog_pb2, cluster_pb2, log_pb2, query_pb2
+from alder.rpc.security import PLAIN, ChannelSecurity, tls_mistake
+from alder.v1 import access_pb2, catalog_pb2, cluster_pb2, log_pb2, query_pb2
 
 # Measured: a small query answers in half the time without gRPC's thread per response stream.
 _OPTIONS: Final = (*CHANNEL_OPTIONS, (ChannelOptions.SingleThreadedUnaryStream, 1))
@@ -40,6 +42,10 @@ class NotSent(OperationalError):
     """There was no connection, so the call has changed nothing."""
 
 
+class TlsFailed(NotSent):
+    """Something listens at the address, but does not agree with the client about TLS."""
+
+
 class NoAnswer(OperationalError):
     """The call broke off; the server may have carried it out."""
 
@@ -56,12 +62,13 @@ def nobody_at(address: str) -> NotSent:
 class Endpoint:
     """A gRPC channel to one server, with the methods that a client calls. Thread-safe."""
 
-    def __init__(self, address: str, has_spare: bool) -> None:
+    def __init__(self, address: str, has_spare: bool, security: ChannelSecurity = PLAIN) -> None:
         self.was_reached = False
         self._address = address
         self._closed = False
         options = dict(_OPTIONS) | (_IMPATIENT if has_spare else {})
-        self._channel = grpc.insecure_channel(address, options=list(options.items()))
+        self._channel = security.open_blocking_channel(address, list(options.items()))
+        self._metadata = security.metadata
         self._calls: dict[str, Any] = {}
         self._uploads: dict[str, Any] = {}
         for module, name in (
@@ -69,6 +76,7 @@ class Endpoint:
             (log_pb2, "Log"),
             (catalog_pb2, "Catalog"),
             (cluster_pb2, "Cluster"),
+            (access_pb2, "Access"),
         ):
             self._add(module.DESCRIPTOR.services_by_name[name])
 
@@ -96,7 +104,7 @@ class Endpoint:
         if len(head) < 2:
             return self.unary(method, head[0], timeout_s)
         feed = _Feed()
-        call = self._uploads[method].future(feed, timeout=timeout_s)
+        call = self._uploads[method].future(feed, timeout=timeout_s, metadata=self._metadata)
         call.add_done_callback(lambda _: feed.abandon())
         try:
             for request in chain(head, requests):
@@ -118,7 +126,8 @@ class Endpoint:
         for method in methods(service):
             name = f"{service.name}.{method.name}"
             # A stream of one request is on the wire like a plain call, which needs no thread.
-            self._calls[name] = replace(method, client_streaming=False).on(self._channel)
+            call = replace(method, client_streaming=False).on(self._channel)
+            self._calls[name] = partial(call, metadata=self._metadata)
             if method.client_streaming:
                 self._uploads[name] = method.on(self._channel)
 
@@ -148,6 +157,8 @@ class Endpoint:
             return NoAnswer(found.reason, found.message, found.retry_s)
         if call.code() is not grpc.StatusCode.UNAVAILABLE:
             return found
+        if mistake := tls_mistake(call.details() or ""):
+            return TlsFailed(Reason.UNAVAILABLE, f"can't connect to {self._address}: {mistake}")
         if (call.details() or "").startswith(_NOT_CONNECTED):
             return nobody_at(self._address)
         return NoAnswer(

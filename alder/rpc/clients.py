@@ -7,7 +7,7 @@ here.
 
 import asyncio
 import re
-from collections.abc import AsyncIterator, Callable, Mapping, Sequence
+from collections.abc import AsyncIterator, Callable, Mapping
 from types import MappingProxyType, SimpleNamespace
 from typing import Any, Final, cast
 
@@ -27,8 +27,10 @@ from alder.contract.interfaces import (
 )
 from alder.contract.push import serialized
 from alder.errors import DETAILS_KEY, AlderError, Reason, Silent, Unreachable, from_rpc_error
-from alder.rpc.methods import CHANNEL_OPTIONS, methods
+from alder.rpc.methods import methods
+from alder.rpc.security import PLAIN, tls_mistake
 from alder.v1 import (
+    access_pb2,
     backup_pb2,
     catalog_pb2,
     cluster_pb2,
@@ -41,6 +43,7 @@ from alder.v1 import (
 
 Calls = dict[str, Callable[..., Any]]
 _PEERS: Final = {
+    "Access": "the controller",
     "Catalog": "the controller",
     "Cluster": "the controller",
     "Log": "the controller",
@@ -58,17 +61,19 @@ _WRITE_FAILED: Final = "Internal error from Core"
 """What gRPC puts in the place of the true status if a call ends while a request is being sent."""
 
 
-def open_channel(
-    address: str, options: Sequence[tuple[str, int | str]] = CHANNEL_OPTIONS
-) -> grpc.aio.Channel:
-    """A channel to ``host:port``; it connects at its first use, and again after a failure."""
-    return grpc.aio.insecure_channel(address, options=options)
+open_channel: Final = PLAIN.open_channel
+"""A channel without a token and without TLS."""
 
 
 def catalog_client(channel: grpc.aio.Channel) -> CatalogClient:
     """The controller at the other end."""
     calls = _calls(channel, catalog_pb2.DESCRIPTOR.services_by_name["Catalog"])
     return cast(CatalogClient, SimpleNamespace(**calls))
+
+
+def access_client(channel: grpc.aio.Channel) -> object:
+    """Users, roles and tokens at the other end. Nodes only pass these calls on."""
+    return SimpleNamespace(**_calls(channel, access_pb2.DESCRIPTOR.services_by_name["Access"]))
 
 
 def cluster_client(channel: grpc.aio.Channel) -> ClusterClient:
@@ -177,6 +182,8 @@ def _error(failure: grpc.aio.AioRpcError, peer: str) -> AlderError:
         return Unreachable(Reason.UNAVAILABLE, f"{peer} ended the call early; try again")
     if isinstance(error, Unreachable):
         why = _PREAMBLES.sub("", failure.details() or "")
+        if mistake := tls_mistake(failure.details() or ""):
+            return Unreachable(error.reason, f"{peer} can't be reached: {mistake} ({why})")
         kind = Silent if _TIMED_OUT.search(why) else Unreachable
         return kind(error.reason, f"{peer} can't be reached ({why}); check that it runs")
     if error.reason is Reason.DEADLINE:

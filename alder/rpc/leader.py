@@ -22,8 +22,8 @@ from grpc_health.v1 import health_pb2, health_pb2_grpc
 
 from alder.config import is_address
 from alder.errors import AlderError, Reason, Unreachable
-from alder.rpc.clients import open_channel
 from alder.rpc.methods import LEADER_HEALTH, NODE_CHANNEL_OPTIONS, methods
+from alder.rpc.security import EXPECTED_NAME, PLAIN, ChannelSecurity, tls_mistake
 
 ELECTION_WAIT_S: Final = 10.0
 """How long a call waits for a leader while there are controllers that may become one."""
@@ -49,6 +49,7 @@ class _Role(enum.Enum):
 _ROLES_OF_CODES: Final = {
     grpc.StatusCode.NOT_FOUND: _Role.ALONE,
     grpc.StatusCode.UNAVAILABLE: _Role.DOWN,
+    grpc.StatusCode.UNAUTHENTICATED: _Role.DOWN,
 }
 
 
@@ -96,7 +97,7 @@ def while_leading(
 class Controllers:
     """The controllers of a cluster, as another node sees them. Use until :meth:`close`."""
 
-    def __init__(self, names: str) -> None:
+    def __init__(self, names: str, security: ChannelSecurity = PLAIN) -> None:
         """``names``: ``host:port``, or several with commas. A host may have several addresses."""
         self._names = [name.strip() for name in names.split(",")]
         if not names or (len(self._names) > 1 and not all(map(is_address, self._names))):
@@ -105,6 +106,10 @@ class Controllers:
                 "controller must be set to the host:port of the controller, or of several with "
                 "commas between them",
             )
+        self._security = security
+        self._hosts: dict[str, str] = {}
+        """By address, the name that it was found under, which its certificate has to have."""
+        self._refusal = ""
         self._leader = ""
         self._in_doubt = True
         self._search: asyncio.Task[AlderError | None] | None = None
@@ -202,7 +207,9 @@ class Controllers:
 
     async def _ask_all(self) -> AlderError | None:
         """Notes the leader, or says why there is none."""
-        addresses = set().union(*await asyncio.gather(*map(_addresses, self._names)))
+        found = zip(self._names, await asyncio.gather(*map(_addresses, self._names)), strict=True)
+        self._hosts = {address: name for name, several in found for address in several}
+        addresses, self._refusal = set(self._hosts), ""
         # gRPC closes the channels to former addresses once no call has them.
         self._channels = {key: one for key, one in self._channels.items() if key[0] in addresses}
         if len(addresses) == 1:
@@ -226,7 +233,8 @@ class Controllers:
                 task.cancel()
         if _Role.STANDBY in roles:
             return self._no_leader()
-        message = f"the controller can't be reached ({', '.join(self._names)}); check that it runs"
+        cure = self._refusal or "check that it runs"
+        message = f"the controller can't be reached ({', '.join(self._names)}); {cure}"
         return Unreachable(Reason.UNAVAILABLE, message)
 
     async def _ask(self, address: str) -> tuple[str, _Role]:
@@ -235,6 +243,9 @@ class Controllers:
         try:
             answer = await health.Check(request, timeout=_ASK_TIMEOUT_S)
         except grpc.aio.AioRpcError as error:
+            details = error.details() or ""
+            refused = error.code() is grpc.StatusCode.UNAUTHENTICATED
+            self._refusal = details if refused else tls_mistake(details) or self._refusal
             return address, _ROLES_OF_CODES.get(error.code(), _Role.STANDBY)
         return address, _Role.LEADER if answer.status == answer.SERVING else _Role.STANDBY
 
@@ -250,7 +261,8 @@ class Controllers:
 
     def _channel(self, address: str, bulk: bool = False) -> grpc.aio.Channel:
         if (address, bulk) not in self._channels:
-            self._channels[address, bulk] = open_channel(address, NODE_CHANNEL_OPTIONS)
+            options = (*NODE_CHANNEL_OPTIONS, (EXPECTED_NAME, self._hosts.get(address, address)))
+            self._channels[address, bulk] = self._security.open_channel(address, options)
         return self._channels[address, bulk]
 
     def _no_leader(self) -> AlderError:

@@ -1,6 +1,7 @@
-"""Finds out whether a server can listen on an address, before it opens or creates its data."""
+"""Addresses to listen on. They are tried before a server opens or creates its data."""
 
 import errno
+import ipaddress
 import socket
 from typing import Final
 
@@ -20,9 +21,35 @@ def check_ports(listen: str, metrics_port: int) -> None:
         try:
             _bind_any(host.strip("[]"), number)
         except (OSError, UnicodeError) as error:
-            raise AlderError(
-                Reason.UNAVAILABLE, f"can't listen on {host}:{number}: {_why(error)}"
-            ) from error
+            raise _unusable(host, number, error) from error
+
+
+def listening_socket(host: str, port: int) -> socket.socket:
+    """Raises AlderError(UNAVAILABLE) with the cause. Of a name's addresses, IPv4 goes first."""
+    try:
+        family, *_, address = min(
+            socket.getaddrinfo(host.strip("[]"), port, type=socket.SOCK_STREAM)
+        )
+        listener = socket.create_server(
+            address, family=family, backlog=socket.SOMAXCONN, dualstack_ipv6=host == "[::]"
+        )
+    except (OSError, UnicodeError) as error:
+        raise _unusable(host, port, error) from error
+    listener.setblocking(False)
+    return listener
+
+
+def is_loopback(address: str) -> bool:
+    """True if only this machine can reach ``host:port``."""
+    try:
+        found = socket.getaddrinfo(address.rpartition(":")[0].strip("[]"), None)
+    except (OSError, UnicodeError):
+        return False
+    return all(ipaddress.ip_address(to[0]).is_loopback for *_, to in found)
+
+
+def _unusable(host: str, port: int, error: OSError | UnicodeError) -> AlderError:
+    return AlderError(Reason.UNAVAILABLE, f"can't listen on {host}:{port}: {_why(error)}")
 
 
 def _why(error: OSError | UnicodeError) -> str:

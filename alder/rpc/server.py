@@ -5,25 +5,38 @@ its traceback, and the client gets INTERNAL without the text.
 """
 
 import logging
-from collections.abc import AsyncIterator
-from contextlib import aclosing
+from collections.abc import AsyncIterator, Awaitable, Callable
+from contextlib import aclosing, suppress
+from dataclasses import replace
+from functools import partial
+from inspect import isasyncgen
 from typing import Any, Final
 
 import grpc
 import grpc.aio
 from google.protobuf.descriptor import ServiceDescriptor
-from google.protobuf.message import Message
-from grpc_health.v1 import health_pb2, health_pb2_grpc
+from google.protobuf.message import DecodeError, Message
+from grpc_health.v1 import health_pb2
 from grpc_health.v1.health import aio as health_aio
+from grpc_reflection.v1alpha import reflection, reflection_pb2
 
+from alder.auth.model import Credentials
 from alder.errors import DETAILS_KEY, AlderError, Reason
-from alder.rpc.caller import CALLER
+from alder.rpc.caller import CALLER, CREDENTIALS, ON_BEHALF_KEY
 from alder.rpc.methods import CHANNEL_OPTIONS, LEADER_HEALTH, Method, methods
+from alder.rpc.security import AUTHORIZATION
+from alder.rpc.tls import TlsFiles
 from alder.runtime.logs.queries import QUERY_ID
 
 logger = logging.getLogger(__name__)
 Context = grpc.aio.ServicerContext[Any, Any]
+Authenticate = Callable[[str], Awaitable[object]]
+"""Takes the path of a method. Raises AlderError unless ``CREDENTIALS`` prove who calls."""
 
+HEALTH: Final = health_pb2.DESCRIPTOR.services_by_name["Health"]
+REFLECTION: Final = reflection_pb2.DESCRIPTOR.services_by_name["ServerReflection"]
+HANDSHAKE_MS_MAX: Final = 10_000
+"""A connection that has not got through TLS and the greeting of HTTP/2 by then is closed."""
 UNHEARD_MAX: Final = 128
 """The number of calls that may wait for the server. Above it some calls are refused, chosen at
 random, and above twice this number all. A longer queue would be useless: calls would reach their
@@ -40,12 +53,23 @@ SERVER_OPTIONS: Final = (
 class Server:
     """A gRPC server that starts as NOT_SERVING; implementations are added before :meth:`start`."""
 
-    def __init__(self, shared_port: bool = False) -> None:
+    def __init__(
+        self,
+        shared_port: bool = False,
+        authenticate: Authenticate | None = None,
+        tls: TlsFiles | None = None,
+    ) -> None:
         """``shared_port``: other processes listen on it, too, and each gets some connections."""
-        options = (*SERVER_OPTIONS, ("grpc.so_reuseport", int(shared_port)))
+        options = (
+            *SERVER_OPTIONS,
+            ("grpc.server_handshake_timeout_ms", HANDSHAKE_MS_MAX),
+            ("grpc.so_reuseport", int(shared_port)),
+        )
         self._server = grpc.aio.server(options=options)
         self._health = health_aio.HealthServicer()
-        health_pb2_grpc.add_HealthServicer_to_server(self._health, self._server)
+        self._authenticate = authenticate
+        self._tls = tls
+        self._names = [HEALTH.full_name, REFLECTION.full_name]
 
     def add(self, service: ServiceDescriptor, implementation: object) -> None:
         """Serves ``implementation``; its methods have the service's names in snake case.
@@ -58,7 +82,8 @@ class Server:
         for method in methods(service):
             handlers = works if method.server_streaming else others
             name = method.path.rsplit("/", 1)[1]
-            handlers[name] = _handler(method, getattr(implementation, method.name))
+            handlers[name] = self._handler(method, getattr(implementation, method.name))
+        self._names.append(service.full_name)
         generic = grpc.method_handlers_generic_handler(service.full_name, others)
         self._server.add_generic_rpc_handlers((generic,))
         self._server.add_registered_method_handlers(service.full_name, works)
@@ -69,8 +94,13 @@ class Server:
         Raises AlderError(UNAVAILABLE) where the address can't be had.
         """
         await self._health.set("", health_pb2.HealthCheckResponse.NOT_SERVING)
+        self._add_standard(HEALTH, self._health)
+        self._add_standard(REFLECTION, reflection.aio.ReflectionServicer(self._names))
         try:
-            port = self._server.add_insecure_port(address)
+            if self._tls:
+                port = self._server.add_secure_port(address, self._tls.server_credentials())
+            else:
+                port = self._server.add_insecure_port(address)
         except RuntimeError as error:
             raise address_taken(address) from error
         await self._server.start()
@@ -90,6 +120,84 @@ class Server:
         await self._health.enter_graceful_shutdown()
         await self._server.stop(grace_s)
 
+    def _add_standard(self, service: ServiceDescriptor, servicer: object) -> None:
+        """Serves one of gRPC's own servicers to every caller who is authenticated."""
+
+        async def answer(method: Method, call: Any, request: Any, context: Context) -> Any:
+            try:
+                answered = call(await self._admit(method, request, context), context)
+            except Exception as error:
+                await _abort(context, method, error)
+                raise
+            if not isasyncgen(answered):
+                return await answered
+            async for response in answered:
+                await context.write(response)
+            return None
+
+        handlers = {
+            one.name: self._register(method, partial(answer, method, getattr(servicer, one.name)))
+            for one, method in zip(service.methods, methods(service), strict=True)
+        }
+        self._server.add_registered_method_handlers(service.full_name, handlers)
+
+    def _handler(self, method: Method, call: Any) -> "grpc.RpcMethodHandler[Any, Any]":
+        async def unary(request: Any, context: Context) -> Message:
+            try:
+                request = await self._admit(method, request, context)
+                response: Message = await call(request, timeout_s=context.time_remaining())
+            except Exception as error:
+                await _abort(context, method, error)
+                raise
+            return response
+
+        async def stream(request: Any, context: Context) -> AsyncIterator[Message]:
+            try:
+                request = await self._admit(method, request, context)
+                # Closed at once, not at garbage collection: its work must end with the call.
+                async with aclosing(call(request, timeout_s=context.time_remaining())) as responses:
+                    async for response in responses:
+                        yield response
+            except AlderError as error:
+                # Set the status instead of raising: an exception that passes through gRPC takes a
+                # fifth of the time that it takes to refuse a call.
+                context.set_code(error.code)
+                context.set_details(error.message)
+                context.set_trailing_metadata(_details(error))
+            except Exception as error:
+                await _abort(context, method, error)
+                raise
+
+        return self._register(method, stream if method.server_streaming else unary)
+
+    def _register(self, method: Method, answer: Any) -> "grpc.RpcMethodHandler[Any, Any]":
+        # gRPC reads a single request whole before it calls us, but leaves a stream to us. On the
+        # wire they are alike, so a stranger can be refused before a large request takes memory.
+        declared = replace(method, client_streaming=True) if self._authenticate else method
+        make = getattr(grpc, f"{declared.kind}_rpc_method_handler")
+        handler: grpc.RpcMethodHandler[Any, Any] = make(
+            answer,
+            request_deserializer=method.request.FromString,
+            response_serializer=method.response.SerializeToString,
+        )
+        return handler
+
+    async def _admit(self, method: Method, request: Any, context: Context) -> Any:
+        """Notes who calls. Returns the request, or the stream of them."""
+        CALLER.set(context.peer())
+        if self._authenticate is None:
+            return request
+        CREDENTIALS.set(_credentials(context, bool(self._tls and self._tls.settings.mutual)))
+        await self._authenticate(method.path)
+        if method.client_streaming:
+            return request
+        with suppress(DecodeError):
+            if isinstance(single := await context.read(), Message):
+                return single
+        raise AlderError(
+            Reason.INVALID_ARGUMENT, f"{method.path} takes a {method.request.__name__}"
+        )
+
 
 def address_taken(address: str) -> AlderError:
     """The error for an address that can't be listened on."""
@@ -98,42 +206,15 @@ def address_taken(address: str) -> AlderError:
     )
 
 
-def _handler(method: Method, call: Any) -> "grpc.RpcMethodHandler[Any, Any]":
-    async def unary(request: Message | AsyncIterator[Message], context: Context) -> Message:
-        CALLER.set(context.peer())
-        try:
-            response: Message = await call(request, timeout_s=context.time_remaining())
-        except Exception as error:
-            await _abort(context, method, error)
-            raise
-        return response
-
-    async def stream(
-        request: Message | AsyncIterator[Message], context: Context
-    ) -> AsyncIterator[Message]:
-        CALLER.set(context.peer())
-        try:
-            # Close the stream at once, not at garbage collection: its work must end with the call.
-            async with aclosing(call(request, timeout_s=context.time_remaining())) as responses:
-                async for response in responses:
-                    yield response
-        except AlderError as error:
-            # Set the status instead of raising: an exception that passes through gRPC takes a fifth
-            # of the time that it takes to refuse a call.
-            context.set_code(error.code)
-            context.set_details(error.message)
-            context.set_trailing_metadata(_details(error))
-        except Exception as error:
-            await _abort(context, method, error)
-            raise
-
-    make = getattr(grpc, f"{method.kind}_rpc_method_handler")
-    handler: grpc.RpcMethodHandler[Any, Any] = make(
-        stream if method.server_streaming else unary,
-        request_deserializer=method.request.FromString,
-        response_serializer=method.response.SerializeToString,
+def _credentials(context: Context, mutual: bool) -> Credentials:
+    headers: dict[str, Any] = dict(context.invocation_metadata() or ())
+    scheme, _, token = headers.get(AUTHORIZATION, "").partition(" ")
+    names = context.auth_context().get("x509_common_name", ()) if mutual else ()
+    return Credentials(
+        token.strip() if scheme.lower() == "bearer" else "",
+        next(iter(names), b"").decode(errors="replace"),
+        on_behalf_of=headers.get(ON_BEHALF_KEY, b""),
     )
-    return handler
 
 
 async def _abort(context: Context, method: Method, error: Exception) -> None:

@@ -13,6 +13,17 @@ log: ""          # kafka://host:port/prefix
 # Where leaves keep checkpoints.
 checkpoints: ""  # s3://bucket/prefix
 
+auth:
+  mode: required  # or "off", in quotes
+  # A Secret with the keys node-secret and metrics-token. By default the chart makes one.
+  secretName: ""
+
+tls:
+  # Turns TLS on: a Secret with the keys tls.crt, tls.key and ca.crt.
+  secretName: ""
+  # A name in that certificate, by which nodes know each other.
+  peerName: alder-node
+
 # For all pods, as Kubernetes takes them: credentials, logins for Kafka, files to read.
 serviceAccountName: ""
 env: []
@@ -60,6 +71,8 @@ tailer:
 
 aggregator:
   pods: 2
+  # The gateways beside gRPC. Add `http: 7780` for HTTP and the web page.
+  ports: {pg: 5433}
   settings: ""
   startupSeconds: 300
   resources:

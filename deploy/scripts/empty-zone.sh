@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Moves all replicas out of ZONE, unless some shard would have fewer than SERVING replicas that
 # answer meanwhile (default: 1). It runs the very plan that it has checked.
-# It needs jq, and talks to the server in ALDER_SERVER.
+# It needs jq, and talks to the server in ALDER_SERVER with the token in ALDER_TOKEN.
 set -euo pipefail
 [ $# -ge 1 ] || { echo "usage: $0 ZONE [SERVING]" >&2; exit 2; }
 zone=$1 serving=${2:-1}

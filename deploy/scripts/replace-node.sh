@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Moves all replicas of the leaf OLD to the leaf NEW, which has to run. If OLD is down, it is
 # forgotten then. Further options, such as --timeout, go to `alder drain`, whose exit code this has.
-# It needs jq, and talks to the server in ALDER_SERVER.
+# It needs jq, and talks to the server in ALDER_SERVER with the token in ALDER_TOKEN.
 set -euo pipefail
 [ $# -ge 2 ] || { echo "usage: $0 OLD NEW [OPTION]..." >&2; exit 2; }
 old=$1 new=$2

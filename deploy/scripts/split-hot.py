@@ -1,7 +1,8 @@
 #!/usr/bin/env python3
 """Splits the shards that are above a limit, the hottest first, then evens out the leaves.
 
-It talks to the server in ALDER_SERVER. Exit codes: 1 an error, 3 a job failed or was cancelled.
+It talks to the server in ALDER_SERVER with the token in ALDER_TOKEN.
+Exit codes: 1 an error, 3 a job failed or was cancelled.
 """
 
 import argparse

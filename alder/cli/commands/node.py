@@ -10,10 +10,12 @@ from pathlib import Path
 
 import click
 
-from alder.cli.options import log_options, metrics_port_option
+from alder.cli.options import gateway_options, log_options, metrics_port_option, security_options
 from alder.cli.server.process import run_until_signal, server_process
+from alder.cli.server.security import auth_of, warnings_of
 from alder.config import NodeConfig, load_node
 from alder.rpc.ports import check_ports
+from alder.runtime.machine import THIS_HOST
 
 Start = Callable[[AsyncExitStack, NodeConfig], Awaitable[str]]
 
@@ -33,16 +35,19 @@ def _command(name: str, summary: str) -> click.Command:
     )
     @click.option("--data", metavar="DIR", help="Directory for its data.")
     @click.option("--zone", metavar="ZONE", help="Nodes of one zone may fail together.")
+    @security_options
     @metrics_port_option
     @log_options
     def command(config: Path | None, log_format: str, log_level: str, **options: object) -> None:
         if config is None and not options["node_id"]:
             raise click.UsageError("give --config, or --node-id and what else the node needs")
-        node = load_node(config, **{key: value for key, value in options.items() if value})
+        node = load_node(config, **options)
         with server_process(log_format, log_level, node.node_id):
             check_ports(node.listen, node.metrics_port)
+            THIS_HOST.use(node.node_id, node.data, node.tls.cert, node.tls.ca)
             start: Start = getattr(import_module(f"alder.cli.server.{name}"), f"{name}_node")
-            run_until_signal(lambda stack: start(stack, node))
+            warnings = warnings_of(node.listen, auth_of(node), node.tls)
+            run_until_signal(lambda stack: start(stack, node), warnings)
 
     return command
 
@@ -50,4 +55,4 @@ def _command(name: str, summary: str) -> click.Command:
 controller = _command("controller", "Run a controller of a cluster.")
 leaf = _command("leaf", "Run a leaf of a cluster.")
 tailer = _command("tailer", "Run a tailer of a cluster.")
-aggregator = _command("aggregator", "Run an aggregator of a cluster.")
+aggregator = gateway_options(_command("aggregator", "Run an aggregator of a cluster."))

@@ -6,14 +6,16 @@ from pathlib import Path
 
 import click
 
-from alder.cli.options import log_options, metrics_port_option
+from alder.cli.options import gateway_options, log_options, metrics_port_option, security_options
+from alder.cli.server.gateways import listening
 from alder.cli.server.process import run_until_signal, server_process
 from alder.cli.server.separated import run_separated
 from alder.cli.server.shares import query_processes_for, usable_cores
 from alder.cli.server.standalone import Standalone, StandaloneSettings, standalone
-from alder.config import DEFAULT_ADDRESS, check_listen, load_table, settings_from
+from alder.config import DEFAULT_ADDRESS, check_listen, load_with_options, settings_from
 from alder.rpc.ports import check_ports
 from alder.runtime.latency import PROCESSES_MAX
+from alder.runtime.machine import THIS_HOST
 
 
 @click.command()
@@ -34,7 +36,7 @@ from alder.runtime.latency import PROCESSES_MAX
 @click.option(
     "--config",
     type=click.Path(exists=True, dir_okay=False, path_type=Path),
-    help="TOML file with tables leaf, tailer, aggregator, controller and log.",
+    help="TOML file with tables leaf, tailer, aggregator, controller, log, auth and tls.",
 )
 @click.option(
     "--query-processes",
@@ -42,6 +44,8 @@ from alder.runtime.latency import PROCESSES_MAX
     help="Processes that answer queries, beside one that takes rows in; with 0, one process does "
     "both.  [default: 0 below four cores, then more with the cores, up to 4]",
 )
+@gateway_options
+@security_options
 @metrics_port_option
 @log_options
 def serve(
@@ -51,9 +55,12 @@ def serve(
     shards: int | None,
     config: Path | None,
     query_processes: int | None,
+    pg_port: str,
+    http_port: str,
     metrics_port: int | None,
     log_format: str,
     log_level: str,
+    **security: object,
 ) -> None:
     """Run everything on this machine.
 
@@ -62,17 +69,19 @@ def serve(
     """
     with server_process(log_format, log_level, "serve"):
         check_listen(listen)
-        table = load_table(config) if config else {}
+        table = load_with_options(config, security)
         settings = settings_from(StandaloneSettings, table, str(config))
         if shards is not None:
             settings = replace(
                 settings, controller=replace(settings.controller, shards_default=shards)
             )
-        server = Standalone(data, listen, leaves, settings, metrics_port or 0)
-        check_ports(listen, server.metrics_port)
+        check_ports(listen, metrics_port or 0)
+        THIS_HOST.use("serve", str(data), settings.tls.cert, settings.tls.ca)
         if query_processes is None:
             query_processes = query_processes_for(usable_cores())
-        if query_processes:
-            run_separated(server, query_processes)
-        else:
-            run_until_signal(partial(standalone, server))
+        with listening(listen, pg_port, http_port, metrics_port or 0) as listeners:
+            server = Standalone(data, listen, leaves, settings, metrics_port or 0, listeners)
+            if query_processes:
+                run_separated(server, query_processes)
+            else:
+                run_until_signal(partial(standalone, server), server.warnings)

@@ -6,8 +6,10 @@ from typing import Final
 
 from aggregator.service import Aggregator, AggregatorSettings
 from alder.backup.checkpoints import CheckpointRouter
+from alder.cli.server.gateways import WithWarnings, listening, serve_users
 from alder.cli.server.kafka_log import with_kafka
 from alder.cli.server.parts import (
+    ACCESS,
     CATALOG,
     CHECKPOINTS,
     CLUSTER,
@@ -17,15 +19,14 @@ from alder.cli.server.parts import (
     announce,
     controller_clients,
     controllers_of,
-    follow,
+    join,
     metrics,
-    serve,
     start,
 )
-from alder.cluster.membership import Directory
+from alder.cli.server.security import auth_of, secure_node, warnings_of
 from alder.config import NodeConfig, settings_from
 from alder.contract.checkpoints import CONTROLLER
-from alder.rpc.clients import checkpoint_client, cluster_client
+from alder.rpc.clients import access_client, checkpoint_client, cluster_client
 from alder.v1 import catalog_pb2
 
 SPILL: Final = "spill"
@@ -34,20 +35,21 @@ SPILL: Final = "spill"
 
 async def aggregator_node(stack: AsyncExitStack, config: NodeConfig) -> str:
     """Starts an aggregator; users reach the log and the catalog through it."""
-    controllers = controllers_of(stack, config)
-    catalog, log = controller_clients(stack, config, controllers)
+    ports = config.pg_port, config.http_port, config.metrics_port
+    listeners = stack.enter_context(listening(config.listen, *ports))
+    security = await secure_node(stack, config)
+    controllers = controllers_of(stack, config, security)
+    catalog, log = controller_clients(controllers)
     cluster = controllers.client(CLUSTER, cluster_client)
     settings = settings_from(AggregatorSettings, config.settings, "settings")
-    follower = await follow(stack, catalog)
-    directory = Directory(follower)
-    stack.push_async_callback(directory.close)
+    follower, directory = await join(stack, catalog, security)
     aggregator = Aggregator(
         follower,
         directory,
         with_kafka(stack, config.log, log, follower),
         settings,
-        catalog=catalog,
-        cluster=cluster,
+        catalog=security.service(CATALOG, catalog),
+        cluster=security.service(CLUSTER, cluster),
         spill=Path(config.data) / SPILL if config.data else None,
     )
     await start(stack, aggregator.start, aggregator.close)
@@ -55,15 +57,17 @@ async def aggregator_node(stack: AsyncExitStack, config: NodeConfig) -> str:
     directory.add_checkpoints(
         CONTROLLER, controllers.client(CHECKPOINTS, checkpoint_client, bulk=True)
     )
+    warnings = warnings_of(config.listen, auth_of(config), config.tls)
     services = {
-        QUERY: aggregator,
+        QUERY: WithWarnings(aggregator, warnings, follower, config.node_id),
         PROOF: aggregator.prover,
         LOG: log,
         CATALOG: catalog,
+        ACCESS: controllers.client(ACCESS, access_client),
         CLUSTER: cluster,
         CHECKPOINTS: CheckpointRouter(directory.checkpoints),
     }
-    address = await serve(stack, config.listen, services)
+    address = await serve_users(stack, config.listen, listeners, services, security)
     await announce(
         stack,
         catalog,
@@ -72,4 +76,4 @@ async def aggregator_node(stack: AsyncExitStack, config: NodeConfig) -> str:
         address,
         revision_in_use=aggregator.revision_in_use,
     )
-    return f"alder aggregator {config.node_id} ready on {address}"
+    return f"alder aggregator {config.node_id} ready on {address}{listeners.described(config.tls)}"

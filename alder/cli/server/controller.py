@@ -11,18 +11,19 @@ from alder.catalog.model import LOG_SOURCE
 from alder.cli.server.elected import ElectedController, Leading
 from alder.cli.server.kafka_log import check_kind, log_of
 from alder.cli.server.parts import (
+    ACCESS,
     CATALOG,
     CHECKPOINTS,
     CLUSTER,
     LOG,
     data_of,
-    follow,
+    join,
     metrics,
     serve,
     start,
     without_table,
 )
-from alder.cluster.membership import Directory
+from alder.cli.server.security import Security, secure_node
 from alder.cluster.source_reach import TailersReach
 from alder.config import NodeConfig, settings_from
 from alder.contract.checkpoints import CONTROLLER
@@ -43,31 +44,31 @@ async def controller_node(stack: AsyncExitStack, config: NodeConfig) -> str:
     settings = settings_from(ControllerSettings, own, "settings")
     log_settings = settings_from(LogSettings, log_table, "settings.log")
     data = data_of(config)
+    security = await secure_node(stack, config)
 
     async def lead_for(stack: AsyncExitStack, term: Term) -> Leading:
         log = log_of(data, config.log, log_settings, term.holds)
         await start(stack, log.start, log.close)
         controller = await _controller(stack, SharedCatalog(term), log, settings, config.log)
-        return await _lead(stack, data, controller, log)
+        return await _lead(stack, data, controller, log, security)
 
     if config.catalog:
         await _prepare_directory(data)
-        address = await ElectedController(config, settings.leader_lease_s, lead_for).start(stack)
+        elected = ElectedController(config, settings.leader_lease_s, lead_for, security.server())
+        address = await elected.start(stack)
     else:
         controller, log = await control_plane(stack, data, settings, log_settings, config.log)
-        leading = await _lead(stack, data, controller, log)
+        leading = await _lead(stack, data, controller, log, security)
         await metrics(stack, config, keepers=leading.keepers)
-        address = await serve(stack, config.listen, leading.services)
+        address = await serve(stack, config.listen, leading.services, security.server())
         stack.push_async_callback(controller.drain)
     return f"alder controller {config.node_id} ready on {address}"
 
 
 async def _lead(
-    stack: AsyncExitStack, data: Path, controller: Controller, log: EmbeddedLog
+    stack: AsyncExitStack, data: Path, controller: Controller, log: EmbeddedLog, security: Security
 ) -> Leading:
-    follower = await follow(stack, controller)
-    directory = Directory(follower)
-    stack.push_async_callback(directory.close)
+    follower, directory = await join(stack, controller, security)
     reach = TailersReach(follower, directory)
     controller.ask_about_sources(reach)
     await controller.guard_log(log, directory)
@@ -75,9 +76,15 @@ async def _lead(
     await start(stack, cluster.start, cluster.close)
     directory.add_checkpoints(CONTROLLER, await control_checkpoints(stack, data, controller, log))
     checkpoints = CheckpointRouter(directory.checkpoints)
-    services = {LOG: log, CATALOG: controller, CLUSTER: cluster, CHECKPOINTS: checkpoints}
+    services = {
+        LOG: log,
+        CATALOG: controller,
+        ACCESS: controller.access,
+        CLUSTER: cluster,
+        CHECKPOINTS: checkpoints,
+    }
     controller.renew_leases()
-    return Leading(services, [log, cluster])
+    return Leading(security.services(services), [log, cluster])
 
 
 async def control_plane(

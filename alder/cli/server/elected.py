@@ -16,12 +16,22 @@ from google.protobuf.descriptor import ServiceDescriptor
 
 from alder.backup.manifest import CATALOG_FILE
 from alder.cli.server.kafka_log import check_kind
-from alder.cli.server.parts import CATALOG, CHECKPOINTS, CLUSTER, LOG, data_of, metrics, serve
+from alder.cli.server.parts import (
+    ACCESS,
+    CATALOG,
+    CHECKPOINTS,
+    CLUSTER,
+    LOG,
+    data_of,
+    metrics,
+    serve,
+)
 from alder.config import NodeConfig
 from alder.contract.health import Keeper
 from alder.errors import AlderError, Reason
 from alder.rpc.leader import while_leading
 from alder.rpc.server import Server
+from alder.runtime.metrics import Sample
 from alder.v1 import common_pb2
 from controller.election.candidate import Candidate
 from controller.election.location import store_at
@@ -51,6 +61,7 @@ class ElectedController:
         config: NodeConfig,
         lease_s: float,
         lead: Callable[[AsyncExitStack, Term], Awaitable[Leading]],
+        server: Server,
     ) -> None:
         """Raises AlderError(INVALID_ARGUMENT) if the file does not suit several controllers."""
         if not config.log:
@@ -66,7 +77,7 @@ class ElectedController:
         self._config = config
         self._lease_s = lease_s
         self._lead = lead
-        self._server = Server()
+        self._server = server
         self._now: tuple[Term, Leading] | None = None
 
     async def start(self, stack: AsyncExitStack) -> str:
@@ -79,7 +90,7 @@ class ElectedController:
         await self._server.report_leading(False)
         services = {
             service: while_leading(service, partial(self._service, service), config.node_id)
-            for service in (LOG, CATALOG, CLUSTER, CHECKPOINTS)
+            for service in (LOG, CATALOG, ACCESS, CLUSTER, CHECKPOINTS)
         }
         address = await serve(stack, config.listen, services, server=self._server)
         candidate = Candidate(store, config.node_id, self._lease_s, time.monotonic)
@@ -92,6 +103,11 @@ class ElectedController:
         """Only the leader knows of any."""
         keepers = self._now[1].keepers if self._now else ()
         return [problem for keeper in keepers for problem in keeper.problems()]
+
+    async def samples(self) -> list[Sample]:
+        """Only the leader has any."""
+        keepers = self._now[1].keepers if self._now else ()
+        return [sample for keeper in keepers for sample in await keeper.samples()]
 
     async def _prepare_store(self) -> None:
         store = store_at(self._config.catalog, START_TIMEOUT_S)

@@ -8,15 +8,16 @@ from alder.cli.server.parts import (
     PROOF,
     announce,
     controller_clients,
+    controllers_of,
     data_of,
-    follow,
+    join,
     metrics,
     serve,
     start,
     without_table,
 )
 from alder.cli.server.readiness import Readiness
-from alder.cluster.membership import Directory
+from alder.cli.server.security import secure_node
 from alder.cluster.source_history import SourceHistory
 from alder.cluster.source_reach import TailersReach
 from alder.config import NodeConfig, settings_from
@@ -29,13 +30,12 @@ from tailer.rows.patched_documents import merged_documents
 
 async def leaf_node(stack: AsyncExitStack, config: NodeConfig) -> str:
     """Starts a leaf."""
-    catalog, log = controller_clients(stack, config)
+    security = await secure_node(stack, config)
+    catalog, log = controller_clients(controllers_of(stack, config, security))
     own, decode = without_table("decode", config)
     settings = settings_from(LeafSettings, own, "settings")
     limits = settings_from(DecodeLimits, decode, "settings.decode")
-    follower = await follow(stack, catalog)
-    directory = Directory(follower)
-    stack.push_async_callback(directory.close)
+    follower, directory = await join(stack, catalog, security)
     leaf = Leaf(
         config.node_id,
         data_of(config),
@@ -50,7 +50,7 @@ async def leaf_node(stack: AsyncExitStack, config: NodeConfig) -> str:
     readiness = Readiness(config.node_id, follower, directory, settings.ready_lag_s)
     await metrics(stack, config, keepers=[leaf], probes=readiness.probes)
     services = {LEAF: leaf, PROOF: leaf.prover, CHECKPOINTS: leaf.checkpoints}
-    address = await serve(stack, config.listen, services)
+    address = await serve(stack, config.listen, security.services(services), security.server())
     await announce(
         stack, catalog, config, catalog_pb2.NODE_ROLE_LEAF, address, generation=leaf.generation
     )

@@ -9,12 +9,17 @@ from contextlib import AsyncExitStack
 from pathlib import Path
 from typing import Final
 
-from google.protobuf.descriptor import ServiceDescriptor
-
 from alder.catalog.model import Node
 from alder.cli.server.metrics import Probes, serve_metrics
+from alder.cli.server.security import (
+    Security,
+    Services,
+    auth_of,
+    is_unprotected,
+    metrics_token_file,
+)
 from alder.cluster.lease import Lease
-from alder.cluster.membership import CatalogFollower
+from alder.cluster.membership import CatalogFollower, Directory
 from alder.config import NodeConfig
 from alder.contract.health import Keeper
 from alder.contract.interfaces import CatalogClient, LogClient, TailerClient
@@ -23,6 +28,7 @@ from alder.rpc.clients import catalog_client, log_client
 from alder.rpc.leader import Controllers
 from alder.rpc.server import Server
 from alder.v1 import (
+    access_pb2,
     backup_pb2,
     catalog_pb2,
     cluster_pb2,
@@ -39,6 +45,7 @@ SNAPSHOT_S_MAX: Final = 120.0
 QUERY: Final = query_pb2.DESCRIPTOR.services_by_name["Query"]
 LOG: Final = log_pb2.DESCRIPTOR.services_by_name["Log"]
 CATALOG: Final = catalog_pb2.DESCRIPTOR.services_by_name["Catalog"]
+ACCESS: Final = access_pb2.DESCRIPTOR.services_by_name["Access"]
 CLUSTER: Final = cluster_pb2.DESCRIPTOR.services_by_name["Cluster"]
 LEAF: Final = leaf_pb2.DESCRIPTOR.services_by_name["Leaf"]
 TAILER: Final = tailer_pb2.DESCRIPTOR.services_by_name["Tailer"]
@@ -46,18 +53,15 @@ PROOF: Final = proof_pb2.DESCRIPTOR.services_by_name["Proof"]
 CHECKPOINTS: Final = backup_pb2.DESCRIPTOR.services_by_name["Checkpoints"]
 
 
-def controllers_of(stack: AsyncExitStack, config: NodeConfig) -> Controllers:
+def controllers_of(stack: AsyncExitStack, config: NodeConfig, security: Security) -> Controllers:
     """The controllers that the file names."""
-    controllers = Controllers(config.controller)
+    controllers = Controllers(config.controller, security.channels)
     stack.push_async_callback(controllers.close)
     return controllers
 
 
-def controller_clients(
-    stack: AsyncExitStack, config: NodeConfig, controllers: Controllers | None = None
-) -> tuple[CatalogClient, LogClient]:
-    """The catalog and the log that the file names."""
-    controllers = controllers or controllers_of(stack, config)
+def controller_clients(controllers: Controllers) -> tuple[CatalogClient, LogClient]:
+    """The catalog and the log of whichever leads."""
     return controllers.client(CATALOG, catalog_client), controllers.client(LOG, log_client)
 
 
@@ -79,6 +83,17 @@ async def follow(
     return follower
 
 
+async def join(
+    stack: AsyncExitStack, catalog: CatalogClient, security: Security
+) -> tuple[CatalogFollower, Directory]:
+    """Follows the catalog, from which a node learns of users and of the other nodes."""
+    follower = await follow(stack, catalog)
+    security.follow(follower)
+    directory = Directory(follower, security.channels.open_channel)
+    stack.push_async_callback(directory.close)
+    return follower, directory
+
+
 async def announce(
     stack: AsyncExitStack,
     catalog: CatalogClient,
@@ -92,25 +107,36 @@ async def announce(
     """Registers this node, which answers at ``address``, in the catalog."""
     host, _, port = address.rpartition(":")
     address = f"{config.advertise or host}:{port}"
-    node = Node(config.node_id, role, address, generation=generation, zone=config.zone)
+    node = Node(
+        config.node_id,
+        role,
+        address,
+        generation=generation,
+        zone=config.zone,
+        unprotected=is_unprotected(config.listen, auth_of(config), config.tls),
+    )
     await follow(stack, catalog, node, lease, revision_in_use)
 
 
 async def serve(
-    stack: AsyncExitStack,
-    listen: str,
-    services: Mapping[ServiceDescriptor, object],
-    shared_port: bool = False,
-    server: Server | None = None,
+    stack: AsyncExitStack, listen: str, services: Services, server: Server | None = None
 ) -> str:
     """Answers calls. Returns the address, with the port that was free where none is named."""
-    server = server or Server(shared_port)
+    server = server or Server()
     for service, implementation in services.items():
         server.add(service, implementation)
     port = await server.start(listen)
     stack.push_async_callback(server.stop, GRACE_S)
     await server.ready()
     return f"{listen.rpartition(':')[0]}:{port}"
+
+
+async def _live() -> list[str]:
+    return []
+
+
+LIVENESS: Final[Probes] = {"/live": _live}
+"""Passes if the event loop runs. Unlike gRPC's health service, it needs no credentials."""
 
 
 async def metrics(
@@ -121,8 +147,10 @@ async def metrics(
     probes: Probes | None = None,
 ) -> None:
     """Serves metrics where the file or the command names a port."""
+    probes = {**LIVENESS, **(probes or {})}
+    host, token_file = config.listen.rpartition(":")[0], metrics_token_file(auth_of(config))
     await serve_metrics(
-        stack, config.listen.rpartition(":")[0], config.metrics_port, tailers, keepers, probes
+        stack, host, config.metrics_port, tailers, keepers, probes, token_file=token_file
     )
 
 

@@ -17,6 +17,7 @@ from alder import __version__
 from alder.runtime.logs.lines import is_defect
 from alder.runtime.logs.setup import configure_logs, log_lost_exception, summarize_repeats
 from alder.runtime.memory_allocator import share_memory
+from alder.runtime.traces import exporting
 
 logger = logging.getLogger(__name__)
 Build = Callable[[AsyncExitStack], Awaitable[str]]
@@ -26,12 +27,19 @@ SWITCH_INTERVAL_S: Final = 0.001
 """The longest time that a thread with Python code keeps the event loop waiting."""
 
 
-def run_until_signal(build: Build) -> None:
+def run_until_signal(build: Build, warnings: Sequence[str] = ()) -> None:
     """Runs until SIGTERM or SIGINT, then stops the parts in reverse order.
 
-    Standard output gets only the ready line; everything else goes to standard error.
+    Standard output gets only the ready line and the warnings; the rest goes to standard error.
     """
-    run_parts(build, partial(print, flush=True), [signal.SIGTERM, signal.SIGINT])
+    run_parts(build, partial(say_ready, warnings), [signal.SIGTERM, signal.SIGINT])
+
+
+def say_ready(warnings: Sequence[str], line: str) -> None:
+    """In one write, since a program may close the pipe once it has the ready line."""
+    for warning in warnings:
+        logger.warning("%s", warning)
+    print("".join([f"{line}\n", *(f"warning: {one}\n" for one in warnings)]), end="", flush=True)
 
 
 @contextmanager
@@ -41,7 +49,7 @@ def server_process(log_format: str, log_level: str, node: str) -> Iterator[None]
     Where lines are JSON, so is the error that ends the server.
     """
     configure_logs(log_format, log_level, node)
-    _allow_open_files()
+    allow_open_files()
     share_memory()
     sys.setswitchinterval(SWITCH_INTERVAL_S)
     try:
@@ -55,11 +63,11 @@ def server_process(log_format: str, log_level: str, node: str) -> Iterator[None]
 
 def run_parts(build: Build, ready: Callable[[str], None], signals: Sequence[int]) -> None:
     """Starts the parts, tells ``ready`` the ready line, and stops them on one of the signals."""
-    with asyncio.Runner(loop_factory=uvloop.new_event_loop) as runner:
+    with exporting(), asyncio.Runner(loop_factory=uvloop.new_event_loop) as runner:
         runner.run(_run(build, ready, signals))
 
 
-def _allow_open_files() -> None:
+def allow_open_files() -> None:
     """Raises the limit of open files, which is often 1024; each shard needs some dozen files."""
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     if soft != hard:
@@ -79,7 +87,7 @@ async def _run(build: Build, ready: Callable[[str], None], signals: Sequence[int
         # process. Searching them would stop all threads for some ten milliseconds each time.
         gc.collect()
         gc.freeze()
-        logger.info("started, version %s: %s", __version__, line)
+        logger.info("started, version %s: %s", __version__, line.partition("\n")[0])
         ready(line)
         await stop.wait()
         logger.info("draining")

@@ -10,7 +10,10 @@ import grpc.aio
 
 from aggregator.service import Aggregator
 from alder.cli.server.aggregator import SPILL
+from alder.cli.server.gateways import WithWarnings, serve_users
+from alder.cli.server.metrics import share_metrics
 from alder.cli.server.parts import (
+    ACCESS,
     CATALOG,
     CHECKPOINTS,
     CLUSTER,
@@ -25,6 +28,7 @@ from alder.cli.server.standalone import TAILER_ID, Standalone, remove_leftovers
 from alder.cluster.membership import CatalogFollower, Directory
 from alder.errors import AlderError, Reason, Unreachable
 from alder.rpc import clients
+from alder.rpc.security import PLAIN, ChannelSecurity
 from alder.rpc.wrapping import wrapped
 from alder.v1 import query_pb2
 from leaf.following.service import FollowingLeaves
@@ -47,9 +51,11 @@ class Siblings:
         """Where a process or a leaf takes calls of the others."""
         return f"unix:{self.sockets / name}"
 
-    def channel(self, stack: AsyncExitStack, name: str) -> grpc.aio.Channel:
+    def channel(
+        self, stack: AsyncExitStack, name: str, security: ChannelSecurity = PLAIN
+    ) -> grpc.aio.Channel:
         """A channel to that address, which closes with the stack."""
-        channel = clients.open_channel(self.address(name))
+        channel = security.open_channel(self.address(name))
         stack.push_async_callback(channel.close)
         return channel
 
@@ -61,13 +67,18 @@ async def query_process(
     name, settings = siblings.names[number - 1], server.settings
     remove_leftovers(server.data, name)
     stack.callback(remove_leftovers, server.data, name)
-    applying = siblings.channel(stack, APPLYING)
+    security = await server.security(stack)
+    applying, bulk = (
+        siblings.channel(stack, APPLYING, security.without_tls().channels) for _ in range(2)
+    )
     catalog = wrapped(clients.catalog_client(applying), _passing_on)
     cluster = wrapped(clients.cluster_client(applying), _passing_on)
     log = wrapped(clients.log_client(applying), _passing_on)
     follower = await follow(stack, catalog)
+    security.follow(follower)
     leaves = FollowingLeaves(name, siblings.sockets / UPDATES, follower, settings.leaf)
     await start(stack, leaves.start, leaves.close)
+    share_metrics(stack, server.metrics_port, leaves.samples)
     directory = Directory(follower)
     directory.add_tailer(TAILER_ID, clients.tailer_client(applying))
     for leaf in server.leaf_ids:
@@ -80,8 +91,8 @@ async def query_process(
         directory,
         log,
         settings.aggregator,
-        catalog=catalog,
-        cluster=cluster,
+        catalog=security.service(CATALOG, catalog),
+        cluster=security.service(CLUSTER, cluster),
         spill=server.data / SPILL / name,
         siblings=[clients.query_client(channel) for channel in others],
     )
@@ -89,14 +100,15 @@ async def query_process(
     await serve(stack, siblings.address(name), {QUERY: aggregator})
     queries = CaughtUp(aggregator, leaves, follower, siblings.watermark, number)
     services = {
-        QUERY: queries,
+        QUERY: WithWarnings(queries, server.warnings, follower),
         PROOF: aggregator.prover,
         LOG: log,
         CATALOG: catalog,
+        ACCESS: wrapped(clients.access_client(applying), _passing_on),
         CLUSTER: cluster,
-        CHECKPOINTS: clients.checkpoint_client(siblings.channel(stack, APPLYING)),
+        CHECKPOINTS: clients.checkpoint_client(bulk),
     }
-    await serve(stack, server.listen, services, shared_port=True)
+    await serve_users(stack, server.listen, server.listeners, services, security, shared_port=True)
     return name
 
 
@@ -138,6 +150,13 @@ class CaughtUp:
                 if response.HasField("trailer"):
                     response.trailer.stale_us = stale_us
                 yield response
+
+    async def describe_statement(
+        self, request: query_pb2.DescribeStatementRequest, timeout_s: float | None = None
+    ) -> query_pb2.DescribeStatementResponse:
+        """As :meth:`Aggregator.describe_statement`."""
+        await self._catch_up()
+        return await self.aggregator.describe_statement(request, timeout_s)
 
     async def describe_collection(
         self, request: query_pb2.DescribeCollectionRequest, timeout_s: float | None = None

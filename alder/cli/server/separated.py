@@ -13,6 +13,7 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 
 from alder.cli.server.parts import (
+    ACCESS,
     CATALOG,
     CHECKPOINTS,
     CLUSTER,
@@ -23,6 +24,7 @@ from alder.cli.server.parts import (
     serve,
     start,
 )
+from alder.cli.server.process import say_ready
 from alder.cli.server.query_process import APPLYING, UPDATES, Siblings, query_process
 from alder.cli.server.shares import share_of
 from alder.cli.server.standalone import Standalone, ingest_parts, remove_leftovers
@@ -51,12 +53,14 @@ def run_separated(server: Standalone, processes: int) -> None:
                 for number, name in enumerate(names, 1)
             ]
         )
-        print(server.ready_line(listen), flush=True)
+        say_ready(server.warnings, server.ready_line(listen))
         supervisor.run_until_signal()
 
 
 async def _applying_process(server: Standalone, siblings: Siblings, stack: AsyncExitStack) -> str:
+    security = (await server.security(stack)).without_tls()
     parts = await ingest_parts(stack, server)
+    security.follow(parts.follower)
     publisher = Publisher(
         siblings.sockets / UPDATES,
         lambda: (one for leaf in parts.leaves.values() for one in leaf.open_shards().items()),
@@ -78,10 +82,11 @@ async def _applying_process(server: Standalone, siblings: Siblings, stack: Async
         LOG: parts.log,
         CHECKPOINTS: parts.checkpoints,
         CATALOG: wrapped(parts.controller, telling),
+        ACCESS: wrapped(parts.controller.access, telling),
         CLUSTER: wrapped(parts.cluster, telling),
         TAILER: wrapped(parts.tailer, telling),
     }
-    await serve(stack, siblings.address(APPLYING), services)
+    await serve(stack, siblings.address(APPLYING), security.services(services), security.server())
     stack.push_async_callback(parts.controller.drain)
     await start(stack, publisher.start, publisher.close)
     return APPLYING

@@ -11,26 +11,32 @@ from pathlib import Path
 from typing import Final
 
 from aggregator.service import Aggregator, AggregatorSettings
+from alder.auth.node_secret import SECRET_FILE
+from alder.auth.settings import AuthSettings
 from alder.backup.checkpoints import CheckpointRouter
 from alder.catalog.model import Node
 from alder.cli.server.aggregator import SPILL
 from alder.cli.server.controller import control_checkpoints, control_plane
+from alder.cli.server.gateways import Listeners, WithWarnings, serve_users
 from alder.cli.server.metrics import serve_metrics
 from alder.cli.server.parts import (
+    ACCESS,
     CATALOG,
     CHECKPOINTS,
     CLUSTER,
+    LIVENESS,
     LOG,
     PROOF,
     QUERY,
     follow,
-    serve,
     start,
 )
+from alder.cli.server.security import Security, metrics_token_file, secure, warnings_of
 from alder.cluster.lease import Lease
 from alder.cluster.membership import CatalogFollower, Directory
 from alder.cluster.source_history import SourceHistory
 from alder.cluster.source_reach import TailersReach
+from alder.config import TlsSettings
 from alder.contract.checkpoints import CONTROLLER
 from alder.contract.interfaces import CatalogClient
 from alder.v1 import catalog_pb2
@@ -57,6 +63,8 @@ class StandaloneSettings:
     aggregator: AggregatorSettings = field(default_factory=AggregatorSettings)
     controller: ControllerSettings = field(default_factory=ControllerSettings)
     log: LogSettings = field(default_factory=LogSettings)
+    auth: AuthSettings = field(default_factory=AuthSettings)
+    tls: TlsSettings = field(default_factory=TlsSettings)
 
 
 @dataclass(frozen=True, slots=True)
@@ -68,16 +76,33 @@ class Standalone:
     leaves: int
     settings: StandaloneSettings
     metrics_port: int
+    listeners: Listeners = field(default_factory=Listeners)
 
     @property
     def leaf_ids(self) -> list[str]:
         """The names of its leaves, which are those of their directories."""
         return [f"leaf-{index}" for index in range(self.leaves)]
 
+    @property
+    def warnings(self) -> list[str]:
+        """What is unsafe about it."""
+        return warnings_of(self.listen, self.settings.auth, self.settings.tls)
+
+    async def security(self, stack: AsyncExitStack) -> Security:
+        """Starts that of one of its processes."""
+        return await secure(stack, self.settings.auth, self.settings.tls, self.data)
+
     def ready_line(self, address: str) -> str:
         """What it prints once it answers."""
         count = "1 leaf" if self.leaves == 1 else f"{self.leaves} leaves"
-        return f"alder ready on {address} (data in {self.data}, {count})"
+        gateways = self.listeners.described(self.settings.tls)
+        line = f"alder ready on {address} (data in {self.data}, {count}){gateways}"
+        if self.settings.auth.required:
+            secret = self.settings.auth.secret_file or self.data / SECRET_FILE
+            line += (
+                f"\nfor a first token: alder token create NAME --role admin --secret-file {secret}"
+            )
+        return line
 
 
 @dataclass(frozen=True, slots=True)
@@ -96,7 +121,9 @@ class IngestParts:
 
 async def standalone(server: Standalone, stack: AsyncExitStack) -> str:
     """Starts all parts in this process. Returns the text of the ready line."""
+    security = await server.security(stack)
     parts = await ingest_parts(stack, server)
+    security.follow(parts.follower)
     remove_leftovers(server.data)
     catalog, log = parts.controller, parts.log
     aggregator = Aggregator(
@@ -104,20 +131,21 @@ async def standalone(server: Standalone, stack: AsyncExitStack) -> str:
         parts.directory,
         log,
         server.settings.aggregator,
-        catalog=catalog,
-        cluster=parts.cluster,
+        catalog=security.service(CATALOG, catalog),
+        cluster=security.service(CLUSTER, parts.cluster),
         spill=server.data / SPILL,
     )
     await start(stack, aggregator.start, aggregator.close)
     services = {
-        QUERY: aggregator,
+        QUERY: WithWarnings(aggregator, server.warnings, parts.follower),
         PROOF: aggregator.prover,
         LOG: log,
         CATALOG: catalog,
+        ACCESS: catalog.access,
         CLUSTER: parts.cluster,
         CHECKPOINTS: parts.checkpoints,
     }
-    address = await serve(stack, server.listen, services)
+    address = await serve_users(stack, server.listen, server.listeners, services, security)
     stack.push_async_callback(catalog.drain)
     return server.ready_line(address)
 
@@ -161,7 +189,13 @@ async def ingest_parts(stack: AsyncExitStack, server: Standalone) -> IngestParts
     await start(stack, cluster.start, cluster.close)
     host = server.listen.rpartition(":")[0]
     await serve_metrics(
-        stack, host, server.metrics_port, [tailer], [log, cluster, *leaves.values()]
+        stack,
+        host,
+        server.metrics_port,
+        [tailer],
+        [log, cluster, *leaves.values()],
+        LIVENESS,
+        token_file=metrics_token_file(settings.auth),
     )
     nodes = {name: leaf.checkpoints for name, leaf in leaves.items()}
     nodes[CONTROLLER] = await control_checkpoints(stack, data, controller, log)

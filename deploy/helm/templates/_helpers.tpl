@@ -36,9 +36,32 @@ controller = "{{ include "alder.name" (list $top "controller") }}:7700"
 {{ $key }} = {{ quote $url }}
 {{- end }}
 {{- end }}
+{{- if eq $role "aggregator" }}
+{{- range $name, $port := $top.Values.aggregator.ports }}
+{{ $name }}_port = {{ int $port }}
+{{- end }}
+{{- end }}
+
+[auth]
+mode = {{ quote $top.Values.auth.mode }}
+secret_file = "/etc/alder/auth/node-secret"
+metrics_token_file = "/etc/alder/auth/metrics-token"
+{{- if $top.Values.tls.secretName }}
+
+[tls]
+cert = "/etc/alder/tls/tls.crt"
+key = "/etc/alder/tls/tls.key"
+ca = "/etc/alder/tls/ca.crt"
+peer_name = {{ quote $top.Values.tls.peerName }}
+{{- end }}
 
 [settings]
 {{ (get $top.Values $role).settings }}
+{{- end }}
+
+{{/* Takes $. */}}
+{{- define "alder.authSecret" -}}
+{{ .Values.auth.secretName | default (include "alder.name" (list . "auth")) }}
 {{- end }}
 
 {{/* Takes the `storage` of a role. */}}

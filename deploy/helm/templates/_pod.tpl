@@ -39,6 +39,10 @@ spec:
     - {{- include "alder.container" . | nindent 6 }}
   volumes:
     - {name: config, configMap: {name: {{ include "alder.name" . }}}}
+    - {name: auth, secret: {secretName: {{ include "alder.authSecret" (first .) }}, defaultMode: 0440}}
+    {{- with $values.tls.secretName }}
+    - {name: tls, secret: {secretName: {{ quote . }}, defaultMode: 0440}}
+    {{- end }}
     - {name: tmp, emptyDir: {}}
     {{- if include "alder.isSoleController" . }}
     - {name: data, persistentVolumeClaim: {claimName: {{ include "alder.name" . }}}}
@@ -74,17 +78,21 @@ envFrom: {{ toJson $values.envFrom }}
 ports:
   - {name: grpc, containerPort: 7700}
   - {name: metrics, containerPort: 9700}
+  {{- range $name, $port := $own.ports }}
+  - {name: {{ $name }}, containerPort: {{ int $port }}}
+  {{- end }}
+{{- /* Probes by gRPC know neither tokens nor TLS. A node opens that port once it answers. */}}
 startupProbe:
-  {{ eq $role "leaf" | ternary "httpGet: {path: /started, port: metrics}" "grpc: {port: 7700}" }}
+  {{ eq $role "leaf" | ternary "httpGet: {path: /started, port: metrics}" "tcpSocket: {port: grpc}" }}
   periodSeconds: 5
   timeoutSeconds: 5
   failureThreshold: {{ div $own.startupSeconds 5 | max 1 }}
 readinessProbe:
-  {{ eq $role "leaf" | ternary "httpGet: {path: /ready, port: metrics}" "grpc: {port: 7700}" }}
+  {{ eq $role "leaf" | ternary "httpGet: {path: /ready, port: metrics}" "httpGet: {path: /live, port: metrics}" }}
   periodSeconds: 5
   timeoutSeconds: 5
 livenessProbe:
-  grpc: {port: 7700}
+  httpGet: {path: /live, port: metrics}
   periodSeconds: 20
   timeoutSeconds: 20
   failureThreshold: 15
@@ -101,6 +109,10 @@ securityContext:
   capabilities: {drop: [ALL]}
 volumeMounts:
   - {name: config, mountPath: /etc/alder/node, readOnly: true}
+  - {name: auth, mountPath: /etc/alder/auth, readOnly: true}
+  {{- if $values.tls.secretName }}
+  - {name: tls, mountPath: /etc/alder/tls, readOnly: true}
+  {{- end }}
   - {name: tmp, mountPath: /tmp}
   - {name: data, mountPath: /data}
   {{- with $values.volumeMounts }}{{ toYaml . | nindent 2 }}{{ end }}

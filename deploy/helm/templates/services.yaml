@@ -13,4 +13,7 @@ spec:
   selector: {{- include "alder.labels" $it | nindent 4 }}
   ports:
     - {name: grpc, port: 7700, targetPort: grpc}
+    {{- range $name, $port := (get $.Values $role).ports }}
+    - {name: {{ $name }}, port: {{ int $port }}, targetPort: {{ $name }}}
+    {{- end }}
 {{- end }}

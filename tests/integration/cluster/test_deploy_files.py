@@ -19,6 +19,7 @@ from manual import ROOT
 import alder
 from alder.cli.main import cli
 from alder.cli.server.readiness import Readiness
+from alder.cli.server.security import auth_of
 from alder.cli.server.standalone import StandaloneSettings
 from alder.config import NodeConfig, settings_from
 from controller.log.kafka.url import LogUrl
@@ -36,7 +37,8 @@ volumes: [{name: logins, secret: {secretName: kafka}}]
 volumeMounts: [{name: logins, mountPath: /etc/alder/logins}]
 podAnnotations: {prometheus.io/port: "9700"}
 leaf: {storage: {className: fast}, tolerations: [{key: storage, operator: Exists}]}
-aggregator: {settings: "[settings.admission]\\nrunning_max = 16"}
+tls: {secretName: certificate}
+aggregator: {ports: {http: 7780}, settings: "[settings.admission]\\nrunning_max = 16"}
 """
 
 
@@ -64,13 +66,15 @@ def node_of(arguments: list[str]) -> NodeConfig:
             "alder.cli.commands.node",
             server_process=lambda *_: nullcontext(),
             check_ports=Mock(),
-            run_until_signal=lambda build: build(None),
+            THIS_HOST=Mock(),
+            run_until_signal=lambda build, _: build(None),
         ),
     ):
         result = CliRunner().invoke(cli, arguments)
     assert result.exit_code == 0, result.output
     node = start.call_args.args[1]
     settings_from(StandaloneSettings, {role: node.settings}, role)
+    assert auth_of(node).required
     if node.log:
         LogUrl.parse(node.log)
     return node
@@ -92,6 +96,14 @@ def node_in_pod(pod: dict, objects: dict, folder: Path) -> NodeConfig:
     assert Path(node.data).is_relative_to(mounts["data"])
     ports = {one["name"]: one["containerPort"] for one in container["ports"]}
     assert (node.listen, node.metrics_port) == (f"0.0.0.0:{ports['grpc']}", ports["metrics"])
+    assert (node.pg_port, node.http_port) == (ports.get("pg", ""), ports.get("http", ""))
+    secrets = {
+        one["name"]: one["secret"]["secretName"] for one in pod["volumes"] if "secret" in one
+    }
+    files = {f"{mounts['auth']}/{key}" for key in objects["Secret", secrets["auth"]]["data"]}
+    assert {auth_of(node).secret_file, auth_of(node).metrics_token_file} == files
+    assert node.tls.cert == (f"{mounts['tls']}/tls.crt" if "tls" in secrets else "")
+    assert not any("grpc" in probe for name, probe in container.items() if name.endswith("Probe"))
     return node
 
 
@@ -110,6 +122,7 @@ def test_the_chart_gives_valid_objects_and_nodes(values: str, tmp_path: Path) ->
         assert [node.node_id, node.advertise, node.zone] == list(POD.values())
         assert node.controller == ("" if role == "controller" else "a-controller:7700")
         assert bool(node.catalog and node.log and node.checkpoints) == shared
+        assert bool(node.tls.cert and node.tls.peer_name) != shared
         budget = objects["PodDisruptionBudget", f"a-{role}"]["spec"]
         assert budget["selector"] == spec["selector"] == {"matchLabels": labels}
         assert role == "tailer" or objects["Service", f"a-{role}"]["spec"]["selector"] == labels
@@ -135,6 +148,8 @@ def test_compose_gives_nodes_that_find_each_other() -> None:
     for name, service in services.items():
         node = node_of(service["command"])
         assert (node.node_id, node.listen) == (name, "0.0.0.0:7700")
+        (secret,) = service["secrets"]
+        assert auth_of(node).secret_file == f"/run/secrets/{secret['source']}"
         if name != "controller":
             assert (node.advertise, node.controller) == (name, "controller:7700")
         if service["command"][0] in ("controller", "leaf"):
@@ -142,7 +157,7 @@ def test_compose_gives_nodes_that_find_each_other() -> None:
             assert (volume["source"], volume["target"]) == (name, node.data)
         assert Path(service["build"]["context"], service["build"]["dockerfile"]).is_file()
     published = [port["host_ip"] for one in services.values() for port in one.get("ports", ())]
-    assert published == ["127.0.0.1"]
+    assert set(published) == {"127.0.0.1"}
 
 
 def test_the_image_gets_all_that_the_package_is_built_from() -> None:

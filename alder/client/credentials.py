@@ -1,0 +1,84 @@
+"""Finds the token and the files of TLS for a server: in arguments, the environment, or a file.
+
+No message quotes a value, since a token may have been put in the wrong place.
+"""
+
+import os
+import re
+from collections.abc import Mapping
+from pathlib import Path
+from typing import Final
+
+from alder.client.errors import ProgrammingError, as_client_error
+from alder.config import TlsSettings, is_address, load_table
+from alder.errors import AlderError, Reason
+from alder.rpc.security import ChannelSecurity
+from alder.rpc.tls import TlsFiles
+
+Given = str | os.PathLike[str] | None
+FILE_VARIABLE: Final = "ALDER_CREDENTIALS"
+TOKEN_FILE_VARIABLE: Final = "ALDER_TOKEN_FILE"
+TOKEN_LENGTH_MAX: Final = 7_000
+"""gRPC begins to drop calls whose headers have more than 8 KiB together."""
+_NAMES: Final = ("token", "tls_cert", "tls_key", "tls_ca")
+_TOKEN: Final = re.compile(rf"[!-~]{{0,{TOKEN_LENGTH_MAX}}}")
+
+
+def credentials_for(address: str, **given: Given) -> ChannelSecurity:
+    """``given``: arguments of ``connect``; those that are None are looked for elsewhere.
+
+    Raises ProgrammingError for a token or a file that can't be used.
+    """
+    try:
+        arguments = {name: os.fspath(value) for name, value in given.items() if value is not None}
+        found = {**_from_file(address), **_from_environment(), **arguments}
+        token, *files = (found.get(name, "").strip() for name in _NAMES)
+        if not _TOKEN.fullmatch(token):
+            raise _mistake(
+                f"a token is one word of at most {TOKEN_LENGTH_MAX:,} ASCII characters; "
+                "check that only the token was copied"
+            )
+        cert, key, ca = map(os.path.expanduser, files)
+        return ChannelSecurity(token, TlsFiles(TlsSettings(cert, key, ca)) if any(files) else None)
+    except AlderError as error:
+        raise as_client_error(error) from None
+
+
+def _from_environment() -> Mapping[str, str]:
+    found = {name: value for name in _NAMES if (value := os.environ.get(f"ALDER_{name.upper()}"))}
+    if "token" not in found and (path := os.environ.get(TOKEN_FILE_VARIABLE)):
+        try:
+            with Path(path).open(errors="replace") as file:
+                found["token"] = file.readline(TOKEN_LENGTH_MAX + 1)
+        except OSError as error:
+            message = f"can't read the file that {TOKEN_FILE_VARIABLE} names: {error.strerror}"
+            raise _mistake(message) from None
+    return found
+
+
+def _from_file(address: str) -> Mapping[str, str]:
+    """Each entry is for one address, so that no other server ever gets its token."""
+    folder = os.environ.get("XDG_CONFIG_HOME") or os.path.expanduser("~/.config")
+    usual = f"{folder}/alder/credentials.toml"
+    name = os.environ.get(FILE_VARIABLE, usual if os.path.exists(usual) else "")
+    if not name:
+        return {}
+    path = Path(name)
+    entries = load_table(path)
+    if path.stat().st_mode & 0o077:
+        raise _mistake(f"other users have access to {path}; run: chmod 600 {path}")
+    entry = entries.get(address, {})
+    if not (
+        all(map(is_address, entries))
+        and isinstance(entry, dict)
+        and all(key in _NAMES and isinstance(value, str) for key, value in entry.items())
+    ):
+        raise _mistake(
+            f'{path} must have a table ["HOST:PORT"] for each server, with texts for '
+            f"{', '.join(_NAMES)}"
+        )
+    return entry
+
+
+def _mistake(message: str) -> ProgrammingError:
+    return ProgrammingError(Reason.INVALID_ARGUMENT, message)

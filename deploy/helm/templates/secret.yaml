@@ -1,0 +1,12 @@
+{{- if not .Values.auth.secretName }}
+{{- $it := list $ "auth" }}
+{{- /* An upgrade keeps the values, or new pods and old ones would refuse each other. */}}
+{{- $kept := (lookup "v1" "Secret" .Release.Namespace (include "alder.name" $it)).data | default dict }}
+apiVersion: v1
+kind: Secret
+metadata: {{- include "alder.metadata" $it | nindent 2 }}
+data:
+  {{- range list "node-secret" "metrics-token" }}
+  {{ . }}: {{ get $kept . | default (randAlphaNum 48 | b64enc) | quote }}
+  {{- end }}
+{{- end }}
