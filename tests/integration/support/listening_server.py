@@ -14,9 +14,9 @@ from pathlib import Path
 from unittest.mock import patch
 
 import uvloop
-from alder.auth.node_secret import node_secrets
 from waiting import WAIT_S_MAX
 
+from alder.auth.node_secret import node_secrets
 from alder.cli.commands.certs import write_certificates
 from alder.cli.server import gateways
 from alder.cli.server.standalone import Standalone, StandaloneSettings, standalone
