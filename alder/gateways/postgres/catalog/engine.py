@@ -104,7 +104,7 @@ class Engine:
     def _result(self, query: Translation, parameters: Sequence[object]) -> pa.Table:
         values = {str(at): one for at, one in enumerate(parameters, 1) if at in query.parameters}
         batches, size_bytes = [], 0
-        with self._database.execute(query.sql, values).to_arrow_reader(2048) as reader:
+        with self._database.sql(query.sql, params=values).to_arrow_reader(2048) as reader:
             for batch in reader:
                 batches.append(batch)
                 size_bytes += batch.nbytes
