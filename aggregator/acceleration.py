@@ -17,6 +17,7 @@ from aggregator.execution.queries import Queries
 from aggregator.gather.coverage import leaf_of
 from aggregator.gather.leaf_calls import gather
 from aggregator.statement.table_name import TableName
+from alder.auth.model import UNRESTRICTED
 from alder.catalog.definitions import Definition
 from alder.catalog.field_types import quote
 from alder.catalog.model import Collection, Snapshot
@@ -116,7 +117,7 @@ class Accelerator:
     async def _prepared(self, view: Definition, left_s: float) -> Prepared:
         sql = f"SELECT * FROM {quote(TableName(view.name, view.newest.number).encode())}"
         request = query_pb2.ExecuteRequest()
-        run = Run("accelerate", request, sql, time.monotonic() + left_s)
+        run = Run("accelerate", request, sql, time.monotonic() + left_s, rights=UNRESTRICTED)
         return await self._queries.prepare(run)
 
 

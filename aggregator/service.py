@@ -15,6 +15,7 @@ from aggregator.acceleration import Accelerator
 from aggregator.commands.dry_run import described
 from aggregator.commands.model import Answer, Command, Server
 from aggregator.commands.registry import command_of
+from aggregator.commands.rules import check_rights
 from aggregator.commands.saved_queries import Execute, execute_request
 from aggregator.commands.slow_log import SlowLog
 from aggregator.execution.model import AggregatorSettings, Run
@@ -24,13 +25,15 @@ from aggregator.protection.admission import Gate, Place
 from aggregator.protection.running import Running, Stage
 from aggregator.proving import Prover
 from aggregator.quarantine import Quarantine
+from aggregator.statement import rights
 from aggregator.statement.syntax import check_size
+from alder.auth.model import Right
 from alder.cluster.membership import CatalogFollower
 from alder.contract.arrow_ipc import SMALL_BYTES, stream_pieces, to_bytes
 from alder.contract.cluster import ClusterClient
 from alder.contract.interfaces import CatalogClient, LogClient, NodeDirectory, QueryService
 from alder.errors import AlderError, Reason
-from alder.rpc.caller import CALLER
+from alder.rpc.caller import CALLER, IDENTITY
 from alder.runtime.latency import LATENCIES, Timed
 from alder.v1 import common_pb2, quarantine_pb2, query_pb2
 
@@ -165,8 +168,13 @@ class Aggregator:
     async def describe_collection(
         self, request: query_pb2.DescribeCollectionRequest, timeout_s: float | None = None
     ) -> query_pb2.DescribeCollectionResponse:
-        """The fields of a collection as SQL sees them."""
-        return await status.described(self._queries, request.name, self._limit(timeout_s))
+        """A collection, with its fields as SQL sees them if the caller may query it."""
+        caller = IDENTITY.get()
+        rights.require_any(caller, request.name, self._follower.snapshot)
+        found = await status.described(self._queries, request.name, self._limit(timeout_s))
+        if not caller.may(Right.QUERY, found.collection.name):
+            found.ClearField("columns")
+        return found
 
     async def list_quarantine(
         self, request: quarantine_pb2.QuarantineRequest, timeout_s: float | None = None
@@ -235,9 +243,13 @@ class Aggregator:
         return given if given and given not in self._running else self._new_query_id()
 
     def _command(self, request: query_pb2.ExecuteRequest) -> Command | None:
+        """None for a SELECT. Raises AlderError: SYNTAX, FORBIDDEN."""
         if request.HasField("saved_query"):
             return execute_request(request)
-        return None if self._queries.knows(request.sql) else command_of(request.sql)
+        command = None if self._queries.knows(request.sql) else command_of(request.sql)
+        if command is not None:
+            check_rights(command, IDENTITY.get(), self._follower.snapshot)
+        return command
 
     def _needs_no_place(self, sql: str, command: Command | None) -> bool:
         """True for what costs so little that it runs without admission."""
@@ -296,13 +308,14 @@ def _query_ids() -> Callable[[], str]:
 
 
 def _trailer(run: Run, answer: Answer) -> query_pb2.ExecuteTrailer:
+    """What was read is not told to one who borrows rights: it counts hidden rows."""
     return query_pb2.ExecuteTrailer(
         query_id=run.query_id,
-        collections=answer.reads,
+        collections=() if run.lent_by else answer.reads,
         plan_class=answer.plan_class,
         rows=answer.rows.num_rows,
         plan_us=run.plan_us,
         scatter_us=run.scatter_us,
         finish_us=run.finish_us,
-        references=answer.references,
+        references=() if run.lent_by else answer.references,
     )

@@ -16,7 +16,7 @@ from aggregator.binding.expressions import Expressions
 from aggregator.binding.from_clause import Sources, renamed
 from aggregator.binding.select_list import Item, default_name, expand, unnested
 from aggregator.functions.text_statistics import Statistics
-from aggregator.statement import tree
+from aggregator.statement import barriers, tables_read, tree
 from aggregator.statement.names import Names
 from aggregator.statement.scope import Bindings, Ctes, Scope
 from aggregator.statement.security import reads_clock
@@ -47,7 +47,18 @@ def bind(
     """
     bindings = Bindings(sql, collections, statistics)
     node, columns = Binder(bindings, parser).query(query, None, {})
+    _check_tables(node, bindings)
     return Bound(node, bindings, columns)
+
+
+def _check_tables(node: tree.Node, bindings: Bindings) -> None:
+    """A table in a place that is not bound would be looked up among those of the engine."""
+    gathered = {reference.table for reference in bindings.references}
+    shows = any(one.get("type") == "SHOW_REF" and not one.get("query") for one in tree.walk(node))
+    if shows or not gathered.issuperset(tables_read.tables(node)):
+        raise AlderError(
+            Reason.UNSUPPORTED, "a subquery can't read a table in this place; move it into a WITH"
+        )
 
 
 class Binder:
@@ -82,7 +93,15 @@ class Binder:
         entries = []
         for entry in node["cte_map"]["map"] if "cte_map" in node else []:
             value = entry["value"]
-            bound, columns = self.query(value["query_node"], parent, ctes)
+            try:
+                bound, columns = self.query(value["query_node"], parent, ctes)
+            except AlderError as error:
+                if not barriers.is_marked(value["query_node"]):
+                    raise
+                # The message would suggest columns that the view hides.
+                raise AlderError(
+                    error.reason, "a view no longer fits what it reads; tell its publisher"
+                ) from error
             ctes = {**ctes, entry["key"].lower(): renamed(columns, value.get("aliases", []))}
             entries.append({**entry, "value": {**value, "query_node": bound}})
         return ({**node, "cte_map": {"map": entries}}, ctes) if entries else (node, ctes)

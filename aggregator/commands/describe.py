@@ -36,6 +36,7 @@ class ShowTables:
                 [source.shown_url for source in one.sources],
             )
             for _, one in sorted(server.follower.snapshot.collections.items())
+            if run.rights.sees(one.name)
         ]
         return Answer.of_rows(self.result, rows)
 

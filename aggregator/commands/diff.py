@@ -20,6 +20,7 @@ from aggregator.execution.model import Run
 from aggregator.planning.diff_plan import Difference, difference, reads_one_table
 from aggregator.statement import tree
 from aggregator.statement.names import Names
+from aggregator.statement.rights import not_lent
 from alder.catalog.positions import vectors_of_text, vectors_text
 from alder.contract.arrow_ipc import SQL_TYPE_KEY
 from alder.contract.switches import copy_switches
@@ -51,7 +52,10 @@ class Diff:
 
     async def run(self, run: Run, server: Server) -> Answer:
         """The columns of the query, then ``_change`` and ``_offsets``."""
-        node = await server.queries.literal_tree(self.sql, run.request.parameters)
+        query = dataclasses.replace(run, sql=self.sql)
+        node = await server.queries.literal_tree(query)
+        if query.lent_by:
+            raise not_lent("DIFF", query.lent_by)
         names = await _names(node, run, server)
         found = difference(node, server.queries.aggregates, names)
         return await self._compared(found, _QueryRunner(run, server))

@@ -12,6 +12,7 @@ from aggregator.commands.model import Answer, Columns, Server
 from aggregator.commands.parsing import TOKENS_MAX, blanked
 from aggregator.commands.saved_queries import parse_execute
 from aggregator.execution.model import Answered, Run
+from aggregator.statement.rights import not_lent
 from alder.sql.tokens import Token, tokens
 
 LOG_ENDS_TIMEOUT_S: Final = 1.0
@@ -34,9 +35,11 @@ class Explain:
             await saved.prepare(run, server)
         if not self.analyze:
             prepared = await server.queries.prepare(run)
+            _check_nothing_hidden(run)
             lines = await server.queries.with_parser(partial(explain_report.planned, prepared))
             return replace(_answer(lines), plan_class=prepared.plan.plan_class)
         answered = await server.queries.answer(run)
+        _check_nothing_hidden(run)
         ends = await _log_ends(server, answered)
         lines = await server.queries.with_parser(
             partial(explain_report.analyzed, run, answered, ends)
@@ -52,6 +55,12 @@ def parse(sql: str, first: Sequence[Token]) -> Explain | None:
         case ["EXPLAIN", *_]:
             return Explain(blanked(sql, first[0].end), False)
     return None
+
+
+def _check_nothing_hidden(run: Run) -> None:
+    """A plan shows the conditions and columns of views, and counts the rows that they hide."""
+    if run.lent_by:
+        raise not_lent("EXPLAIN", run.lent_by)
 
 
 def _answer(lines: Sequence[str]) -> Answer:

@@ -12,13 +12,15 @@ from aggregator.commands.definitions import DEFINED, Creation, select_text
 from aggregator.commands.model import Answer, Columns, Command, Server
 from aggregator.commands.parsing import Words, check_end
 from aggregator.execution.model import Run
-from aggregator.statement import tree, views
+from aggregator.statement import rights, tree, views
 from aggregator.statement.names import did_you_mean, nearest_of
 from aggregator.statement.syntax import Parser
 from aggregator.statement.table_name import TableName
+from alder.auth.model import Right
 from alder.catalog.definitions import Definition, Parameter, Version, no_version
 from alder.catalog.model import Snapshot
 from alder.errors import AlderError, Reason
+from alder.rpc.caller import IDENTITY, note_names
 from alder.sql.tokens import Token
 from alder.v1 import query_pb2
 
@@ -120,10 +122,16 @@ class Execute:
 
     async def prepare(self, run: Run, server: Server) -> None:
         """Puts the saved query's statement and values into ``run``. Raises AlderError."""
-        query = await _find(self.name, server)
+        run.rights = IDENTITY.get()  # An earlier trial may have borrowed others.
+        query = await _find(self.name, run, server)
         version = query.version(self.version)
         if version is None:
             raise no_version(query, self.version)
+        tables = list(map(TableName.decode, (await server.queries.statement(version.sql)).tables))
+        snapshot = server.follower.snapshot
+        if not rights.may_query(run.rights, tables, snapshot):
+            run.rights = rights.lender(query, version, tables, snapshot)
+            run.borrow_from(query.name)
 
         def bound(parser: Parser) -> list[query_pb2.Parameter]:
             literals = _arguments(parser, self.arguments)
@@ -154,10 +162,10 @@ class ShowSavedQueries:
                 one.name,
                 one.newest.number,
                 list(map(_parameter_text, one.newest.parameters)),
-                one.newest.sql,
+                one.newest.sql if rights.may_see_text(run.rights, one.name, one.newest) else None,
             )
             for _, one in sorted(server.follower.snapshot.definitions.items())
-            if not one.is_view
+            if not one.is_view and run.rights.sees(one.name)
         ]
         return Answer.of_rows(self.result, rows)
 
@@ -196,15 +204,18 @@ def execute_request(request: query_pb2.ExecuteRequest) -> Execute:
     return Execute(wanted.name, wanted.version or None, parameters=tuple(request.parameters))
 
 
-async def _find(name: str, server: Server) -> Definition:
-    """The saved query of a name in any case. Raises AlderError(UNKNOWN_COLLECTION)."""
+async def _find(name: str, run: Run, server: Server) -> Definition:
+    """The saved query of a name in any case. Raises AlderError: FORBIDDEN, UNKNOWN_COLLECTION."""
+    note_names([rights.resolved(name, server.follower.snapshot)])
+    rights.require(run.rights, Right.QUERY, name, server.follower.snapshot)
     await server.follower.wait_until(lambda known: _lookup(name, known) is not None, CATALOG_WAIT_S)
     snapshot = server.follower.snapshot
     found = _lookup(name, snapshot)
     if found is None:
         known = [one.name for one in snapshot.definitions.values() if not one.is_view]
-        hint = did_you_mean(nearest_of(name, known))
+        hint = did_you_mean(nearest_of(name, filter(run.rights.sees, known)))
         raise AlderError(Reason.UNKNOWN_COLLECTION, f"there is no saved query {name!r}{hint}")
+    run.rights.require(Right.QUERY, found.name)
     return found
 
 

@@ -9,7 +9,9 @@ from aggregator.commands.definitions import DEFINED, Creation, select_text, wait
 from aggregator.commands.model import Answer, Columns, Command, Server
 from aggregator.commands.parsing import Words, check_end, only_table
 from aggregator.execution.model import Run
-from aggregator.statement import views
+from aggregator.statement import rights, views
+from aggregator.statement.table_name import TableName
+from alder.auth.model import Right
 from alder.catalog.definitions import Definition
 from alder.catalog.field_types import quote
 from alder.errors import AlderError, Reason
@@ -107,11 +109,12 @@ class ShowViews:
         """One row per view."""
         rows = []
         for _, one in sorted(server.follower.snapshot.definitions.items()):
-            if one.is_view:
+            if one.is_view and run.rights.sees(one.name):
                 progress = await _progress(one, server, server.queries.left_s(run))
                 newest = one.newest
-                about = (one.name, newest.number, list(newest.reads), one.accelerate)
-                rows.append((*about, *progress, newest.sql))
+                shown = rights.may_see_text(run.rights, one.name, newest)
+                reads, sql = (list(newest.reads), newest.sql) if shown else (None, None)
+                rows.append((one.name, newest.number, reads, one.accelerate, *progress, sql))
         return Answer.of_rows(self.result, rows)
 
 
@@ -125,12 +128,15 @@ class ShowCreateView:
 
     async def run(self, run: Run, server: Server) -> Answer:
         """One row: name, version, statement."""
+        rights.require_any(run.rights, TableName.decode(self.name).name, server.follower.snapshot)
         found = (await server.queries.views([self.name])).get(self.name)
         if found is None:
             raise AlderError(
                 Reason.UNKNOWN_COLLECTION, f"{self.name} is a collection, which no statement makes"
             )
         version = found.version
+        if not rights.may_see_text(run.rights, found.name, version):
+            run.rights.require(Right.DEFINE, found.name)
         names = f" ({', '.join(map(quote, version.columns))})" if version.columns else ""
         sql = f"CREATE VIEW {found.name}{names} AS {version.sql}"
         return Answer.of_rows(self.result, [(found.name, version.number, sql)])

@@ -10,6 +10,7 @@ time.
 """
 
 import itertools
+import uuid
 from collections import OrderedDict
 from collections.abc import Hashable, Iterable, Mapping, Sequence, Set
 from dataclasses import dataclass
@@ -108,7 +109,8 @@ class Copies:
         for other in [key for key in self._copies if key not in keep]:
             if self._size_bytes + size_bytes > self._bytes_max:
                 self._drop(cursor, other)
-        table = f"copy{next(self._numbers)}"
+        # The next statement may be another user's, whose WITH must not take the place of a copy.
+        table = f"copy{uuid.uuid4().hex}"
         source = _SOURCE if begun is None else f"{begun.table} POSITIONAL JOIN {_SOURCE}"
         cursor.register(_SOURCE, added)
         try:

@@ -19,6 +19,11 @@ class Metadata:
         self._wait_s = wait_s
         self._revision = 0
 
+    @property
+    def snapshot(self) -> Snapshot:
+        """The newest catalog."""
+        return self._follower.snapshot
+
     async def collections(self, names: Sequence[str]) -> dict[str, Collection]:
         """The collections by name as written. Raises AlderError(UNKNOWN_COLLECTION)."""
         snapshot = self._follower.snapshot

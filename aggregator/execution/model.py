@@ -15,9 +15,13 @@ from aggregator.protection.admission import AdmissionSettings
 from aggregator.protection.hedge_budget import HedgeSettings
 from aggregator.protection.running import Progress, Stage
 from aggregator.reads.plan import Plan, State
+from aggregator.statement.rights import not_lent
 from aggregator.statement.table_name import AsOf, TableName
+from alder.auth.model import Identity
 from alder.catalog.model import Collection
+from alder.catalog.policy import Policy
 from alder.catalog.positions import PositionVector
+from alder.rpc.caller import IDENTITY
 from alder.v1 import query_pb2
 
 
@@ -46,7 +50,9 @@ class AggregatorSettings:
 class Run:
     """One query from request to answer.
 
-    Its times add up over all attempts; ``sql`` is its SELECT.
+    Its times add up over all attempts; ``sql`` is its SELECT. It reads with ``rights``: the
+    caller's, or those that a saved query lends. ``lent_by``: a view or saved query through which it
+    reads what the caller may not.
     """
 
     query_id: str
@@ -62,6 +68,18 @@ class Run:
     prepared: "Prepared | None" = None
     answered: "Answered | None" = None
     """Until the slow-query log has seen it: it holds all that leaves have sent."""
+    rights: Identity = field(default_factory=IDENTITY.get)
+    lent_by: str = ""
+
+    def borrow_from(self, name: str) -> None:
+        """Notes that a definition lends rights. Raises AlderError(FORBIDDEN) if it can't."""
+        self.lent_by = self.lent_by or name
+        self.progress.concealed = True
+        if self.request.as_of:
+            raise not_lent("as_of", self.lent_by)
+        if Policy.from_proto(self.request.policy).tolerant:
+            # What is missing might be the very list of rows to keep back.
+            raise not_lent("an answer with missing shards", self.lent_by)
 
     def begin_anew(self) -> None:
         """Forgets a trial that was stopped; the query waits again."""

@@ -11,12 +11,13 @@ import time
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import replace
 from pathlib import Path
-from typing import TypeVar
+from typing import Final, TypeVar
 
 import pyarrow as pa
 
 from aggregator.engine.engine import Engine, Input
 from aggregator.execution.attempts import Attempts
+from aggregator.execution.authorize import authorized
 from aggregator.execution.cut import CutSelector
 from aggregator.execution.finish import combine
 from aggregator.execution.metadata import Metadata
@@ -49,10 +50,16 @@ from alder.catalog.schema import Schema
 from alder.cluster.membership import CatalogFollower
 from alder.contract.interfaces import LogClient, NodeDirectory
 from alder.contract.plan_classes import PlanClass
+from alder.errors import AlderError, Reason
 from alder.runtime.lanes import Workers
 from alder.v1 import catalog_pb2, query_pb2
 
 T = TypeVar("T")
+_OF_VALUES: Final = frozenset(
+    {Reason.WRONG_TYPE, Reason.OUT_OF_RANGE, Reason.INVALID_ARGUMENT, Reason.UNSUPPORTED}
+    | {Reason.SYNTAX, Reason.UNKNOWN_COLUMN}
+)
+"""Errors of an engine that may quote a value of a row."""
 
 
 class Queries:
@@ -85,7 +92,7 @@ class Queries:
         )
         self._plan_runner = PlanRunner(self.scatter, settings, self._engine, self._finishing)
         self._attempts = Attempts(self._metadata, self.scatter, self._plans, self.poison_statements)
-        self._subqueries = Subqueries(self._plans, self._plan_runner.run)
+        self._subqueries = Subqueries(self._plans, self._run_plan)
 
     async def start(self) -> None:
         """Warms up the engines, so that the first query is not slower than later ones."""
@@ -109,7 +116,12 @@ class Queries:
 
     async def answer(self, run: Run) -> Answered:
         """Runs a query."""
-        run.answered = await self._with_retries(run, lambda one: self._plan_runner.run(run, one))
+        try:
+            run.answered = await self._with_retries(run, lambda one: self._run_plan(run, one))
+        except AlderError as error:
+            if run.lent_by and error.reason in _OF_VALUES:
+                await self.columns(run)  # An error that comes without any rows is told in full.
+            raise
         return run.answered
 
     async def statement(self, sql: str) -> ParsedStatement:
@@ -147,14 +159,13 @@ class Queries:
         """The names of all aggregates."""
         return self._plans.aggregates
 
-    async def literal_tree(self, sql: str, values: Sequence[query_pb2.Parameter]) -> tree.Node:
+    async def literal_tree(self, run: Run) -> tree.Node:
         """The tree of a SELECT in which views, parameters and the clock are replaced.
 
         Raises AlderError for a statement that may not run.
         """
-        parsed = await self._plans.statement(sql)
-        parsed = await self._plans.expanded(parsed, await self.views(parsed.tables))
-        return self._plans.literal_tree(parsed, values)
+        allowed = await authorized(run, self._plans, self._metadata)
+        return self._plans.literal_tree(allowed.statement, run.request.parameters)
 
     async def combined(self, sql: str, inputs: Sequence[Input]) -> pa.Table:
         """Runs a SELECT that the aggregator has made over tables that it has. Raises AlderError."""
@@ -204,16 +215,29 @@ class Queries:
         """Seconds that leaves may take, so that time is left for the last step."""
         return left_s(run, self._settings.margin_s)
 
+    async def _run_plan(self, run: Run, prepared: Prepared) -> Answered:
+        try:
+            return await self._plan_runner.run(run, prepared)
+        except AlderError as error:
+            if not run.lent_by or error.reason not in _OF_VALUES:
+                raise
+            raise AlderError(
+                error.reason,
+                f"the query failed on a value, which is not shown since {run.lent_by} may hide it; "
+                "try(...) gives NULL where an expression fails",
+            ) from None
+
     async def _with_retries(self, run: Run, step: Callable[[Prepared], Awaitable[T]]) -> T:
         """Prepares a query and runs ``step`` with it; again where another attempt can help."""
         begin = time.monotonic()
         run.progress.stage = Stage.PLANNING
         run.coverage = Coverage(Policy.from_proto(run.request.policy))
-        statement = await self._plans.statement(run.sql)
-        statement = await self._plans.expanded(statement, await self.views(statement.tables))
+        allowed = await authorized(run, self._plans, self._metadata)
+        statement = allowed.statement
         run.plan_us += since_us(begin)
 
         async def attempt(collections: Mapping[str, Collection]) -> T:
+            allowed.check(collections.values())
             at = await self._cut_selector.select(run, collections)
             run.prepared = await self._subqueries.prepare(run, statement, at)
             return await step(run.prepared)

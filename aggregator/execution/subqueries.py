@@ -50,7 +50,9 @@ class Subqueries:
             parameters.only(run.request.parameters, values_query.statement.parameters)
         )
         sql = values_query.statement.sql
-        inner = Run(run.query_id, request, sql, run.deadline_s, coverage=run.coverage)
+        inner = Run(
+            run.query_id, request, sql, run.deadline_s, coverage=run.coverage, lent_by=run.lent_by
+        )
         asked = at.of(values_query.tables)
         plan = await self._plan(inner, values_query, asked)
         answered = await self._run_plan(inner, Prepared(plan, asked))

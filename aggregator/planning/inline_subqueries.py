@@ -7,7 +7,8 @@ There are two rewrites of the bound tree, from the inside out:
 2. If a subquery aggregates, outer conditions that use only its group keys move into its WHERE, so
    that leaves read fewer rows. They stay if leaves keep the partials of the subquery.
 
-If a name might mean something else, the tree stays as it is.
+If a name might mean something else, the tree stays as it is. Into a barrier
+(:mod:`aggregator.statement.barriers`) a condition moves unguarded only if no value makes it fail.
 """
 
 from collections.abc import Mapping
@@ -16,8 +17,8 @@ from dataclasses import dataclass, replace
 from aggregator.binding.binder import Bound
 from aggregator.binding.select_list import default_name
 from aggregator.planning import inline_ctes
-from aggregator.reads import pushdown, scan
-from aggregator.statement import tree
+from aggregator.reads import index_terms, pushdown, scan
+from aggregator.statement import barriers, tree
 from aggregator.statement.aliases import explicit, unaliased
 from aggregator.statement.scope import Bindings
 from aggregator.statement.security import is_volatile
@@ -82,9 +83,12 @@ class Inliner:
         try:
             names = self._names(inner, table["column_name_alias"])
             if not inner["modifiers"] and scan.is_scan(inner, self.aggregates):
-                return self._dissolved(node, inner, names)
+                merged = self._dissolved(node, inner, names)
+                return (
+                    self._guarded(merged, inner, bindings) if barriers.is_marked(inner) else merged
+                )
             if self.below_groups and _groups_plainly(inner):
-                return self._filtered(node, inner, names)
+                return self._filtered(node, inner, names, bindings)
         except _AmbiguousNameError:
             return node
         return node
@@ -137,7 +141,36 @@ class Inliner:
             "modifiers": [swap.modifier(one) for one in node["modifiers"]],
         }
 
-    def _filtered(self, node: tree.Node, inner: tree.Node, names: list[str]) -> tree.Node:
+    def _guarded(self, merged: tree.Node, inner: tree.Node, bindings: Bindings) -> tree.Node:
+        """A SELECT that a barrier was merged into, as a barrier. Raises _AmbiguousNameError."""
+        items = merged["select_list"]
+        having = merged["having"] and _without_aliases(merged["having"], items)
+        # The engine moves conditions on keys of groups and windows into the WHERE.
+        if merged["qualify"] or (having and self._reads_keys(having)):
+            raise _AmbiguousNameError
+        # No alias may stand for a name in the view, or be taken for a whole row on the leaf.
+        taken = {pushdown.ROWS, *(names[0].lower() for names in _column_names(inner))}
+        if any(item["alias"].lower() in taken for item in items):
+            raise _AmbiguousNameError
+        where = inner["where_clause"]
+        own = tree.conjuncts(where and _without_aliases(where, inner["select_list"]))
+        added = tree.conjuncts(merged["where_clause"])[len(own) :]
+        safe = [one for one in added if _cannot_fail(one, bindings)]
+        others = [one for one in added if not _cannot_fail(one, bindings)]
+        if others and any(map(barriers.is_guarded, own)):
+            raise _AmbiguousNameError  # Each further guard would double the condition.
+        conditions = [*own, *safe, *barriers.guarded(own, others)]
+        return barriers.marked({**merged, "where_clause": tree.conjunction(conditions)})
+
+    def _reads_keys(self, node: tree.Node) -> bool:
+        """True if an expression reads a column outside of aggregates."""
+        if str(node.get("function_name")).lower() in self.aggregates:
+            return False
+        return node.get("type") == "COLUMN_REF" or any(map(self._reads_keys, tree.children(node)))
+
+    def _filtered(
+        self, node: tree.Node, inner: tree.Node, names: list[str], bindings: Bindings
+    ) -> tree.Node:
         """The outer SELECT, with its conditions on group keys moved into the subquery."""
         items = inner["select_list"]
         keys = self._keys(inner)
@@ -154,7 +187,8 @@ class Inliner:
             except _AmbiguousNameError:
                 rest.append(condition)
                 continue
-            if is_volatile(condition) or not any(_column_names(condition)):
+            barred = barriers.is_marked(inner) and not _cannot_fail(moved, bindings)
+            if barred or is_volatile(condition) or not any(_column_names(condition)):
                 rest.append(condition)
             else:
                 below.append(moved)
@@ -195,7 +229,7 @@ class _ColumnReplacer:
         """An expression over the table of the subquery; its alias stays."""
         if node.get("type") == "COLUMN_REF":
             return tree.named(self._replacement(node), node["alias"])
-        if node.get("type") in {"SUBQUERY", "LAMBDA"} or node.get("class") == "STAR":
+        if tree.is_kind(node, "SUBQUERY", "LAMBDA", "STAR", "POSITIONAL_REFERENCE"):
             raise _AmbiguousNameError
         return tree.mapped(node, self.replaced)
 
@@ -208,7 +242,8 @@ class _ColumnReplacer:
     def _order(self, order: tree.Node) -> tree.Node:
         term = order["expression"]
         names = term["column_names"] if term["type"] == "COLUMN_REF" else []
-        if term["type"] == "STAR" or (len(names) == 1 and names[0].lower() in self.aliases):
+        is_all = term["type"] == "STAR" and not any(tree.children(term))
+        if is_all or (len(names) == 1 and names[0].lower() in self.aliases):
             return order
         return {**order, "expression": self.replaced(term)}
 
@@ -225,6 +260,11 @@ class _ColumnReplacer:
         if names[0] in self.aliases:
             return node
         raise _AmbiguousNameError
+
+
+def _cannot_fail(condition: tree.Node, bindings: Bindings) -> bool:
+    """True for a comparison of a stored column with literals of its own type."""
+    return bool(index_terms.exact(condition, bindings.field_of))
 
 
 def _groups_plainly(inner: tree.Node) -> bool:

@@ -59,7 +59,7 @@ class ParsedStatement:
     """A statement that was parsed and allowed, with its shape and the tables that it reads.
 
     ``accelerated``: it reads a view whose partials leaves keep. ``open_pivot``: a PIVOT whose
-    values must be queried first.
+    values must be queried first. ``barriers``: the views that are barriers for this reader.
     """
 
     statement: Statement
@@ -67,6 +67,7 @@ class ParsedStatement:
     tables: tuple[str, ...]
     accelerated: bool = False
     open_pivot: OpenPivot | None = None
+    barriers: frozenset[str] = frozenset()
 
 
 @dataclass(frozen=True, slots=True)
@@ -134,7 +135,7 @@ class PlanCache:
         """
         if not pinned:
             return parsed
-        key = parsed.statement.sql, frozenset(pinned.items())
+        key = parsed.statement.sql, parsed.tables, frozenset(pinned.items())
         found = self._expanded.get(key)
         if found is None:
             found = await self._in_thread(lambda: self._with_views(parsed, pinned))
@@ -213,6 +214,7 @@ class PlanCache:
         rest = (
             request.plan_class,
             parsed.accelerated,
+            parsed.barriers,
             versions,
             frozenset(texts.items()),
             _layouts(list(distributions.values())),
@@ -259,7 +261,7 @@ class PlanCache:
         names = frozenset(one["identifier"] for one in parts if one.get("class") == "PARAMETER")
         try:
             made = _parsed_statement(Statement(self._parser.to_sql(node), node, names))
-            return replace(made, accelerated=parsed.accelerated)
+            return replace(made, accelerated=parsed.accelerated, barriers=parsed.barriers)
         except RecursionError as error:
             raise too_deep() from error
 
@@ -267,7 +269,8 @@ class PlanCache:
         try:
             expanded = _parsed_statement(views.expanded(parsed.statement, pinned, self._checked))
             accelerated = any(view.accelerate for view in pinned.values())
-            return replace(expanded, accelerated=accelerated)
+            barriers = frozenset(view.name for view in pinned.values() if view.barrier)
+            return replace(expanded, accelerated=accelerated, barriers=barriers)
         except RecursionError as error:
             raise too_deep() from error
 

@@ -25,7 +25,7 @@ from aggregator.reads.direct_finish import DirectFinish
 from aggregator.reads.distribution import NO_DISTRIBUTIONS, UNKNOWN, Distribution
 from aggregator.reads.join_reduction import reductions
 from aggregator.reads.plan import Plan, Read
-from aggregator.statement import security, tree
+from aggregator.statement import barriers, security, tree
 from aggregator.statement.scope import Bindings, Reference
 from aggregator.statement.syntax import Parser
 from alder.contract.plan_classes import CODES, PlanClass, label_of
@@ -167,7 +167,8 @@ class Planner:
             if found is None:
                 return tree.mapped(node, part)
             made[found.read.table] = found.read
-            return self._parser.parse(found.sql).node
+            finishing = self._parser.parse(found.sql).node
+            return barriers.marked(finishing) if barriers.is_marked(node) else finishing
 
         tables = frozenset(reference.table for reference in bound.bindings.references)
         node = ColumnPruner(self._catalog.aggregates, tables).pruned(part(bound.node))
@@ -328,9 +329,8 @@ class Planner:
         """The statement over the gathered tables, as class `gather`."""
         constant = not reads and _is_constant(rest)
         names = bound.bindings.user_names()
-        return Plan(
-            PlanClass.GATHER, tuple(reads), self._parser.to_sql(rest), names, constant=constant
-        )
+        sql = self._parser.to_sql(barriers.sealed(rest))
+        return Plan(PlanClass.GATHER, tuple(reads), sql, names, constant=constant)
 
 
 def _is_constant(node: tree.Node) -> bool:

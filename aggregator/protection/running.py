@@ -11,6 +11,7 @@ from dataclasses import dataclass, field
 from typing import Final
 
 from alder.auth.model import Right
+from alder.auth.tokens import without_secrets
 from alder.contract.interfaces import QueryService
 from alder.errors import AlderError, Reason
 from alder.rpc.caller import IDENTITY
@@ -36,7 +37,8 @@ class Progress:
     """How far a query is, and how much leaves have sent for it so far.
 
     ``revision``: that of the catalog when it began; it uses no older one. ``lag_us``: asks how
-    far its cut is behind the sources, which takes calls that few queries need.
+    far its cut is behind the sources, which takes calls that few queries need. ``concealed``: its
+    rows and bytes are not told, since they include some that a view hides.
     """
 
     stage: Stage = Stage.WAITING
@@ -46,6 +48,7 @@ class Progress:
     shards_done: int = 0
     shards_total: int = 0
     rows_read: int = 0
+    concealed: bool = False
     lag_us: Callable[[], Awaitable[int | None]] | None = None
 
     def begin_attempt(self) -> None:
@@ -85,18 +88,19 @@ class RunningQuery:
 
     def to_proto(self) -> query_pb2.RunningQuery:
         """The query as a message."""
+        counted = Progress() if self.progress.concealed else self.progress
         return query_pb2.RunningQuery(
             query_id=self.query_id,
             sql=self.sql,
             client=self.client,
             started_us=self.started_us,
             stage=self.progress.stage.value,
-            rows_gathered=self.progress.rows_gathered,
-            size_bytes_gathered=self.progress.size_bytes_gathered,
+            rows_gathered=counted.rows_gathered,
+            size_bytes_gathered=counted.size_bytes_gathered,
             user=self.user,
             shards_done=self.progress.shards_done,
             shards_total=self.progress.shards_total,
-            rows_read=self.progress.rows_read,
+            rows_read=counted.rows_read,
         )
 
 
@@ -114,6 +118,7 @@ class Running:
         self, query_id: str, sql: str, client: str, progress: Progress
     ) -> Iterator[RunningQuery]:
         """Lists a query for as long as the context lasts."""
+        sql = without_secrets(sql)
         text = sql if len(sql) <= SQL_CHARACTERS_MAX else sql[: SQL_CHARACTERS_MAX - 1] + "…"
         query = RunningQuery(
             query_id, text, client, self._wall_clock_us(), progress, IDENTITY.get().user

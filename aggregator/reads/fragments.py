@@ -12,7 +12,7 @@ from aggregator.reads.direct_finish import selected
 from aggregator.reads.index_terms import exact, terms
 from aggregator.reads.leaf_aggregation import described
 from aggregator.reads.plan import COUNT_COLUMN, Read
-from aggregator.statement import tree
+from aggregator.statement import barriers, tree
 from aggregator.statement.scope import Bindings, Reference
 from aggregator.statement.syntax import Parser
 from alder.catalog.field_types import ROW_COLUMN
@@ -81,6 +81,7 @@ def fragment(
     read: Container[str] | None = None,
 ) -> leaf_pb2.Fragment:
     """A fragment; ``read``: the columns that its SQL reads (None: all of the reference)."""
+    plain = barriers.unguarded(conditions)
     return leaf_pb2.Fragment(
         sql=sql,
         columns=[
@@ -96,9 +97,9 @@ def fragment(
             if read is None or name in read
         ],
         terms=[
-            *terms(conditions, bindings.field_of),
-            *text_functions.terms(conditions, bindings.field_of),
-            *geo_functions.terms(conditions, bindings.field_of),
+            *terms(plain, bindings.field_of),
+            *text_functions.terms(plain, bindings.field_of),
+            *geo_functions.terms(plain, bindings.field_of),
         ],
         terms_exact=all(exact(one, bindings.field_of) for one in conditions),
     )

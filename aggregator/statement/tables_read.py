@@ -9,6 +9,7 @@ from aggregator.statement.names import did_you_mean, nearest_of
 from aggregator.statement.table_name import AsOf, TableName
 from alder.catalog.model import Collection
 from alder.errors import AlderError, Reason
+from alder.rpc.caller import IDENTITY
 
 
 def tables(query: tree.Node) -> list[str]:
@@ -35,8 +36,8 @@ def collections_of(
 
 
 def unknown_collection(name: str, catalog: Iterable[str]) -> AlderError:
-    """The error for a name without a collection."""
-    hint = did_you_mean(nearest_of(name, catalog))
+    """The error for a name without a collection; it suggests only names that the caller sees."""
+    hint = did_you_mean(nearest_of(name, filter(IDENTITY.get().sees, catalog)))
     return AlderError(Reason.UNKNOWN_COLLECTION, f"there is no collection {name!r}{hint}")
 
 
@@ -84,6 +85,9 @@ def _mapped(
     if "cte_map" in node:
         entries = []
         for entry in node["cte_map"]["map"]:
+            if entry["key"].lower().isascii() and not entry["key"].isascii():
+                # The engine folds only ASCII, so it would look for a table of its own instead.
+                raise AlderError(Reason.UNSUPPORTED, f"write the name {entry['key']} in ASCII")
             value = entry["value"]
             inner_query = _mapped(value["query_node"], ctes, change)
             entries.append({**entry, "value": {**value, "query_node": inner_query}})

@@ -6,14 +6,15 @@ of the expanded statement contains them, so a cache by that text never confuses 
 A view reads the tables that its own text names; a WITH of the statement around it must not hide
 them. So a view that is read once becomes a subquery in its place, unless some WITH has the name of
 a table that it reads. In that case, or if it is read several times, it becomes the first CTE of the
-statement, where no other CTE is visible.
+statement, where no other CTE is visible. So does a barrier, which must see no column of the reader
+either.
 """
 
 from collections import Counter
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, field, replace
 
-from aggregator.statement import tables_read, tree
+from aggregator.statement import barriers, tables_read, tree
 from aggregator.statement.syntax import NODES_MAX, Statement
 from aggregator.statement.table_name import AsOf, TableName
 from alder.catalog.definitions import Definition, Version, no_version, unpinned
@@ -26,11 +27,15 @@ Parse = Callable[[str], Statement]
 
 @dataclass(frozen=True, slots=True)
 class Pinned:
-    """A version of a view; ``name`` is spelled as in the catalog."""
+    """A version of a view; ``name`` is spelled as in the catalog.
+
+    ``barrier``: it keeps something from its reader; see :mod:`aggregator.statement.barriers`.
+    """
 
     name: str
     version: Version
     accelerate: bool = False
+    barrier: bool = False
 
 
 Views = Mapping[str, Pinned]
@@ -43,7 +48,7 @@ def pinned(names: Iterable[str], snapshot: Snapshot) -> dict[str, Pinned]:
     Raises AlderError(UNKNOWN_COLLECTION) for a name that is neither collection nor view.
     """
     found: dict[str, Pinned] = {}
-    waiting = [_bare(TableName.decode(name)) for name in names]
+    waiting = [bare(TableName.decode(name)) for name in names]
     while waiting:
         name = waiting.pop()
         view = view_of(TableName.decode(name).name, snapshot) if name not in found else None
@@ -93,8 +98,13 @@ def reads(names: Iterable[str], snapshot: Snapshot) -> list[str]:
         else:
             _version(view, table.version)
             known = view.name
-        found[_bare(replace(table, name=known))] = None
+        found[bare(replace(table, name=known))] = None
     return list(found)
+
+
+def tables_of(version: Version, names: Iterable[str]) -> list[TableName]:
+    """What the names after FROM in the text of a view mean."""
+    return [replace(one, name=_spelled(one.name, version)) for one in map(TableName.decode, names)]
 
 
 def expanded(statement: Statement, views: Views, parse: Parse) -> Statement:
@@ -104,6 +114,8 @@ def expanded(statement: Statement, views: Views, parse: Parse) -> Statement:
     """
     expansion = _Expansion(views, parse)
     expansion.add(statement.node, None)
+    if any(view.barrier for view in views.values()):
+        barriers.check_names([statement.node, *(part.node for part in expansion.parts)])
     texts = [statement.sql, *map(_text, expansion.parts)]
     sql = "\0".join(texts)
     node = expansion.expanded(statement.node, _prefix(sql))
@@ -165,7 +177,7 @@ class _Expansion:
         names = {
             key: f"{prefix}{number}"
             for number, key in enumerate(self._parts)
-            if self._uses[key] > 1 or hidden & own
+            if self._uses[key] > 1 or hidden & own or self._parts[key].pinned.barrier
         }
         made: dict[str, tree.Node] = {}
         for key, part in self._parts.items():
@@ -203,7 +215,7 @@ class _Expansion:
         name = TableName.decode(table["table_name"])
         if within is not None:
             name = replace(name, name=_spelled(name.name, within.version))
-        return self.views.get(_bare(name)), name
+        return self.views.get(bare(name)), name
 
 
 def _spelled(name: str, version: Version) -> str:
@@ -217,7 +229,7 @@ def _key(view: Pinned, name: TableName) -> str:
     return TableName(view.name, view.version.number, name.as_of).encode()
 
 
-def _bare(name: TableName) -> str:
+def bare(name: TableName) -> str:
     """The name without its AS OF."""
     return replace(name, as_of=None).encode()
 
@@ -265,6 +277,6 @@ def _cte(name: str, part: _Part, query: tree.Node) -> tree.Node:
             "materialized": "CTE_MATERIALIZE_DEFAULT",
             "key_targets": [],
             "payload_aggregates": [],
-            "query_node": query,
+            "query_node": barriers.marked(query) if part.pinned.barrier else query,
         },
     }

@@ -1,0 +1,49 @@
+"""The rights that each command needs. A SELECT inside of one is checked like any other."""
+
+from aggregator.commands.check_index import CheckIndex
+from aggregator.commands.definitions import Drop
+from aggregator.commands.describe import Describe, ShowTables
+from aggregator.commands.diff import Diff
+from aggregator.commands.explain import Explain
+from aggregator.commands.model import Command
+from aggregator.commands.replicas import SetReplicas
+from aggregator.commands.running import Cancel, Release, ShowQuarantined, ShowQueries
+from aggregator.commands.saved_queries import CreateQuery, Execute, ShowSavedQueries
+from aggregator.commands.views import AlterView, CreateView, ShowCreateView, ShowViews
+from aggregator.statement import rights
+from aggregator.statement.table_name import TableName
+from alder.auth.model import ALL, Identity, Right
+from alder.catalog.model import Snapshot
+from alder.errors import AlderError, Reason
+from alder.rpc.caller import note_names
+
+
+def check_rights(command: Command, caller: Identity, snapshot: Snapshot) -> None:
+    """Raises AlderError(FORBIDDEN). A command without a rule is refused to all."""
+    for right, written in _needs(command):
+        name = TableName.decode(written).name
+        note_names([rights.resolved(name, snapshot)])
+        rights.require(caller, right, name, snapshot)
+
+
+def _needs(command: Command) -> list[tuple[Right, str]]:
+    match command:
+        case ShowTables() | ShowViews() | ShowCreateView() | ShowSavedQueries():
+            return []  # They leave out what the caller may not see.
+        case ShowQueries() | Cancel():
+            return []  # Only operators find the queries of others.
+        case Explain() | Diff() | Execute():
+            return []  # They are checked as the query that they run.
+        case Describe(name=name):
+            return [(Right.QUERY, name)]
+        case CreateView(creation=creation) | CreateQuery(creation=creation):
+            return [(Right.DEFINE, creation.name)]
+        case AlterView(name=name) | Drop(name=name):
+            return [(Right.DEFINE, name)]
+        case SetReplicas(name=name):
+            return [(Right.OPERATE, name)]
+        case CheckIndex(name=name):
+            return [(Right.OPERATE, name), (Right.QUERY, name)]  # Findings name values.
+        case ShowQuarantined() | Release():
+            return [(Right.OPERATE, ALL)]
+    raise AlderError(Reason.FORBIDDEN, f"there is no rule for {type(command).__name__}")

@@ -1,0 +1,57 @@
+"""Checks the rights of a query and puts its views in place.
+
+That happens for each query anew, before any cached plan or result is looked at.
+"""
+
+from collections.abc import Iterable, Set
+from dataclasses import dataclass, replace
+
+from aggregator.execution.metadata import Metadata
+from aggregator.execution.model import Run
+from aggregator.planning.plan_cache import ParsedStatement, PlanCache
+from aggregator.statement import rights, views
+from aggregator.statement.table_name import TableName
+from alder.auth.model import Right
+from alder.catalog.model import Collection
+from alder.errors import AlderError, Reason
+from alder.rpc.caller import IDENTITY, note_names
+
+
+@dataclass(frozen=True, slots=True)
+class Authorized:
+    """A statement without views, and the names of the collections that it may read; None: all."""
+
+    statement: ParsedStatement
+    collections: Set[str] | None = None
+
+    def check(self, collections: Iterable[Collection]) -> None:
+        """Raises AlderError(FORBIDDEN) if a name has come to mean another collection."""
+        allowed = self.collections
+        if allowed is not None and any(one.name not in allowed for one in collections):
+            raise AlderError(Reason.FORBIDDEN, "a collection was replaced meanwhile; ask again")
+
+
+async def authorized(run: Run, plans: PlanCache, metadata: Metadata) -> Authorized:
+    """Raises AlderError: FORBIDDEN, and what parsing and looking up names raise."""
+    parsed = await plans.statement(run.sql)
+    if run.rights.node:
+        return Authorized(await plans.expanded(parsed, await metadata.views(parsed.tables)))
+    tables = [TableName.decode(name) for name in parsed.tables]
+    if not run.lent_by:
+        note_names([rights.resolved(table.name, metadata.snapshot) for table in tables])
+    for table in tables:
+        rights.require(run.rights, Right.QUERY, table.name, metadata.snapshot)
+    pinned = dict(await metadata.views(parsed.tables))
+    snapshot = metadata.snapshot
+    # The text counts, not what a version says that it reads: any client can write that.
+    reads = {
+        key: views.tables_of(view.version, (await plans.statement(view.version.sql)).tables)
+        for key, view in pinned.items()
+    }
+    check = rights.Check(IDENTITY.get(), snapshot, pinned, reads)
+    check.follow(run.rights, tables)
+    lending = {pinned[key].name for key in check.lending}
+    if lending:
+        run.borrow_from(min(lending))
+        pinned = {key: replace(one, barrier=one.name in lending) for key, one in pinned.items()}
+    return Authorized(await plans.expanded(parsed, pinned), check.collections)

@@ -1,0 +1,84 @@
+"""Each command runs with the rights that are listed here, and lacking any of them does not."""
+
+import importlib
+import pkgutil
+from collections.abc import Iterable, Iterator
+
+import pytest
+from aggregator_model import Cluster
+
+from aggregator import commands
+from aggregator.commands.registry import command_of
+from alder.auth.model import Grant, Identity, Right
+from alder.errors import AlderError, Reason
+from alder.rpc.caller import IDENTITY
+
+NEEDS = {
+    "SHOW TABLES": "",
+    "SHOW VIEWS": "",
+    "SHOW SAVED QUERIES": "",
+    "SHOW QUERIES": "",
+    "CANCEL 'x'": "",
+    "DESCRIBE EV": "query:ev",
+    "SHOW CREATE VIEW v@1": "define:v",
+    "EXPLAIN FROM ev": "query:ev",
+    "DIFF (FROM ev, range(1)) BETWEEN POSITION 'log/0:0' AND 'log/0:1'": "query:ev",
+    # It was published without authentication, so it lends nothing.
+    "EXECUTE q": "query:q query:ev",
+    "CREATE VIEW a AS FROM ev": "define:a query:ev",
+    "CREATE QUERY b AS FROM ev": "define:b query:ev",
+    "ALTER VIEW V SET (accelerate = false)": "define:v",
+    "DROP VIEW a": "define:a",
+    "ALTER COLLECTION ev SET REPLICAS 1": "operate:ev",
+    "CHECK INDEX b": "operate:b query:b",
+    "SHOW QUARANTINED STATEMENTS": "operate:*",
+    "RELEASE 'x'": "operate:*",
+}
+
+
+@pytest.fixture(scope="module")
+def cluster() -> Iterator[Cluster]:
+    made = Cluster({"ev": [{"n": 1}]})
+    made.ask("CREATE VIEW v AS FROM ev")
+    made.ask("CREATE QUERY q AS FROM ev")
+    yield made
+    made.close()
+
+
+async def outcome(cluster: Cluster, sql: str, grants: Iterable[Grant]) -> object:
+    before = IDENTITY.set(Identity("ana", frozenset(grants)))
+    try:
+        return await cluster.aggregate(sql)
+    except AlderError as error:
+        return error.reason
+    finally:
+        IDENTITY.reset(before)
+
+
+def test_every_command_is_listed() -> None:
+    found = pkgutil.walk_packages(commands.__path__, f"{commands.__name__}.")
+    things = (one for each in found for one in vars(importlib.import_module(each.name)).values())
+    kinds = {one for one in things if isinstance(one, type) and hasattr(one, "always_runs")}
+    assert {type(command_of(sql)) for sql in NEEDS} == kinds
+
+
+@pytest.mark.parametrize("sql", NEEDS)
+def test_a_command_needs_its_rights_and_no_more(cluster: Cluster, sql: str) -> None:
+    pairs = (one.split(":") for one in NEEDS[sql].split())
+    needed = {Grant(Right(right), name) for right, name in pairs}
+    for lacking in needed:
+        useless = {Grant(right, lacking.pattern) for right in Right}
+        useless |= {Grant(lacking.right, name) for name in ("other", "EV", "V")}
+        assert (
+            cluster.run(outcome(cluster, sql, (needed | useless) - {lacking})) is Reason.FORBIDDEN
+        )
+    assert cluster.run(outcome(cluster, sql, needed)) is not Reason.FORBIDDEN
+
+
+@pytest.mark.parametrize(
+    ("what", "name"), [("TABLES", "ev"), ("VIEWS", "v"), ("SAVED QUERIES", "q")]
+)
+def test_lists_have_what_the_caller_has_a_right_on(cluster: Cluster, what: str, name: str) -> None:
+    assert cluster.run(outcome(cluster, f"SHOW {what}", [Grant(Right.QUERY, "other")])) == []
+    [row] = cluster.run(outcome(cluster, f"SHOW {what}", [Grant(Right.APPEND, name)]))
+    assert row[0] == name
