@@ -15,6 +15,9 @@ from typing import Final
 import pyarrow as pa
 
 ARENAS: Final = 2
+REUSED_BYTES: Final = 8 << 20
+"""glibc gives a large block back to the system at once, until it has freed a larger one. So a young
+process would fault in the pages of every message anew, which doubles the cost of a copy."""
 _LIBC: Final = ctypes.CDLL(None)
 _M_ARENA_MAX: Final = -8
 """``M_ARENA_MAX`` of glibc's ``malloc.h``: the option for the number of arenas."""
@@ -25,6 +28,7 @@ def share_memory() -> None:
     pa.set_memory_pool(pa.system_memory_pool())
     if hasattr(_LIBC, "mallopt"):
         _LIBC.mallopt(_M_ARENA_MAX, ARENAS)
+        bytes(REUSED_BYTES)
 
 
 def give_back_memory() -> None:
