@@ -4,7 +4,6 @@ A `Shared` metric is counted as things happen, like the histograms. Any other co
 Prometheus asks. Label values are from fixed lists or from the catalog, so their number is bounded.
 """
 
-import math
 from collections.abc import Iterable
 from itertools import product
 from typing import Final, NamedTuple
@@ -58,7 +57,7 @@ class Shared(Metric):
     def totals(self) -> list[Sample]:
         """Of all processes, with the zeros: Prometheus sees no rise in a series' first sample."""
         return [
-            self.of(math.fsum(self._cells[first : first + PROCESSES_MAX]), *labels)
+            self.of(sum(self._cells[first : first + PROCESSES_MAX]), *labels)
             for labels, first in self._firsts.items()
         ]
 
@@ -92,6 +91,7 @@ APPEND_ERRORS: Final = Shared(
 )
 LOG_WRITABLE: Final = Metric("alder_log_writable", "0 while appends are refused.", "collection")
 LOG_RECORDS: Final = Metric("alder_log_records", "Records that the log keeps.", "collection")
+LOG_BYTES: Final = Metric("alder_log_disk_bytes", "Files of the embedded log.")
 
 ROWS: Final = Metric("alder_leaf_rows", "Stored rows, dead ones too.", "collection")
 SEGMENTS: Final = Metric("alder_leaf_segments", "Sealed segments.", "collection")
@@ -112,3 +112,17 @@ REVISION: Final = Metric("alder_catalog_revision", "Grows with each change of th
 SHARDS: Final = Metric("alder_catalog_shards", "Shards of a collection.", "collection")
 JOBS: Final = Metric("alder_catalog_jobs", "Jobs that the catalog lists.", "state")
 NODE_LIVE: Final = Metric("alder_node_live", "1 while a node's lease holds.", "node_id", "role")
+PROBLEM: Final = Metric("alder_problem", "1 for what is wrong.", "collection", "part", "state")
+
+BUILD: Final = Metric("alder_build_info", "Always 1.", "node_id", "version")
+DISK_FREE: Final = Metric("alder_disk_free_bytes", "Room on a disk with data.", "path")
+DISK_SIZE: Final = Metric("alder_disk_size_bytes", "Its used and free room.", "path")
+MEMORY_LIMIT: Final = Metric("alder_memory_limit_bytes", "Memory of the machine or container.")
+MEMORY_AVAILABLE: Final = Metric("alder_memory_available_bytes", "What is left of it.")
+PROCESS_MEMORY: Final = Metric("alder_process_memory_bytes", "Resident memory.", "process")
+PROCESS_CPU: Final = Metric("alder_process_cpu_seconds_total", "User and system time.", "process")
+OPEN_FILES: Final = Metric("alder_process_open_files", "Open files and sockets.", "process")
+OPEN_FILES_LIMIT: Final = Metric("alder_open_files_limit", "How many a process may have.")
+CERTIFICATE_EXPIRY: Final = Metric(
+    "alder_certificate_expiry_timestamp_seconds", "When a file of TLS stops being valid.", "path"
+)

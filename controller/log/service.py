@@ -17,6 +17,7 @@ from alder.contract.log_read import message_of
 from alder.errors import AlderError, Reason
 from alder.runtime import metrics
 from alder.runtime.latency import LATENCIES, Timed
+from alder.runtime.store.rocksdb import directory_bytes
 from alder.v1 import common_pb2, log_pb2
 from controller.log.appending import ANY_PARTITION, AppendCall, Submission, payloads, token_of
 from controller.log.budget import ByteBudget
@@ -58,6 +59,7 @@ class EmbeddedLog:
         self._settings = settings or LogSettings()
         self._new_id = new_id
         self._place = LogDirectory(place) if isinstance(place, Path) else place
+        self._directory = place if isinstance(place, Path) else None
         self._disk = LogDisk(self._place, self._settings)
         newest = NewestBlocks()
         self.reads = Reads(self.topics, self._disk, newest)
@@ -107,7 +109,11 @@ class EmbeddedLog:
     async def samples(self) -> list[metrics.Sample]:
         """The topics for Prometheus."""
         names = {*self.topics.by_name, *self.topics.gone_back}
-        return [metrics.LOG_WRITABLE.of(self._refusal(name) is None, name) for name in names] + [
+        found = [metrics.LOG_WRITABLE.of(self._refusal(name) is None, name) for name in names]
+        if self._directory:
+            size_bytes = await asyncio.to_thread(directory_bytes, self._directory)
+            found.append(metrics.LOG_BYTES.of(size_bytes))
+        return found + [
             metrics.LOG_RECORDS.of(one.bounds.end - one.bounds.begin, name)
             for name, topic in self.topics.by_name.items()
             for one in topic.partitions

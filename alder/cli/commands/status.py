@@ -1,19 +1,19 @@
 """``alder status``: nodes, collections, rows and lag at a glance."""
 
+import shutil
 import sys
-from collections.abc import Sequence
 from typing import Final
 
 import click
 
 from alder.catalog.model import Node
 from alder.cli.connecting import connect
+from alder.cli.health.screen import screen
+from alder.cli.health.troubles import NO_TROUBLE, troubles
 from alder.cli.options import plain, print_json, print_table, server_option
 from alder.cli.source_table import behind, print_sources, source_rows
 from alder.client import ClusterStatus
 from alder.client.cluster.model import role_name
-from alder.client.model import Problem
-from alder.contract.source_state import problems
 
 TIMEOUT_S: Final = 30.0
 
@@ -28,24 +28,28 @@ TIMEOUT_S: Final = 30.0
     help="How to print; json has every shard and partition.",
 )
 @click.option("--partitions", is_flag=True, help="A line for each partition of a source.")
+@click.option("--all", "everything", is_flag=True, help="All tables, however long, as in a pipe.")
 @server_option
-def status(form: str, partitions: bool, server: str | None) -> None:
-    """Show nodes, collections, rows and lag.
+def status(form: str, partitions: bool, everything: bool, server: str | None) -> None:
+    """Show what is wrong, then nodes, collections, rows and lag.
 
-    The lag of a source in time: all records that were appended longer ago are there; "?" where it
-    is not known. The newest record is the last one that all shards have, by its time in the log.
-    Rows and segments are those of one replica of each shard, disk is what all replicas take.
+    On a terminal it fits the screen. The lag of a source in time: all records that were appended
+    longer ago are there; "?" where it is not known. The newest record is the last one that all
+    shards have, by its time in the log. Rows and segments are those of one replica of each shard,
+    disk is what all replicas take.
     """
     with connect(server) as connection:
         state = connection.status(timeout_s=TIMEOUT_S)
     if form == "json":
         print_json(_as_json(state))
+    elif sys.stdout.isatty() and not (everything or partitions):
+        click.echo("\n".join(screen(state, *shutil.get_terminal_size())))
     else:
-        _print(state, partitions)
+        click.echo("\n".join(troubles(state, partitions) or [NO_TROUBLE]) + "\n")
+        _print_tables(state, partitions)
 
 
-def _print(state: ClusterStatus, partitions: bool) -> None:
-    _print_problems(state.problems)
+def _print_tables(state: ClusterStatus, partitions: bool) -> None:
     print_table(
         ("node", "role", "address", "state"),
         (
@@ -109,26 +113,8 @@ def _print(state: ClusterStatus, partitions: bool) -> None:
         ),
         right=("MB", "of MB", "hits", "misses", "evictions"),
     )
-    for leaf in state.leaves:
-        for one in (shard for shard in leaf.shards if shard.damage):
-            click.echo(f"{one.collection}/{one.shard} is damaged: {one.damage} (on {leaf.node_id})")
-    for reports in [[one] for one in state.progress()] if partitions else [state.progress()]:
-        for line in problems(reports).values():
-            click.echo(line)
     if state.unreachable:
         print(f"no answer from: {', '.join(state.unreachable)}", file=sys.stderr)
-
-
-def _print_problems(found: Sequence[Problem]) -> None:
-    by_message: dict[str, list[Problem]] = {}
-    for one in found:
-        by_message.setdefault(one.message, []).append(one)
-    for message, (first, *others) in by_message.items():
-        more = f" (and {len(others):,} more)" if others else ""
-        state = first.state.replace("_", " ")
-        click.echo(f"{first.collection}, {first.part}{more}: {state}: {message}")
-    if found:
-        click.echo()
 
 
 def _state(state: ClusterStatus, node: Node) -> str:
@@ -165,4 +151,5 @@ def _as_json(state: ClusterStatus) -> dict[str, object]:
         "lags": plain(state.lags),
         "problems": plain(state.problems),
         "unreachable": list(state.unreachable),
+        "warnings": list(state.warnings),
     }

@@ -1,14 +1,19 @@
-"""Metrics for Prometheus: latencies, the progress of tailers, Python and the process.
+"""The port for Prometheus, which also answers probes.
 
-The values are collected only when Prometheus asks for them. They come from the same source as the
-output of ``alder status``, so both always agree. The same port answers probes.
+Gauges are collected only when Prometheus asks for them. They come from the same source as the
+output of ``alder status``, so both always agree.
 """
 
 import asyncio
+import hmac
 import os
+from collections import defaultdict
 from collections.abc import Callable, Coroutine, Iterable, Iterator, Mapping, Sequence
 from contextlib import AsyncExitStack
+from dataclasses import dataclass
+from functools import partial
 from itertools import groupby
+from pathlib import Path
 from typing import Final
 from wsgiref.types import StartResponse, WSGIApplication, WSGIEnvironment
 
@@ -17,6 +22,7 @@ from prometheus_client import (
     PLATFORM_COLLECTOR,
     PROCESS_COLLECTOR,
     CollectorRegistry,
+    ProcessCollector,
     make_wsgi_app,
     start_http_server,
 )
@@ -32,14 +38,27 @@ from alder.contract.health import Keeper
 from alder.contract.interfaces import TailerClient
 from alder.contract.lag import US_PER_S
 from alder.contract.source_state import State, state_of
-from alder.errors import AlderError
+from alder.errors import AlderError, Reason
+from alder.runtime import metrics
 from alder.runtime.latency import BOUNDS_S, LATENCIES, PROCESSES_MAX, Timed, shared_cells
-from alder.runtime.metrics import ACTIVE_QUERIES, Sample, Shared
-from alder.v1 import tailer_pb2
+from alder.runtime.machine import THIS_HOST
+from alder.runtime.metrics import Sample, Shared
+from alder.v1 import common_pb2, tailer_pb2
 
 SCRAPE_S_MAX: Final = 5.0
 SHARE_EVERY_S: Final = 1.0
-PIDS: Final = shared_cells(PROCESSES_MAX)
+TOKEN_BYTES_MIN: Final = 16
+_PIDS: Final = shared_cells(PROCESSES_MAX)
+"""Of the query processes, by their numbers."""
+_OF_PROCESSES: Final = {
+    "process_resident_memory_bytes": metrics.PROCESS_MEMORY,
+    "process_cpu_seconds_total": metrics.PROCESS_CPU,
+    "process_open_fds": metrics.OPEN_FILES,
+}
+_NO_TOKEN: Final = (
+    "metrics need the header `Authorization: Bearer TOKEN`, with the token in the file that "
+    "metrics_token_file of [auth] names"
+)
 _LABELS: Final = ("collection", "source", "partition")
 Probes = Mapping[str, Callable[[], Coroutine[None, None, list[str]]]]
 """By their paths. Each returns why it fails; nothing if it does not."""
@@ -54,16 +73,20 @@ async def serve_metrics(
     probes: Probes | None = None,
     token_file: str | None = None,
 ) -> None:
-    """Serves HTTP on a port until the stack ends; nothing for port 0. Raises OSError."""
+    """Serves HTTP on a port until the stack ends; nothing for port 0. Raises OSError, AlderError.
+
+    ``token_file``: None without authentication; if it is empty, nobody gets metrics.
+    """
     if not port:
         return
-    registry = CollectorRegistry()
-    registry.register(TailerMetrics(tailers, asyncio.get_running_loop()))
-    registry.register(ProblemMetrics(keepers, asyncio.get_running_loop()))
+    token = _read_token(token_file) if token_file else None
+    loop, registry = asyncio.get_running_loop(), CollectorRegistry()
+    registry.register(TailerMetrics(tailers, loop))
+    registry.register(DeclaredMetrics(keepers, loop))
     for collector in (LatencyMetrics(), PROCESS_COLLECTOR, PLATFORM_COLLECTOR, GC_COLLECTOR):
         registry.register(collector)
-    server, thread = start_http_server(port, host, registry)
-    server.set_app(_with_probes(make_wsgi_app(registry), probes or {}))
+    server, thread = start_http_server(port, host.strip("[]"), CollectorRegistry())
+    server.set_app(_Routes(make_wsgi_app(registry), probes or {}, loop, token_file is None, token))
 
     def close() -> None:
         server.shutdown()
@@ -89,27 +112,58 @@ def share_metrics(stack: AsyncExitStack, port: int, samples: Callable[[], list[S
             await asyncio.sleep(SHARE_EVERY_S)
 
     if port:
-        PIDS[LATENCIES.process] = os.getpid()
-        ACTIVE_QUERIES.set(0)
+        _PIDS[LATENCIES.process] = os.getpid()
+        metrics.ACTIVE_QUERIES.set(0)  # One that was killed has left its count.
         stack.callback(asyncio.create_task(share_forever()).cancel)
 
 
-def _with_probes(metrics: WSGIApplication, probes: Probes) -> WSGIApplication:
-    loop = asyncio.get_running_loop()
+def _read_token(path: str) -> bytes:
+    token = Path(path).read_bytes().strip()
+    if len(token) < TOKEN_BYTES_MIN:
+        raise AlderError(
+            Reason.INVALID_ARGUMENT,
+            f"the token in {path} has fewer than {TOKEN_BYTES_MIN} characters; make one with "
+            "`openssl rand -hex 32`",
+        )
+    return token
 
-    def answer(request: WSGIEnvironment, respond: StartResponse) -> Iterable[bytes]:
-        probe = probes.get(request["PATH_INFO"])
-        if probe is None:
-            return metrics(request, respond)
+
+@dataclass(frozen=True, slots=True, repr=False)
+class _Routes:
+    """Labels and the reasons of probes name collections, so strangers get neither."""
+
+    metrics: WSGIApplication
+    probes: Probes
+    loop: asyncio.AbstractEventLoop
+    is_open: bool
+    token: bytes | None
+
+    def __call__(self, request: WSGIEnvironment, respond: StartResponse) -> Iterable[bytes]:
+        known = self.is_open or self._is_token(request.get("HTTP_AUTHORIZATION", ""))
+        headers = [("Content-Type", "text/plain; charset=utf-8")]
+        if (path := request["PATH_INFO"]) in self.probes:
+            reasons = self._probe(path)
+            respond("503 Service Unavailable" if reasons else "200 OK", headers)
+            lines = ["not yet"] if reasons and not known else reasons or ["ok"]
+        elif known:
+            return self.metrics(request, respond)
+        else:
+            respond("401 Unauthorized", [*headers, ("WWW-Authenticate", "Bearer")])
+            lines = [_NO_TOKEN]
+        return [f"{line}\n".encode() for line in lines]
+
+    def _is_token(self, header: str) -> bool:
+        scheme, _, shown = header.encode("latin-1").partition(b" ")
+        if self.token is None or scheme.lower() != b"bearer":
+            return False
+        return hmac.compare_digest(shown, self.token)
+
+    def _probe(self, path: str) -> list[str]:
+        asked = asyncio.run_coroutine_threadsafe(self.probes[path](), self.loop)
         try:
-            reasons = asyncio.run_coroutine_threadsafe(probe(), loop).result(SCRAPE_S_MAX)
+            return asked.result(SCRAPE_S_MAX)
         except TimeoutError:
-            reasons = ["the process is too busy to answer"]
-        status = "503 Service Unavailable" if reasons else "200 OK"
-        respond(status, [("Content-Type", "text/plain; charset=utf-8")])
-        return [f"{line}\n".encode() for line in reasons or ["ok"]]
-
-    return answer
+            return ["the process is too busy to answer"]
 
 
 class LatencyMetrics(Collector):
@@ -119,8 +173,9 @@ class LatencyMetrics(Collector):
         """One family for each kind of work, with its stages as labels."""
         bounds = [*(str(float(bound)) for bound in BOUNDS_S), "+Inf"]
         for work, stages in groupby(Timed, lambda one: one.name.lower().partition("_")[0]):
+            by = "class" if work == "answer" else "stage"
             family = HistogramMetricFamily(
-                f"alder_{work}_seconds", f"Time of each {work} by stage.", labels=["stage"]
+                f"alder_{work}_seconds", f"Time of each {work} by {by}.", labels=[by]
             )
             for stage in stages:
                 counts, sum_s = LATENCIES.totals(stage)
@@ -129,25 +184,63 @@ class LatencyMetrics(Collector):
             yield family
 
 
-class ProblemMetrics(Collector):
-    """What is wrong with the log and the shards of this process."""
+class DeclaredMetrics(Collector):
+    """Those of :mod:`alder.runtime.metrics`."""
 
     def __init__(self, keepers: Sequence[Keeper], loop: asyncio.AbstractEventLoop) -> None:
         self._keepers = keepers
         self._loop = loop
 
     def collect(self) -> Iterator[Metric]:
-        """One sample for each problem."""
-        yield asyncio.run_coroutine_threadsafe(self._family(), self._loop).result(SCRAPE_S_MAX)
-
-    async def _family(self) -> Metric:
-        family = GaugeMetricFamily(
-            "alder_problem", "1 for what is wrong.", labels=("collection", "part", "state")
+        """A family for each; without samples if this node has no such part."""
+        kept = asyncio.run_coroutine_threadsafe(self._of_keepers(), self._loop).result(SCRAPE_S_MAX)
+        counted = (
+            one
+            for metric in metrics.DECLARED
+            if isinstance(metric, Shared)
+            for one in metric.totals()
         )
-        for keeper in self._keepers:
-            for one in keeper.problems():
-                family.add_metric((one.collection, one.part, one.state), 1)
-        return family
+        sums: dict[metrics.Metric, dict[tuple[str, ...], float]] = {
+            metric: defaultdict(float) for metric in metrics.DECLARED
+        }
+        for one in (*kept, *counted, *_of_machine(THIS_HOST.measure()), *_of_processes()):
+            sums[one.metric][one.labels] += one.value
+        for metric, series in sums.items():
+            kind = CounterMetricFamily if metric.is_counter else GaugeMetricFamily
+            family = kind(metric.name, metric.meaning, labels=metric.labels)
+            for labels, value in series.items():
+                family.add_metric(labels, value)
+            yield family
+
+    async def _of_keepers(self) -> list[Sample]:
+        problems = {
+            metrics.PROBLEM.of(1, one.collection, one.part, one.state)
+            for keeper in self._keepers
+            for one in keeper.problems()
+        }
+        return [*problems, *[one for keeper in self._keepers for one in await keeper.samples()]]
+
+
+def _of_machine(machine: common_pb2.Machine) -> Iterator[Sample]:
+    yield metrics.BUILD.of(1, machine.node, machine.version)
+    yield metrics.OPEN_FILES_LIMIT.of(machine.open_files_max)
+    if machine.memory_bytes:
+        yield metrics.MEMORY_AVAILABLE.of(machine.memory_available_bytes)
+        yield metrics.MEMORY_LIMIT.of(machine.memory_bytes)
+    for disk in machine.disks:
+        yield metrics.DISK_FREE.of(disk.free_bytes, disk.path)
+        yield metrics.DISK_SIZE.of(disk.size_bytes, disk.path)
+    for certificate in machine.certificates:
+        yield metrics.CERTIFICATE_EXPIRY.of(certificate.expires_us / US_PER_S, certificate.path)
+
+
+def _of_processes() -> Iterator[Sample]:
+    pids = {f"query-{number}": pid for number, pid in enumerate(_PIDS) if pid}
+    for process, pid in {"main": os.getpid(), **pids}.items():
+        for family in ProcessCollector(pid=partial(int, pid), registry=None).collect():
+            for one in family.samples:
+                if metric := _OF_PROCESSES.get(one.name):
+                    yield metric.of(one.value, process)
 
 
 class TailerMetrics(Collector):

@@ -260,10 +260,7 @@ class Store:
 
     def size_bytes(self) -> int:
         """Bytes of the store's files on disk; 0 while they can't be listed."""
-        try:
-            return sum(map(file_bytes, self._path.iterdir()))
-        except OSError:
-            return 0
+        return directory_bytes(self._path)
 
     def close(self) -> None:
         """Brings all writes to disk and closes the store. No other call may be running.
@@ -340,3 +337,11 @@ def prefix_end(prefix: bytes) -> bytes | None:
     """The smallest key after all keys that begin with ``prefix``; None if there is none."""
     stripped = prefix.rstrip(b"\xff")
     return stripped[:-1] + bytes([stripped[-1] + 1]) if stripped else None
+
+
+def directory_bytes(path: Path) -> int:
+    """Bytes of a store's files, be it open or not; 0 while they can't be listed."""
+    try:
+        return sum(map(file_bytes, path.iterdir()))
+    except OSError:
+        return 0

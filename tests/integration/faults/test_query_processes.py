@@ -30,6 +30,12 @@ class Server:
         self.serve = self.deployment.processes["serve"]
         self.serve.arguments += ["--metrics-port", str(self.metrics_port)]
 
+    def samples(self):
+        url = f"http://127.0.0.1:{self.metrics_port}/metrics"
+        with urllib.request.urlopen(url, timeout=WAIT_S_MAX) as answer:
+            families = text_string_to_metric_families(answer.read().decode())
+        return [one for family in families for one in family.samples]
+
     def process(self, name):
         started = re.findall(rf"{name} is process (\d+)", self.serve.log_path.read_text())
         return psutil.Process(int(started[-1]))
@@ -159,14 +165,10 @@ def test_stored_partials_serve_all_processes(both):
 
 def test_metrics_count_the_work_of_all_processes(server, both):
     def counts():
-        url = f"http://127.0.0.1:{server.metrics_port}/metrics"
-        with urllib.request.urlopen(url, timeout=WAIT_S_MAX) as answer:
-            families = text_string_to_metric_families(answer.read().decode())
-        samples = [one for family in families for one in family.samples]
         return {
             (one.name.split("_")[1], one.labels["stage"]): one.value
-            for one in samples
-            if one.name.endswith("_seconds_count")
+            for one in server.samples()
+            if re.fullmatch("alder_(append|push|query)_seconds_count", one.name)
         }
 
     before = counts()
@@ -176,6 +178,21 @@ def test_metrics_count_the_work_of_all_processes(server, both):
     assert grown["query", "total"] == grown["append", "total"] == 2
     assert len(grown) == 10
     assert min(grown.values()) >= 2
+
+
+def test_counters_and_caches_are_summed_over_query_processes(server, both):
+    def value(name):
+        return sum(one.value for one in server.samples() if one.name == name)
+
+    fill(both[0], "summed")
+    before = value("alder_queries_total")
+    assert [total(one, "summed") for one in both] == [TOTAL, TOTAL]
+    eventually(lambda: value("alder_queries_total") >= before + 2, "both queries")
+    caches = [cache for one in both for cache in one.status().leaves[0].caches]
+    misses = sum(cache.misses for cache in caches if cache.name != "stored partials")
+    eventually(lambda: value("alder_cache_misses_total") >= misses > 0, "the misses of both")
+    named = {one.labels.get("process") for one in server.samples() if one.value}
+    assert named == {None, "main", "query-1", "query-2"}
 
 
 def test_a_killed_query_process_loses_nothing_and_disturbs_no_other(server, both):

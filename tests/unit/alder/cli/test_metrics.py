@@ -2,8 +2,11 @@
 
 import asyncio
 import urllib.request
-from contextlib import AsyncExitStack
+from contextlib import AsyncExitStack, closing
+from http.client import HTTPConnection
+from unittest.mock import AsyncMock
 
+import pytest
 from jvm import free_port
 from prometheus_client.parser import text_string_to_metric_families
 from waiting import WAIT_S_MAX
@@ -91,3 +94,33 @@ def test_latencies_of_all_processes_are_counted_up_to_each_bound() -> None:
     counts = [0 if bound < 0.25 else 1 if bound == 0.25 else 2 for bound in BOUNDS_S]
     assert latencies.totals(Timed.QUERY_WAIT) == ([*counts, 3], 100.625)
     assert latencies.totals(Timed.QUERY_PLAN)[1] == 0
+
+
+@pytest.mark.parametrize("has_token", [True, False])
+def test_with_authentication_a_stranger_learns_no_name(tmp_path, has_token: bool) -> None:
+    (file := tmp_path / "token").write_text(f"{(token := 't' * 32)}\n")
+
+    def get(path: str, header: str) -> tuple[int, bool]:
+        with closing(HTTPConnection("127.0.0.1", port, WAIT_S_MAX)) as connection:
+            connection.request("GET", path, headers={"Authorization": header})
+            answer = connection.getresponse()
+            return answer.status, b"kafka1" in answer.read()
+
+    def ask() -> None:
+        for header in ("", "Bearer ", "Bearer é", f"Basic {token}", f"Bearer {token}"):
+            known = has_token and header == f"Bearer {token}"
+            assert get("/metrics", header) == get("/", header) == (200 if known else 401, known)
+            assert get("/ready", header) == (503, known)
+
+    async def scenario() -> None:
+        async with AsyncExitStack() as stack:
+            probes = {"/ready": AsyncMock(return_value=["kafka1 is behind"])}
+            named = str(file) if has_token else ""
+            await serve_metrics(stack, "127.0.0.1", port, [Tailer()], (), probes, named)
+            await asyncio.to_thread(ask)
+            file.write_text("\n")
+            with pytest.raises(AlderError, match="fewer than 16"):
+                await serve_metrics(stack, "127.0.0.1", port, [], token_file=str(file))
+
+    port = free_port()
+    asyncio.run(scenario())

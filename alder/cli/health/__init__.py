@@ -1,0 +1,1 @@
+"""What `alder status` and `alder doctor` make of a status. No I/O."""

@@ -1,0 +1,115 @@
+"""Judges machines: disks, memory, open files, clocks, versions and certificates."""
+
+import enum
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass
+from typing import Final
+
+from alder.contract.lag import US_PER_S
+from alder.v1.common_pb2 import Certificate, Disk, Machine
+
+DISK_SHARE_MIN: Final = 0.1
+DISK_BYTES_MIN: Final = 256 << 20
+"""Below it leaves take no rows, by default. The warning comes at twice as much."""
+MEMORY_SHARE_MIN: Final = 0.05
+FILES_SHARE_MAX: Final = 0.8
+FILES_MIN: Final = 4_096
+CLOCK_OFF_S_MAX: Final = 1.0
+CERTIFICATE_DAYS_MIN: Final = 14
+
+
+class Level(enum.IntEnum):
+    """``WARNING``: it will do harm. ``FAILED``: it does."""
+
+    OK = 0
+    WARNING = 1
+    FAILED = 2
+
+
+@dataclass(frozen=True, slots=True)
+class Finding:
+    """What a check found on a node; unless that is fine, the message ends with the cure."""
+
+    check: str
+    level: Level
+    node: str
+    message: str
+
+    def __str__(self) -> str:
+        return f"{self.node}: {self.message}" if self.node else self.message
+
+
+def of_machines(machines: Sequence[Machine]) -> Iterator[Finding]:
+    """Clocks are compared with that of the first."""
+    for one in machines:
+        yield from (_disk(one.node, disk) for disk in one.disks)
+        if one.memory_bytes:
+            yield _memory(one)
+        if one.open_files_max:
+            yield _open_files(one)
+        yield from (_certificate(one, certificate) for certificate in one.certificates)
+    for one in machines[1:]:
+        yield clock(one.node, one.clock_ahead_us, machines[0].node)
+    if machines:
+        yield _versions(machines)
+
+
+def clock(node: str, ahead_us: int, other: str) -> Finding:
+    """A clock that is so far ahead of another node's."""
+    off_s = abs(ahead_us) / US_PER_S
+    way = "ahead of" if ahead_us > 0 else "behind"
+    is_off = off_s > CLOCK_OFF_S_MAX
+    fact = f"its clock {f'is {off_s:,.1f} s {way}' if is_off else 'agrees with'} that of {other}"
+    return _judged("clocks", node, fact, "synchronise both by NTP", is_off)
+
+
+def _judged(
+    check: str, node: str, fact: str, cure: str, warns: bool, fails: bool = False
+) -> Finding:
+    level = Level.FAILED if fails else Level.WARNING if warns else Level.OK
+    return Finding(check, level, node, f"{fact}; {cure}" if level else fact)
+
+
+def _disk(node: str, disk: Disk) -> Finding:
+    if not disk.writable:
+        message = f"{disk.path} can't be written; check its owner, and how it is mounted"
+        return Finding("disk", Level.FAILED, node, message)
+    fact = f"{_size(disk.free_bytes)} of {_size(disk.size_bytes)} free for {disk.path}"
+    is_low = disk.free_bytes < max(disk.size_bytes * DISK_SHARE_MIN, 2 * DISK_BYTES_MIN)
+    is_full = disk.free_bytes < DISK_BYTES_MIN
+    return _judged("disk", node, fact, "make room, or grow the disk", is_low, is_full)
+
+
+def _memory(machine: Machine) -> Finding:
+    left, whole = machine.memory_available_bytes, machine.memory_bytes
+    fact = f"{_size(left)} of {_size(whole)} of memory available"
+    cure = "add memory, or lower the settings of caches and queries"
+    return _judged("memory", machine.node, fact, cure, left < whole * MEMORY_SHARE_MIN)
+
+
+def _open_files(machine: Machine) -> Finding:
+    used, limit = machine.open_files, machine.open_files_max
+    fact = f"{used:,} of {limit:,} files open"
+    cure = "raise the hard limit (`ulimit -Hn`, LimitNOFILE of systemd): a shard needs about 16"
+    is_low = limit < FILES_MIN or used > limit * FILES_SHARE_MAX
+    return _judged("open files", machine.node, fact, cure, is_low)
+
+
+def _certificate(machine: Machine, certificate: Certificate) -> Finding:
+    days = (certificate.expires_us - machine.time_us) / US_PER_S / 86_400
+    state = f"expires in {days:,.1f} days" if days > 0 else "has expired"
+    fact = f"{certificate.path} {state if certificate.expires_us else 'is unreadable'}"
+    cure = "put a new certificate in its place; no restart is needed"
+    return _judged("certificates", machine.node, fact, cure, days < CERTIFICATE_DAYS_MIN, days <= 0)
+
+
+def _versions(machines: Sequence[Machine]) -> Finding:
+    nodes = {one.version: one.node for one in machines}
+    if len(nodes) == 1:
+        return Finding("versions", Level.OK, "", f"Alder {machines[0].version}")
+    fact = ", ".join(f"{node} runs {version}" for version, node in sorted(nodes.items()))
+    return Finding("versions", Level.WARNING, "", f"{fact}; finish the upgrade")
+
+
+def _size(size_bytes: int) -> str:
+    return f"{size_bytes / 2**30:,.1f} GiB" if size_bytes >> 30 else f"{size_bytes >> 20} MiB"

@@ -1,0 +1,126 @@
+"""`alder doctor`, and `alder status` on a screen."""
+
+import json
+import random
+import socket
+from datetime import UTC, datetime, timedelta
+
+import pytest
+import trustme
+from click.testing import CliRunner
+from jvm import free_port
+
+from alder.cli.health.checks import Level, of_machines
+from alder.cli.health.screen import screen
+from alder.cli.main import cli
+from alder.client import ClusterStatus
+from alder.runtime.machine import clock_ahead_us, memory
+from alder.v1 import catalog_pb2, common_pb2, query_pb2
+
+GIB, DAY_US = 1 << 30, 86_400_000_000
+
+
+def disk(free_bytes, size_bytes=100 * GIB, writable=True):
+    return {
+        "disks": [
+            {"path": "/d", "free_bytes": free_bytes, "size_bytes": size_bytes, "writable": writable}
+        ]
+    }
+
+
+def machine(**changes):
+    sound = {
+        "node": "a",
+        "version": "1",
+        "time_us": DAY_US,
+        "memory_bytes": 8 * GIB,
+        "memory_available_bytes": GIB,
+        "open_files_max": 10_000,
+        "certificates": [{"expires_us": 16 * DAY_US}],
+        **disk(11 * GIB),
+    }
+    return common_pb2.Machine(**sound | changes)
+
+
+def doctor(*arguments):
+    result = CliRunner().invoke(cli, ["doctor", "--format", "json", *map(str, arguments)])
+    found = reversed(json.loads(result.stdout))
+    return result.exit_code, {one["check"]: f"{one['level']}: {one['message']}" for one in found}
+
+
+@pytest.mark.parametrize(
+    ("changes", "level", "said"),
+    [
+        (disk(9 * GIB), Level.WARNING, "9.0 GiB of 100.0 GiB free for /d; make room"),
+        (disk(300 << 20, GIB), Level.WARNING, "300 MiB"),
+        (disk(200 << 20, GIB), Level.FAILED, "200 MiB"),
+        (disk(50 * GIB, writable=False), Level.FAILED, "can't be written"),
+        ({"memory_available_bytes": GIB // 4}, Level.WARNING, "add memory"),
+        ({"open_files": 8_001}, Level.WARNING, "ulimit"),
+        ({"open_files_max": 1_024}, Level.WARNING, "ulimit"),
+        ({"clock_ahead_us": -2_500_000}, Level.WARNING, "2.5 s behind that of a"),
+        ({"version": "2"}, Level.WARNING, "a runs 1, b runs 2"),
+        ({"certificates": [{"expires_us": 4 * DAY_US}]}, Level.WARNING, "in 3.0 days"),
+        ({"certificates": [{"expires_us": 1}]}, Level.FAILED, "has expired"),
+        ({"certificates": [{}]}, Level.FAILED, "unreadable"),
+    ],
+)
+def test_one_fault_is_one_finding(changes, level, said):
+    [found] = [one for one in of_machines([machine(), machine(node="b", **changes)]) if one.level]
+    assert found.level is level
+    assert said in found.message
+
+
+def test_a_slow_answer_is_no_wrong_clock():
+    assert [clock_ahead_us(read, 100, 900) for read in (40, 100, 899, 950)] == [-60, 0, 0, 50]
+
+
+def test_memory_is_that_of_the_tightest_group_and_cached_files_are_available(tmp_path):
+    for name, text in {
+        "proc/meminfo": "MemTotal:  900 kB\nMemAvailable:  800 kB\nHugePages_Total:  0\n",
+        "proc/self/cgroup": "0::/pod/leaf\n",
+        "sys/fs/cgroup/pod/leaf/memory.max": "max\n",
+        "sys/fs/cgroup/pod/memory.max": "1000\n",
+        "sys/fs/cgroup/pod/memory.current": "990\n",
+        "sys/fs/cgroup/pod/memory.stat": "anon 600\ninactive_file 200\nactive_file 100\n",
+    }.items():
+        (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
+        (tmp_path / name).write_text(text)
+    assert memory(tmp_path) == (310, 1000)
+
+
+def test_before_a_start_real_ports_and_certificates_are_checked(tmp_path):
+    issued = trustme.CA().issue_cert("a", not_after=datetime.now(UTC) + timedelta(days=3))
+    issued.private_key_and_cert_chain_pem.write_to_path(pem := tmp_path / "node.pem")
+    with socket.create_server(("127.0.0.1", port := free_port())):
+        start = "--data", tmp_path / "new", "--listen", f"127.0.0.1:{port}", "--tls-cert", pem
+        code, found = doctor(*start, "--tls-key", pem)
+    assert code == 1
+    assert "the port is taken" in found["ports"]
+    assert found["certificates"].startswith(f"warning: {pem} expires in 3.0 days")
+    assert f"free for {tmp_path}/new" in found["disk"]
+    assert not (tmp_path / "new").exists()
+    _, found = doctor(*start, "--tls-key", tmp_path / "none")
+    assert found["ports"].startswith("ok")
+    assert found["certificates"].startswith("failed: can't read")
+    code, found = doctor("--server", f"127.0.0.1:{port}")
+    assert (code, found["ports"][:25]) == (1, "failed: no server answers")
+
+
+@pytest.mark.parametrize("seed", range(30))
+def test_any_status_fits_the_screen_and_begins_with_what_is_wrong(seed):
+    chance, answer = random.Random(seed), query_pb2.StatusResponse()
+    for number in range(chance.randint(1, 200)):
+        answer.catalog.nodes.add(node_id=f"t{number}", role=catalog_pb2.NODE_ROLE_TAILER, live=True)
+        answer.catalog.collections.add(name=f"c{number}" + "x" * chance.randrange(60))
+    answer.catalog.collections.add(name="zoo")
+    for number in range(chance.choice([0, 1, 40])):
+        message = f"{number} \x1b[2J" + "word " * chance.choice([1, 20, 300])
+        answer.problems.add(collection="zoo", part="log", state="damaged", message=message)
+    width, height = chance.randint(40, 120), chance.randint(14, 50)
+    lines = screen(ClusterStatus.from_proto(answer), width, height)
+    assert len(lines) < height
+    assert all(len(line) <= width and line.isprintable() for line in lines)
+    assert lines[0].startswith("zoo, log: damaged: 0" if answer.problems else "No problems.")
+    head = next(number for number, line in enumerate(lines) if line.startswith("collection"))
+    assert lines[head + 1].startswith("zoo" if answer.problems else "c0")

@@ -1,0 +1,61 @@
+"""Traces that are off, lack their extra, or join those of a program."""
+
+import os
+import subprocess
+import sys
+
+import pytest
+from opentelemetry import trace
+from opentelemetry.sdk.trace import TracerProvider
+
+from alder.errors import AlderError
+from alder.runtime import traces
+from alder.runtime.logs.queries import TRACEPARENT
+from alder.v1 import query_pb2
+
+
+@pytest.fixture
+def provider(monkeypatch):
+    provider = TracerProvider(shutdown_on_exit=False)
+    monkeypatch.setattr(traces, "ON", True)
+    monkeypatch.setattr(traces, "_tracer", provider.get_tracer)
+    monkeypatch.setattr(trace, "get_tracer_provider", lambda: provider)
+    return provider
+
+
+def test_by_default_nothing_is_loaded():
+    program = """
+import sys, alder.cli.commands.serve
+from alder.runtime.traces import *
+with exporting(), client_span(None), server_span("a", "", "") as span:
+    assert span is None and "opentelemetry" not in sys.modules
+"""
+    subprocess.run(
+        [sys.executable, "-c", program], check=True, env=os.environ | {"ALDER_TRACES": ""}
+    )
+
+
+def test_the_missing_extra_is_named(provider, monkeypatch):
+    monkeypatch.setitem(sys.modules, "opentelemetry.exporter.otlp.proto.grpc", None)
+    with pytest.raises(AlderError, match="extra `traces`"), traces.exporting():
+        pass
+
+
+def test_a_query_joins_the_trace_of_its_program(provider):
+    request = query_pb2.ExecuteRequest()
+    with (
+        provider.get_tracer("shop").start_as_current_span("page") as page,
+        traces.client_span(request),
+    ):
+        pass
+    with traces.server_span("query", request.traceparent, "q") as span:
+        assert span.context.trace_id == page.context.trace_id
+    assert not TRACEPARENT.get()
+
+
+def test_a_wrong_parent_begins_a_trace_and_one_that_is_not_sampled_is_obeyed(provider):
+    with traces.server_span("query", "00-x\n", "q") as span:
+        assert span.parent is None
+    with traces.server_span("query", f"00-{'a' * 32}-{'b' * 16}-00", "q") as span:
+        assert not span.is_recording()
+        assert TRACEPARENT.get().endswith("-00")
