@@ -32,12 +32,14 @@ class AuthSettings:
     - ``secret_file``: has the secret by which nodes prove themselves to each other.
     - ``node_certificate``: client certificates whose common name matches this pattern are nodes.
     - ``audit_file``: takes the audit log, which otherwise is a part of the process's own.
+    - ``metrics_token_file``: has the token that Prometheus sends; it opens nothing else.
     """
 
     mode: str = "off"
     secret_file: str = ""
     node_certificate: str = ""
     audit_file: str = ""
+    metrics_token_file: str = ""
     jwt: JwtSettings = JwtSettings()
 
     def __post_init__(self) -> None:

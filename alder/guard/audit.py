@@ -18,11 +18,15 @@ import orjson
 from alder.auth.tokens import without_secrets
 from alder.errors import AlderError, Reason
 from alder.runtime.logs.repeats import ALWAYS
+from alder.runtime.metrics import AUTH_REFUSALS
 
 logger = logging.getLogger("alder.audit")
 WINDOW_S: Final = 60.0
-LINES_MAX: Final = 200
-"""Per window and user, for each of: changes, other calls, refusals. Strangers count as one user."""
+LINES_MAX: Final = 1_000
+"""Per window and user: of changes, and of other calls."""
+REFUSALS_MAX: Final = 100
+"""Likewise; all strangers count as one user."""
+REFUSALS: Final = (Reason.UNAUTHENTICATED, Reason.FORBIDDEN)
 TEXT_CHARACTERS_MAX: Final = 500
 OTHERS: Final = "others"
 _WAITING_MAX: Final = 10_000
@@ -68,13 +72,15 @@ class AuditLog:
 
     def record(self, event: Event, is_change: bool = False) -> None:
         """A change gets its line even if it repeats, since the order of changes matters."""
+        if event.refusal in REFUSALS:
+            AUTH_REFUSALS.add(1, event.refusal)
         if not is_change and event in self._repeats:
             self._repeats[event] += 1
             return
         if self._window is None:
             self._window = asyncio.get_running_loop().call_later(WINDOW_S, self._end_window)
         budget = event.user, event.refusal, is_change
-        if self._written[budget] < LINES_MAX:
+        if self._written[budget] < (REFUSALS_MAX if event.refusal else LINES_MAX):
             self._written[budget] += 1
             self._repeats.setdefault(event, 0)
             self._write(event, 1)

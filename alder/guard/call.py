@@ -12,7 +12,7 @@ from google.protobuf import text_format
 from alder.auth.model import ALL, Identity, Principal, Right
 from alder.catalog.model import Snapshot
 from alder.errors import AlderError, Reason
-from alder.guard.audit import TEXT_CHARACTERS_MAX, Event
+from alder.guard.audit import REFUSALS, TEXT_CHARACTERS_MAX, Event
 from alder.guard.authenticator import header_of
 from alder.guard.rules import Rule
 from alder.rpc.caller import GUARDED_CALL, IDENTITY
@@ -64,13 +64,13 @@ class Call:
         rule = self.rpc.rule
         if rule.is_change and not rule.field and request.ByteSize() <= _REQUEST_BYTES_MAX:
             self._detail = text_format.MessageToString(request, as_one_line=True, as_utf8=True)
-        if self.identity.node:
-            return
         name = getattr(request, rule.field)[:TEXT_CHARACTERS_MAX] if rule.field else ALL
         if not name and self.names:
             return  # Later messages of a stream need not repeat the name.
         if rule.field:
             self.names.add(name)
+        if self.identity.node:
+            return
         rule.check(self.identity, name, request)
         if rule.field:
             for other in _also_meant(self.snapshot(), name, getattr(request, "collection_id", 0)):
@@ -126,7 +126,7 @@ class Call:
 
     def refusal_in(self, error: AlderError) -> str:
         """Empty if it is none. A caller may be told that what it can't see does not exist."""
-        if error.reason in (Reason.UNAUTHENTICATED, Reason.FORBIDDEN):
+        if error.reason in REFUSALS:
             return error.reason.value
         return "" if all(map(self.identity.sees, self.names)) else Reason.FORBIDDEN.value
 

@@ -39,6 +39,7 @@ def cluster(message: cluster_pb2.DescribeClusterResponse, caller: Identity) -> N
     _of_collections(message.problems, caller)
     if not caller.may(Right.OPERATE):
         message.ClearField("leaves")
+        message.ClearField("machine")
 
 
 def _of_collections(entries: Any, caller: Identity) -> None:
