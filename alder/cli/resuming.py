@@ -64,12 +64,12 @@ class Upload:
 class Uploads:
     """The files of one run."""
 
-    def __init__(self, connection: Connection, collection: str) -> None:
+    def __init__(self, connection: Connection, collection: str, resumable: bool = True) -> None:
         self._connection = connection
         self._collection = collection
         self._begun: list[Upload] = []
         self._seen: Counter[str] = Counter()
-        self._claims = _Claims()
+        self._claims = _Claims() if resumable else None
 
     @property
     def stored(self) -> int:
@@ -110,12 +110,12 @@ class Uploads:
 
     def close(self) -> None:
         """Lets other runs go on with the files."""
-        self._claims.close()
+        if self._claims is not None:
+            self._claims.close()
 
     def _find(self, source: DocumentInput) -> Upload:
         unnamed = Upload(source.name, self._connection.producer(self._collection))
-        fingerprint = source.fingerprint()
-        if fingerprint is None:
+        if self._claims is None or (fingerprint := source.fingerprint()) is None:
             return unnamed
         # A file that is named twice is sent twice. Another version may find other records in it.
         self._seen[fingerprint] += 1

@@ -11,7 +11,7 @@ import sys
 import threading
 import time
 from collections.abc import Iterator, Sequence
-from contextlib import closing, contextmanager
+from contextlib import closing, contextmanager, nullcontext
 from types import TracebackType
 from typing import Final
 
@@ -33,6 +33,7 @@ from alder.client.producers import InDoubt
 from alder.errors import AlderError, Reason
 from tailer.sources.files.options import ReadOptions
 
+WAIT_S: Final = 600
 WAIT_STEP_S: Final = 1.0
 
 
@@ -46,7 +47,7 @@ WAIT_STEP_S: Final = 1.0
     "timeout_s",
     metavar="SECONDS",
     type=click.FloatRange(min=0, min_open=True),
-    default=600,
+    default=WAIT_S,
     show_default=True,
     help="How long --wait waits.",
 )
@@ -88,18 +89,34 @@ def ingest(
         return
     with connect(server) as connection:
         _ensure_collection(connection, name, create)
-        before = Before.of(connection, name) if wait else None
-        with closing(Uploads(connection, name)) as uploads:
-            if start_over:
-                uploads.start_over(inputs)
-            display = _Display(sum(source.size_bytes for source in inputs))
-            with _saying_how_far(uploads), display:
-                token, sent, failures = _append_all(uploads, name, inputs, display)
-                if before is not None:
-                    _wait_until_visible(connection, name, token, timeout_s, display)
-                    count_refused(connection, name, before, sent)
-            click.echo(display.summary(name, sum(file.refused for file in sent)), err=True)
-            uploads.finish()
+        send_files(connection, name, inputs, timeout_s if wait else 0, start_over=start_over)
+
+
+def send_files(
+    connection: Connection,
+    name: str,
+    inputs: Sequence[DocumentInput],
+    wait_s: float,
+    *,
+    start_over: bool = False,
+    resumable: bool = True,
+) -> None:
+    """Appends files, with progress and a summary on stderr. Raises CommandError if one failed.
+
+    ``wait_s``: how long to wait until queries see everything; 0 for not at all.
+    """
+    before = Before.of(connection, name) if wait_s else None
+    with closing(Uploads(connection, name, resumable)) as uploads:
+        if start_over:
+            uploads.start_over(inputs)
+        display = _Display(sum(source.size_bytes for source in inputs))
+        with _saying_how_far(uploads) if resumable else nullcontext(), display:
+            token, sent, failures = _append_all(uploads, name, inputs, display)
+            if before is not None:
+                _wait_until_visible(connection, name, token, wait_s, display)
+                count_refused(connection, name, before, sent)
+        click.echo(display.summary(name, sum(file.refused for file in sent)), err=True)
+        uploads.finish()
     for source in inputs:
         _print_notes(source)
     for file in sent:

@@ -57,7 +57,7 @@ def json_text(data_type: pa.DataType, column: str) -> str:
     if pa.types.is_decimal(data_type) and data_type.scale == data_type.precision:
         # The engine writes no zero before the point, which JSON wants.
         return f"replace({column}::VARCHAR, '.', '0.')"
-    if any(test(data_type) for test in _NUMBERS) or pa.types.is_boolean(data_type):
+    if is_number(data_type) or pa.types.is_boolean(data_type):
         return f"{column}::VARCHAR"
     if any(test(data_type) for test in _LISTS):
         item = f"coalesce({json_text(data_type.value_type, 'x')}, 'null')"
@@ -120,6 +120,11 @@ def scalar_text(data_type: pa.DataType, column: str) -> str:
     if any(test(data_type) for test in _BYTES):
         return f"base64({column})"
     return column
+
+
+def is_number(data_type: pa.DataType) -> bool:
+    """True for integers, decimals and floats."""
+    return any(test(plain_type(data_type)) for test in _NUMBERS)
 
 
 def is_json(data_type: pa.DataType) -> bool:

@@ -1,6 +1,6 @@
 """``alder shards`` and ``alder nodes``: where replicas are, seen from either side."""
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 
 import click
 from click.core import ParameterSource
@@ -25,7 +25,12 @@ def shards(name: str | None, form: str, server: str | None) -> None:
         found = connection.cluster.shards(name)
     if form == "json":
         print_json(plain(found))
-        return
+    else:
+        print_shards(found)
+
+
+def print_shards(found: Iterable[ShardInfo]) -> None:
+    """Prints the table of shards."""
     print_table(
         ("shard", "slots", "serving", "rows", "MB", "load", "replicas"),
         (

@@ -21,9 +21,10 @@ from click.testing import CliRunner, Result
 from client_fakes import Model, fake_server
 from waiting import WAIT_S_MAX, eventually
 
-from alder.cli import connecting, output
+from alder.cli import connecting
 from alder.cli.errors import CommandError
 from alder.cli.main import cli
+from alder.cli.results import output, tables
 from alder.errors import AlderError, Reason
 from alder.v1 import query_pb2
 
@@ -180,7 +181,7 @@ def test_a_table_can_not_steer_the_terminal(server: tuple[str, Model]) -> None:
 
 def test_a_long_table_says_what_it_leaves_out(server: tuple[str, Model]) -> None:
     result = run(server, "--format", "table", "SELECT * FROM range(2500) t(n)")
-    assert f"{output.TABLE_ROWS_MAX - 1} " in result.stdout
+    assert f"{tables.ROWS_MAX - 1} " in result.stdout
     assert " 1000 " not in result.stdout
     assert "the first 1,000 of 2,500 rows" in result.stderr
 
@@ -385,3 +386,12 @@ def test_missing_shards_are_named_whatever_else_is_asked(server: tuple[str, Mode
         "alder: the answer stands for 50.0 % of gh; missing are shard 1 on leaf-1: it is gone\n"
     )
     assert run(server, "--policy", "most", "SELECT 1").exit_code == 1
+
+
+def test_statements_from_a_file_or_a_pipe(server: tuple[str, Model], tmp_path: Path) -> None:
+    script = "\ufeffSELECT 'é' AS a;\r\nSELECT 2 AS b".encode()
+    file = tmp_path / "script.sql"
+    file.write_bytes(script)
+    assert run(server, "-f", str(file)).stdout == run(server, stdin=script).stdout == "a\né\nb\n2\n"
+    for wrong in (["-f", str(file), "SELECT 1"], ["-f", str(tmp_path / "none")], []):
+        assert run(server, *wrong, stdin=b"").exit_code == 2

@@ -1,0 +1,40 @@
+"""Keeps what was typed in a file that only its owner can read: statements may hold secrets."""
+
+import os
+from collections.abc import Iterable
+from contextlib import suppress
+from pathlib import Path
+
+from prompt_toolkit.history import FileHistory
+
+
+def history_file() -> Path:
+    """The user's history."""
+    folder = os.environ.get("XDG_STATE_HOME") or os.path.expanduser("~/.local/state")
+    return Path(folder, "alder", "history")
+
+
+class PrivateHistory(FileHistory):
+    """Where the file can't be used, the history lasts as long as the prompt."""
+
+    def __init__(self, path: Path) -> None:
+        super().__init__(path)
+        self._path = path
+
+    def load_history_strings(self) -> Iterable[str]:
+        """The entries, the newest first."""
+        try:
+            return super().load_history_strings()
+        except OSError:
+            return ()
+
+    def store_string(self, string: str) -> None:
+        """Adds an entry, unless it begins with a space."""
+        if string.startswith(" "):
+            return
+        with suppress(OSError, UnicodeEncodeError):
+            self._path.parent.mkdir(0o700, parents=True, exist_ok=True)
+            self._path.touch(0o600)
+            if self._path.is_file():  # It may be a link to /dev/null.
+                self._path.chmod(0o600)
+                super().store_string(string)

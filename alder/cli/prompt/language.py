@@ -1,0 +1,92 @@
+"""What is typed at the prompt: statements up to a semicolon, and commands after a backslash."""
+
+import re
+from collections.abc import Iterator
+from dataclasses import dataclass
+from typing import Final
+
+from alder.sql.tokens import Kind, tokens
+
+COMMANDS: Final = {
+    "d": ("[NAME]", "columns of a collection or view; alone: all names"),
+    "dt": ("", "collections"),
+    "dv": ("", "views"),
+    "dq": ("", "saved queries"),
+    "lag": ("[NAME]", "how far collections are behind their sources"),
+    "shards": ("[NAME]", "shards, their rows and their replicas"),
+    "timing": ("[on|off]", "say how long each statement takes"),
+    "watch": ("[SECONDS]", "repeat the last statement until Ctrl-C"),
+    "x": ("[on|off|auto]", "a line for each value, with nothing cut"),
+    "o": ("[FILE]", "write results to a file; alone: to the terminal"),
+    "i": ("FILE", "run the statements and commands in a file"),
+    "e": ("", "change the last statement in an editor"),
+    "?": ("", "this help"),
+    "q": ("", "leave"),
+}
+"""What each takes, and what it does."""
+_WORDS: Final = {"help": "?", "quit": "q", "exit": "q"}
+_COMMAND: Final = re.compile(r"\\([^\s;]*)(.*)")
+_KEYWORDS: Final = """ALL ALTER ANALYZE AND ANTI AS ASC ASOF BETWEEN BY CANCEL CASE CAST CHECK
+COLLECTION CREATE CROSS CUBE DESC DESCRIBE DIFF DISTINCT DROP ELSE END EXCEPT EXCLUDE EXECUTE EXISTS
+EXPLAIN FALSE FILTER FROM FULL GROUP HAVING IF ILIKE IN INDEX INNER INTERSECT INTERVAL IS JOIN LEFT
+LIKE LIMIT NOT NULL NULLS OF OFFSET ON OR ORDER OUTER OVER PARTITION PIVOT QUALIFY QUERIES QUERY
+RECURSIVE REPLACE RESET RIGHT ROLLUP SAVED SELECT SEMI SET SHOW SUMMARIZE TABLES THEN TIMESTAMP TRUE
+UNION UNPIVOT USING VALUES VIEW VIEWS WHEN WHERE WINDOW WITH"""
+KEYWORDS: Final = frozenset(_KEYWORDS.split())
+"""Those that are highlighted and offered."""
+_STYLES: Final = {Kind.TEXT: "ansigreen", Kind.NUMBER: "ansimagenta"}
+
+
+@dataclass(frozen=True, slots=True)
+class Statement:
+    """``is_ended``: a semicolon follows."""
+
+    sql: str
+    is_ended: bool
+
+
+@dataclass(frozen=True, slots=True)
+class Command:
+    """A backslash, a name, and the rest of the line."""
+
+    name: str
+    argument: str = ""
+
+
+def parse(text: str) -> list[Statement | Command]:
+    """The parts of a text, in order."""
+    if name := _WORDS.get(text.strip().removesuffix(";").lower()):
+        return [Command(name)]
+    parts: list[Statement | Command] = []
+    while (first := next(tokens(text), None)) is not None:
+        if command := _COMMAND.match(text, first.begin):
+            parts.append(Command(command[1], command[2].strip().removesuffix(";").strip()))
+            text = text[command.end() :]
+            continue
+        end = next((one.begin for one in tokens(text) if one.text in (";", "\\")), len(text))
+        is_ended = text.startswith(";", end)
+        if end > first.begin:
+            parts.append(Statement(text[:end].strip(), is_ended))
+        text = text[end + is_ended :]
+    return parts
+
+
+def is_complete(text: str) -> bool:
+    """True if Enter runs the text; False if it begins another line."""
+    # A literal or a comment that is still open would swallow a further semicolon.
+    return parse(text + "\n;x")[-1:] == [Statement("x", False)] and all(
+        isinstance(last, Command) or last.is_ended for last in parse(text)[-1:]
+    )
+
+
+def highlighted(text: str) -> Iterator[tuple[str, str]]:
+    """The whole text as pairs of a style and a piece."""
+    if text.startswith("\\") and "\n" not in text:
+        yield "ansicyan", text
+        return
+    place = 0
+    for token in tokens(text):
+        yield "ansibrightblack", text[place : token.begin]
+        yield "ansiblue bold" if token.word in KEYWORDS else _STYLES.get(token.kind, ""), token.text
+        place = token.end
+    yield "ansibrightblack", text[place:]

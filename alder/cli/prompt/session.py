@@ -1,0 +1,224 @@
+"""Carries out what was typed at the prompt, on one connection."""
+
+import os
+import shutil
+import time
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import suppress
+from dataclasses import replace
+from itertools import pairwise
+from pathlib import Path
+from typing import Final, TypeVar
+
+import click
+from prompt_toolkit.completion import Completion
+from prompt_toolkit.document import Document
+
+from alder.catalog.field_types import quote
+from alder.cli.commands.cluster.placement import print_shards
+from alder.cli.errors import CommandError, one_line
+from alder.cli.options import print_table
+from alder.cli.prompt.catalog import COLLECTION, LISTINGS, SAVED_QUERY, VIEW, Catalog
+from alder.cli.prompt.completion import completions
+from alder.cli.prompt.language import COMMANDS, Command, Statement, parse
+from alder.cli.results import layout, tables
+from alder.cli.results.choices import ONE_RESULT, Choices, Destination
+from alder.cli.results.running import Answer, ask, show
+from alder.cli.source_table import print_sources, source_rows
+from alder.client import OperationalError, connect
+
+_WATCH_S: Final = 2.0
+_WATCH_S_MIN: Final = 0.1
+_WATCH_S_MAX: Final = 86_400
+_SWITCH: Final = {"on": True, "off": False}
+_KEYS: Final = """
+Enter runs a statement once it ends with ;  Tab completes. Up and Ctrl-R find
+earlier ones. Ctrl-C cancels a query or what is typed. Ctrl-D leaves."""
+_Value = TypeVar("_Value")
+
+
+class Session:
+    """``draft``: what an editor left for the next prompt."""
+
+    def __init__(self, server: str | None, choices: Choices) -> None:
+        self.connection = connect(server)
+        self.draft = ""
+        self._choices = choices
+        self._terminal = Destination.of() if choices.destination.file else choices.destination
+        self._catalog = Catalog(self.connection)
+        self._last = ""
+        self._is_timing = False
+        self._including: set[Path] = set()
+        self._commands: Mapping[str, Callable[[str], None]] = {
+            "d": self._describe,
+            "dt": lambda _: self._report(LISTINGS[COLLECTION]),
+            "dv": lambda _: self._report(LISTINGS[VIEW]),
+            "dq": lambda _: self._report(LISTINGS[SAVED_QUERY]),
+            "lag": self._lag,
+            "shards": lambda name: print_shards(self.connection.cluster.shards(name or None)),
+            "timing": self._timing,
+            "watch": self._watch,
+            "x": self._expand,
+            "o": self._redirect,
+            "i": self._include,
+            "e": self._edit,
+            "?": _help,
+            "q": _leave,
+        }
+
+    def completions(self, document: Document) -> Iterator[Completion]:
+        """What may stand at the cursor."""
+        return completions(document, self._catalog)
+
+    def run(self, text: str) -> None:
+        """Runs statements and commands, up to the first error."""
+        parts = parse(text)
+        for part, following in pairwise([*parts, Statement("", True)]):
+            if isinstance(part, Statement):
+                self._last = part.sql
+                if part.is_ended or not _takes_statement(following):
+                    self._deliver(ask(self.connection, part.sql, self._choices))
+            else:
+                self._obey(part)
+
+    def _obey(self, command: Command) -> None:
+        if command.name not in COMMANDS:
+            raise CommandError(f"there is no command \\{command.name}; \\? lists them")
+        argument = command.argument
+        if argument and not COMMANDS[command.name][0]:
+            raise CommandError(f"\\{command.name} takes nothing after it")
+        if len(argument) > 1 and argument[0] == argument[-1] in "'\"":
+            argument = argument[1:-1]
+        self._commands[command.name](argument)
+
+    def _deliver(self, answer: Answer | None) -> None:
+        if answer is None:
+            return
+        show(answer, self._choices)
+        to = self._choices.destination
+        if to.file is not None:
+            click.echo(one_line(f"{layout.counted(answer.info.rows)} written to {to.file}"))
+            if to.form in ONE_RESULT:
+                self._redirect("")
+            else:
+                self._choices.destination = replace(to, append=True)
+        if self._is_timing:
+            click.echo(f"time: {answer.elapsed_s * 1000:,.1f} ms")
+
+    def _report(self, sql: str) -> None:
+        """Shows the answer as a table, wherever results go."""
+        choices = Choices(expanded=self._choices.expanded)
+        if answer := ask(self.connection, sql, choices):
+            show(answer, choices)
+
+    def _describe(self, name: str) -> None:
+        if name:
+            self._report(f"DESCRIBE {name if '@' in name else quote(name)}")
+            return
+        names = sorted(self._catalog.names(*LISTINGS).items())
+        rows = layout.Rows(("name", "kind"), (False, False), names, len(names))
+        tables.print_rows(rows, self._choices.expanded, whole=True)
+
+    def _lag(self, name: str) -> None:
+        rows = source_rows(self.connection.status(), by_partition=False)
+        if name and name not in rows:
+            raise CommandError(f"there is no collection {name}; \\dt lists them")
+        print_sources({name: rows[name]} if name else rows, by_partition=False)
+
+    def _timing(self, word: str) -> None:
+        word = word or ("off" if self._is_timing else "on")
+        self._is_timing = _chosen(word, _SWITCH)
+        click.echo(f"timing is {word}")
+
+    def _expand(self, word: str) -> None:
+        word = word or ("auto" if self._choices.expanded else "on")
+        self._choices.expanded = _chosen(word, {**_SWITCH, "auto": None})
+        click.echo(f"expanded form is {word}")
+
+    def _redirect(self, name: str) -> None:
+        if not name:
+            self._choices.destination = self._terminal
+            click.echo("results go to the terminal")
+            return
+        file = Path(os.path.expanduser(name))
+        if file.is_dir() or not file.parent.is_dir():
+            raise CommandError(f"{file} can't be written; name a file in a folder that exists")
+        to = self._choices.destination = Destination.of(file=file)
+        what = "the next result goes" if to.form in ONE_RESULT else "until \\o, results go"
+        click.echo(one_line(f"{what} to {file} as {to.form}"))
+
+    def _include(self, name: str) -> None:
+        if not name:
+            raise CommandError("write \\i FILE")
+        file = Path(os.path.expanduser(name)).resolve()
+        if file in self._including:
+            raise CommandError(f"{name} includes itself")
+        try:
+            text = file.read_bytes().decode("utf-8-sig")
+        except UnicodeDecodeError as error:
+            raise CommandError(f"{name} is not UTF-8") from error
+        self._including.add(file)
+        try:
+            self.run(text)
+        finally:
+            self._including.remove(file)
+
+    def _edit(self, _: str) -> None:
+        text = self._last and self._last + ";"
+        self.draft = (click.edit(text, require_save=False, extension=".sql") or "").rstrip()
+
+    def _watch(self, seconds: str) -> None:
+        pause_s = _seconds(seconds) if seconds else _WATCH_S
+        if not self._last:
+            raise CommandError("there is no statement to repeat; run one first")
+        with suppress(KeyboardInterrupt):
+            while True:
+                try:
+                    answer = ask(self.connection, self._last, self._choices)
+                except OperationalError as error:
+                    CommandError(f"{time.strftime('%X')} {error.message}").show()
+                else:
+                    self._deliver(answer and self._redrawn(answer, pause_s))
+                time.sleep(pause_s)
+        click.echo("\r\x1b[K", nl=False)
+
+    def _redrawn(self, answer: Answer, pause_s: float) -> Answer:
+        """Fills the screen with as much of the table as fits; returns the answer without it."""
+        if answer.rows is not None:
+            width, height = shutil.get_terminal_size()
+            room = max(height - 5, 3)
+            first = replace(answer.rows, values=answer.rows.values[:room])
+            lines = layout.lines(first, width, self._choices.expanded, answer.is_report)
+            count = layout.counted(answer.rows.total)
+            title = f"{time.strftime('%X')} · {count} · every {pause_s:g} s until Ctrl-C"
+            click.clear()
+            tables.print_lines([title, *lines[:room], *["…"] * (len(lines) > room)])
+        return replace(answer, rows=None)
+
+
+def _takes_statement(part: Statement | Command) -> bool:
+    """True if a statement without a semicolon is not to be run before this."""
+    return isinstance(part, Command) and part.name in ("e", "q", "watch")
+
+
+def _chosen(word: str, values: Mapping[str, _Value]) -> _Value:
+    if word.lower() not in values:
+        raise CommandError(f"write {' or '.join(values)}, not {word}")
+    return values[word.lower()]
+
+
+def _seconds(text: str) -> float:
+    with suppress(ValueError):
+        if _WATCH_S_MIN <= float(text) <= _WATCH_S_MAX:
+            return float(text)
+    raise CommandError(f"\\watch takes seconds from {_WATCH_S_MIN} to {_WATCH_S_MAX}, not {text}")
+
+
+def _help(_: str) -> None:
+    rows = ((f"\\{name} {takes}", does) for name, (takes, does) in COMMANDS.items())
+    print_table(("command", "shows or does"), rows)
+    click.echo(_KEYS)
+
+
+def _leave(_: str) -> None:
+    raise click.exceptions.Exit

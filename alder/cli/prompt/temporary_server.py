@@ -1,0 +1,83 @@
+"""A server that lasts as long as the process that asked for it, however that one ends.
+
+A small process, the keeper, runs this module. It starts the server and waits for the end of its own
+stdin, which comes even if its parent is killed. Then it stops the server and removes the directory.
+It has a session of its own, so Ctrl-C at the prompt reaches neither it nor the server.
+"""
+
+import os
+import re
+import shutil
+import signal
+import subprocess
+import sys
+import tempfile
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Final
+
+from alder.cli.errors import CommandError
+
+_LOG: Final = "server.log"
+_STOP_S_MAX: Final = 30.0
+_READY: Final = re.compile(r"alder ready on (\S+) .*HTTP on (http://[^\s,)]+)", re.DOTALL)
+# With -P, the user's own modules in the working directory are not imported.
+_PYTHON: Final = (sys.executable, "-P", "-m")
+_SERVE: Final = "alder serve --listen 127.0.0.1:0 --http-port 0 --pg-port off --query-processes 0"
+
+
+@dataclass(frozen=True, slots=True)
+class TemporaryServer:
+    """Where its data, its gRPC port and its web page are."""
+
+    directory: Path
+    address: str
+    page_url: str
+
+
+@contextmanager
+def temporary_server(kept: Path | None) -> Iterator[TemporaryServer]:
+    """A server that is ready, with its data in ``kept``, or else in a directory that is removed."""
+    directory = kept or Path(tempfile.mkdtemp(prefix="alder-dev-"))
+    directory.mkdir(parents=True, exist_ok=True)
+    with (
+        (directory / _LOG).open("wb") as log,
+        subprocess.Popen(
+            [*_PYTHON, __name__, directory, "keep" if kept else "remove"],
+            stdin=subprocess.PIPE,
+            stdout=subprocess.PIPE,
+            stderr=log,
+            start_new_session=True,
+        ) as keeper,
+    ):
+        assert keeper.stdout is not None
+        ready = _READY.match(os.fsdecode(keeper.stdout.readline()))
+        if ready is None:
+            said = (directory / _LOG).read_text(errors="replace").strip().rpartition("\n")[2]
+            raise CommandError(f"the server did not start: {said.removeprefix('alder: ')}")
+        yield TemporaryServer(directory, ready[1], ready[2])
+
+
+def _keep(directory: str, afterwards: str) -> None:
+    for number in (signal.SIGTERM, signal.SIGHUP):
+        # Whoever ends all of the user's processes ends the parent too, and that is the sign.
+        signal.signal(number, lambda *_: None)
+    command = [*_PYTHON, *_SERVE.split(), f"--data={directory}"]
+    server = subprocess.Popen(command, stdin=subprocess.DEVNULL, process_group=0)
+    # Only the server holds the pipe open, so that the parent notices if it fails to start.
+    os.dup2(sys.stderr.fileno(), sys.stdout.fileno())
+    sys.stdin.read()
+    server.terminate()
+    with suppress(subprocess.TimeoutExpired):
+        server.wait(_STOP_S_MAX)
+    if server.returncode is None:
+        os.killpg(server.pid, signal.SIGKILL)
+        server.wait()
+    if afterwards == "remove":
+        shutil.rmtree(directory, ignore_errors=True)
+
+
+if __name__ == "__main__":
+    _keep(*sys.argv[1:])

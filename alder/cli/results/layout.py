@@ -1,0 +1,126 @@
+"""Lays rows out as lines that fit the width of a terminal. Widths are counted in its cells."""
+
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass
+from itertools import zip_longest
+from typing import Final
+
+from click import style
+from rich.cells import cell_len, chop_cells, set_cell_size
+
+from alder.runtime.logs.lines import printable
+
+CUT_WIDTH_MIN: Final = 20
+"""No column is cut to less: a time keeps its seconds, and a text says something."""
+_CHARACTERS_MAX: Final = 2000
+"""More than any line holds; so a huge value is not measured only to be cut."""
+_BETWEEN: Final = " │ "
+_DIM_BETWEEN: Final = style(_BETWEEN, dim=True)
+_NULL: Final = "NULL"
+
+
+@dataclass(frozen=True, slots=True)
+class Rows:
+    """The first rows of a result of ``total`` rows, as text. ``numeric`` is by column."""
+
+    names: Sequence[str]
+    numeric: Sequence[bool]
+    values: Sequence[Sequence[str | None]]
+    total: int
+
+    @property
+    def count(self) -> str:
+        """How many there are, in words."""
+        if len(self.values) < self.total:
+            return f"the first {len(self.values):,} of {self.total:,} rows"
+        return counted(self.total)
+
+
+def counted(rows: int) -> str:
+    """A number of rows in words."""
+    return "1 row" if rows == 1 else f"{rows:,} rows"
+
+
+def lines(rows: Rows, width: int, expanded: bool | None = None, whole: bool = False) -> list[str]:
+    """A table, or a line for each value if ``expanded``; with None, if a table is too wide.
+
+    Long values go on in further lines if ``whole`` or ``expanded``, and are otherwise cut.
+    """
+    if expanded:
+        return list(_records(rows, width, whole=True))
+    wanted, least = _needs(rows)
+    room = width - len(_BETWEEN) * (len(wanted) - 1)
+    if expanded is None and len(wanted) > 1 and sum(least) > room:
+        return list(_records(rows, width, whole))
+    return list(_table(rows, _shared_out(wanted, least, room), whole))
+
+
+def _needs(rows: Rows) -> tuple[list[int], list[int]]:
+    """The width that each column would like, and the least. A number is never cut."""
+    wanted, least = [], []
+    for index, name in enumerate(rows.names):
+        values = max((cell_len(_short(row[index])) for row in rows.values), default=0)
+        wanted.append(max(values, cell_len(_short(name)), 1))
+        least.append(max(min(wanted[-1], CUT_WIDTH_MIN), values * rows.numeric[index]))
+    return wanted, least
+
+
+def _shared_out(wanted: list[int], least: list[int], room: int) -> list[int]:
+    """Narrow columns get all they want, and wide ones equal parts of the rest."""
+    widths = list(least)
+    for _ in range(min(room, sum(wanted)) - sum(least)):
+        short = (index for index, width in enumerate(widths) if width < wanted[index])
+        widths[min(short, key=widths.__getitem__)] += 1
+    return widths
+
+
+def _table(rows: Rows, widths: list[int], whole: bool) -> Iterator[str]:
+    def row_lines(row: Sequence[str | None], bold: bool = False) -> Iterator[str]:
+        cells = [_pieces(value, width, whole) for value, width in zip(row, widths, strict=True)]
+        for pieces in zip_longest(*cells, fillvalue=""):
+            texts = []
+            for piece, value, width, right in zip(pieces, row, widths, rows.numeric, strict=True):
+                gap = " " * (width - cell_len(piece))
+                text = style(piece, bold=True) if bold else _styled(piece, value)
+                texts.append(gap + text if right else text + gap)
+            yield _DIM_BETWEEN.join(texts).rstrip()
+
+    yield from row_lines(rows.names, bold=True)
+    yield style("─┼─".join("─" * width for width in widths), dim=True)
+    for row in rows.values:
+        yield from row_lines(row)
+
+
+def _records(rows: Rows, width: int, whole: bool) -> Iterator[str]:
+    left = max(min(max(cell_len(_short(name)) for name in rows.names), width // 2), 2)
+    right = max(width - left - len(_BETWEEN), 2)
+    names = [_pieces(name, left, whole) for name in rows.names]
+    for number, row in enumerate(rows.values, 1):
+        yield style(f"─ row {number:,} ".ljust(width, "─"), dim=True)
+        for name, value, numeric in zip(names, row, rows.numeric, strict=True):
+            pieces = _pieces(value, right, whole or numeric)
+            for label, piece in zip_longest(name, pieces, fillvalue=""):
+                head = style(set_cell_size(label, left), bold=True)
+                yield head + _DIM_BETWEEN + _styled(piece, value)
+
+
+def _pieces(value: str | None, width: int, whole: bool) -> list[str]:
+    """The lines of one value."""
+    if whole and value:
+        return [
+            part
+            for line in value.split("\n")
+            for part in chop_cells(printable(line), width) or [""]
+        ]
+    text = _short(value)
+    return [text if cell_len(text) <= width else set_cell_size(text, width - 1) + "…"]
+
+
+def _short(value: str | None) -> str:
+    if value is None:
+        return _NULL
+    return printable(value[:_CHARACTERS_MAX]) + "…" * (len(value) > _CHARACTERS_MAX)
+
+
+def _styled(piece: str, value: str | None) -> str:
+    return style(piece, dim=True) if value is None else piece

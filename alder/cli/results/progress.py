@@ -1,0 +1,105 @@
+"""Shows on one line of the terminal how far a query is."""
+
+import secrets
+import shutil
+import sys
+import threading
+import time
+from collections.abc import Iterable, Iterator
+from contextlib import contextmanager, suppress
+from typing import Final
+
+import click
+import pyarrow as pa
+
+from alder.cli.errors import one_line
+from alder.client import Connection, Error, RunningQuery, Settings
+from alder.client.results import ResultStream
+from alder.client.settings import Change
+from alder.v1 import query_pb2
+
+INTERVAL_S: Final = 0.3
+_ASK_S_MAX: Final = 2.0
+_CLEAR_LINE: Final = "\r\x1b[K"
+
+
+class Progress:
+    """Stands between a cursor and its connection, to know the query's id before its answer."""
+
+    def __init__(self, connection: Connection) -> None:
+        self._connection = connection
+        self._query_id = secrets.token_hex(16)
+        self._rows_received = 0
+        self._ended = threading.Event()
+        self._drawing = threading.Lock()
+        self._is_drawn = False
+
+    @property
+    def settings(self) -> Settings:
+        """Those of the connection."""
+        return self._connection.settings
+
+    def change(self, changes: Iterable[Change]) -> None:
+        """Changes the settings of the connection."""
+        self._connection.change(changes)
+
+    def run(self, request: query_pb2.ExecuteRequest, timeout_s: float | None) -> ResultStream:
+        """Starts the query."""
+        request.query_id = self._query_id
+        return self._connection.run(request, timeout_s)
+
+    def counted(self, batches: Iterable[pa.RecordBatch]) -> Iterator[pa.RecordBatch]:
+        """The same batches."""
+        for batch in batches:
+            self._rows_received += batch.num_rows
+            yield batch
+
+    @contextmanager
+    def shown(self) -> Iterator[None]:
+        """Shows the line meanwhile. Not beside a pipe, whose reader may draw on the terminal."""
+        if sys.stdout.isatty() and sys.stderr.isatty():
+            threading.Thread(target=self._follow, name="progress", daemon=True).start()
+        try:
+            yield
+        finally:
+            self.hide()
+
+    def hide(self) -> None:
+        """Removes the line for good."""
+        with self._drawing:
+            self._ended.set()
+            if self._is_drawn:
+                click.echo(_CLEAR_LINE, nl=False, err=True)
+            self._is_drawn = False
+
+    def _follow(self) -> None:
+        begin_s = time.monotonic()
+        query = None
+        while not self._ended.wait(INTERVAL_S):
+            with suppress(Error):
+                # An older server lists all queries.
+                listed = self._connection.queries(_ASK_S_MAX, query_id=self._query_id)
+                query = next((one for one in listed if one.query_id == self._query_id), None)
+            line = progress_line(time.monotonic() - begin_s, query, self._rows_received)
+            with self._drawing, suppress(OSError):
+                if not self._ended.is_set():
+                    self._is_drawn = True
+                    width = shutil.get_terminal_size().columns - 1
+                    click.echo(_CLEAR_LINE + line[:width], nl=False, err=True)
+
+
+def progress_line(elapsed_s: float, query: RunningQuery | None, rows_received: int) -> str:
+    """What is known of a query."""
+    parts = [f"{elapsed_s:.1f} s"]
+    if rows_received:
+        parts.append(f"{rows_received:,} rows received")
+    elif query is not None:
+        parts.append(one_line(query.stage))
+    if query is not None and query.shards_total:
+        parts += [
+            f"{query.shards_done} of {query.shards_total} shards",
+            f"{query.rows_read:,} rows read",
+        ]
+    if query is not None and query.lag_s is not None:
+        parts.append(f"{query.lag_s:,.1f} s behind" if query.lag_s else "up to date")
+    return " · ".join(parts)

@@ -1,0 +1,171 @@
+"""Runs statements, and delivers their results."""
+
+import os
+import sys
+import tempfile
+import time
+from collections.abc import Iterator
+from contextlib import contextmanager
+from dataclasses import dataclass
+from pathlib import Path
+from typing import IO, Final
+
+import click
+
+from alder.cli.connecting import connect
+from alder.cli.errors import CommandError, one_line
+from alder.cli.results import output, tables
+from alder.cli.results.choices import ONE_RESULT, Choices
+from alder.cli.results.layout import Rows, counted
+from alder.cli.results.progress import Progress
+from alder.client import Connection, Cursor, ResultInfo
+from alder.client.settings import is_setting
+from alder.sql.tokens import statements, tokens
+
+_REPORTS: Final = frozenset({"CHECK", "DESC", "DESCRIBE", "EXPLAIN", "SHOW"})
+"""Statements whose answers are read, not skimmed, so that nothing of them is cut."""
+
+
+@dataclass(frozen=True, slots=True)
+class Answer:
+    """``rows``: a table that is yet to be printed; None if the result is written already."""
+
+    rows: Rows | None
+    is_report: bool
+    info: ResultInfo
+    elapsed_s: float
+
+
+def run_script(server: str | None, text: str, choices: Choices) -> None:
+    """Runs the statements of a text, up to the first error."""
+    parts = _statements(text, choices.destination.form, choices.destination.file)
+    with connect(server) as connection:
+        for part in parts:
+            if answer := ask(connection, part, choices):
+                show(answer, choices)
+
+
+def ask(connection: Connection, sql: str, choices: Choices) -> Answer | None:
+    """Runs one statement; None if it has no result. Ctrl-C cancels it on the server."""
+    begin_s, progress, to = time.monotonic(), Progress(connection), choices.destination
+    with progress.shown(), Cursor(progress) as cursor:
+        cursor.execute(
+            sql,
+            None if is_setting(sql) else choices.parameters,
+            timeout_s=choices.timeout_s,
+            consistency=choices.consistency,
+            policy=choices.policy,
+        )
+        if cursor.description is None:
+            return None
+        reader = cursor.fetch_record_batch()
+        batches, rows = progress.counted(reader), None
+        if to.form == "table":
+            rows = tables.first_rows(reader.schema, batches)
+        elif to.file is None:
+            progress.hide()
+            output.write(to.form, reader.schema, batches, sys.stdout.buffer)
+            sys.stdout.buffer.flush()
+        else:
+            with (_continued if to.append and to.file.is_file() else _new_file)(to.file) as sink:
+                output.write(to.form, reader.schema, batches, sink)
+        is_report = next((token.word for token in tokens(sql)), "") in _REPORTS
+        return Answer(rows, is_report, cursor.trailer, time.monotonic() - begin_s)
+
+
+def show(answer: Answer, choices: Choices) -> None:
+    """Prints the table if there is one, and what else is to be said about an answer."""
+    if answer.rows is not None:
+        tables.print_rows(answer.rows, choices.expanded, answer.is_report)
+    _warn_of_missing(answer.info)
+    if choices.stats:
+        _print_stats(answer.info)
+
+
+def _statements(text: str, form: str, target: Path | None) -> list[str]:
+    """The statements in order. A single one stays unchanged, so that places in errors are right."""
+    found = statements(text)
+    queries = sum(1 for part in found if not is_setting(part))
+    if queries > 1 and (target is not None or form in ONE_RESULT):
+        where = "a file" if target is not None else form
+        raise click.UsageError(f"{where} holds one result, but {queries} statements give one")
+    return found if len(found) > 1 else [text]
+
+
+@contextmanager
+def _new_file(target: Path) -> Iterator[IO[bytes]]:
+    """Opens a file that replaces ``target`` only if no error occurs.
+
+    A device or a pipe is written directly.
+    """
+    if target.exists() and not target.is_file():
+        with target.open("wb") as device:
+            yield device
+        return
+    if not target.parent.is_dir():
+        raise CommandError(f"there is no folder {target.parent}")
+    handle, name = tempfile.mkstemp(prefix=f".{target.name}.", dir=target.parent)
+    try:
+        with os.fdopen(handle, "wb") as file:
+            yield file
+        umask = os.umask(0)
+        os.umask(umask)
+        Path(name).chmod(0o666 & ~umask)
+        Path(name).replace(target)
+    except BaseException:
+        Path(name).unlink(missing_ok=True)
+        raise
+
+
+@contextmanager
+def _continued(target: Path) -> Iterator[IO[bytes]]:
+    """Opens a file at its end; after an error it is as before."""
+    size_bytes = target.stat().st_size
+    try:
+        with target.open("ab") as file:
+            yield file
+    except BaseException:
+        os.truncate(target, size_bytes)
+        raise
+
+
+def _warn_of_missing(info: ResultInfo) -> None:
+    """Always says on stderr what is missing from the answer (invariant I5)."""
+    if info.stale_s:
+        click.echo(
+            f"alder: rows of the last {info.stale_s:.1f} s may be missing, because the server's "
+            "applying process does not answer; see the server's output",
+            err=True,
+        )
+    for read in info.collections:
+        if read.shards_missing:
+            shards = "; ".join(
+                f"shard {one.shard} on {one.leaf}: {one.reason}" for one in read.shards_missing
+            )
+            click.echo(
+                one_line(
+                    f"alder: the answer stands for {100 * read.coverage:.1f} % of "
+                    f"{read.collection}; missing are {shards}"
+                ),
+                err=True,
+            )
+
+
+def _print_stats(info: ResultInfo) -> None:
+    total_s = info.plan_s + info.scatter_s + info.finish_s
+    rows = counted(info.rows)
+    click.echo(
+        f"{rows} in {total_s * 1000:.1f} ms (plan {info.plan_s * 1000:.1f}, leaves "
+        f"{info.scatter_s * 1000:.1f}, finish {info.finish_s * 1000:.1f}), class "
+        f"{info.plan_class_name or '-'}, query {info.query_id}",
+        err=True,
+    )
+    for read in info.collections:
+        click.echo(
+            f"{read.collection}: {len(read.shards_answered)} of {len(read.shards_asked)} shards, "
+            f"{read.rows_scanned:,} of {read.rows_total:,} rows scanned, "
+            f"{read.segments_pruned:,} of {read.segments_total:,} segments pruned, "
+            f"cut {str(read.positions) or 'empty'}, {read.lag_records:,} records behind"
+            + ("" if read.lag_s is None else f", {read.lag_s:.3f} s behind the log"),
+            err=True,
+        )

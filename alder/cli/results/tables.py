@@ -1,0 +1,98 @@
+"""Prints results as tables: fitted and paged on a terminal, with whole values in a pipe."""
+
+import os
+import shlex
+import shutil
+import signal
+import subprocess
+import sys
+from collections.abc import Iterable, Sequence
+from typing import Final
+
+import click
+import pyarrow as pa
+from rich.table import Table
+from rich.text import Text
+
+from alder.cli.options import console
+from alder.cli.results import layout
+from alder.cli.results.layout import Rows
+from alder.cli.results.output import evaluated, text_engine
+from alder.client.conversion.json_rows import column_names, is_number, plain_text
+from alder.runtime.logs.lines import printable
+
+ROWS_MAX: Final = 1000
+_LESS: Final = "less -FRSX '-Pslines %lt-%lb, space for more, q to leave'"
+
+
+def first_rows(schema: pa.Schema, batches: Iterable[pa.RecordBatch]) -> Rows:
+    """The first :data:`ROWS_MAX` rows; reads all batches to count them."""
+    texts = list(map(plain_text, schema.types, column_names(schema)))
+    values: list[Sequence[str | None]] = []
+    total = 0
+    with text_engine() as engine:
+        for batch in batches:
+            total += batch.num_rows
+            if wanted := batch.slice(0, ROWS_MAX - len(values)):
+                values += evaluated(engine, wanted, texts).fetchall()
+    return Rows(schema.names, list(map(is_number, schema.types)), values, total)
+
+
+def print_rows(rows: Rows, expanded: bool | None, whole: bool) -> None:
+    """Prints to stdout. The options are those of :func:`layout.lines`, for a terminal."""
+    if not sys.stdout.isatty():
+        _print_framed(rows)
+        return
+    size = shutil.get_terminal_size()
+    lines = layout.lines(rows, size.columns, expanded, whole)
+    too_wide = bool(lines) and len(click.unstyle(lines[0])) > size.columns
+    if not ((too_wide or len(lines) + 2 > size.lines) and _page(lines)):
+        print_lines(lines)
+    hint = "; a file or a pipe gets all" * (len(rows.values) < rows.total)
+    print_lines([click.style(f"({rows.count}{hint})", dim=True)])
+
+
+def print_lines(lines: Sequence[str]) -> None:
+    """Prints styled lines to the terminal."""
+    click.echo(_joined(lines), nl=False)
+
+
+def _joined(lines: Sequence[str], styled: bool = True) -> str:
+    text = "".join(line + "\n" for line in lines)
+    return text if styled and not os.environ.get("NO_COLOR") else click.unstyle(text)
+
+
+def _page(lines: Sequence[str]) -> bool:
+    """Shows lines in the pager. False if there is none, or nobody to press its keys."""
+    pager = os.environ.get("PAGER", _LESS if shutil.which("less") else "more")
+    command = shlex.split(pager)
+    if not (command and shutil.which(command[0]) and sys.stdin.isatty()):
+        return False
+    # Ctrl-C is meant for the pager. It would inherit SIG_IGN, but not a handler.
+    handler = signal.signal(signal.SIGINT, lambda *_: None)
+    try:
+        with subprocess.Popen(command, stdin=subprocess.PIPE) as process:
+            try:
+                process.communicate(_joined(lines, styled=pager == _LESS).encode())
+            finally:
+                process.terminate()
+    finally:
+        signal.signal(signal.SIGINT, handler)
+    return True
+
+
+def _print_framed(rows: Rows) -> None:
+    table = Table(header_style="bold", show_edge=True)
+    for name, right in zip(rows.names, rows.numeric, strict=True):
+        table.add_column(
+            Text(printable(name)), justify="right" if right else "left", overflow="fold"
+        )
+    for row in rows.values:
+        table.add_row(*map(_cell, row))
+    console().print(table)
+    if len(rows.values) < rows.total:
+        click.echo(f"({rows.count}; --format csv or jsonl gives all)", err=True)
+
+
+def _cell(text: str | None) -> Text:
+    return Text("NULL", style="dim") if text is None else Text(printable(text))
