@@ -18,8 +18,9 @@ from alder.catalog.positions import PositionVector, vectors_of_text, vectors_tex
 from alder.cli.connecting import wait_until_heard
 from alder.cli.errors import CommandError
 from alder.cli.options import format_option, plain, print_json, print_table, server_option
+from alder.client.credentials import credentials_for
 from alder.errors import AlderError, Reason
-from alder.rpc.clients import catalog_client, checkpoint_client, open_channel
+from alder.rpc.clients import catalog_client, checkpoint_client
 from alder.v1 import catalog_pb2
 from alder.v1.backup_pb2 import BackupManifest
 
@@ -161,7 +162,7 @@ class _Progress:
 
 
 async def _create(address: str, store: BackupStore, progress: _Progress) -> BackupManifest:
-    async with open_channel(address) as channel:
+    async with credentials_for(address).open_channel(address) as channel:
 
         async def snapshot() -> Snapshot:
             async for one in catalog_client(channel).watch(catalog_pb2.WatchRequest(), ASK_S_MAX):

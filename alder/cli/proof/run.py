@@ -17,11 +17,12 @@ from alder.cli.proof.coverage import Wanted, coverage_of
 from alder.cli.proof.model import Coverage, Finding, Kind, Refusal, Report, ShardProof
 from alder.cli.proof.replay import TAILER_SETTINGS, replayed, scratch_directory
 from alder.client import connect
+from alder.client.credentials import credentials_for
 from alder.contract.health import State
 from alder.contract.interfaces import CatalogClient, LogClient, ProofClient
 from alder.contract.log_reach import unaccepted_losses
 from alder.errors import AlderError, Reason
-from alder.rpc.clients import catalog_client, log_client, open_channel, proof_client
+from alder.rpc.clients import catalog_client, log_client, proof_client
 from alder.v1 import catalog_pb2, log_pb2, proof_pb2
 from tailer.discovery.reach import Reach, reach_of
 from tailer.settings import KafkaSettings
@@ -53,7 +54,7 @@ Tell = Callable[[str], None]
 
 async def prove(settings: ProofSettings, tell: Tell) -> Report:
     """Builds a collection again and compares it with the serving one. Raises AlderError."""
-    channel = open_channel(settings.server)
+    channel = credentials_for(settings.server).open_channel(settings.server)
     try:
         return await _Proof(
             settings, tell, catalog_client(channel), log_client(channel), proof_client(channel)
