@@ -92,7 +92,7 @@ def _table(rows: Rows, widths: list[int], whole: bool) -> Iterator[str]:
 
 
 def _records(rows: Rows, width: int, whole: bool) -> Iterator[str]:
-    left = max(min(max(cell_len(_short(name)) for name in rows.names), width // 2), 2)
+    left = min(max(cell_len(_short(name)) for name in rows.names), width // 2)
     right = max(width - left - len(_BETWEEN), 2)
     names = [_pieces(name, left, whole) for name in rows.names]
     for number, row in enumerate(rows.values, 1):
