@@ -1,5 +1,6 @@
 """Lays rows out as lines that fit the width of a terminal. Widths are counted in its cells."""
 
+import textwrap
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from itertools import zip_longest
@@ -107,13 +108,17 @@ def _records(rows: Rows, width: int, whole: bool) -> Iterator[str]:
 def _pieces(value: str | None, width: int, whole: bool) -> list[str]:
     """The lines of one value."""
     if whole and value:
-        return [
-            part
-            for line in value.split("\n")
-            for part in chop_cells(printable(line), width) or [""]
-        ]
+        return [part for line in value.split("\n") for part in _wrapped(printable(line), width)]
     text = _short(value)
     return [text if cell_len(text) <= width else set_cell_size(text, width - 1) + "…"]
+
+
+def _wrapped(line: str, width: int) -> list[str]:
+    """Breaks between words where it can. The lines of a tree, as in a plan, go on downwards."""
+    tree = line[: len(line) - len(line.lstrip(" │├└─"))][: width // 2]
+    indent = tree.translate(str.maketrans("├└─", "│  "))
+    parts = textwrap.wrap(line, width, subsequent_indent=indent, break_long_words=False)
+    return [piece for part in parts for piece in chop_cells(part, width)] or [""]
 
 
 def _short(value: str | None) -> str:

@@ -30,6 +30,8 @@ class Progress:
         self._connection = connection
         self._query_id = secrets.token_hex(16)
         self._rows_received = 0
+        self._begin_s = time.monotonic()
+        self.elapsed_s = 0.0
         self._ended = threading.Event()
         self._drawing = threading.Lock()
         self._is_drawn = False
@@ -49,10 +51,11 @@ class Progress:
         return self._connection.run(request, timeout_s)
 
     def counted(self, batches: Iterable[pa.RecordBatch]) -> Iterator[pa.RecordBatch]:
-        """The same batches."""
+        """The same batches. After the last one, ``elapsed_s`` is the time that they took."""
         for batch in batches:
             self._rows_received += batch.num_rows
             yield batch
+        self.elapsed_s = time.monotonic() - self._begin_s
 
     @contextmanager
     def shown(self) -> Iterator[None]:
@@ -73,14 +76,13 @@ class Progress:
             self._is_drawn = False
 
     def _follow(self) -> None:
-        begin_s = time.monotonic()
         query = None
         while not self._ended.wait(INTERVAL_S):
             with suppress(Error):
                 # An older server lists all queries.
                 listed = self._connection.queries(_ASK_S_MAX, query_id=self._query_id)
                 query = next((one for one in listed if one.query_id == self._query_id), None)
-            line = progress_line(time.monotonic() - begin_s, query, self._rows_received)
+            line = progress_line(time.monotonic() - self._begin_s, query, self._rows_received)
             with self._drawing, suppress(OSError):
                 if not self._ended.is_set():
                     self._is_drawn = True

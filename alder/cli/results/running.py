@@ -3,7 +3,6 @@
 import os
 import sys
 import tempfile
-import time
 from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
@@ -47,7 +46,7 @@ def run_script(server: str | None, text: str, choices: Choices) -> None:
 
 def ask(connection: Connection, sql: str, choices: Choices) -> Answer | None:
     """Runs one statement; None if it has no result. Ctrl-C cancels it on the server."""
-    begin_s, progress, to = time.monotonic(), Progress(connection), choices.destination
+    progress, to = Progress(connection), choices.destination
     with progress.shown(), Cursor(progress) as cursor:
         cursor.execute(
             sql,
@@ -70,7 +69,7 @@ def ask(connection: Connection, sql: str, choices: Choices) -> Answer | None:
             with (_continued if to.append and to.file.is_file() else _new_file)(to.file) as sink:
                 output.write(to.form, reader.schema, batches, sink)
         is_report = next((token.word for token in tokens(sql)), "") in _REPORTS
-        return Answer(rows, is_report, cursor.trailer, time.monotonic() - begin_s)
+        return Answer(rows, is_report, cursor.trailer, progress.elapsed_s)
 
 
 def show(answer: Answer, choices: Choices) -> None:

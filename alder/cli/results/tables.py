@@ -28,13 +28,13 @@ _LESS: Final = "less -FRSX '-Pslines %lt-%lb, space for more, q to leave'"
 def first_rows(schema: pa.Schema, batches: Iterable[pa.RecordBatch]) -> Rows:
     """The first :data:`ROWS_MAX` rows; reads all batches to count them."""
     texts = list(map(plain_text, schema.types, column_names(schema)))
-    values: list[Sequence[str | None]] = []
-    total = 0
+    first, total = [], 0
+    for batch in batches:
+        if total < ROWS_MAX:
+            first.append(batch.slice(0, ROWS_MAX - total))
+        total += batch.num_rows
     with text_engine() as engine:
-        for batch in batches:
-            total += batch.num_rows
-            if wanted := batch.slice(0, ROWS_MAX - len(values)):
-                values += evaluated(engine, wanted, texts).fetchall()
+        values = [row for one in first if one for row in evaluated(engine, one, texts).fetchall()]
     return Rows(schema.names, list(map(is_number, schema.types)), values, total)
 
 

@@ -31,6 +31,11 @@ def test_what_is_too_wide_is_expanded_and_no_number_is_cut() -> None:
     assert plain(rows, 40, expanded=False)[2] == "9" * 30 + " │ " + "x" * 19 + "…"
 
 
+def test_a_plan_is_wrapped_inside_its_tree() -> None:
+    rows = Rows(("plan",), (False,), [("│  ├─ fragment: SELECT kind FROM events",)], 1)
+    assert plain(rows, 30, whole=True)[2:] == ["│  ├─ fragment: SELECT kind", "│  │  FROM events"]
+
+
 def test_any_text_fits_and_stays_text() -> None:
     chance = random.Random(17)
     signs = ["Z", " ", "東", "e\u0301", "🙂", "\n", "\r", "\t", "\x1b]0;", "\x9b", "\u202e"]
