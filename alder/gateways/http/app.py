@@ -20,6 +20,7 @@ from alder.gateways.http.errors import error_response, invalid
 from alder.gateways.http.origins import check_host, check_origin
 from alder.gateways.http.routes import API, Endpoint, public_routes
 from alder.rpc.caller import CALLER, CREDENTIALS
+from alder.runtime.logs.queries import QUERY_ID
 
 logger = logging.getLogger(__name__)
 SEND_S: Final = 60.0
@@ -46,6 +47,7 @@ class App:
         self._router = Router([*api, *public_routes()], redirect_slashes=False)
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
+        connection: Connection = scope["state"]["connection"]
         has_begun = False
 
         async def sending(message: Message) -> None:
@@ -55,18 +57,19 @@ class App:
                 headers = MutableHeaders(scope=message)
                 for name, value in _HEADERS.items():
                     headers.setdefault(name, value)
-            async with asyncio.timeout(SEND_S):
+            timer = asyncio.get_running_loop().call_later(SEND_S, connection.task.cancel)
+            try:
                 await send(message)
+            finally:
+                timer.cancel()
 
         scope["app"] = self  # makes the router raise its errors, instead of sending plain text
         try:
             self._check(Request(scope))
             await self._router(scope, receive, sending)
-        except Exception as error:
-            if not isinstance(error, AlderError | HTTPException | TimeoutError):
-                logger.exception("an HTTP request failed")
+        except (AlderError, HTTPException) as error:
             if has_begun:
-                await scope["state"]["connection"].abort()
+                await connection.abort()
             else:
                 await _response_of(error)(scope, receive, sending)
 
@@ -89,6 +92,7 @@ class _Guarded:
     def __init__(self, backend: Backend, endpoint: Endpoint) -> None:
         self._backend = backend
         self._endpoint = endpoint
+        self._action = f"{endpoint.method} {endpoint.path}"
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         request = Request(scope)
@@ -100,7 +104,7 @@ class _Guarded:
             raise invalid(f"this URL takes {known}; a token belongs in the header Authorization")
         call = Call(self._backend, identity, request, Body(), send)
         with connection.owner.working(connection.task):
-            answering = asyncio.create_task(self._endpoint.answer(call))
+            answering = asyncio.create_task(self._answer(call))
             reading = asyncio.create_task(call.body.fill(receive))
             try:
                 ends = answering, reading, connection.task
@@ -112,14 +116,24 @@ class _Guarded:
             if not answering.cancelled():
                 answering.result()
 
+    async def _answer(self, call: Call) -> None:
+        try:
+            await self._endpoint.answer(call)
+        except AlderError:
+            raise
+        except Exception as error:
+            logger.exception("%s failed", self._action)
+            details = {"query_id": query_id} if (query_id := QUERY_ID.get()) else {}
+            message = f"{self._action} failed inside the server"
+            raise AlderError(Reason.INTERNAL, message, None, **details) from error
+
     async def _log_in(self, request: Request, connection: Connection) -> Identity:
         host, port = request.client or ("", 0)
         CALLER.set(f"ipv6:[{host}]:{port}" if ":" in host else f"ipv4:{host}:{port}")
         if self._backend.login is None:
             return UNRESTRICTED
         CREDENTIALS.set(Credentials(_token(request), connection.certificate))
-        action = f"{self._endpoint.method} {self._endpoint.path}"
-        return await self._backend.login.authenticate(action)
+        return await self._backend.login.authenticate(self._action)
 
 
 def _token(request: Request) -> str:
@@ -127,11 +141,9 @@ def _token(request: Request) -> str:
     return token.strip() if scheme.lower() == "bearer" else ""
 
 
-def _response_of(error: Exception) -> Response:
+def _response_of(error: AlderError | HTTPException) -> Response:
     if isinstance(error, AlderError):
         return error_response(error)
-    if not isinstance(error, HTTPException):
-        return error_response(AlderError(Reason.INTERNAL, "the request failed inside the server"))
     response = error_response(invalid(f"{error.detail.lower()}; see /v1/openapi.json"))
     response.status_code = error.status_code
     response.headers.update(error.headers or {})

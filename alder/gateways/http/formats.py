@@ -16,7 +16,6 @@ from alder.errors import AlderError, Reason
 from alder.gateways.http.errors import JSON
 from alder.gateways.http.result_batches import ResultBatches
 from alder.runtime import duckdb_engine
-from alder.sql.refused_functions import is_refused
 from alder.v1 import query_pb2
 
 MEDIA_TYPES: Final = {
@@ -66,17 +65,6 @@ class TextWriter:
         if self._form == "json":
             return (b",\n" if self._rows else b"\n") + _joined(batch, row, b",\n")
         return _joined(batch, row, b"\n") + b"\n"
-
-
-@cache
-def function_names() -> list[str]:
-    """The functions of DuckDB that a statement may call."""
-    with _engine().cursor() as cursor:
-        found = cursor.execute(
-            "SELECT DISTINCT function_name FROM duckdb_functions() "
-            "WHERE function_type NOT IN ('table', 'table_macro', 'pragma') ORDER BY 1"
-        ).fetchall()
-    return [name for (name,) in found if name.isidentifier() and not is_refused(name)]
 
 
 @cache

@@ -50,6 +50,7 @@ async def answer(call: Call) -> None:
             "only format=json can say that an answer is partial, "
             "so use it with rows_max and with a policy that lets shards be missing"
         )
+    request.traceparent = call.request.headers.get("traceparent", "")
     writer = None if form == "arrow" else TextWriter(form, rows_max)
     responses = cast("_Responses", call.backend.query.execute(request, timeout_s))
     async with aclosing(responses), aclosing(_pieces(responses, writer)) as pieces:

@@ -14,7 +14,7 @@ from alder.client.model import ClusterStatus, QuarantinedRecord, RecordPosition
 from alder.cluster.jobs import Job
 from alder.errors import AlderError, Reason
 from alder.gateways.http.call import TIMEOUT_S, Call, members
-from alder.gateways.http.formats import function_names
+from alder.sql import vocabulary
 from alder.v1 import catalog_pb2, cluster_pb2, quarantine_pb2, query_pb2
 
 QUARANTINE_PAGE: Final = 100
@@ -47,7 +47,9 @@ async def catalog(call: Call) -> None:
 
 async def functions(call: Call) -> None:
     """The functions of SQL, for completion."""
-    await call.reply({"functions": await asyncio.to_thread(function_names)})
+    names = await asyncio.to_thread(vocabulary.functions)
+    keywords = await asyncio.to_thread(vocabulary.keywords)
+    await call.reply({"functions": names, "keywords": sorted(keywords)})
 
 
 async def create_collection(call: Call) -> None:
@@ -86,6 +88,7 @@ def _figures(state: ClusterStatus, name: str) -> dict[str, object]:
         "lag_records": state.lag_records(name),
         "lag_s": max((one.lag_s for one in lags if one.lag_s is not None), default=None),
         "last_record_us": max((one.applied_log_time_us or 0 for one in lags), default=0) or None,
+        "end_known": all(one.end_offset is not None for one in lags),
         "paused": any(one.paused for one in progress),
         "source_error": next((one.error for one in progress if one.error), None),
     }

@@ -1,0 +1,77 @@
+// The tabs below the editor, and the export of what they show.
+import { exported } from "../shared/api.js";
+import { byId, h, showDialog, toast } from "../shared/dom.js";
+import { counted } from "../shared/values.js";
+import { canvas, showChart } from "./chart.js";
+import { Grid } from "./grid.js";
+import { planTree } from "./plan.js";
+
+const FORMATS = { csv: "CSV", jsonl: "JSON lines", json: "JSON", arrow: "Arrow" };
+const tabs = [...byId("tabs").children];
+const panelOf = (tab) => tab.getAttribute("aria-controls");
+const grid = new Grid();
+let result;
+
+export function showTab(name) {
+  for (const tab of tabs) {
+    const isChosen = panelOf(tab) === name;
+    tab.ariaSelected = isChosen;
+    tab.tabIndex = isChosen ? 0 : -1;
+    byId(panelOf(tab)).hidden = !isChosen;
+  }
+  redraw();
+}
+
+export function redraw() {
+  if (result && !byId("chart").hidden) showChart(result).catch((error) => toast(error.message));
+}
+
+export function showPlan({ rows }) {
+  byId("plan").replaceChildren(planTree(rows.map(({ plan }) => plan)));
+  showTab("plan");
+}
+
+export function showRows(next, { tab, isRefresh, isRepeatable }) {
+  result = next;
+  byId("export").disabled = !isRepeatable;
+  if (!grid.element.isConnected) byId("table").replaceChildren(grid.element);
+  if (isRefresh) redraw();
+  else showTab(tab ?? (byId("chart").hidden ? "table" : "chart"));
+  grid.show(result, isRefresh);
+}
+
+function offerExport() {
+  function button(label, file, make) {
+    async function onclick() {
+      dialog.close();
+      toast(`Preparing ${file}…`);
+      try {
+        const href = URL.createObjectURL(await make());
+        h("a", { href, download: file }).click();
+        setTimeout(() => URL.revokeObjectURL(href), 60_000);
+        toast(`Exported ${file}.`);
+      } catch (error) {
+        toast(`Nothing was exported: ${error.message}`);
+      }
+    }
+    return h("button", { onclick }, label);
+  }
+  const picture = () => new Promise((resolve) => canvas.toBlob(resolve));
+  const buttons = [
+    Object.entries(FORMATS).map(([format, label]) => button(label, `result.${format}`, () => exported(result, format))),
+    canvas.checkVisibility() && button("Chart as PNG", "chart.png", picture),
+  ];
+  const dialog = showDialog(`Export ${counted(result.info.rows, "row")}`, h("div", { class: "row" }, buttons));
+}
+
+tabs.forEach((tab, index) => {
+  tab.onclick = () => showTab(panelOf(tab));
+  tab.onkeydown = ({ key }) => {
+    const to = { ArrowLeft: index - 1, ArrowRight: (index + 1) % tabs.length, Home: 0, End: -1 }[key];
+    if (to === undefined) return;
+    tabs.at(to).focus();
+    tabs.at(to).click();
+  };
+});
+byId("export").onclick = offerExport;
+showTab("start");

@@ -1,0 +1,90 @@
+// Which chart suits a result, and its points. Nothing here touches the page.
+import { count, isNumeric, numberOf, textOf, timeOf } from "../shared/values.js";
+
+const SERIES_MAX = 10;
+const BARS_MAX = 40;
+const POINTS_MAX = 20_000;
+
+// The names of the columns by what they can be in a chart.
+export function rolesOf({ columns, rows }) {
+  const names = (test) => columns.filter(test).map(({ name }) => name);
+  const first = (name) => rows.find((row) => row[name] !== null)?.[name];
+  const numbers = names(isNumeric);
+  const times = names(({ name }) => Number.isFinite(timeOf(first(name))));
+  const degrees = (pattern, limit) =>
+    numbers.find((name) => pattern.test(name) && Math.abs(numberOf(first(name) ?? NaN)) <= limit);
+  return {
+    all: names(() => true),
+    numbers,
+    times,
+    texts: names(({ name }) => !numbers.includes(name) && !times.includes(name)),
+    latitude: degrees(/(^|[^a-z])lat(itude)?$/i, 90),
+    longitude: degrees(/(^|[^a-z])(lon|lng|long|longitude)$/i, 180),
+  };
+}
+
+export const distinct = (rows, name) => new Set(rows.map((row) => textOf(row[name]))).size;
+
+// {kind, x, y, by} for each kind that is possible, the best first. An empty y means all numbers.
+export function choicesFor(result) {
+  const { all, numbers, times, texts, latitude, longitude } = rolesOf(result);
+  const { rows } = result;
+  if (!numbers.length || !rows.length) return [];
+  const repeats = (name) => distinct(rows, name) < rows.length;
+  const groups = texts.filter((name) => distinct(rows, name) <= SERIES_MAX && repeats(name));
+  const along = (kind, x) => {
+    const by = (repeats(x) && [...groups, ...texts].find((name) => name !== x)) || "";
+    const others = numbers.filter((name) => name !== x);
+    return { kind, x, by, y: by || others.length < 2 ? (others[0] ?? x) : "" };
+  };
+  const points = (kind, x, y) => x && y && { kind, x, y, by: groups[0] ?? "" };
+  const bars = along("bars", texts[0] ?? times[0] ?? all[0]);
+  const scatter = points("scatter", numbers[0], numbers[1]);
+  const isForBars = rows.length <= BARS_MAX || (texts.includes(all[0]) && !repeats(all[0]));
+  return [
+    points("map", longitude, latitude),
+    times.length && along("time", times[0]),
+    ...(isForBars ? [bars, scatter] : [scatter, bars]),
+  ].filter(Boolean);
+}
+
+// {series: [{label, data}], labels, notes}; the notes say what is left out.
+export function seriesOf(result, { kind, x, y, by }) {
+  const notes = [];
+  let { rows } = result;
+  if (["scatter", "map"].includes(kind) && rows.length > POINTS_MAX) {
+    const step = rows.length / POINTS_MAX;
+    notes.push(`a sample of ${count(POINTS_MAX)} of ${count(rows.length)} points`);
+    // At random within each step: a fixed step could miss a whole series of rows that alternate.
+    rows = Array.from({ length: POINTS_MAX }, (_, index) => rows[Math.floor((index + Math.random()) * step)]);
+  }
+  const values = y ? [y] : rolesOf(result).numbers.filter((name) => name !== x);
+  const groups = [...Map.groupBy(rows, (row) => (by ? textOf(row[by]) : ""))];
+  const all = groups.flatMap(([group, members]) => values.map((name) => ({ group, members, name })));
+  if (all.length > SERIES_MAX) notes.push(`the first ${SERIES_MAX} of ${count(all.length)} series`);
+  const xOf = { time: timeOf, bars: textOf }[kind] ?? numberOf;
+  const series = all.slice(0, SERIES_MAX).map(({ group, members, name }) => ({
+    label: by ? group + (values.length > 1 ? ` ${name}` : "") : name,
+    data: members.map((row) => ({ x: xOf(row[x]), y: numberOf(row[name]) })),
+  }));
+  // Sorted, so that a series keeps its colour when a refresh brings the rows in another order.
+  if (by) series.sort((a, b) => a.label.localeCompare(b.label));
+  if (kind === "bars") return asBars(series, [...new Set(rows.map((row) => textOf(row[x])))], notes);
+  for (const one of series) {
+    one.data = one.data.filter((point) => Number.isFinite(point.x) && (kind === "time" || point.y !== null));
+    one.data.sort((a, b) => a.x - b.x);
+  }
+  return { series, notes };
+}
+
+function asBars(series, names, notes) {
+  if (names.length > BARS_MAX) notes.push(`the first ${BARS_MAX} of ${count(names.length)} bars`);
+  const labels = names.slice(0, BARS_MAX);
+  let isSummed = false;
+  for (const one of series) {
+    const points = Map.groupBy(one.data.filter(({ y }) => y !== null), ({ x }) => x);
+    isSummed ||= labels.some((label) => points.get(label)?.length > 1);
+    one.data = labels.map((label) => points.get(label)?.reduce((sum, { y }) => sum + y, 0) ?? null);
+  }
+  return { series, labels, notes: isSummed ? [...notes, "sums of the rows with the same label"] : notes };
+}

@@ -1,0 +1,129 @@
+// The query view: runs what is in the editor, once or again and again.
+import { query } from "../shared/api.js";
+import { catalog, forget } from "../shared/catalog.js";
+import { byId, empty, errorNotice, h, notice, patch } from "../shared/dom.js";
+import { bytes, count, counted, duration } from "../shared/values.js";
+import { createEditor } from "./editor.js";
+import { showNames } from "./names.js";
+import { questionButtons } from "./questions.js";
+import { showPlan, showRows } from "./results.js";
+
+export { redraw } from "./results.js";
+
+// Comments and settings before a statement.
+const PREAMBLE = /^(\s|--.*|\/\*[^]*?\*\/|(re)?set\b('[^']*'|[^;'])*;)*/i;
+const CHANGES = /^(create|alter|drop|cancel|release)\b/i;
+const START_COLLECTIONS = 4;
+const editor = createEditor(byId("editor"), () => run(editor.statement()));
+export const { focus } = editor;
+let running;
+let repeated;
+let timer;
+
+export function ask(sql, tab) {
+  location.hash = "query";
+  editor.set(sql);
+  run(sql, { tab });
+}
+
+export async function update() {
+  const names = await catalog();
+  await showNames(names, editor.insert);
+  if (byId("start").hidden) return;
+  const { collections } = names;
+  const sections = collections.slice(0, START_COLLECTIONS).map(async (one) => [
+    h("h2", {}, one.name),
+    await questionButtons(one, ask).catch((error) => h("p", { class: "muted" }, error.message)),
+  ]);
+  patch(
+    byId("start"),
+    await Promise.all(sections),
+    collections.length > START_COLLECTIONS && h("a", { href: "#collections" }, `All ${count(collections.length)} collections`),
+    !collections.length && empty("No collections yet. Load a file with ", h("code", {}, "alder ingest --create NAME FILE"), "."),
+  );
+}
+
+async function run(sql, { tab, isRefresh = false } = {}) {
+  if (!sql) return editor.focus();
+  running?.abort();
+  clearTimeout(timer);
+  const mine = (running = new AbortController());
+  const statement = sql.replace(PREAMBLE, "");
+  const isPlan = /^explain\b/i.test(statement);
+  const isRepeatable = !isPlan && !CHANGES.test(statement);
+  repeated = isRepeatable ? sql : null;
+  // A screen reader should not announce each refresh.
+  byId("summary").ariaLive = isRefresh ? "off" : "polite";
+  try {
+    const result = await withProgress(sql, mine.signal);
+    if (isPlan) showPlan(result);
+    else showRows(result, { tab, isRefresh, isRepeatable });
+    byId("summary").textContent = isPlan ? "Plan" : summaryOf(result);
+    patch(byId("failure"), warningsOf(result).map((text) => notice("warn", text)));
+    if (!isRepeatable) forget();
+  } catch (error) {
+    if (mine !== running) return;
+    const isStopped = mine.signal.aborted;
+    byId("summary").textContent = `${isStopped ? "Stopped" : "Failed"}. Any rows shown are from an earlier run.`;
+    patch(byId("failure"), !isStopped && !(isRefresh && error.offline) && errorNotice(error));
+    if (isStopped || error.reason === "CANCELLED") byId("refresh").value = 0;
+  }
+  running = null;
+  schedule();
+}
+
+async function withProgress(sql, signal) {
+  const begun = performance.now();
+  let received = "";
+  const ticking = setInterval(() => {
+    byId("stop").hidden = false;
+    byId("progress").textContent = `Running for ${duration((performance.now() - begun) / 1000)}${received}`;
+  }, 250);
+  try {
+    return await query(sql, { signal, onBytes: (size) => (received = `, ${bytes(size)} received`) });
+  } finally {
+    clearInterval(ticking);
+    byId("stop").hidden = true;
+    byId("progress").textContent = "";
+  }
+}
+
+// The pause begins when an answer is there, so that slow queries don't pile up.
+function schedule() {
+  clearTimeout(timer);
+  const seconds = Number(byId("refresh").value);
+  if (!seconds || !repeated || running) return;
+  timer = setTimeout(() => {
+    const isUnseen = document.hidden || byId("query").hidden || byId("login").open;
+    if (isUnseen) schedule();
+    else run(repeated, { isRefresh: true });
+  }, seconds * 1000);
+}
+
+function summaryOf({ info }) {
+  const parts = [counted(info.rows, "row"), duration(info.elapsed_s), `at ${new Date().toLocaleTimeString()}`];
+  return parts.join(" · ");
+}
+
+function warningsOf({ rows, info }) {
+  return [
+    rows.length < info.rows && `Table and chart have the first ${count(rows.length)} rows. Export gives all.`,
+    info.stale_s && `Rows of the last ${duration(info.stale_s)} may be missing.`,
+    ...info.shards_missing.map((one) => `Shard ${one.shard} of ${one.collection} is missing: ${one.reason}`),
+  ].filter(Boolean);
+}
+
+function explain(verb) {
+  const sql = editor.statement();
+  const [preamble] = sql.match(PREAMBLE);
+  run(sql && `${preamble}${verb} ${sql.slice(preamble.length).replace(/^explain(\s+analyze)?\b/i, "")}`);
+}
+
+byId("run").onclick = () => run(editor.statement());
+byId("explain").onclick = () => explain("EXPLAIN");
+byId("analyze").onclick = () => explain("EXPLAIN ANALYZE");
+byId("refresh").onchange = schedule;
+byId("stop").onclick = () => {
+  running?.abort();
+  byId("run").focus();
+};

@@ -1,0 +1,45 @@
+// Names of the live catalog, and how to write them in SQL.
+import { get, query } from "./api.js";
+
+const KEEP_MS = 4000;
+const kept = new Map();
+
+function remembered(key, keepMs, load) {
+  if (!(kept.get(key)?.until > Date.now())) {
+    const answer = load();
+    answer.catch(() => kept.delete(key));
+    kept.set(key, { answer, until: Date.now() + keepMs });
+  }
+  return kept.get(key).answer;
+}
+
+export const forget = () => kept.delete("catalog");
+export const catalog = () => remembered("catalog", KEEP_MS, () => get("catalog"));
+export const language = () => remembered("language", Infinity, () => get("functions"));
+
+// A function that puts a name into quotes if SQL needs them.
+export async function quoting() {
+  const keywords = new Set((await language()).keywords);
+  return (name) => {
+    const isPlain = /^[a-z_]\w*$/i.test(name) && !keywords.has(name.toLowerCase());
+    return isPlain ? name : `"${name.replaceAll('"', '""')}"`;
+  };
+}
+
+// Columns of a collection or view: {name, type, sql, isField}.
+export function columnsOf(table) {
+  return remembered(`columns ${table}`, KEEP_MS, async () => {
+    const quote = await quoting();
+    const { rows } = await query(`DESCRIBE ${quote(table)}`);
+    const isView = (await catalog()).views.includes(table);
+    return rows.map(({ column_name: name, column_type: type, physical_types: stored }) => {
+      const sql = (isView ? [name] : keysOf(name)).map(quote).join(".");
+      return { name, type, sql, isField: stored.length > 0 && !/^\\|\\e/.test(name) };
+    });
+  });
+}
+
+// In a path, a backslash protects the dots and backslashes of a key.
+function keysOf(path) {
+  return path.match(/(\\.|[^.\\])+/gs).map((key) => key.replace(/\\([.\\])/g, "$1"));
+}

@@ -1,0 +1,2 @@
+export { Chart } from "chart.js/auto";
+export { utcTicks } from "d3-time";
