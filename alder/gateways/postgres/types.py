@@ -83,6 +83,15 @@ _BY_SQL_TYPE: Final[Mapping[bytes, int]] = {
     b"UUID[]": ARRAYS[Oid.UUID],
 }
 """Arrow has these as plain text."""
+_BY_SQL_NAME: Final[Mapping[str, int]] = {
+    "BOOLEAN": Oid.BOOL, "TINYINT": Oid.INT2, "UTINYINT": Oid.INT2, "SMALLINT": Oid.INT2,
+    "USMALLINT": Oid.INT4, "INTEGER": Oid.INT4, "UINTEGER": Oid.INT8, "BIGINT": Oid.INT8,
+    "UBIGINT": Oid.NUMERIC, "HUGEINT": Oid.NUMERIC, "DECIMAL": Oid.NUMERIC, "FLOAT": Oid.FLOAT4,
+    "DOUBLE": Oid.FLOAT8, "BLOB": Oid.BYTEA, "DATE": Oid.DATE, "TIME": Oid.TIME,
+    "TIMESTAMP": Oid.TIMESTAMP, "TIMESTAMP_S": Oid.TIMESTAMP, "TIMESTAMP_MS": Oid.TIMESTAMP,
+    "TIMESTAMP_NS": Oid.TIMESTAMP, "TIMESTAMP WITH TIME ZONE": Oid.TIMESTAMPTZ,
+    "INTERVAL": Oid.INTERVAL, "UUID": Oid.UUID, "JSON": Oid.JSON,
+}  # fmt: skip
 
 
 def oid_of(kind: pa.DataType) -> int:
@@ -104,6 +113,13 @@ def oid_of_field(field: pa.Field) -> int:
     if OID_KEY in metadata:
         return int(metadata[OID_KEY])
     return _BY_SQL_TYPE.get(metadata.get(SQL_TYPE_KEY, b"")) or oid_of(field.type)
+
+
+def oid_of_sql_type(name: str) -> int:
+    """The OID in which a client sends a value of one of the engine's types; text if in doubt."""
+    if name.endswith("[]"):
+        return ARRAYS.get(oid_of_sql_type(name[:-2]), Oid.TEXT)
+    return _BY_SQL_NAME.get(name.partition("(")[0], Oid.TEXT)
 
 
 def modifier_of(kind: pa.DataType) -> int:

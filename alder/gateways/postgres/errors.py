@@ -1,0 +1,113 @@
+"""Errors as PostgreSQL's clients know them: with a code of five characters, the SQLSTATE."""
+
+import enum
+from collections.abc import Mapping
+from typing import Final
+
+from pygwire import messages
+
+from alder.errors import AlderError, Reason
+
+
+class State(enum.StrEnum):
+    """The SQLSTATEs of errors that the gateway itself finds."""
+
+    PROTOCOL_VIOLATION = "08P01"
+    NOT_SUPPORTED = "0A000"
+    INVALID_VALUE = "22023"
+    INVALID_TEXT = "22P02"
+    INVALID_BINARY = "22P03"
+    BAD_COPY_FORMAT = "22P04"
+    UNKNOWN_STATEMENT = "26000"
+    NOT_AUTHORIZED = "28000"
+    WRONG_PASSWORD = "28P01"
+    UNKNOWN_CURSOR = "34000"
+    SYNTAX = "42601"
+    UNKNOWN_SETTING = "42704"
+    DUPLICATE_CURSOR = "42P03"
+    DUPLICATE_STATEMENT = "42P05"
+    TOO_MANY_CONNECTIONS = "53300"
+    LIMIT = "54000"
+    CANCELLED = "57014"
+    SHUTDOWN = "57P01"
+    INTERNAL = "XX000"
+
+
+STATES: Final[Mapping[Reason, str]] = {
+    Reason.SYNTAX: State.SYNTAX,
+    Reason.UNSUPPORTED: State.NOT_SUPPORTED,
+    Reason.UNAUTHENTICATED: State.NOT_AUTHORIZED,
+    Reason.FORBIDDEN: "42501",
+    Reason.UNKNOWN_COLLECTION: "42P01",
+    Reason.UNKNOWN_COLUMN: "42703",
+    Reason.WRONG_TYPE: "42804",
+    Reason.INVALID_ARGUMENT: State.INVALID_VALUE,
+    Reason.ALREADY_EXISTS: "42P07",
+    Reason.OUT_OF_RANGE: "22003",
+    Reason.CONFLICT: "40001",
+    Reason.NOT_OWNER: "40001",
+    Reason.STALE_ASSIGNMENT: "40001",
+    Reason.SCHEMA_CHANGED: "40001",
+    Reason.IDENTITY_CHANGED: "55000",
+    Reason.UNAVAILABLE: "58000",
+    Reason.DEADLINE: State.CANCELLED,
+    Reason.CANCELLED: State.CANCELLED,
+    Reason.LIMIT: State.LIMIT,
+    Reason.QUARANTINED: "55000",
+    Reason.OVERLOADED: "53000",
+    Reason.CORRUPT: "XX001",
+    Reason.INTERNAL: State.INTERNAL,
+}
+_MESSAGE_CHARACTERS_MAX: Final = 2_000
+
+
+class PgError(Exception):
+    """Ends a statement; the session goes on."""
+
+    severity = "ERROR"
+
+    def __init__(self, state: str, message: str) -> None:
+        super().__init__(message)
+        self.fields = _fields(self.severity, state, message)
+
+    def to_message(self) -> messages.ErrorResponse:
+        """The error as it is sent."""
+        return messages.ErrorResponse(self.fields)
+
+
+class Fatal(PgError):
+    """Ends the connection."""
+
+    severity = "FATAL"
+
+
+class ColumnsChanged(PgError):
+    """A prepared statement has other columns by now than its client was told."""
+
+    def __init__(self) -> None:
+        super().__init__(State.NOT_SUPPORTED, "cached plan must not change result type")
+        # By this message and this name of a routine, drivers know to prepare it again.
+        self.fields["R"] = "RevalidateCachedQuery"
+        self.fields["H"] = "A collection has new fields or types; prepare the statement again."
+
+
+def translated(error: AlderError | PgError) -> PgError:
+    """The error with its SQLSTATE. Credentials that are no longer valid end the connection."""
+    if isinstance(error, PgError):
+        return error
+    kind = Fatal if error.reason is Reason.UNAUTHENTICATED else PgError
+    failure = kind(STATES[error.reason], error.message)
+    if query_id := error.metadata.get("query_id"):
+        failure.fields["D"] = f"query {query_id}"
+    return failure
+
+
+def warning(message: str) -> messages.NoticeResponse:
+    """A message that clients show or log, while the statement succeeds."""
+    return messages.NoticeResponse(_fields("WARNING", "01000", message))
+
+
+def _fields(severity: str, state: str, message: str) -> dict[str, str]:
+    # A zero byte would end the field.
+    text = message[:_MESSAGE_CHARACTERS_MAX].replace("\0", "\\0")
+    return {"S": severity, "V": severity, "C": state, "M": text}

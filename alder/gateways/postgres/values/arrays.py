@@ -1,0 +1,84 @@
+"""Steps between Arrow and numpy that both formats need. What stands for a null is arbitrary."""
+
+from typing import Any, Final
+
+import numpy as np
+import pyarrow as pa
+import pyarrow.compute as pc
+from numpy.typing import NDArray
+
+INT64_MAX: Final = (1 << 63) - 1
+"""This and its negative are the infinite timestamps of the engine."""
+INTERVAL: Final = np.dtype([("months", "i4"), ("days", "i4"), ("ns", "i8")])
+NOTHING: Final = pa.scalar(b"")
+_NULL_AS_NOTHING: Final = pc.JoinOptions("replace", "")
+_US_PER_UNIT: Final = {"s": 1_000_000, "ms": 1_000, "us": 1}
+
+
+def numbers(column: pa.Array, kind: str | np.dtype[Any]) -> NDArray[Any]:
+    """The memory of a column of fixed width."""
+    return np.frombuffer(column.buffers()[1], kind, column.offset + len(column))[column.offset :]
+
+
+def offsets(column: pa.Array) -> NDArray[np.int32]:
+    """Where each text or byte string begins, and where the last one ends."""
+    return np.frombuffer(column.buffers()[1], np.int32, len(column) + 1, column.offset * 4)
+
+
+def content(column: pa.Array) -> memoryview:
+    """All texts or byte strings, one after the other."""
+    bounds = offsets(column)
+    return memoryview(column.buffers()[2] or b"").cast("B")[bounds[0] : bounds[-1]]
+
+
+def cut(data: bytes | NDArray[Any], bounds: NDArray[Any]) -> pa.Array:
+    """Byte strings: the data between each two bounds."""
+    buffers = [None, pa.py_buffer(bounds.astype(np.int32, copy=False)), pa.py_buffer(data)]
+    return pa.Array.from_buffers(pa.binary(), len(bounds) - 1, buffers)
+
+
+def packed(values: NDArray[Any]) -> pa.Array:
+    """Byte strings: the memory of each row."""
+    return cut(values, np.arange(0, values.nbytes + 1, values.nbytes // len(values), np.int32))
+
+
+def joined(*parts: pa.Array | bytes) -> pa.Array:
+    """The byte strings of each row as one; a null adds nothing."""
+    return pc.call_function("binary_join_element_wise", [*parts, NOTHING], _NULL_AS_NOTHING)
+
+
+def lengths(values: pa.Array) -> NDArray[np.int32]:
+    """The length of each byte string; -1 for null."""
+    bounds = offsets(values)
+    found = bounds[1:] - bounds[:-1]
+    if values.null_count:
+        found[values.is_null().to_numpy(zero_copy_only=False)] = -1
+    return found
+
+
+def with_nulls(values: pa.Array, column: pa.Array) -> pa.Array:
+    """The values, but null where the column is."""
+    return pc.if_else(column.is_valid(), values, None) if column.null_count else values
+
+
+def regrouped(elements: pa.Array, lists: pa.Array) -> pa.Array:
+    """Lists of the same lengths with other elements; empty where a list is null."""
+    counts = pc.list_value_length(lists).fill_null(0).to_numpy()
+    return pa.ListArray.from_arrays(np.r_[0, np.cumsum(counts)].astype(np.int32), elements)
+
+
+def microseconds(column: pa.Array) -> NDArray[np.int64]:
+    """Timestamps in PostgreSQL's precision; infinite ones stay so."""
+    values, unit = numbers(column, "i8"), column.type.unit
+    if unit == "us":
+        return values
+    scaled = values // 1_000 if unit == "ns" else values * _US_PER_UNIT[unit]
+    return np.where(np.abs(values) == INT64_MAX, values, scaled)
+
+
+def decimal_digits(column: pa.Array) -> tuple[pa.Array, pa.Array, int]:
+    """Whether each decimal is negative, its digits without the point, and how many follow that."""
+    scale = getattr(column.type, "scale", 0)
+    texts = column.cast(pa.decimal128(38, scale)).view(pa.decimal128(38, 0)).cast(pa.string())
+    texts = texts.fill_null("0")
+    return pc.starts_with(texts, "-"), pc.ascii_ltrim(texts, "-"), scale
