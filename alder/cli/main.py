@@ -30,12 +30,14 @@ _ACCESS: Final = "alder.cli.commands.access"
 _CLUSTER: Final = "alder.cli.commands.cluster"
 COMMANDS: Final[Mapping[str, LazyCommand]] = {
     "serve": LazyCommand("alder.cli.commands.serve", "Run everything on this machine."),
+    "dev": LazyCommand("alder.cli.prompt.dev", "Explore files, with a temporary server."),
     "collection": LazyCommand(
         "alder.cli.commands.collection", "Create, list, show and drop collections."
     ),
     "ingest": LazyCommand("alder.cli.commands.ingest", "Append files or stdin to a collection."),
-    "sql": LazyCommand("alder.cli.commands.sql", "Run a query."),
-    "status": LazyCommand("alder.cli.commands.status", "Show nodes, collections and lag."),
+    "sql": LazyCommand("alder.cli.commands.sql", "Run statements, or open the prompt."),
+    "status": LazyCommand("alder.cli.commands.status", "Show problems, collections and lag."),
+    "doctor": LazyCommand("alder.cli.commands.doctor", "Check disks, clocks, ports and more."),
     "source": LazyCommand(
         "alder.cli.commands.source", "Pause, resume or seek what a collection reads."
     ),

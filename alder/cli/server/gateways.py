@@ -60,7 +60,7 @@ def listening(
 
     with ExitStack() as sockets:
         http = opened(host, str(http_port) or "off")
-        if named := str(pg_port) or os.environ.get(PG_PORT_VARIABLE, "off"):
+        if named := str(pg_port) or os.environ.get(PG_PORT_VARIABLE):
             postgres = opened(host, named)
         else:
             try:
@@ -114,8 +114,7 @@ class WithWarnings:
     ) -> query_pb2.StatusResponse:
         """As :meth:`Aggregator.status`."""
         response = await self.aggregator.status(request, timeout_s)
-        for warning in self.own:
-            response.warnings.append(warning)
+        response.warnings.extend(self.own)
         nodes = self.follower.snapshot.nodes.values()
         if others := {one.node_id for one in nodes if one.live and one.unprotected} - {
             self.node_id

@@ -4,6 +4,7 @@ Each part starts before the parts that use it and stops after them, so that no d
 server stops.
 """
 
+import time
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import AsyncExitStack
 from pathlib import Path
@@ -11,6 +12,7 @@ from typing import Final
 
 from alder.catalog.model import Node
 from alder.cli.server.metrics import Probes, serve_metrics
+from alder.cli.server.process import IS_STOPPING
 from alder.cli.server.security import (
     Security,
     Services,
@@ -75,11 +77,15 @@ async def follow(
     """A follower that knows the catalog; ``node`` is registered in it."""
     follower = CatalogFollower(catalog, node, lease, revision_in_use)
     await start(stack, follower.start, follower.stop)
-    if not await follower.wait_until(lambda snapshot: snapshot.revision > 0, SNAPSHOT_S_MAX):
-        raise AlderError(
-            Reason.UNAVAILABLE,
-            f"the controller did not answer within {SNAPSHOT_S_MAX:.0f} s; start it first",
-        )
+    begun_s = time.monotonic()
+    while not await follower.wait_until(lambda snapshot: snapshot.revision > 0, 1):
+        waited_s = time.monotonic() - begun_s
+        if waited_s >= SNAPSHOT_S_MAX or IS_STOPPING.get()():
+            raise AlderError(
+                Reason.UNAVAILABLE,
+                f"the controller did not answer within {waited_s:.0f} s; start it first, or see "
+                "above why it refuses this node",
+            )
     return follower
 
 

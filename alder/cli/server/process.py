@@ -8,6 +8,7 @@ import signal
 import sys
 from collections.abc import Awaitable, Callable, Iterator, Sequence
 from contextlib import AsyncExitStack, contextmanager
+from contextvars import ContextVar
 from functools import partial
 from typing import Final
 
@@ -25,6 +26,8 @@ Build = Callable[[AsyncExitStack], Awaitable[str]]
 
 SWITCH_INTERVAL_S: Final = 0.001
 """The longest time that a thread with Python code keeps the event loop waiting."""
+IS_STOPPING: Final[ContextVar[Callable[[], bool]]] = ContextVar("stopping", default=lambda: False)
+"""A signal does not interrupt a start, so a part that waits for long has to ask."""
 
 
 def run_until_signal(build: Build, warnings: Sequence[str] = ()) -> None:
@@ -76,6 +79,7 @@ def allow_open_files() -> None:
 
 async def _run(build: Build, ready: Callable[[str], None], signals: Sequence[int]) -> None:
     stop = asyncio.Event()
+    IS_STOPPING.set(stop.is_set)
     loop = asyncio.get_running_loop()
     for number in signals:
         loop.add_signal_handler(number, stop.set)

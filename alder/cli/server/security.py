@@ -88,7 +88,7 @@ def auth_of(config: NodeConfig) -> AuthSettings:
 
 def metrics_token_file(auth: AuthSettings) -> str | None:
     """None if metrics are open to all."""
-    return "" if auth.required else None
+    return auth.metrics_token_file if auth.required else None
 
 
 def is_unprotected(listen: str, auth: AuthSettings, tls: TlsSettings) -> bool:
