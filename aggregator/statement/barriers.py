@@ -36,7 +36,9 @@ def guarded(own: Sequence[tree.Node], conditions: Sequence[tree.Node]) -> list[t
     first, then = tree.conjunction([*own]), tree.conjunction([*conditions])
     if first is None or then is None:
         return [*conditions]
-    return [{**tree.when(first, then), _GUARD: True}]
+    # After WHEN, the engine skips parts of AND and OR as in a WHERE; after THEN it does not.
+    met = tree.when(then, tree.constant("BOOLEAN", "true"))
+    return [{**tree.when(first, met), _GUARD: True}]
 
 
 def is_guarded(condition: tree.Node) -> bool:
@@ -48,7 +50,11 @@ def unguarded(conditions: Iterable[tree.Node]) -> list[tree.Node]:
     """The conditions without guards, for indexes: no value makes a lookup fail."""
     found: list[tree.Node] = []
     for one in conditions:
-        found += tree.conjuncts(one["case_checks"][0]["then_expr"]) if is_guarded(one) else [one]
+        if is_guarded(one):
+            met = one["case_checks"][0]["then_expr"]
+            found += tree.conjuncts(met["case_checks"][0]["when_expr"])
+        else:
+            found.append(one)
     return found
 
 

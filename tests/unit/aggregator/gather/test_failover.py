@@ -16,6 +16,7 @@ from alder.catalog.policy import Policy
 from alder.catalog.positions import PositionVector
 from alder.catalog.shards import Replica, ReplicaState
 from alder.errors import AlderError, Reason, Silent
+from alder.runtime.metrics import HEDGES, HEDGES_WON
 from alder.v1 import leaf_pb2, quarantine_pb2, query_pb2
 
 COUNT = "select count(*) from ev"
@@ -159,8 +160,10 @@ def test_a_hedge_wins_is_explained_and_cancels_the_loser(make):
     cluster = make("abc", HedgeSettings(1.0, 0.2))
     cluster.ask(COUNT)
     cluster.on["a"].hangs = cluster.on["b"].hangs = {"execute"}
+    before = {metric: metric.totals()[0].value for metric in (HEDGES, HEDGES_WON)}
     plan = "\n".join(line for (line,) in cluster.rows(f"explain analyze {COUNT}"))
     assert "leaf c (hedged: a was late)" in plan
+    assert all(metric.totals()[0].value > count for metric, count in before.items())
     for _ in range(20):  # A cancellation takes a turn of the loop for each task on its way.
         cluster.run(asyncio.sleep(0))
     assert [cluster.on[name].cancelled for name in "ab"] == [1, 1]

@@ -1,0 +1,258 @@
+"""Views and saved queries lend their publisher's rights, and tell nothing of what they hide."""
+
+import itertools
+from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
+
+import pytest
+from listening_server import ListeningServer, listening
+from waiting import eventually
+
+import alder
+from alder.cli.server.standalone import StandaloneSettings
+from alder.client import Connection
+from alder.errors import Reason
+from alder.v1 import catalog_pb2
+from leaf.settings import LeafSettings
+
+PEOPLE = [
+    {"n": n, "code": f"hush{n % 4}" if n % 3 else str(n % 4), "team": n % 3, "salary": 7000 + n}
+    for n in range(130)
+]
+"""Only the codes of team 0 are numbers, so a cast fails if it meets any other row."""
+_OURS = "md5(team::text) = md5('0')"
+"""No index can serve it, and the engine prefers cheaper conditions."""
+VIEWS = {
+    "v_plain": f"SELECT n, code FROM people WHERE {_OURS}",
+    "v_joined": "SELECT n, code FROM people JOIN teams ON md5(team::text) = md5(id::text)",
+    "v_grouped": "SELECT n, code FROM people GROUP BY ALL HAVING max(team) = 0",
+    "v_nested": "WITH a AS (FROM v_plain) FROM a WHERE n < 50 UNION ALL FROM a WHERE n >= 50",
+}
+STATEMENTS = [
+    "FROM {} WHERE code::int > 1",
+    "FROM {} WHERE n > 9 AND (code < 'a' OR error(code))",
+    "SELECT count(*) FROM {} WHERE code::int > 1",
+    "SELECT code::int k, sum(code::int) FROM {} GROUP BY k HAVING count(*) > 1",
+    "SELECT code FROM {} GROUP BY code HAVING code::int > 1",
+    "FROM (SELECT code::int k FROM {} WHERE n % 2 = 0) WHERE k > 1",
+    "FROM (SELECT DISTINCT code FROM {}) WHERE code::int > 1",
+    "FROM {} JOIN range(3) ON code::int = range",
+    "FROM range(9) WHERE EXISTS (FROM {} WHERE code::int = range)",
+    "FROM {0} a JOIN {0} b USING (n) WHERE a.code::int > 1 AND b.code::int > 2",
+    "FROM {} QUALIFY count(*) OVER (PARTITION BY code) > 0 AND code::int > 1",
+    "FROM {} ORDER BY code::int, n LIMIT 3",
+    "PIVOT (FROM {} WHERE code::int > 1) ON code USING sum(n)",
+    "WITH teams AS (SELECT 1 id), people AS (SELECT 1) SELECT x::text FROM {} x",
+]
+
+
+@pytest.fixture(scope="module")
+def server(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ListeningServer]:
+    root, settings = (
+        tmp_path_factory.mktemp("views"),
+        StandaloneSettings(leaf=LeafSettings(seal_rows=100)),
+    )
+    with listening(root, auth=True, postgres=False, http=False, settings=settings) as server:
+        yield server
+
+
+@pytest.fixture(scope="module")
+def admin(server: ListeningServer) -> Iterator[Connection]:
+    ours = [{"n": one["n"], "code": one["code"]} for one in PEOPLE if not one["team"]]
+    with server.connect() as admin:
+        for name, rows in {"people": PEOPLE[:110], "teams": [{"id": 0}], "ours": ours}.items():
+            admin.create_collection(name, shards=1)
+            admin.append(name, rows)
+            admin.execute(f"FROM {name}")
+        eventually(
+            lambda: any(one.segments for one in admin.status().replicas("people").values()),
+            "a segment",
+        )
+        admin.append("people", PEOPLE[110:])
+        for name, sql in VIEWS.items():
+            admin.execute(f"CREATE VIEW {name} AS {sql}")
+        admin.execute("CREATE QUERY v_saved(n) AS SELECT code::int FROM people WHERE n = $n")
+        yield admin
+
+
+def user(server: ListeningServer, name: str, **patterns: str) -> Connection:
+    with server.connect() as admin:
+        for right, names in patterns.items():
+            for pattern in names.split():
+                admin.access.grant(name, [right], on=pattern)
+        return server.connect(token=admin.access.create_token(name, roles=[name]).secret)
+
+
+@pytest.fixture(scope="module")
+def reader(server: ListeningServer, admin: Connection) -> Iterator[Connection]:
+    with user(server, "reader", query="v_* peopl") as reader:
+        yield reader
+
+
+def rows(who: Connection, sql: str, **options: object) -> list[tuple[object, ...]]:
+    return sorted(who.execute(sql, **options).fetchall())
+
+
+def refusal(who: Connection, sql: str, reason: Reason = Reason.FORBIDDEN, **options: object) -> str:
+    with pytest.raises(alder.Error) as caught:
+        rows(who, sql, **options)
+    assert caught.value.reason is reason, caught.value
+    told = caught.value.message
+    assert all(word in sql.lower() for word in ("hush", "salary", "people") if word in told), told
+    return told
+
+
+@pytest.mark.parametrize("sql", STATEMENTS)
+def test_answers_are_as_if_hidden_rows_did_not_exist(
+    admin: Connection, reader: Connection, sql: str
+) -> None:
+    expected = rows(admin, sql.format("ours"))
+    assert expected
+    for view, plan_class in itertools.product(VIEWS, (None, "gather")):
+        assert rows(reader, sql.format(view), plan_class=plan_class) == expected, (view, plan_class)
+
+
+def test_a_plan_without_barrier_is_not_shared(admin: Connection, reader: Connection) -> None:
+    sql = "SELECT count(*) FROM v_grouped WHERE code::int >= 0"
+    with pytest.raises(alder.Error, match="hush"):
+        rows(admin, sql)
+    assert rows(reader, sql) == [(44,)]
+
+
+def test_leaves_still_aggregate(reader: Connection) -> None:
+    sql = "SELECT count(*) FROM v_plain WHERE code::int = 1 AND n < 10"
+    assert rows(reader, sql, plan_class="partials") == [(1,)]
+
+
+@pytest.mark.parametrize(
+    "sql",
+    [
+        "FROM people",
+        "FROM main.PEOPLE",
+        "WITH people AS (FROM people) FROM people",
+        "WITH people AS (SELECT 1) FROM main.people",
+        "FROM (WITH people AS (SELECT 1) FROM people) a, people",
+        "FROM v_plain LIMIT (SELECT count(*) FROM people)",
+        "SUMMARIZE people",
+        "DESCRIBE FROM people",
+        "FROM people AS OF POSITION 'log/0:0'",
+        "FROM v_plain AS OF POSITION 'log/0:0'",
+        "FROM v_nested WHERE true AS OF POSITION 'log/0:0'",
+        "DIFF (FROM v_plain) BETWEEN POSITION 'log/0:0' AND 'log/0:0'",
+        "EXPLAIN FROM v_plain",
+        "EXPLAIN ANALYZE FROM v_nested",
+        "EXPLAIN EXECUTE v_saved(3)",
+        "SHOW CREATE VIEW v_plain",
+        "SELECT n FROM v_plain AS __t0",
+    ],
+)
+def test_ways_around_a_view_are_refused_though_cached(
+    admin: Connection, reader: Connection, sql: str
+) -> None:
+    admin.execute(sql)
+    refusal(reader, sql)
+
+
+@pytest.mark.parametrize(
+    ("sql", "reason"),
+    [
+        ("SELECT salar FROM v_plain", Reason.UNKNOWN_COLUMN),
+        ("SELECT _doc FROM v_plain", Reason.UNKNOWN_COLUMN),
+        ("SELECT #3 FROM v_plain", Reason.WRONG_TYPE),
+        ("SELECT score() FROM v_plain WHERE match(code, 'a')", Reason.UNSUPPORTED),
+        ("FROM peopl", Reason.UNKNOWN_COLLECTION),
+        ("EXECUTE v_saved(1)", Reason.WRONG_TYPE),
+        ("WITH __g1 AS (SELECT 1) FROM v_joined", Reason.FORBIDDEN),
+        ('WITH "duc\u212adb_tables" AS (SELECT 1) FROM duckdb_tables', Reason.UNSUPPORTED),
+        ("SELECT 1 UNION SELECT 2 LIMIT (SELECT count(*) FROM (SHOW TABLES))", Reason.UNSUPPORTED),
+    ],
+)
+def test_errors_tell_nothing_hidden(reader: Connection, sql: str, reason: Reason) -> None:
+    refusal(reader, sql, reason)
+
+
+def test_a_mistake_of_the_reader_is_explained(reader: Connection) -> None:
+    assert "abs(" in refusal(reader, "SELECT abs(n, n) FROM v_plain", Reason.WRONG_TYPE)
+
+
+def test_a_refusal_does_not_tell_what_exists(reader: Connection) -> None:
+    assert refusal(reader, "FROM PEOPLE") == refusal(reader, "FROM NO").replace("NO", "PEOPLE")
+
+
+@pytest.mark.parametrize("sql", ["FROM v_plain", "EXECUTE v_saved(3)"])
+def test_options_and_trailer(reader: Connection, sql: str) -> None:
+    refusal(reader, sql, as_of="log/0:1")
+    refusal(reader, sql, policy="COVERAGE >= 0.5")
+    cursor = reader.execute(sql)
+    assert cursor.fetchall()
+    assert not cursor.trailer.collections
+
+
+def test_lists_show_names_without_texts(reader: Connection) -> None:
+    assert rows(reader, "SHOW TABLES") == []
+    assert ("v_plain", 1, None, False, None, None, None) in rows(reader, "SHOW VIEWS")
+    assert rows(reader, "SHOW SAVED QUERIES") == [("v_saved", 1, ["n"], None)]
+    assert [row[0] for row in rows(reader, "DESCRIBE v_plain")] == ["code", "n"]
+
+
+def test_names_of_the_reader_do_not_reach_into_a_view(
+    admin: Connection, reader: Connection
+) -> None:
+    admin.execute("CREATE VIEW v_later AS SELECT n FROM people WHERE year(current_date) > 2500 + n")
+    late = "DATE '3000-01-01' AS \"current_date\""
+    assert rows(reader, f"FROM (SELECT n, {late} FROM v_later)") == []
+    assert rows(reader, f"FROM (SELECT {late}), v_later") == []
+
+
+def test_only_the_newest_version_lends(admin: Connection, reader: Connection) -> None:
+    admin.execute("CREATE VIEW v_mended AS FROM people")
+    assert len(rows(reader, "FROM v_mended@1")) == len(PEOPLE)
+    admin.execute("CREATE OR REPLACE VIEW v_mended AS SELECT max(n) FROM people")
+    refusal(reader, "FROM v_mended@1")
+    assert rows(reader, "FROM v_mended@2") == [(129,)]
+
+
+def test_the_present_rights_of_the_publisher_count(
+    server: ListeningServer, admin: Connection, reader: Connection
+) -> None:
+    with user(server, "ana", query="teams", define="v_ana*") as ana:
+        refusal(ana, "CREATE VIEW v_ana AS FROM people")
+        ana.execute("CREATE VIEW v_ana AS FROM teams")
+        ana.execute("CREATE QUERY v_ana_saved AS FROM teams")
+    assert rows(reader, "FROM v_ana") == rows(reader, "EXECUTE v_ana_saved") == [(0,)]
+    admin.access.revoke("ana", ["query"], on="teams")
+    assert "publisher" in refusal(reader, "FROM v_ana")
+    assert "publisher" in refusal(reader, "EXECUTE v_ana_saved")
+    admin.execute("DROP QUERY v_ana_saved")
+
+
+def test_an_inner_view_gets_no_rights_from_an_outer_one(
+    server: ListeningServer, admin: Connection
+) -> None:
+    with user(server, "bo", query="v_*", define="v_inner") as bo:
+        bo.execute("CREATE VIEW v_inner AS SELECT 1 n")
+        admin.execute("CREATE VIEW v_outer AS FROM v_inner, teams")
+        assert rows(bo, "FROM v_outer") == [(1, 0)]
+        kind = catalog_pb2.DEFINITION_KIND_VIEW
+        request = catalog_pb2.DefineRequest(name="v_inner", kind=kind, or_replace=True)
+        request.definition.sql = "FROM people"  # It does not say that it reads anything.
+        bo._open_channel().unary("Catalog.define", request, 60)
+        eventually(lambda: rows(bo, "SHOW CREATE VIEW v_inner")[0][1] == 2, "the new version")
+        refusal(bo, "FROM v_inner")
+        refusal(bo, "FROM v_outer")
+
+
+def test_running_queries_are_for_their_user_and_operators(
+    server: ListeningServer, admin: Connection, reader: Connection
+) -> None:
+    endless = "SELECT sum(hash(n + range)) FROM v_plain, range(1000000000000)"
+    with user(server, "cy", query="v_plain") as cy, ThreadPoolExecutor(1) as thread:
+        ended = thread.submit(refusal, cy, endless, Reason.CANCELLED)
+        eventually(lambda: [one.stage for one in admin.queries()] == ["finishing"], "the query")
+        [query] = cy.queries()
+        assert query.rows_gathered == 0
+        assert not reader.queries()
+        assert [row[-1] for row in rows(reader, "SHOW QUERIES")] == ["reader"]
+        refusal(reader, f"CANCEL '{query.query_id}'", Reason.INVALID_ARGUMENT)
+        cy.cancel(query.query_id)
+        ended.result()
