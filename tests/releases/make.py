@@ -33,6 +33,7 @@ from release_folder import (
     ROOT,
     SEALS_AT_ONCE,
     SHARED,
+    TOKEN,
     answers,
     append,
     await_sealed,
@@ -95,6 +96,12 @@ def replicated(connection: Connection, root: Path) -> None:
     eventually(lambda: [job.state for job in cluster.jobs()] == done, "the second replicas")
 
 
+def granted(connection: Connection, root: Path) -> None:
+    """Adds a role and a user. The token, which opens nothing but this data, is kept beside it."""
+    connection.access.grant("analysts", ["query", "define"], on="event*")
+    (root / TOKEN).write_text(connection.access.create_token("ana", ["analysts"]).secret)
+
+
 def live(connection: Connection, root: Path) -> None:
     """Adds rows that stay in the live tail."""
     _grow(connection, range(300, 320))
@@ -104,6 +111,7 @@ STAGES: tuple[tuple[Step, str], ...] = (
     (merged, f"{SEALS_AT_ONCE}leaf.merge_factor = 2\ntailer.decode.depth_max = 4"),
     (sealed, f"{SEALS_AT_ONCE}leaf.merge_factor = 0\nleaf.accelerate_every_s = 0.2"),
     (replicated, "leaf.merge_factor = 0"),
+    (granted, "leaf.merge_factor = 0"),
     (live, "leaf.merge_factor = 0"),
 )
 """What is done with a server of these settings."""
@@ -151,7 +159,10 @@ def make(folder: Path, root: Path) -> None:
         config.write_text(settings)
         with serving(root, config) as connection:
             step(connection, root)
+    with serving(root, config, (root / TOKEN).read_text()) as connection:
+        connection.execute("CREATE VIEW event_kinds AS SELECT kind FROM events")
     folder.mkdir()
+    (folder / TOKEN).write_text((root / TOKEN).read_text())
     with tarfile.open(folder / DATA, "w:xz", preset=9) as archive:
         archive.add(root / "data", "data", filter=_kept)
     (folder / SHARED).write_bytes(encode_state(catalog_of(root), SnapshotEncoder()))

@@ -5,6 +5,7 @@
 | `data.tar.xz` | a data directory of `alder serve` with two leaves |
 | `answers.json` | documents to append, and questions with their answers before and after |
 | `config.toml` | every setting that the release took |
+| `token` | that of the user `ana`, if the release had users |
 """
 
 import json
@@ -28,6 +29,7 @@ FOLDERS = Path(__file__).parent
 DATA, ANSWERS, CONFIG = "data.tar.xz", "answers.json", "config.toml"
 SHARED = "shared-catalog"
 """The same catalog, as several controllers keep it in S3 or etcd."""
+TOKEN = "token"
 SEALS_AT_ONCE = "leaf.seal_age_s = 0\nleaf.seal_rows_min = 1\nleaf.sync_interval_s = 0.1\n"
 """Settings of a server that has hardly any live tail."""
 _FORMAT = re.compile(r'^([A-Z]+)_FORMAT: Final = b?"?(\d+)"?$', re.MULTILINE)
@@ -48,15 +50,15 @@ def _modules(tier: str) -> Iterator[Path]:
 
 
 @contextmanager
-def serving(root: Path, config: Path) -> Iterator[Connection]:
+def serving(root: Path, config: Path, token: str | None = None) -> Iterator[Connection]:
     """A connection to a server over ``root/data``, which is drained at the end."""
     target = f"127.0.0.1:{free_port()}"
     arguments = ["serve", "--data", str(root / "data"), "--listen", target, "--leaves", "2"]
-    arguments += ["--config", str(config)]
+    arguments += ["--config", str(config), *(["--auth", "required"] if token else [])]
     server = ManagedProcess("serve", arguments, root / "serve.log")
     try:
         server.start()
-        with connect(target) as connection:
+        with connect(target, token=token) as connection:
             yield connection
     finally:
         server.stop()

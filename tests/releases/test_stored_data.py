@@ -13,6 +13,7 @@ from release_folder import (
     FOLDERS,
     SEALS_AT_ONCE,
     SHARED,
+    TOKEN,
     answers,
     append,
     await_sealed,
@@ -24,6 +25,7 @@ from release_folder import (
     unpack,
 )
 
+from alder.auth.model import Grant, Publisher, Right
 from alder.client import Connection
 from controller.election.encoding import decode_state
 
@@ -61,6 +63,15 @@ def test_a_shared_catalog_opens_whole(path: Path, tmp_path: Path) -> None:
     state = decode_state(path.read_bytes(), "here")
     assert state.jobs
     assert state == catalog_of(tmp_path)
+
+
+@pytest.mark.parametrize("path", sorted(FOLDERS.glob(f"*/{TOKEN}")), ids=lambda p: p.parent.name)
+def test_stored_users_keep_their_tokens_rights_and_views(path: Path, tmp_path: Path) -> None:
+    unpack(path.parent, tmp_path)
+    snapshot = catalog_of(tmp_path).snapshot
+    ana = snapshot.access.rights_of(snapshot.access.principal_of_token(path.read_text()))
+    assert ana.grants == {Grant(Right.QUERY, "event*"), Grant(Right.DEFINE, "event*")}
+    assert snapshot.definitions["event_kinds"].newest.publisher == Publisher("ana")
 
 
 def check_indexes(connection: Connection) -> None:
