@@ -49,6 +49,11 @@ class Identity:
             one.right is right and fnmatchcase(name, one.pattern) for one in self.grants
         )
 
+    @property
+    def is_admin(self) -> bool:
+        """True if it has every right on all names."""
+        return all(map(self.may, Right))
+
     def sees(self, name: str) -> bool:
         """True if it may know whether something of this name exists."""
         return any(self.may(right, name) for right in Right)

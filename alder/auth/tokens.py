@@ -11,6 +11,7 @@ from alder.v1.access_pb2 import TokenHashes
 SCRAM_ITERATIONS: Final = 4_096
 """The least that RFC 7677 allows."""
 _TOKEN: Final = re.compile(r"alder_([0-9a-f]{12})_[0-9a-f]{64}")
+_BEGINNING: Final = re.compile(r"(alder_[0-9a-f]{12}_)[0-9a-f]+")
 
 
 def new_token() -> str:
@@ -26,7 +27,7 @@ def id_of(token: str) -> str:
 
 def without_secrets(text: str) -> str:
     """The text with each token cut off after its id."""
-    return _TOKEN.sub(r"alder_\1_…", text)
+    return _BEGINNING.sub(r"\1…", text)
 
 
 def digest_of(secret: str) -> bytes:

@@ -5,12 +5,12 @@ version; ``name@2`` means version 2.
 """
 
 import re
-from dataclasses import dataclass
+from dataclasses import asdict, dataclass
 from typing import Final
 
 from alder.auth.model import Publisher
 from alder.errors import AlderError, Reason
-from alder.v1 import access_pb2, catalog_pb2
+from alder.v1 import catalog_pb2
 
 _PINNED: Final = re.compile(r"(.+)@([1-9][0-9]{0,8})\Z", re.DOTALL)
 
@@ -57,7 +57,6 @@ class Version:
 
     def to_proto(self) -> catalog_pb2.DefinitionVersion:
         """The version as a protobuf message."""
-        by = self.publisher
         return catalog_pb2.DefinitionVersion(
             version=self.number,
             sql=self.sql,
@@ -67,7 +66,7 @@ class Version:
                 for entry in self.parameters
             ],
             reads=self.reads,
-            publisher=by and access_pb2.Publisher(user=by.user, claimed_roles=by.claimed_roles),
+            publisher=asdict(self.publisher) if self.publisher else None,
         )
 
 

@@ -52,7 +52,7 @@ def _node(*_: object) -> None:
 
 
 def _require_admin(caller: Identity, what: str) -> None:
-    if not all(map(caller.may, Right)):
+    if not caller.is_admin:
         raise AlderError(Reason.FORBIDDEN, f"{caller.user} needs the role {ADMIN} to {what}")
 
 
@@ -105,7 +105,7 @@ RULES: Final[Mapping[str, Rule]] = {
     # The aggregator checks these, since it alone knows what a statement reads and whose it is.
     "Query.Execute": ANY_USER,
     "Query.DescribeStatement": ANY_USER,
-    "Query.DescribeCollection": Rule(_needs(), "name"),
+    "Query.DescribeCollection": Rule(_needs(), "name", trim=visible.collection),
     "Query.ListQueries": ANY_USER,
     "Query.CancelQuery": ANY_USER,
     "Query.Status": Rule(_needs(), trim=visible.status),
@@ -124,9 +124,11 @@ RULES: Final[Mapping[str, Rule]] = {
     "Catalog.Define": Rule(_define, "name", is_change=True),
     "Catalog.Undefine": Rule(_needs(DEFINE), "name", is_change=True),
     "Catalog.Accelerate": Rule(_needs(DEFINE), "name", is_change=True),
-    "Catalog.Rebuild": Rule(_rebuild, "name", is_change=True),
+    "Catalog.Rebuild": Rule(_rebuild, "name", is_change=True, trim=visible.collection),
     "Catalog.NewGeneration": Rule(_needs(OPERATE), "collection", is_change=True),
-    "Catalog.ChangeSources": Rule(_change_sources, "collection", is_change=True),
+    "Catalog.ChangeSources": Rule(
+        _change_sources, "collection", is_change=True, trim=visible.collection
+    ),
     "Catalog.RegisterPartitions": NODES_ONLY,
     "Catalog.Heartbeat": NODES_ONLY,
     "Cluster.DescribeCluster": Rule(_describe_cluster, trim=visible.cluster),

@@ -5,6 +5,7 @@ from typing import Any
 
 from alder.auth.model import Identity, Right
 from alder.catalog.definitions import unpinned
+from alder.catalog.sources import Source
 from alder.v1 import catalog_pb2, cluster_pb2, query_pb2
 
 
@@ -13,6 +14,8 @@ def snapshot(message: catalog_pb2.CatalogSnapshot, caller: Identity) -> None:
     message.ClearField("access")
     _keep(message.collections, lambda one: caller.sees(one.name))
     _keep(message.definitions, lambda one: caller.sees(one.name))
+    for one in message.collections:
+        _hide_logins(one, caller)
     for definition in message.definitions:
         if not caller.may(Right.DEFINE, definition.name):
             for version in definition.versions:
@@ -40,6 +43,18 @@ def cluster(message: cluster_pb2.DescribeClusterResponse, caller: Identity) -> N
     if not caller.may(Right.OPERATE):
         message.ClearField("leaves")
         message.ClearField("machine")
+
+
+def collection(message: Any, caller: Identity) -> None:
+    """For any answer that has a ``collection``."""
+    _hide_logins(message.collection, caller)
+
+
+def _hide_logins(message: catalog_pb2.Collection, caller: Identity) -> None:
+    """Earlier releases took logins in URLs. Admins keep them, since `alder verify` reads there."""
+    if not caller.is_admin:
+        for source in message.sources:
+            source.url = Source(source.name, source.url).shown_url
 
 
 def _of_collections(entries: Any, caller: Identity) -> None:
