@@ -15,6 +15,7 @@ from pathlib import Path
 from typing import Final
 
 from alder import __version__
+from alder.config import SYSTEM_CA
 from alder.v1 import common_pb2
 
 
@@ -40,7 +41,7 @@ class Host:
             machine.memory_available_bytes, machine.memory_bytes = memory()
         if self.data:
             machine.disks.extend(_disks(Path(self.data).absolute()))
-        for path in sorted(set(self.certificates) - {"", "system"}):
+        for path in sorted(set(self.certificates) - {"", SYSTEM_CA}):
             machine.certificates.append(_certificate(path))
         machine.time_us = time.time_ns() // 1_000
         return machine
@@ -94,7 +95,7 @@ def _disks(data: Path) -> Iterator[common_pb2.Disk]:
                     path=os.fsencode(path).decode(errors="replace"),
                     free_bytes=usage.free,
                     size_bytes=usage.used + usage.free,
-                    writable=os.access(existing, os.W_OK),
+                    writable=existing.is_dir() and os.access(existing, os.W_OK),
                 )
 
 

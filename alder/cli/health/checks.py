@@ -72,7 +72,7 @@ def _judged(
 
 def _disk(node: str, disk: Disk) -> Finding:
     if not disk.writable:
-        message = f"{disk.path} can't be written; check its owner, and how it is mounted"
+        message = f"{disk.path} is no writable directory; check its owner, and how it is mounted"
         return Finding("disk", Level.FAILED, node, message)
     fact = f"{_size(disk.free_bytes)} of {_size(disk.size_bytes)} free for {disk.path}"
     is_low = disk.free_bytes < max(disk.size_bytes * DISK_SHARE_MIN, 2 * DISK_BYTES_MIN)

@@ -47,6 +47,8 @@ from alder.v1 import common_pb2, tailer_pb2
 
 SCRAPE_S_MAX: Final = 5.0
 SHARE_EVERY_S: Final = 1.0
+PARTITIONS_MAX: Final = 1_024
+"""Each file is a partition. Further ones of a source share a series, so that series are bounded."""
 TOKEN_BYTES_MIN: Final = 16
 _PIDS: Final = shared_cells(PROCESSES_MAX)
 """Of the query processes, by their numbers."""
@@ -298,18 +300,29 @@ def families(partitions: Iterable[tailer_pb2.PartitionProgress]) -> list[Metric]
     quarantined = CounterMetricFamily(
         "alder_tailer_quarantined", "Those of them that went to quarantine.", labels=_LABELS
     )
+    series = defaultdict(list)
     for one in partitions:
-        labels = (one.collection, one.source, str(one.partition))
-        if one.end_offset >= 0:
-            behind.add_metric(labels, max(one.end_offset - one.next_offset, 0))
-        ages_us = [end.age_us for end in one.ends if end.end_offset <= one.next_offset]
-        if ages_us:
-            lag.add_metric(labels, min(ages_us) / US_PER_S)
-        if one.applied_log_time_us:
-            applied.add_metric(labels, one.applied_log_time_us / US_PER_S)
-        stalled.add_metric(labels, float(state_of(one) is State.STALLED))
-        state.add_metric((*labels, state_of(one)), 1)
-        held.add_metric(labels, one.held_bytes)
-        records.add_metric(labels, one.records)
-        quarantined.add_metric(labels, one.quarantined)
+        number = str(one.partition) if one.partition < PARTITIONS_MAX else "more"
+        series[one.collection, one.source, number].append(one)
+    for labels, group in series.items():
+        if ending := [one for one in group if one.end_offset >= 0]:
+            behind.add_metric(
+                labels, sum(max(one.end_offset - one.next_offset, 0) for one in ending)
+            )
+        if ages_us := [age_us for age_us in map(_lag_us, group) if age_us is not None]:
+            lag.add_metric(labels, max(ages_us) / US_PER_S)
+        if newest_us := max(one.applied_log_time_us for one in group):
+            applied.add_metric(labels, newest_us / US_PER_S)
+        states = set(map(state_of, group))
+        stalled.add_metric(labels, float(State.STALLED in states))
+        for name in states:
+            state.add_metric((*labels, name), 1)
+        held.add_metric(labels, sum(one.held_bytes for one in group))
+        records.add_metric(labels, sum(one.records for one in group))
+        quarantined.add_metric(labels, sum(one.quarantined for one in group))
     return [behind, lag, applied, stalled, state, held, records, quarantined]
+
+
+def _lag_us(progress: tailer_pb2.PartitionProgress) -> int | None:
+    reached = (end.age_us for end in progress.ends if end.end_offset <= progress.next_offset)
+    return min(reached, default=None)

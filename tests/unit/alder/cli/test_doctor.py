@@ -54,7 +54,7 @@ def doctor(*arguments):
         (disk(9 * GIB), Level.WARNING, "9.0 GiB of 100.0 GiB free for /d; make room"),
         (disk(300 << 20, GIB), Level.WARNING, "300 MiB"),
         (disk(200 << 20, GIB), Level.FAILED, "200 MiB"),
-        (disk(50 * GIB, writable=False), Level.FAILED, "can't be written"),
+        (disk(50 * GIB, writable=False), Level.FAILED, "no writable directory"),
         ({"memory_available_bytes": GIB // 4}, Level.WARNING, "add memory"),
         ({"open_files": 8_001}, Level.WARNING, "ulimit"),
         ({"open_files_max": 1_024}, Level.WARNING, "ulimit"),
@@ -103,6 +103,7 @@ def test_before_a_start_real_ports_and_certificates_are_checked(tmp_path):
     _, found = doctor(*start, "--tls-key", tmp_path / "none")
     assert found["ports"].startswith("ok")
     assert found["certificates"].startswith("failed: can't read")
+    assert doctor(*start[2:4], "--data", pem)[1]["disk"].startswith("failed")
     code, found = doctor("--server", f"127.0.0.1:{port}")
     assert (code, found["ports"][:25]) == (1, "failed: no server answers")
 

@@ -11,7 +11,7 @@ from jvm import free_port
 from prometheus_client.parser import text_string_to_metric_families
 from waiting import WAIT_S_MAX
 
-from alder.cli.server.metrics import serve_metrics
+from alder.cli.server.metrics import PARTITIONS_MAX, families, serve_metrics
 from alder.errors import AlderError, Reason
 from alder.runtime.latency import BOUNDS_S, Latencies, Timed
 from alder.v1 import tailer_pb2
@@ -84,6 +84,14 @@ def test_partitions_are_told_and_what_is_not_known_is_left_out() -> None:
         ("alder_tailer_quarantined_total", "file1"): 0.0,
     }
     assert samples["process_cpu_seconds_total", None] > 0
+
+
+def test_a_source_of_many_files_has_a_bounded_number_of_series() -> None:
+    files = [tailer_pb2.PartitionProgress(partition=number, records=2) for number in range(3_000)]
+    files[2_000].error = "gone"
+    values = {family.name: [one.value for one in family.samples] for family in families(files)}
+    assert sum(values["alder_tailer_records"]) == 6_000
+    assert values["alder_tailer_stalled"] == [0] * PARTITIONS_MAX + [1]
 
 
 def test_latencies_of_all_processes_are_counted_up_to_each_bound() -> None:
