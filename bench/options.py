@@ -12,7 +12,7 @@ T = TypeVar("T")
 RESULTS: Final = Path(__file__).parent / "results"
 ROWS: Final = (
     *(f"B{number}" for number in range(1, 12)),
-    *(f"A{number}" for number in range(1, 6)),
+    *(f"A{number}" for number in range(1, 8)),
     *(f"T{number}" for number in range(1, 6)),
     *(f"L{number}" for number in range(1, 11)),
 )
@@ -64,7 +64,7 @@ class Options:
     parquet_events: int = _size(10_000_000, "events of JSONBench in the Parquet file of T5")
     live_s: float = _size(60.0, "questions at each rate of L1, and beside L4")
     collections: int = _size(1_000, "collections in L9")
-    clients_s: float = _size(60.0, "time that the clients of A4 ask; A5 takes four thirds of it")
+    clients_s: float = _size(60.0, "time that the clients of A4 ask; A5 and A7 take about as long")
 
 
 SHORT: Final = Options(

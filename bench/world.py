@@ -80,10 +80,12 @@ class World:
         """Our server with the events loaded from the file."""
         return self._alder or self.load_alder()
 
-    def new_alder(self, folder: Path) -> Alder:
+    def new_alder(self, folder: Path, *arguments: str) -> Alder:
         """An empty server of this version."""
         processes = self.options.query_processes
-        return Alder(folder, arguments=[] if processes < 0 else [f"--query-processes={processes}"])
+        if processes >= 0:
+            arguments += (f"--query-processes={processes}",)
+        return Alder(folder, arguments=arguments)
 
     def load_alder(self) -> Alder:
         """A fresh server in place of the one before, with the events."""

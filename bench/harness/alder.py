@@ -9,6 +9,7 @@ from typing import Final
 
 import psutil
 
+from alder.auth.node_secret import SECRET_FILE, read_secrets
 from alder.catalog.field_types import quote
 from alder.catalog.model import CollectionSettings
 from alder.client import Connection, connect
@@ -18,6 +19,7 @@ from bench.harness.server import Server
 from bench.peers.base import Rows, Terms, tree_bytes
 from bench.queries import questions
 
+AUTH: Final = "--auth=required"
 CATCH_UP_S_MAX: Final = 1800
 SETTLE_STEP_S: Final = 0.5
 SETTLED_S: Final = 2.5
@@ -49,15 +51,21 @@ class Alder:
         self._server = Server(self.data, arguments, checkout)
         self.target = self._server.target
         self.pid = self._server.start()
+        self.token = self._new_token() if AUTH in arguments else ""
         self.plain = self.connection(memoised=False)
         self.memoising = self.connection(memoised=True)
 
     def connection(self, *, memoised: bool) -> Connection:
         """A connection of its own."""
-        made = connect(self.target, timeout_s=CATCH_UP_S_MAX)
+        made = connect(self.target, timeout_s=CATCH_UP_S_MAX, token=self.token)
         if not memoised:
             made.execute("SET memoise_partials = false")
         return made
+
+    def _new_token(self) -> str:
+        """That of a user, whose rights are checked as those of a node are not."""
+        with connect(self.target, token=read_secrets(self.data / SECRET_FILE)[0]) as node:
+            return node.access.create_token("bench", roles=["admin"]).secret
 
     def restart(self) -> float:
         """Stops and starts the server, which forgets all in memory. Seconds of the start."""

@@ -8,6 +8,7 @@ one JSON object: milliseconds per call by outcome, and the messages of failures.
 
 import asyncio
 import json
+import os
 import random
 import subprocess
 import sys
@@ -29,6 +30,7 @@ from alder.v1 import query_pb2
 STOP_S_MAX: Final = 60.0
 OPEN_CONNECTIONS: Final = 16
 MESSAGES_MAX: Final = 20
+_TOKEN_VARIABLE: Final = "ALDER_TOKEN"
 _REFUSED: Final = grpc.StatusCode.RESOURCE_EXHAUSTED
 _DROPPED: Final = grpc.StatusCode.CANCELLED
 
@@ -54,9 +56,11 @@ class Outcome:
         return len(self.answered_ms) / self.seconds
 
 
-def closed(target: str, statements: Path, seconds: float, clients: int, limit_s: float) -> Outcome:
+def closed(
+    target: str, statements: Path, seconds: float, clients: int, limit_s: float, token: str = ""
+) -> Outcome:
     """So many clients, each of which asks again as soon as it was answered."""
-    return _run(target, statements, seconds, limit_s, "closed", clients)
+    return _run(target, statements, seconds, limit_s, "closed", clients, token)
 
 
 def paced(target: str, statements: Path, seconds: float, rate: float, limit_s: float) -> Outcome:
@@ -71,12 +75,23 @@ def write(path: Path, statements: Sequence[str]) -> Path:
 
 
 def _run(
-    target: str, statements: Path, seconds: float, limit_s: float, kind: str, size: float
+    target: str,
+    statements: Path,
+    seconds: float,
+    limit_s: float,
+    kind: str,
+    size: float,
+    token: str = "",
 ) -> Outcome:
     command = [sys.executable, "-m", "bench.harness.clients", str(statements), target]
     command += [str(seconds), str(limit_s), kind, str(size)]
     done = subprocess.run(
-        command, capture_output=True, text=True, check=False, timeout=seconds + STOP_S_MAX
+        command,
+        env=os.environ | {_TOKEN_VARIABLE: token},
+        capture_output=True,
+        text=True,
+        check=False,
+        timeout=seconds + STOP_S_MAX,
     )
     if done.returncode:
         raise RuntimeError(f"the clients failed: {done.stderr[-2000:]}")
@@ -91,13 +106,16 @@ class _Caller:
         service = query_pb2.DESCRIPTOR.services_by_name["Query"]
         method = next(one for one in methods(service) if one.name == "execute")
         self._call = method.on(channel)
+        token = os.environ.get(_TOKEN_VARIABLE)
+        self._metadata = (("authorization", f"Bearer {token}"),) if token else None
         self._limit_s = limit_s
         self._outcome = outcome
 
     async def ask(self, sql: str, due: float) -> None:
         outcome = self._outcome
         try:
-            async for _ in self._call(query_pb2.ExecuteRequest(sql=sql), timeout=self._limit_s):
+            request = query_pb2.ExecuteRequest(sql=sql)
+            async for _ in self._call(request, timeout=self._limit_s, metadata=self._metadata):
                 continue
         except grpc.aio.AioRpcError as error:
             kept = {_REFUSED: outcome.refused_ms, _DROPPED: outcome.dropped_ms}.get(

@@ -1,5 +1,6 @@
 """A server of its own for a benchmark: `alder serve` on a free port of loopback."""
 
+import os
 import socket
 import subprocess
 import sys
@@ -13,6 +14,13 @@ READY_S_MAX: Final = 300
 STOP_S_MAX: Final = 300
 
 
+def free_port() -> int:
+    """A port of loopback on which nobody listens now."""
+    with socket.socket() as probe:
+        probe.bind(("127.0.0.1", 0))
+        return probe.getsockname()[1]
+
+
 class Server:
     """A server over the directory ``data``; the same address each time it is started.
 
@@ -22,9 +30,7 @@ class Server:
     def __init__(
         self, data: Path, arguments: Sequence[str] = (), checkout: Path | None = None
     ) -> None:
-        with socket.socket() as probe:
-            probe.bind(("127.0.0.1", 0))
-            self.target = f"127.0.0.1:{probe.getsockname()[1]}"
+        self.target = f"127.0.0.1:{free_port()}"
         self._log = data.parent / "server.log"
         self._checkout = checkout
         python = sys.executable if checkout is None else str(checkout / ".venv/bin/python")
@@ -36,7 +42,12 @@ class Server:
         """Returns its process id once it is ready; ends the benchmark where it does not start."""
         with self._log.open("a") as log:
             self._process = subprocess.Popen(
-                self._command, cwd=self._checkout, stdout=subprocess.PIPE, stderr=log, text=True
+                self._command,
+                cwd=self._checkout,
+                env=os.environ | {"ALDER_PG_PORT": "off"},
+                stdout=subprocess.PIPE,
+                stderr=log,
+                text=True,
             )
         assert self._process.stdout is not None
         watchdog = threading.Timer(READY_S_MAX, self._process.kill)

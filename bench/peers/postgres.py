@@ -2,6 +2,7 @@
 
 import os
 import pwd
+import secrets
 import subprocess
 import threading
 from collections.abc import Iterator, Sequence
@@ -43,12 +44,15 @@ class Postgres:
         "- date_trunc('milliseconds', {0})) * 1000)",
     )
 
-    def __init__(self, folder: Path) -> None:
+    def __init__(self, folder: Path, port: int | None = None) -> None:
+        """``port``: of loopback, on which it listens too, for who has ``password``."""
         try:
             import psycopg
         except ImportError as error:
             raise MissingError(str(error)) from error
         self._psycopg = psycopg
+        self._port = port
+        self.password = secrets.token_hex()
         self._folder = folder / "postgresql"
         self._local = threading.local()
         self._programs = _programs()
@@ -56,13 +60,16 @@ class Postgres:
         self._folder.mkdir()
         if self._user is not None:
             os.chown(self._folder, self._user.pw_uid, self._user.pw_gid)
-        self._run("initdb", "-D", self._data, "-A", "trust", "-U", "bench", "-E", "UTF8",
-                  "--locale=C")  # fmt: skip
+        self._run("initdb", "-D", self._data, "--auth-local=trust", "--auth-host=scram-sha-256",
+                  "-U", "bench", "-E", "UTF8", "--locale=C")  # fmt: skip
         options = " ".join(f"-c {name}={value!r}" for name, value in _SETTINGS.items())
         options += f" -c unix_socket_directories='{self._folder}'"
+        if port is not None:
+            options += f" -c listen_addresses=127.0.0.1 -c port={port}"
         self._run("pg_ctl", "-D", self._data, "-w", "-t", str(_START_S_MAX), "-o", options,
                   "-l", str(self._folder / "log"), "start")  # fmt: skip
         with self._cursor() as cursor:
+            cursor.execute(f"ALTER USER bench PASSWORD '{self.password}'")
             for table in ("bluesky", "stream"):
                 cursor.execute(
                     f"CREATE TABLE {table} (row bigint GENERATED ALWAYS AS IDENTITY, doc jsonb)"
@@ -161,7 +168,11 @@ class Postgres:
         """A cursor of this thread's connection."""
         if not hasattr(self._local, "connection"):
             self._local.connection = self._psycopg.connect(
-                host=str(self._folder), user="bench", dbname="postgres", autocommit=True
+                host=str(self._folder),
+                port=self._port,
+                user="bench",
+                dbname="postgres",
+                autocommit=True,
             )
         return self._local.connection.cursor()
 

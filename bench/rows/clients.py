@@ -1,6 +1,8 @@
-"""A1, A4, A5 and L6: what an answer costs besides its data, many clients, overload."""
+"""A1, A4, A5, A7, L6: what an answer costs besides its data, many clients, overload."""
 
-from collections.abc import Callable
+import shutil
+from collections.abc import Callable, Mapping
+from contextlib import ExitStack
 from pathlib import Path
 from typing import Final
 
@@ -8,10 +10,11 @@ import psutil
 
 from bench import figures
 from bench.harness import clients, echo
+from bench.harness.alder import AUTH, MERGED_S, SEAL_ROWS, Alder, await_settled
 from bench.harness.clients import Outcome
 from bench.harness.memory import Peak
 from bench.harness.versions import OTHER, OURS, versions
-from bench.queries import dashboards
+from bench.queries import dashboards, questions
 from bench.report import Row, Verdict, at_least, at_most
 from bench.world import COLLECTION, World
 
@@ -22,6 +25,8 @@ ANSWER_S_MAX: Final = 1.0
 REFUSED_MS_MAX: Final = 50.0
 _PATIENT_S: Final = 60.0
 _CALLS: Final = 1000
+_WITHOUT: Final = "without auth"
+_TURNS: Final = 4
 
 
 def overhead(world: World) -> Row:
@@ -143,6 +148,68 @@ def beside_other_version(world: World) -> Row:
             what, unit, ours, found, [judge(target, ours, found[OTHER], limit)] if found else []
         )
     return row
+
+
+def authenticated(world: World) -> Row:
+    """A7: the work of B3 and A4 on a server that checks tokens, in turns with one that does not."""
+    row = Row("A7", "the work of B3 and A4 with authentication")
+    world.release_all()
+    folder = world.scratch / "auth"
+    with ExitStack() as stack:
+        stack.callback(shutil.rmtree, folder)
+        servers = {}
+        for name, arguments in ((OURS, [AUTH]), (_WITHOUT, [])):
+            alder = servers[name] = world.new_alder(folder / str(len(servers)), *arguments)
+            stack.callback(alder.stop)
+            alder.load_file(world.file, world.options.events, COLLECTION)
+        # Else only the server that was loaded first would have merged its segments.
+        await_settled(alder.plain, COLLECTION, SEAL_ROWS, MERGED_S)
+        measures = _questions_in_turns(world, row, servers) | _panels_in_turns(world, row, servers)
+    for what, found in measures.items():
+        ours = found.pop(OURS)
+        row.compare(what, "ms", ours, found, [at_most("<= 1.1 x", ours, found[_WITHOUT], 1.1)])
+    return row
+
+
+def _questions_in_turns(
+    world: World, row: Row, servers: Mapping[str, Alder]
+) -> dict[str, dict[str, float]]:
+    systems = {name: alder.ask for name, alder in servers.items()}
+    taken_ms: dict[str, list[float]] = {name: [] for name in servers}
+    for question in questions.NAMES:
+        tasks = [question] * world.options.runs * _TURNS
+        runs = figures.interleaved(systems, tasks, world.options.budget_s, warm_up=True)
+        for name, run in runs.items():
+            taken_ms[name].append(run.p50_ms)
+        answer, expected = runs[OURS].answers[0], runs[_WITHOUT].answers[0]
+        if not questions.same(answer, expected):
+            row.differ(OURS, question, answer, expected)
+    means = {name: figures.geometric_mean(found) for name, found in taken_ms.items()}
+    return {"B3, geometric mean": means}
+
+
+def _panels_in_turns(
+    world: World, row: Row, servers: Mapping[str, Alder]
+) -> dict[str, dict[str, float]]:
+    path, seconds = _statements(world), world.options.clients_s / _TURNS / 2
+    answered_ms: dict[str, list[float]] = {name: [] for name in servers}
+    used_ms = dict.fromkeys(servers, 0.0)
+    for turn in range(_TURNS + 1):  # the first one warms up
+        for name in sorted(servers, reverse=bool(turn % 2)):
+            alder = servers[name]
+            before_s = alder.processor_s()
+            outcome = clients.closed(alder.target, path, seconds, CLIENTS, _PATIENT_S, alder.token)
+            _errors(row, outcome)
+            if turn:
+                answered_ms[name] += outcome.answered_ms
+                used_ms[name] += (alder.processor_s() - before_s) * 1e3
+    answers = answered_ms.items()
+    return {
+        "A4, mean": {name: sum(found) / len(found) for name, found in answers},
+        "A4, processor time per answer": {
+            name: used_ms[name] / len(found) for name, found in answers
+        },
+    }
 
 
 def _statements(world: World) -> Path:

@@ -14,8 +14,9 @@ from alder.client.token import Token
 from alder.contract.arrow_ipc import from_bytes
 from alder.errors import AlderError, Reason
 from alder.gateways.backend import Backend
+from alder.gateways.pieces import Pieces
 from alder.gateways.postgres.catalog.service import SessionInfo, SystemCatalog
-from alder.gateways.postgres.session.results import Pieces, Result
+from alder.gateways.postgres.session.results import Result
 from alder.gateways.postgres.session.settings import Settings
 from alder.gateways.postgres.session.statements import Query
 from alder.gateways.postgres.types import oid_of_sql_type

@@ -1,0 +1,38 @@
+"""Reads the Arrow stream of a result while it arrives."""
+
+from contextlib import suppress
+
+import pyarrow as pa
+
+
+class Pieces:
+    """Reads an Arrow stream that arrives in pieces, which are cut anywhere."""
+
+    def __init__(self) -> None:
+        self._head = b""
+        """The schema and the dictionaries, without which later batches can't be read."""
+        self._parts: list[bytes] = []
+        self._missing_bytes = 0
+
+    def add(self, piece: bytes, last: bool) -> pa.Table | None:
+        """The rows that are complete with this piece; None if it is too early to tell."""
+        self._parts.append(piece)
+        self._missing_bytes -= len(piece)
+        if self._missing_bytes > 0 and not last:
+            return None
+        data = pa.py_buffer(b"".join([self._head, *self._parts]))
+        end = len(data) if last else self._take_whole_messages(data)
+        return pa.ipc.open_stream(data[:end]).read_all() if end else None
+
+    def _take_whole_messages(self, data: pa.Buffer) -> int:
+        source = pa.BufferReader(data)
+        begin = end = source.seek(len(self._head))
+        with suppress(EOFError, OSError, pa.ArrowInvalid):  # the next message is not complete
+            while True:
+                if pa.ipc.read_message(source).type != "record batch":
+                    self._head += data[end : source.tell()].to_pybytes()
+                end = source.tell()
+        self._parts = [data[end:].to_pybytes()]
+        # A very large message is not copied again for each of its pieces.
+        self._missing_bytes = len(data) // 2 if end == begin else 0
+        return int(end)
