@@ -1,6 +1,7 @@
 """The parameters of a prepared statement: how many it has, their types, and their values."""
 
 import datetime
+import re
 from collections.abc import Iterator, Mapping, Sequence
 from decimal import Decimal
 from itertools import pairwise
@@ -19,6 +20,8 @@ PARAMETERS_MAX: Final = 65_535
 UNTYPED: Final = 0
 _UNKNOWN: Final = 705
 """Some clients say by this OID that they leave the type to the server."""
+_UNLIKE_SQL: Final = re.compile(rb"\{|(\d{4}-\d\d-\d\d |\d\d:\d\d:[\d.]+)[+-]\d\d")
+"""What may be an array, or a date or time of day with a zone, as the JDBC driver sends them."""
 _CASTS: Final[Mapping[int, str]] = {
     Oid.INTERVAL: "INTERVAL",
     Oid.UUID: "UUID",
@@ -72,10 +75,10 @@ def examples(oids: Sequence[int]) -> dict[str, Value]:
 
 
 def needs_types(bind: messages.Bind, oids: Sequence[int]) -> bool:
-    """True if a value without a type is binary or may be an array, so it can't pass as text."""
+    """True if a value without a type is spelt in such a way that it can't pass as text."""
     formats = each_format(bind.param_formats, len(bind.param_values))
     return any(
-        oid == UNTYPED and data is not None and (code or data.startswith(b"{"))
+        oid == UNTYPED and data is not None and (code or _UNLIKE_SQL.match(data))
         for data, oid, code in zip(bind.param_values, oids, formats, strict=False)
     )
 

@@ -25,6 +25,7 @@ _NOT_FINITE: Final = {0xC000: "nan", 0xD000: "inf", 0xF000: "-inf"}
 _ELEMENT: Final = re.compile(r'\s*+(?:"((?:[^"\\]|\\.)*+)"\s*+|((?:[^{}",\\]|\\.)++)),', re.DOTALL)
 _ESCAPED: Final = re.compile(r"\\(.)", re.DOTALL)
 _OCTAL: Final = re.compile(rb"\\([0-3][0-7]{2}|\\)")
+_ZONE_OF_DATE: Final = re.compile(r"(?<=^\d{4}-\d\d-\d\d) [+-][\d:]+$")
 _NAMES: Final[Mapping[int, str]] = {oid: oid.name.lower() for oid in Oid}
 
 
@@ -78,7 +79,7 @@ def _text_decimal(text: str) -> Decimal | float:
 
 def _text_moment(part: Callable[[datetime.datetime], Value], text: str) -> Value:
     try:
-        return part(datetime.datetime.fromisoformat(text))
+        return part(datetime.datetime.fromisoformat(_ZONE_OF_DATE.sub("", text)))
     except ValueError:
         return text
 
@@ -152,8 +153,7 @@ _TEXT_READERS: Final[Mapping[int, Callable[[str], Value]]] = {
     Oid.BOOL: lambda text: _TRUTHS[text.strip().lower()],
     Oid.NUMERIC: _text_decimal,
     Oid.BYTEA: _text_bytes,
-    # The JDBC driver sends its time zone after a date.
-    Oid.DATE: lambda text: _text_moment(datetime.datetime.date, re.sub(r" [+-][\d:]+$", "", text)),
+    Oid.DATE: partial(_text_moment, datetime.datetime.date),
     Oid.TIME: lambda text: datetime.time.fromisoformat(text).replace(tzinfo=None),
 }
 _BINARY_READERS: Final[Mapping[int, Callable[[bytes], Value]]] = {
