@@ -22,6 +22,7 @@ from grpc_health.v1 import health_pb2, health_pb2_grpc
 
 from alder.config import is_address
 from alder.errors import AlderError, Reason, Unreachable
+from alder.rpc.caller import IDENTITY
 from alder.rpc.methods import LEADER_HEALTH, NODE_CHANNEL_OPTIONS, methods
 from alder.rpc.security import EXPECTED_NAME, PLAIN, ChannelSecurity, tls_mistake
 
@@ -31,6 +32,10 @@ _ASK_TIMEOUT_S: Final = 1.0
 _ASK_PAUSE_S: Final = 0.1
 _STANDBY: Final = "standby"
 """In the metadata of a refusal: nothing was done, so the call can go to another controller."""
+_REFUSED: Final = (
+    "it does not take this process for a node; give all nodes the same --secret-file, or use "
+    "--tls-mutual with a certificate that matches its node_certificate"
+)
 _Client = TypeVar("_Client")
 _Method = Callable[[str], Callable[..., Any]]
 """Gives a method of the controller at an address."""
@@ -188,6 +193,9 @@ class Controllers:
             ) from None
         except AlderError as error:
             self._in_doubt |= error.reason in (Reason.UNAVAILABLE, Reason.DEADLINE)
+            if error.reason is Reason.UNAUTHENTICATED and IDENTITY.get().node:
+                message = f"the controller at {leader} refuses: {_REFUSED}"
+                raise AlderError(error.reason, message) from error
             raise
         finally:
             self._waits.discard(wait)
@@ -243,9 +251,9 @@ class Controllers:
         try:
             answer = await health.Check(request, timeout=_ASK_TIMEOUT_S)
         except grpc.aio.AioRpcError as error:
-            details = error.details() or ""
             refused = error.code() is grpc.StatusCode.UNAUTHENTICATED
-            self._refusal = details if refused else tls_mistake(details) or self._refusal
+            if why := _REFUSED if refused else tls_mistake(error.details() or ""):
+                self._refusal = why
             return address, _ROLES_OF_CODES.get(error.code(), _Role.STANDBY)
         return address, _Role.LEADER if answer.status == answer.SERVING else _Role.STANDBY
 
@@ -261,7 +269,9 @@ class Controllers:
 
     def _channel(self, address: str, bulk: bool = False) -> grpc.aio.Channel:
         if (address, bulk) not in self._channels:
-            options = (*NODE_CHANNEL_OPTIONS, (EXPECTED_NAME, self._hosts.get(address, address)))
+            options = NODE_CHANNEL_OPTIONS
+            if self._security.tls:
+                options = (*options, (EXPECTED_NAME, self._hosts.get(address, address)))
             self._channels[address, bulk] = self._security.open_channel(address, options)
         return self._channels[address, bulk]
 

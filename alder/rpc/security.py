@@ -26,9 +26,9 @@ _TLS_MISTAKES: Final = {
     "not in peer certificate|Hostname Verification": "its certificate is for another host; connect "
     "by a name that the certificate has, or have one made for this name",
     "Socket closed|Connection reset|Broken pipe|Handshake read failed|_ALERT_": "it closed the "
-    "connection at once. If it uses TLS, name its authority (ALDER_TLS_CA; for a node, --tls-ca); "
-    "if it asks for a client certificate, name one of its authority (ALDER_TLS_CERT and "
-    "ALDER_TLS_KEY; for a node, --tls-cert and --tls-key)",
+    "connection at once; check that it runs. If it uses TLS, name its authority (ALDER_TLS_CA; for "
+    "a node, --tls-ca); if it asks for a client certificate, name one of its authority "
+    "(ALDER_TLS_CERT and ALDER_TLS_KEY; for a node, --tls-cert and --tls-key)",
 }
 """By the words of gRPC, which has no codes for them."""
 

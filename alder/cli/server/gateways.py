@@ -101,7 +101,7 @@ async def serve_users(
 class WithWarnings:
     """An aggregator whose status says what is unsafe: about itself, and about the other nodes."""
 
-    aggregator: QueryService
+    aggregator: Any
     own: Sequence[str]
     follower: CatalogFollower
     node_id: str = ""
@@ -113,7 +113,7 @@ class WithWarnings:
         self, request: query_pb2.StatusRequest, timeout_s: float | None = None
     ) -> query_pb2.StatusResponse:
         """As :meth:`Aggregator.status`."""
-        response = await self.aggregator.status(request, timeout_s)
+        response: query_pb2.StatusResponse = await self.aggregator.status(request, timeout_s)
         response.warnings.extend(self.own)
         nodes = self.follower.snapshot.nodes.values()
         if others := {one.node_id for one in nodes if one.live and one.unprotected} - {

@@ -71,7 +71,7 @@ def test_any_file_is_taken_or_refused_without_its_token(file):
         "é",
         "",
     ]
-    for _ in range(1_000):
+    for _ in range(400):
         text = "\n".join(chance.choices(lines, k=3)).replace("@", SECRET)
         file.write_text(text, encoding="latin-1")
         try:

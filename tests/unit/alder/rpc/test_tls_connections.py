@@ -204,7 +204,7 @@ def test_controllers_with_several_addresses_are_known_by_their_name(host, peer_n
         asyncio.get_running_loop().getaddrinfo = getaddrinfo
         async with serving(TlsSettings("named.pem", "named.pem")) as seen:
             assert (await heartbeat(seen.port, "good")).revision == 7
-            with pytest.raises(AlderError, match="who are you"):
+            with pytest.raises(AlderError, match="the same --secret-file"):
                 await heartbeat(seen.port, "bad")
 
     asyncio.run(scenario())
