@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING
 
 import click
 from prompt_toolkit import PromptSession
-from prompt_toolkit.application import run_in_terminal
+from prompt_toolkit.application import get_app, run_in_terminal
 from prompt_toolkit.completion import CompleteEvent, Completer, Completion
 from prompt_toolkit.document import Document
 from prompt_toolkit.filters import is_searching
@@ -107,7 +107,11 @@ class _Prompt(Completer):
         try:
             await asyncio.wrap_future(self._thread.submit(check))
         except CommandError as error:
-            await run_in_terminal(error.show)
+            if loading.exception():
+                # A malformed address or unusable credentials: no statement could ever run.
+                get_app().exit(exception=error)
+            else:
+                await run_in_terminal(error.show)
 
     def _obey(self, text: str) -> str:
         """Returns the text with which the next prompt begins."""
