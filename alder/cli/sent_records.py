@@ -10,9 +10,12 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field
 from typing import Final
 
+import click
+
 from alder.catalog.positions import PositionVector
 from alder.client import Connection, RecordPosition, TruncatedDocument
 from alder.client.documents import Document
+from alder.errors import AlderError, Reason
 
 _BRACES: Final = (ord("{"), ord("}"))
 _FORMATS: Final = (
@@ -94,6 +97,21 @@ def count_refused(
     refused = connection.status().quarantined(collection) - before.quarantined
     if refused <= sum(file.no_objects for file in files):
         return
+    try:
+        _count_listed(connection, collection, before, files)
+    except AlderError as error:
+        if error.reason is not Reason.FORBIDDEN:
+            raise
+        # Without the list, only the sum is known.
+        for file in files:
+            file.refused = min(refused, file.records) if len(files) == 1 else file.no_objects
+        if len(files) > 1:
+            click.echo(f"in all, {refused:,} records went to quarantine", err=True)
+
+
+def _count_listed(
+    connection: Connection, collection: str, before: Before, files: Sequence[SentFile]
+) -> None:
     for file in files:
         file.refused = 0
     for source, partition in sorted({key for file in files for key in file.end}):
