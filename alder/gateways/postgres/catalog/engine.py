@@ -6,6 +6,7 @@ from typing import Final
 
 import duckdb
 import pyarrow as pa
+from duckdb.func import SPECIAL
 
 from alder.errors import AlderError, Reason
 from alder.gateways.postgres.catalog.functions import BARE, Context
@@ -37,7 +38,7 @@ class Engine:
         self._database.execute(DEFINITIONS).fetchall()
         self._fill("types", list(TYPES.values()))
         self._database.create_function(
-            "postgres", self._call, ["VARCHAR", "VARCHAR[]"], "VARCHAR", null_handling="special"
+            "postgres", self._call, ["VARCHAR", "VARCHAR[]"], "VARCHAR", null_handling=SPECIAL
         )
         words = self._database.execute("SELECT word FROM pg_get_keywords WHERE catcode <> 'U'")
         self._keywords = BARE | {word for (word,) in words.fetchall()}
@@ -78,19 +79,23 @@ class Engine:
     ) -> pa.Table:
         """The result. Nothing of this caller stays for the next one."""
         query = self._translate(sql)
-        columns = [
-            (relation.oid, number, one.name, one.type_oid, one.modifier)
-            for relation in relations
-            for number, one in enumerate(relation.columns, 1)
-        ]
+        context = Context(session, relations, self._keywords)
+        inputs: dict[str, Sequence[Sequence[object]]] = {
+            "session": [(session.user, session.database)],
+            "settings": list(context.settings.items()),
+            "relations": [(one.oid, one.name, one.definition) for one in relations],
+            "columns": [
+                (relation.oid, number, one.name, one.type_oid, one.modifier)
+                for relation in relations
+                for number, one in enumerate(relation.columns, 1)
+            ],
+        }
         with self._errors():
             self._database.begin()
             try:
-                self._context = Context(session, relations, self._keywords)
-                self._fill("session", [(session.user, session.database)])
-                self._fill("settings", list(self._context.settings.items()))
-                self._fill("relations", [(one.oid, one.name, one.definition) for one in relations])
-                self._fill("columns", columns)
+                self._context = context
+                for name in query.inputs & inputs.keys():
+                    self._fill(name, inputs[name])
                 return self._result(query, parameters)
             finally:
                 self._context = None

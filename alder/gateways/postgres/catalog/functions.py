@@ -39,6 +39,7 @@ class Context:
         self._keywords = keywords
         self._oids = _SYSTEM_OIDS | {one.name: one.oid for one in relations}
         self._names = {oid: name for name, oid in self._oids.items()}
+        self._unreadable = {one.oid for one in relations if not one.readable}
         self._definitions = {one.oid: one.definition for one in relations}
 
     def call(self, name: str, arguments: Sequence[str | None]) -> str | None:
@@ -96,6 +97,10 @@ class Context:
 
     def regclassout(self, oid: str) -> str:
         return self.quote_ident(self._names[int(oid)]) if int(oid) in self._names else oid
+
+    def has_table_privilege(self, *arguments: str) -> bool:
+        *_user, table, privilege = arguments
+        return _is_reading(self, privilege) and self.regclass(table) not in self._unreadable
 
     def pg_get_viewdef(self, view: str, _pretty: str = "") -> str | None:
         return self._definitions.get(self.regclass(view))
@@ -173,10 +178,10 @@ FUNCTIONS: Final[Mapping[str, Function]] = {
         "pg_encoding_to_char pg_client_encoding getdatabaseencoding", Function(lambda *_: "UTF8")
     ),
     **_each(
-        "has_table_privilege has_column_privilege has_any_column_privilege has_schema_privilege "
-        "has_database_privilege",
-        Function(_is_reading, "bool"),
+        "has_table_privilege has_any_column_privilege",
+        Function(Context.has_table_privilege, "bool", reads_relations=True),
     ),
+    **_each("has_schema_privilege has_database_privilege", Function(_is_reading, "bool")),
     **_each(
         "pg_table_is_visible pg_type_is_visible pg_function_is_visible pg_collation_is_visible",
         Function(lambda *_: True, "bool"),

@@ -36,6 +36,7 @@ class Relation:
     name: str
     definition: str | None = None
     columns: Sequence[Column] = ()
+    readable: bool = True
 
 
 def oids_of(names: Iterable[str]) -> dict[str, int]:

@@ -68,8 +68,8 @@ def _start() -> tuple[subprocess.Popen[bytes], socket.socket]:
     with theirs:
         process = subprocess.Popen(
             [sys.executable, "-P", "-m", f"{__package__}.worker"],
-            stdin=theirs,
-            stdout=theirs,
+            stdin=theirs.fileno(),
+            stdout=theirs.fileno(),
             env={**os.environ, "PYTHONPATH": os.pathsep.join(sys.path)},
             # Ctrl-C in the server's terminal is for the server alone.
             start_new_session=True,

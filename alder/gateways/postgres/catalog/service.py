@@ -6,6 +6,7 @@ from typing import Final
 
 import pyarrow as pa
 
+from alder.auth.model import UNRESTRICTED, Identity, Right
 from alder.catalog.field_types import quote
 from alder.contract.arrow_ipc import from_bytes, join_chunks
 from alder.errors import AlderError, Reason
@@ -21,7 +22,7 @@ SQL_CHARACTERS_MAX: Final = 1 << 18
 _UNREADABLE: Final = frozenset(
     {Reason.FORBIDDEN, Reason.UNKNOWN_COLLECTION, Reason.UNKNOWN_COLUMN, Reason.WRONG_TYPE}
 )
-"""The caller may not query it, it was just dropped, or it is a view that no longer fits its data.
+"""It was just dropped, or it is a view that has lost its rights or no longer fits its data.
 Other errors fail the query: a tool would take missing columns for dropped ones."""
 
 
@@ -40,9 +41,9 @@ class SystemCatalog:
 
     async def run(self, sql: str, parameters: Sequence[object], session: SessionInfo) -> pa.Table:
         """The result of a query."""
-        await self._admit(sql)
+        caller = await self._admit(sql)
         inputs = await self._engine.call("inputs", sql)
-        relations = await self._relations() if inputs & {"relations", "columns"} else []
+        relations = await self._relations(caller) if inputs & {"relations", "columns"} else []
         if "columns" in inputs:
             relations = [replace(one, columns=await self._columns(one)) for one in relations]
         session = replace(session, settings=dict(session.settings))
@@ -52,24 +53,29 @@ class SystemCatalog:
         """Ends the engine's process."""
         self._engine.close()
 
-    async def _admit(self, sql: str) -> None:
-        if self._backend.login is not None:
-            await self._backend.login.authenticate("postgres.catalog")
+    async def _admit(self, sql: str) -> Identity:
         if len(sql) > SQL_CHARACTERS_MAX:
             raise AlderError(
                 Reason.LIMIT,
                 f"a query of the system catalog has at most {SQL_CHARACTERS_MAX} characters; "
                 "pass long lists as parameters",
             )
+        login = self._backend.login
+        return UNRESTRICTED if login is None else await login.authenticate("postgres.catalog")
 
-    async def _relations(self) -> list[Relation]:
+    async def _relations(self, caller: Identity) -> list[Relation]:
         tables = await self._ask("SHOW TABLES")
         views = await self._ask("SHOW VIEWS")
         definitions = {one["name"]: one["sql"] or "" for one in views.to_pylist()}
         oids = oids_of([*tables["name"].to_pylist(), *definitions])
-        return [Relation(oid, name, definitions.get(name)) for name, oid in oids.items()]
+        return [
+            Relation(oid, name, definitions.get(name), readable=caller.may(Right.QUERY, name))
+            for name, oid in oids.items()
+        ]
 
     async def _columns(self, relation: Relation) -> list[Column]:
+        if not relation.readable:
+            return []  # Asking would put a denial into the audit log.
         items = "*, _id, _time" if relation.definition is None else "*"
         sql = f"SELECT {items} FROM {quote(relation.name)}"
         try:

@@ -1,5 +1,6 @@
 -- The system tables, with the columns that tools read. Each statement begins at the left margin.
 -- The schema `input` is filled for one query at a time, and queries can't name it.
+-- A view has to name each input that it needs: only those are filled.
 -- `info` stands for information_schema, a name that DuckDB has taken.
 
 CREATE SCHEMA input;
@@ -26,7 +27,8 @@ CREATE VIEW pg_roles AS
     -1 AS rolconnlimit, NULL::timestamp AS rolvaliduntil, false AS rolbypassrls
   FROM input.session;
 CREATE VIEW pg_user AS
-  SELECT rolname AS usename, oid AS usesysid, false AS usecreatedb, false AS usesuper FROM pg_roles;
+  SELECT username AS usename, 10::uint32 AS usesysid, false AS usecreatedb, false AS usesuper
+  FROM input.session;
 CREATE VIEW pg_settings AS
   SELECT name, setting, NULL::text AS unit, NULL::text AS short_desc, 'user' AS context,
     'string' AS vartype
@@ -165,5 +167,6 @@ CREATE TABLE info.routines (
 
 CREATE MACRO array_upper(items, dimension) AS nullif(len(items), 0)::int;
 CREATE MACRO array_lower(items, dimension) AS sign(nullif(len(items), 0))::int;
+CREATE MACRO array_remove(items, item) AS list_filter(items, lambda one: one IS DISTINCT FROM item);
 -- Tools apply it only to the columns of indexes.
 CREATE MACRO _pg_expandarray(items) AS NULL::STRUCT(x int, n int);

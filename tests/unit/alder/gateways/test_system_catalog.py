@@ -5,6 +5,7 @@ import random
 from contextlib import closing, suppress
 
 import pytest
+import uvloop
 
 from alder.errors import AlderError, Reason
 from alder.gateways.postgres.catalog import process
@@ -12,7 +13,7 @@ from alder.gateways.postgres.catalog.engine import Engine
 from alder.gateways.postgres.catalog.model import Column, Relation, SessionInfo, oids_of
 from alder.gateways.postgres.catalog.recognition import is_catalog_query
 from alder.gateways.postgres.catalog.spelling import respelled
-from alder.gateways.postgres.catalog.tables import INPUTS
+from alder.gateways.postgres.catalog.tables import DEFINITIONS, INPUTS
 
 SESSION = SessionInfo("ann", "alder", 7, {"server_version": "15.0", "TimeZone": "UTC"})
 RELATIONS = [Relation(20_000, "Events", None, [Column("n", 20)])]
@@ -93,11 +94,12 @@ def test_what_is_refused_leaves_nothing_for_the_next_caller(engine, sql, reason)
     assert engine.run("SELECT relname FROM pg_class", [], SESSION, []).num_rows == 0
 
 
-def test_only_tables_with_these_inputs_show_relations(engine):
-    for name, inputs in INPUTS.items():
+def test_every_view_has_rows_and_every_other_table_none(engine):
+    relations = [*RELATIONS, Relation(20_001, "v", "SELECT 1")]
+    for name in INPUTS:
         sql = f"SELECT * FROM {name.replace('info.', 'information_schema.')}"
-        if "20000" in (rows := str(engine.run(sql, [], SESSION, RELATIONS))) or "Events" in rows:
-            assert inputs & {"relations", "columns"}, name
+        has_rows = engine.run(sql, [], SESSION, relations).num_rows > 0
+        assert has_rows == (f"VIEW {name} " in DEFINITIONS), name
 
 
 def test_names_with_one_hash_get_two_oids():
@@ -134,4 +136,4 @@ def test_time_and_memory_are_limited_and_a_cancelled_answer_reaches_nobody(monke
             await run(ENDLESS)
 
     with closing(process.EngineProcess()) as engine:
-        asyncio.run(work())
+        uvloop.run(work())
