@@ -272,7 +272,8 @@ def test_the_first_query_works_when_it_is_pasted(first_query: tuple[str, str]) -
     assert first_query[1].endswith("ann,2,21.5\nbob,1,8.0\n")
 
 
-@pytest.mark.parametrize("page", PAGES)
+# The guide has data of its own: see test_guide.py.
+@pytest.mark.parametrize("page", [one for one in PAGES if not one.startswith("docs/guide/")])
 def test_sql_examples_run(page: str, connection: Connection) -> None:
     for statement in statements("\n;\n".join(blocks(page, "sql"))):
         if "_input" in statement:
