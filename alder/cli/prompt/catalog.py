@@ -1,21 +1,18 @@
 """The names that can be completed. The server is asked each time, so new ones are there at once."""
 
 from collections.abc import Mapping
-from functools import cache
 from typing import Any, Final
 
-from aggregator.functions.allowed import OWN
 from alder.catalog import paths
 from alder.catalog.field_types import quote
 from alder.client import Connection
-from alder.runtime import duckdb_engine
-from alder.sql.refused_functions import is_refused
+from alder.sql.vocabulary import keywords
 
 COLLECTION: Final = "collection"
 VIEW: Final = "view"
 SAVED_QUERY: Final = "saved query"
 LISTINGS: Final = {COLLECTION: "SHOW TABLES", VIEW: "SHOW VIEWS", SAVED_QUERY: "SHOW SAVED QUERIES"}
-_ASK_S_MAX: Final = 5.0
+_ASK_S_MAX: Final = 30.0
 Keys = tuple[str, ...]
 
 
@@ -40,26 +37,6 @@ class Catalog:
         return self._connection.execute(sql, timeout_s=_ASK_S_MAX, as_of="").fetchall()
 
 
-@cache
-def functions() -> list[str]:
-    """The functions that a query may call."""
-    known = _of_engine(
-        "function_name FROM duckdb_functions() "
-        "WHERE function_type IN ('scalar', 'aggregate', 'macro')"
-    )
-    return sorted(name for name in known | OWN if name.isidentifier() and not is_refused(name))
-
-
 def spelled(name: str) -> str:
     """A name as SQL needs it: in quotes only if it is no plain word."""
-    keywords = _of_engine(
-        "keyword_name FROM duckdb_keywords() "
-        "WHERE keyword_category IN ('reserved', 'type_function')"
-    )
-    return name if name.isidentifier() and name.lower() not in keywords else quote(name)
-
-
-@cache
-def _of_engine(selection: str) -> frozenset[str]:
-    with duckdb_engine.connect() as engine:
-        return frozenset(name for (name,) in engine.sql(f"SELECT {selection}").fetchall())
+    return name if name.isidentifier() and name.lower() not in keywords() else quote(name)

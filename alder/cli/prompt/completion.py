@@ -10,19 +10,12 @@ from typing import Final
 from prompt_toolkit.completion import CompleteEvent, Completion, PathCompleter
 from prompt_toolkit.document import Document
 
-from alder.cli.prompt.catalog import (
-    COLLECTION,
-    SAVED_QUERY,
-    VIEW,
-    Catalog,
-    Keys,
-    functions,
-    spelled,
-)
+from alder.cli.prompt.catalog import COLLECTION, SAVED_QUERY, VIEW, Catalog, Keys, spelled
 from alder.cli.prompt.language import COMMANDS, KEYWORDS
 from alder.client import Error, Settings
 from alder.runtime.logs.lines import printable
 from alder.sql.tokens import Kind, Token, name_of, tokens
+from alder.sql.vocabulary import functions
 
 _KINDS_AFTER: Final[Mapping[str, Sequence[str]]] = {
     **dict.fromkeys(("FROM", "JOIN", "DESCRIBE", "SUMMARIZE"), (COLLECTION, VIEW)),
