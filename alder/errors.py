@@ -6,6 +6,7 @@ again. So the client gets the same error, no matter how many servers passed it o
 """
 
 import enum
+import re
 from collections.abc import Mapping
 from typing import Final
 
@@ -17,6 +18,7 @@ from google.rpc.status_pb2 import Status
 
 DOMAIN: Final = "alder"
 DETAILS_KEY: Final = "grpc-status-details-bin"
+_SECRET: Final = re.compile(r"(alder_[0-9a-f]{12}_)[0-9a-f]+|(://[^\s/:@]*:)[^\s@?\"]{1,200}(?=@)")
 
 
 class Reason(enum.StrEnum):
@@ -96,7 +98,7 @@ class AlderError(Exception):
     def __init__(
         self, reason: Reason, message: str, retry_s: float | None = None, /, **metadata: str
     ) -> None:
-        message = _clipped(message, MESSAGE_BYTES_MAX)
+        message = _clipped(without_secrets(message), MESSAGE_BYTES_MAX)
         super().__init__(message)
         self.reason = reason
         self.message = message
@@ -144,6 +146,11 @@ class Silent(Unreachable):
 def _unfilled(kind: type[AlderError], args: tuple[object, ...]) -> AlderError:
     """An error to which pickle adds the fields. Its ``__init__`` may need more than these."""
     return kind.__new__(kind, *args)
+
+
+def without_secrets(text: str) -> str:
+    """The text without passwords in URLs, and with each token cut off after its id."""
+    return _SECRET.sub(r"\1\2…", text)
 
 
 def _clipped(text: str, size_bytes_max: int) -> str:

@@ -138,6 +138,7 @@ class Server:
         handlers = {
             one.name: self._register(method, partial(answer, method, getattr(servicer, one.name)))
             for one, method in zip(service.methods, methods(service), strict=True)
+            if one.name in vars(type(servicer))  # The library leaves out Health.List.
         }
         self._server.add_registered_method_handlers(service.full_name, handlers)
 
