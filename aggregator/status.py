@@ -173,7 +173,7 @@ def _unfed(tailers: list[tailer_pb2.DescribeTailerResponse]) -> list[common_pb2.
 def _machines(own: common_pb2.Machine | None, answers: list[Described]) -> list[common_pb2.Machine]:
     """One for each node. Of a server with query processes, that of the applying one."""
     told = [own, *(answer.machine for answer in answers)]
-    return list({one.node: one for one in told if one and one.version}.values())
+    return list({one.node: one for one in told if one and one.time_us}.values())
 
 
 async def log_ends(

@@ -14,7 +14,6 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
-from alder import __version__
 from alder.config import SYSTEM_CA
 from alder.v1 import common_pb2
 
@@ -26,6 +25,7 @@ class Host:
     node: str = ""
     data: str = ""
     certificates: Sequence[str] = ()
+    version: str = ""
 
     def use(self, node: str, data: str, *certificates: str) -> None:
         """A server says this once, before it forks."""
@@ -33,7 +33,7 @@ class Host:
 
     def measure(self) -> common_pb2.Machine:
         """Reads files, so it belongs on a thread."""
-        machine = common_pb2.Machine(node=self.node, version=__version__)
+        machine = common_pb2.Machine(node=self.node, version=self.version)
         machine.open_files_max = max(resource.getrlimit(resource.RLIMIT_NOFILE)[1], 0)
         with suppress(OSError):
             machine.open_files = len(os.listdir("/proc/self/fd"))

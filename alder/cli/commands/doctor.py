@@ -67,7 +67,7 @@ def doctor(
 
 
 def _before_start(data: str, addresses: Sequence[str], tls: TlsSettings) -> Iterator[Finding]:
-    host = Host("", data)
+    host = Host(data=data, version=__version__)
     try:
         TlsFiles(tls)
         host.certificates = tls.cert, tls.ca

@@ -17,6 +17,7 @@ import uvloop
 from alder import __version__
 from alder.runtime.logs.lines import is_defect
 from alder.runtime.logs.setup import configure_logs, log_lost_exception, summarize_repeats
+from alder.runtime.machine import THIS_HOST
 from alder.runtime.memory_allocator import share_memory
 from alder.runtime.traces import exporting
 
@@ -53,6 +54,7 @@ def server_process(log_format: str, log_level: str, node: str) -> Iterator[None]
     """
     configure_logs(log_format, log_level, node)
     allow_open_files()
+    THIS_HOST.version = __version__
     share_memory()
     sys.setswitchinterval(SWITCH_INTERVAL_S)
     try:
