@@ -6,7 +6,7 @@ from typing import Final
 
 import orjson
 
-from alder.errors import AlderError, Reason
+from alder.errors import AlderError, Reason, without_secrets
 
 FIELDS: Final = ("query_id", "trace_id", "reason", "user", "client", "sql", "held_back")
 """What a record may have beside its message, by ``extra``."""
@@ -24,7 +24,7 @@ class TextLines(logging.Formatter):
         if fields := _fields(record):
             line += f" [{' '.join(f'{name}={value!r}' for name, value in fields.items())}]"
         below = [*getattr(record, "plan", ()), *_traceback(self, record).splitlines()]
-        return "\n  ".join(map(printable, [line, *below]))
+        return without_secrets("\n  ".join(map(printable, [line, *below])))
 
 
 class JsonLines(logging.Formatter):
@@ -91,4 +91,6 @@ def _traceback(formatter: logging.Formatter, record: logging.LogRecord) -> str:
 
 def _encodable(value: object) -> object:
     """The name of a file that is not UTF-8 has surrogates, which orjson refuses."""
-    return value.encode(errors="backslashreplace").decode() if isinstance(value, str) else value
+    if not isinstance(value, str):
+        return value
+    return without_secrets(value).encode(errors="backslashreplace").decode()
