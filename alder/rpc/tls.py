@@ -9,7 +9,7 @@ import time
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
 from pathlib import Path
-from typing import Final
+from typing import Any, Final
 
 import grpc
 
@@ -65,7 +65,8 @@ class TlsFiles:
             pair = pem.key or b"", pem.cert or b""
             return grpc.ssl_server_certificate_configuration([pair], pem.ca)
 
-        def news() -> grpc.ServerCertificateConfiguration | None:
+        def news() -> Any:
+            """None keeps the configuration, as gRPC documents; its type hints don't allow it."""
             nonlocal given
             before, given = given, self.pem()
             return None if given is before else configuration(given)
