@@ -48,7 +48,7 @@ def certs() -> None:
     help="How long they are valid.",
 )
 def dev(directory: Path, hosts: Sequence[str], users: Sequence[str], days: int) -> None:
-    """Make an authority, a certificate for all servers, one for each user, and the nodes' secret.
+    """Make an authority, certificates and the nodes' secret.
 
     They go to DIRECTORY (default: certs). The key of the authority is not kept, so nobody can make
     more certificates with it.

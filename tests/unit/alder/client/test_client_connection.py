@@ -145,7 +145,7 @@ def test_running_queries_are_listed_and_cancelled(connection: Connection, model:
     one = RunningQuery(
         "q-1", "SELECT 1", "ipv4:127.0.0.1:5", 1_600_000_000_000_000, "waiting", 3, 4
     )
-    values = {name: getattr(one, name) for name in one.__slots__}
+    values = {name: getattr(one, name) for name in one.__slots__ if name != "lag_s"}
     model.running.append(query_pb2.RunningQuery(**values))
     assert connection.queries() == [one]
     connection.cancel("q-1")

@@ -252,9 +252,11 @@ def test_a_stranger_is_refused_before_the_request_is_read():
             assert await unsent.code() is grpc.StatusCode.UNAUTHENTICATED
             large = channel.unary_unary(path)(bytes(60 << 20))
             assert await large.code() is grpc.StatusCode.UNAUTHENTICATED
-            for requests in ([], [b"\xff"]):
-                known = ChannelSecurity("good").metadata
-                malformed = channel.stream_unary(path)(iter(requests), metadata=known)
+            known = ChannelSecurity("good").metadata
+            for malformed in (
+                channel.stream_unary(path)(iter([]), metadata=known),
+                channel.unary_unary(path)(b"\xff", metadata=known),
+            ):
                 assert await malformed.code() is grpc.StatusCode.INVALID_ARGUMENT
 
     asyncio.run(scenario())
