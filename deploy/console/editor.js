@@ -1,4 +1,4 @@
-export { acceptCompletion, autocompletion, ifNotIn } from "@codemirror/autocomplete";
+export { acceptCompletion, autocompletion, closeCompletion, completionKeymap, ifNotIn } from "@codemirror/autocomplete";
 export { defaultKeymap, history, historyKeymap } from "@codemirror/commands";
 export { SQLDialect, keywordCompletionSource } from "@codemirror/lang-sql";
 export { HighlightStyle, bracketMatching, syntaxHighlighting } from "@codemirror/language";

@@ -9,12 +9,12 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from alder.client.conversion.json_rows import column_names, csv_header, csv_row, json_object
-from alder.client.results import ResultInfo
+from alder.client.results import ResultInfo, marked
 from alder.client.values import unique_names
 from alder.contract.arrow_ipc import SQL_TYPE_KEY
 from alder.errors import AlderError, Reason
 from alder.gateways.http.errors import JSON
-from alder.gateways.http.result_batches import ResultBatches
+from alder.gateways.pieces import Pieces
 from alder.runtime import duckdb_engine
 from alder.v1 import query_pb2
 
@@ -32,20 +32,23 @@ class TextWriter:
     def __init__(self, form: str, rows_max: int | None) -> None:
         self._form = form
         self._rows_max = rows_max
-        self._batches = ResultBatches()
+        self._pieces = Pieces()
+        self._schema: pa.Schema | None = None
         self._rows = 0
 
     def write(self, response: query_pb2.ExecuteResponse) -> bytes:
         """The text for the next message. Raises AlderError(UNSUPPORTED)."""
-        had_schema = self._batches.schema is not None
-        batches = self._batches.feed(response.arrow)
-        schema = self._batches.schema
-        parts = [] if had_schema or schema is None else [self._head(schema)]
-        for batch in batches:
-            wanted = batch if self._rows_max is None else batch[: self._rows_max - self._rows]
-            if wanted.num_rows:
-                parts.append(self._text(wanted))
-                self._rows += wanted.num_rows
+        table = self._pieces.add(response.arrow, response.HasField("trailer"))
+        if table is None:
+            return b""
+        parts = []
+        if self._schema is None:
+            self._schema = pa.schema(map(marked, table.schema))
+            parts.append(self._head(self._schema))
+        wanted = table if self._rows_max is None else table[: self._rows_max - self._rows]
+        if wanted.num_rows:
+            parts.append(self._text(wanted.cast(self._schema)))
+            self._rows += wanted.num_rows
         if self._form == "json" and response.HasField("trailer"):
             parts.append(b'\n],"info":%s}\n' % orjson.dumps(_info(response.trailer)))
         return b"".join(parts)
@@ -59,7 +62,7 @@ class TextWriter:
             return b'{"columns":%s,"rows":[' % orjson.dumps(columns)
         return f"{csv_header(schema.names)}\n".encode() if self._form == "csv" else b""
 
-    def _text(self, batch: pa.RecordBatch) -> bytes:
+    def _text(self, batch: pa.Table) -> bytes:
         row_of = csv_row if self._form == "csv" else json_object
         row = row_of(batch.schema, column_names(batch.schema))
         if self._form == "json":
@@ -72,12 +75,12 @@ def _engine() -> duckdb.DuckDBPyConnection:
     return duckdb_engine.connect()
 
 
-def _joined(batch: pa.RecordBatch, row: str, between: bytes) -> bytes:
+def _joined(batch: pa.Table, row: str, between: bytes) -> bytes:
     table = pa.table(batch.columns, names=column_names(batch.schema))
     try:
         with _engine().cursor() as cursor:
             cursor.register("batch", table)
-            [lines] = cursor.execute(f"SELECT {row} FROM batch").to_arrow_table().columns
+            [lines] = cursor.sql(f"SELECT {row} FROM batch").to_arrow_table().columns
     except duckdb.Error as error:
         message = f"a value can't be written as text ({error}); ask for format=arrow"
         raise AlderError(Reason.UNSUPPORTED, message) from error

@@ -1,6 +1,7 @@
 // The chart of a result, with the controls to choose another.
 import { byId, empty, h } from "../shared/dom.js";
 import { counted } from "../shared/values.js";
+import { draw } from "./drawing.js";
 import { choicesFor, rolesOf, seriesOf } from "./series.js";
 
 const KINDS = { time: "Time series", bars: "Bars", scatter: "Scatter", map: "Map" };
@@ -23,7 +24,7 @@ export function showChart(next) {
     byId("chart").replaceChildren(...(choice ? [controls, frame] : [empty(lack)]));
     if (choice) showControls();
   }
-  return redraw();
+  if (choice) redraw();
 }
 
 function showControls() {
@@ -53,9 +54,7 @@ function showControls() {
   );
 }
 
-async function redraw() {
-  const { draw } = await import("./drawing.js");
-  if (!choice) return;
+function redraw() {
   const drawn = seriesOf(result, choice);
   const values = drawn.series.reduce((sum, { data }) => sum + data.length, 0);
   const names = drawn.series.map(({ label }) => label).join(", ");

@@ -1,6 +1,6 @@
-// Draws series on a canvas. It is loaded with the first chart.
+// Draws series on a canvas.
 import { clipped } from "../shared/values.js";
-import { Chart, utcTicks } from "../vendor/charts.js";
+import { Chart, roundTicks, utcTicks } from "../vendor/charts.js";
 import { rings } from "../vendor/countries.js";
 
 const PALETTE = ["#1f9e78", "#4c86e8", "#e8912d", "#d9568b", "#8f6be0", "#26aec4", "#b5a520", "#dd5a4a", "#7f8c99", "#a3714b"];
@@ -46,7 +46,7 @@ function time({ x, y }, series) {
     bounds: "data",
     title: title(`${x} (UTC)`),
     grid: { display: false },
-    ticks: { callback: timeLabel, maxRotation: 0 },
+    ticks: { callback: timeLabel, maxRotation: 0, autoSkipPadding: 16 },
     afterBuildTicks(scale) {
       const times = utcTicks(scale.min, scale.max, Math.max(3, scale.chart.width / 120));
       scale.ticks = times.map((one) => ({ value: +one }));
@@ -107,8 +107,11 @@ function map(choice, series, style) {
   // Degrees of longitude are shorter away from the equator.
   const squeeze = Math.max(0.2, Math.cos(((south + north) / 2) * (Math.PI / 180)));
   const axis = (middle, limit) => ({
-    ticks: { callback: (value) => (Math.abs(value) > limit ? null : `${+value.toFixed(4)}°`), includeBounds: false },
+    ticks: { callback: (value) => (Math.abs(value) > limit ? null : `${+value.toFixed(4)}°`), maxRotation: 0 },
     bounds: "data",
+    afterBuildTicks(scale) {
+      scale.ticks = roundTicks(scale.min, scale.max, 6).map((value) => ({ value }));
+    },
     afterDataLimits(scale) {
       const [width, height] = [(scale.chart.width - 40) / squeeze, scale.chart.height - 40];
       const perPixel = 1.25 * Math.max((east - west) / width, (north - south) / height) || 0.05;

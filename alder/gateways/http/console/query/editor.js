@@ -66,6 +66,7 @@ export function createEditor(host, onRun) {
     complete(context).catch(() => null),
   );
   const run = () => {
+    cm.closeCompletion(view);
     onRun();
     return true;
   };
@@ -78,10 +79,17 @@ export function createEditor(host, onRun) {
         { key: "Mod-Enter", run },
         { key: "Ctrl-Enter", run },
         { key: "Tab", run: cm.acceptCompletion },
+        // Enter stays a line break, or an alias at the end of a line would become another word.
+        ...cm.completionKeymap.filter(({ key }) => key !== "Enter"),
         ...cm.defaultKeymap,
         ...cm.historyKeymap,
       ]),
-      cm.autocompletion({ icons: false, override: [names, cm.keywordCompletionSource(dialect, true)] }),
+      cm.autocompletion({
+        override: [names, cm.keywordCompletionSource(dialect, true)],
+        icons: false,
+        defaultKeymap: false,
+        interactionDelay: 0,
+      }),
       cm.history(),
       cm.lineNumbers(),
       cm.bracketMatching(),

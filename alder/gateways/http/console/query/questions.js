@@ -25,7 +25,7 @@ export async function questionButtons(collection, ask) {
         toast(error.message);
       }
     }
-    return h("button", { onclick }, h("small", {}, kind), " ", title);
+    return h("button", { onclick, "data-kind": kind }, h("small", {}, kind), " ", title);
   });
   return h("div", { class: "questions" }, buttons);
 }
@@ -41,12 +41,13 @@ async function questions({ name, time_path: timePath }, columns) {
   const sql = (path) => column(path).sql;
   const kinds = (path) => distinct(sample.rows, path);
   const groups = texts.filter((path) => kinds(path) > 1).sort((a, b) => kinds(a) - kinds(b));
-  const group = groups.find((path) => kinds(path) > 2 && kinds(path) <= 40) ?? groups[0] ?? texts[0];
+  const group = texts.find((path) => kinds(path) > 2 && kinds(path) <= 40) ?? groups[0] ?? texts[0];
   const [a, b] = numbers.filter(
     (path) => ![latitude, longitude, timePath].includes(path) && !/(^|[._])id$/i.test(path) && kinds(path) > 1,
   );
   const bars = (by, value) => () => `SELECT ${sql(by)}, ${value}\n${from}\nGROUP BY 1\nORDER BY 2 DESC\nLIMIT 20`;
-  const points = (...paths) => () => `SELECT ${paths.map(sql).join(", ")}\n${from}\nLIMIT 10000`;
+  const colours = group && kinds(group) <= 8 ? [group] : [];
+  const points = (x, y) => () => `SELECT ${[x, y, ...colours].map(sql).join(", ")}\n${from}\nLIMIT 10000`;
   const asTime = (path) => (column(path).type === "VARCHAR" ? `TRY_CAST(${sql(path)} AS TIMESTAMPTZ)` : sql(path));
   const time = timePath ? "_time" : times[0] && asTime(times[0]);
   const average = a && `avg(${sql(a)}) AS average`;

@@ -23,7 +23,7 @@ export function showTab(name) {
 }
 
 export function redraw() {
-  if (result && !byId("chart").hidden) showChart(result).catch((error) => toast(error.message));
+  if (result && !byId("chart").hidden) showChart(result);
 }
 
 export function showPlan({ rows }) {

@@ -1,0 +1,88 @@
+"""Pictures of every view, made only when this file is named: SHOTS=DIR pytest FILE."""
+
+import math
+import os
+import random
+from contextlib import closing
+from datetime import datetime, timedelta
+
+from http_client import ENDLESS, Http
+from listening_server import listening
+from playwright.sync_api import expect
+from web_page import chromium, named, opened, run, write
+
+CITIES = {"Paris": (48.9, 2.4), "Berlin": (52.5, 13.4), "Madrid": (40.4, -3.7), "Lyon": (45.8, 4.8)}
+LOOKS = {"phone": ("light", 390, 844), "dark": ("dark", 1280, 800), "light": ("light", 1280, 800)}
+
+
+def rides(chance: random.Random):
+    for hour in range(96):
+        for _ in range(int(45 + hour / 4 - 32 * math.cos(hour / 3.82) + chance.gauss(0, 4))):
+            [city] = chance.choices(list(CITIES), [9, 6, 4, 2])
+            lat, lon = (round(chance.gauss(one, 0.4), 4) for one in CITIES[city])
+            km = round(chance.gammavariate(3, 2), 1)
+            yield {
+                "started": datetime(2026, 3, 2)
+                + timedelta(0, int((hour + chance.random()) * 3600)),
+                "city": city,
+                "km": km,
+                "fare": round(3 + km * chance.gauss(1.8, 0.25), 2),
+                "payment": chance.choice(["card", "card", "cash", None]),
+                "pickup": {"lat": lat, "lon": lon},
+            }
+
+
+def fill(connection) -> None:
+    connection.create_collection("rides", time_path="started", shard_by_path="fare", shards=2)
+    connection.create_collection("users", key_path="id", shards=1)
+    users = [{"id": n, "plan": ["free", "plus", "team"][n % 7 % 3]} for n in range(500)]
+    token = connection.append("rides", rides(random.Random(1)))
+    token |= connection.append("users", [*users, '{"id": 7, "plan": "fr', '{"plan": "team"}'])
+    connection.execute("SELECT count(*) FROM rides, users", min_positions=token).fetchall()
+    connection.execute("CREATE VIEW long_rides AS FROM rides WHERE km > 10").fetchall()
+    connection.cluster.wait(connection.cluster.submit(connection.cluster.plan_split("rides", 0)))
+
+
+def test_screenshots(tmp_path) -> None:
+    with (
+        listening(tmp_path, auth=True, postgres=False, leaves=2) as server,
+        server.connect() as connection,
+        chromium() as browser,
+        opened(browser, server.http_port) as page,
+    ):
+
+        def shoot(name: str, awaited: str) -> None:
+            expect(page.locator(awaited).first).to_be_visible()
+            page.mouse.move(0, 0)
+            for look, (colours, width, height) in LOOKS.items():
+                page.set_viewport_size({"width": width, "height": height})
+                page.emulate_media(color_scheme=colours)
+                page.wait_for_timeout(300)
+                page.screenshot(path=f"{os.environ['SHOTS']}/{name}-{look}.png")
+
+        fill(connection)
+        shoot("login", "#token")
+        page.fill("#token", server.token)
+        page.keyboard.press("Enter")
+        shoot("start", ".questions")
+        for kind in ("Time series", "Bars", "Scatter", "Map", "Table"):
+            named(page, "tab", "Start").click()
+            page.locator(".questions button", has_text=kind).first.click()
+            shown = "[role=gridcell]" if kind == "Table" else f"canvas[aria-label^='{kind}']"
+            shoot(kind.split()[0].lower(), shown)
+        run(page, "SELECT fair FROM rides")
+        shoot("error", "#failure p")
+        write(page, "SELECT city, avg(fare) FROM rides WHERE km > 5 GROUP BY 1")
+        named(page, "button", "Analyze").click()
+        shoot("plan", ".tree")
+        write(page, "FROM rides SELECT pi")
+        shoot("completion", "[role=listbox]")
+        for view in ("Cluster", "Quarantine", "Collections"):
+            named(page, "link", view).click()
+            shoot(view.lower(), f"h1:text('{view}')")
+        named(page, "link", "rides").click()
+        shoot("collection", "h1:text('rides')")
+        with closing(Http(server.http_port).connection()) as other:
+            other.request("POST", "/v1/query", ENDLESS, {"authorization": f"Bearer {server.token}"})
+            named(page, "link", "Running").click()
+            shoot("running", "td.long")

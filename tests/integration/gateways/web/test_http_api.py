@@ -1,0 +1,270 @@
+"""The HTTP API of a server without a login."""
+
+import csv
+import io
+import json
+import re
+import shutil
+import socket
+import subprocess
+from contextlib import ExitStack, closing, suppress
+from http.client import IncompleteRead
+from pathlib import Path
+
+import pyarrow as pa
+import pytest
+from http_client import ENDLESS, OPENAPI, Http
+from listening_server import listening
+from waiting import WAIT_S_MAX, eventually
+
+from alder.errors import Reason
+from alder.gateways.http import app, call, connections, query, resources
+from alder.gateways.http.errors import OUTCOMES
+from alder.gateways.http.routes import API
+
+MANUAL = (Path(__file__).parents[4] / "docs/http.md").read_text()
+LARGE = "SELECT range, repeat('x', 1000) FROM range(40000)"
+"""More than the buffers of sockets hold."""
+
+
+@pytest.fixture(scope="module")
+def http(tmp_path_factory):
+    with listening(tmp_path_factory.mktemp("http"), postgres=False) as server:
+        yield Http(server.http_port)
+
+
+@pytest.fixture(autouse=True)
+def _nothing_fails_inside(caplog):
+    yield
+    assert [one.message for one in caplog.get_records("call") if one.levelname == "ERROR"] == []
+
+
+def created(http: Http, name: str) -> str:
+    assert http("PUT", f"/v1/collections/{name}", {"shards": 1}).status == 201
+    return f"/v1/collections/{name}/documents"
+
+
+def running(http: Http) -> list[str]:
+    return [one["query_id"] for one in http("GET", "/v1/queries")["queries"]]
+
+
+def connected(http: Http) -> socket.socket:
+    return socket.create_connection(("127.0.0.1", http.port), WAIT_S_MAX)
+
+
+def test_the_openapi_file_and_the_manual_have_all_routes_members_and_reasons(http) -> None:
+    paths = http("GET", "/v1/openapi.json")["paths"]
+    declared = {
+        (method.upper(), path): tuple(
+            one["name"] for one in operation.get("parameters", ()) if one["in"] == "query"
+        )
+        for path, methods in paths.items()
+        for method, operation in methods.items()
+    }
+    assert declared == {(one.method, one.path): one.parameters for one in API}
+    assert [one.path for one in API if f"`{one.method} {one.path}`" not in MANUAL] == []
+
+    def members(holder):
+        return holder["content"]["application/json"]["schema"]["properties"]
+
+    assert members(paths["/v1/query"]["post"]["requestBody"]).keys() == query.MEMBERS.keys()
+    creation = paths["/v1/collections/{name}"]["put"]["requestBody"]
+    assert members(creation).keys() == resources.COLLECTION_MEMBERS.keys()
+    error = members(OPENAPI["components"]["responses"]["Error"])["error"]
+    assert set(error["properties"]["reason"]["enum"]) == set(Reason)
+    for reason in Reason:
+        assert re.search(rf"^\| {OUTCOMES[reason][0]} \|.*`{reason}`", MANUAL, re.M), reason
+
+
+def test_the_examples_of_the_manual_work_with_curl(http, tmp_path) -> None:
+    if not shutil.which("curl"):
+        pytest.skip("CURL TESTS SKIPPED: there is no curl")
+    script = "".join(re.findall(r"```sh\n(.*?)```", MANUAL, re.S))
+    prelude = (
+        f"URL=http://127.0.0.1:{http.port}; curl() {{ command curl -f --noproxy '*' \"$@\"; }}"
+    )
+    ran = subprocess.run(["bash", "-ec", f"{prelude}\n{script}"], capture_output=True, cwd=tmp_path)
+    assert ran.returncode == 0, ran.stderr
+    assert ran.stdout.endswith(b"who,total\nann,21.5\nbob,8.0\n")
+
+
+def test_values_keep_their_digits_and_texts(http) -> None:
+    sql = """SELECT ? AS n, ? AS n, 1.50 AS d, 'nan'::DOUBLE AS f, TIMESTAMP '2026-01-02 03:04:05'
+        AS t, '{"a": [1]}'::JSON AS j, ['x', NULL] AS l, 'ab'::BLOB AS b"""
+    body = {"sql": sql, "parameters": [2**70 + 1, "é,\"'\n"]}
+    assert http("POST", "/v1/query?format=jsonl", body).body.decode() == (
+        '{"n":1180591620717411303425,"n_1":"é,\\"\'\\n","d":1.50,"f":null,'
+        '"t":"2026-01-02T03:04:05","j":{"a": [1]},"l":["x",null],"b":"YWI="}\n'
+    )
+    answer = http("POST", "/v1/query", body)
+    assert [one["name"] for one in answer["columns"]] == list(answer["rows"][0])
+    assert answer["columns"][4] == {"name": "t", "type": "TIMESTAMP"}
+    assert http.rows("SELECT $a + 1", parameters={"a": 2}) == [(3,)]
+
+
+@pytest.mark.parametrize("count", [0, 3000])
+def test_all_formats_have_the_same_rows(http, count) -> None:
+    sql = f"SELECT range::VARCHAR AS n, repeat('\",' || chr(10), 300) AS s FROM range({count})"
+    expected = [{"n": str(n), "s": '",\n' * 300} for n in range(count)]
+    readers = {
+        "application/json": lambda data: json.loads(data)["rows"],
+        "application/x-ndjson": lambda data: list(map(json.loads, data.splitlines())),
+        "text/csv": lambda data: list(csv.DictReader(io.StringIO(data.decode()))),
+        "application/vnd.apache.arrow.stream": lambda data: (
+            pa.ipc.open_stream(data).read_all().to_pylist()
+        ),
+    }
+    for accept, read in readers.items():
+        assert read(http("POST", "/v1/query", sql, accept=accept).body) == expected, accept
+    cut = http("POST", "/v1/query", {"sql": sql, "rows_max": 1500})
+    assert (cut["rows"], cut["info"]["rows"]) == (expected[:1500], count)
+
+
+@pytest.mark.parametrize(
+    ("suffix", "body", "status", "said"),
+    [
+        ("?format=csv", "SELEC 1", 400, "SYNTAX"),
+        ("", "FROM nowhere", 404, "SHOW TABLES"),
+        ("", "", 400, "send a statement"),
+        ("", b"SELECT '\xff'", 400, "UTF-8"),
+        ("", '{"sql": "\\ud800"}', 400, "not valid JSON"),
+        ("", '{"sql":' + "[" * 5000, 400, "not valid JSON"),
+        ("", '{"sql":"SELECT ?","parameters":' + "[" * 300 + "]" * 300 + "}", 400, "deep"),
+        ("", {"query": "SELECT 1"}, 400, "there are sql"),
+        ("", {"sql": 1}, 400, "JSON string"),
+        ("", {"sql": "SELECT ?", "parameters": [{}]}, 400, "can't be a parameter"),
+        ("", {"sql": "SELECT 1", "timeout_s": float("nan")}, 400, "timeout_s"),
+        ("", {"sql": "SELECT 1", "min_positions": "x"}, 400, "position"),
+        ("", f"SET timeout_s = 0.05; {ENDLESS}", 504, "DEADLINE"),
+        ("?format=csv", "SET policy = 'COVERAGE >= 0.5'; SELECT 1", 400, "partial"),
+        ("?format=xml", "SELECT 1", 400, "jsonl, csv"),
+        ("", [b" " * (1 << 20)] * 3, 413, "2 MiB"),
+        ("s", "SELECT 1", 404, "openapi.json"),
+    ],
+    ids=lambda value: str(value)[:20],
+)
+def test_a_wrong_query_is_told_why(http, suffix, body, status, said) -> None:
+    answer = http("POST", f"/v1/query{suffix}", body)
+    assert (answer.status, said in answer.body.decode()) == (status, True), answer.body
+
+
+def test_a_client_that_leaves_ends_its_query(http) -> None:
+    with closing(http.connection()) as connection:
+        connection.request("POST", "/v1/query", f"SET timeout_s = 3600; {ENDLESS}")
+        eventually(lambda: running(http), "the query")
+    eventually(lambda: not running(http), "its end")
+
+
+def test_a_result_is_streamed_and_one_that_fails_does_not_look_whole(http) -> None:
+    with closing(http.connection()) as connection:
+        connection.request("POST", "/v1/query?format=csv", LARGE)
+        response = connection.getresponse()
+        assert response.read(5) == b"range"
+        [query_id] = running(http)
+        assert http("DELETE", f"/v1/queries/{query_id}").status == 200
+        with pytest.raises((IncompleteRead, ConnectionError)):
+            response.read()
+
+
+def test_a_client_that_does_not_read_loses_its_result(http, monkeypatch) -> None:
+    monkeypatch.setattr(app, "SEND_S", 0.1)
+    with closing(http.connection()) as connection:
+        connection.request("POST", "/v1/query?format=arrow", LARGE)
+        assert connection.getresponse().status == 200
+        eventually(lambda: not running(http), "its end")
+
+
+def test_an_upload_is_stored_as_it_comes_and_once_although_it_is_repeated(http) -> None:
+    path = created(http, "once")
+    body = "".join(f'{{"n": {n}}}\n' for n in range(30_000))
+    with closing(http.connection()) as connection:
+        headers = {"content-length": str(len(body)), "idempotency-key": "k"}
+        connection.request("POST", path, body[:30], headers)
+        eventually(lambda: http.rows("SELECT count(*) FROM once") == [(3,)], "the first rows")
+    for repeated in (3, 30_000):
+        answer = http("POST", path, body, idempotency_key="k")
+        assert (answer["documents"], answer["repeated"]) == (30_000, repeated)
+        sql = "SELECT count(*), count(DISTINCT n) FROM once"
+        assert http.rows(sql, min_positions=answer["positions"]) == [(30_000, 30_000)]
+    assert http("POST", path, '{"n": -1}', idempotency_key="k").status == 409
+    assert http("POST", path, '{"n": -1}', idempotency_key="other")["repeated"] == 0
+
+
+def test_documents_keep_their_text_and_bad_ones_wait_in_quarantine(http) -> None:
+    path = created(http, "mixed") + "?partition=0"
+    http("POST", path, '[{"n":\n 1.10}]', content_type="application/json")
+    positions = http("POST", path, b'bad\xff\n{"n": 2}')["positions"]
+    found = http.rows("SELECT _doc::VARCHAR FROM mixed ORDER BY n", min_positions=positions)
+    assert found == [('{"n":\n 1.10}',), ('{"n": 2}',)]
+    [record] = http("GET", "/v1/collections/mixed/quarantine")["records"]
+    assert (record["position"], record["value"]) == ("log/0/1", "bad\\xff")
+    [tried] = http("POST", "/v1/collections/mixed/quarantine/redrive")["records"]
+    assert tried["reason"] == record["reason"]
+    assert http("POST", path, "a,b", content_type="text/csv").status == 400
+    assert http("POST", path, "{}", content_encoding="gzip").status == 400
+    assert http("POST", path, "[{},", content_type="application/json").status == 400
+    assert http("POST", path, "\n").status == 400
+    assert http("POST", "/v1/collections/none/documents", "{}").status == 404
+    assert http("PUT", "/v1/collections/mixed").status == 409
+
+
+def test_pages_of_other_sites_are_refused(http) -> None:
+    def status(**headers):
+        return http("POST", "/v1/query", "SELECT 1", **headers).status
+
+    for host in ("localhost:1", "[::1]:1", "192.0.2.1"):
+        assert status(host=host, origin=f"http://{host}") == 200
+    for host in ("other.example", "localhost.example", "127.0.0.1.example:1", "a@localhost", ""):
+        assert status(host=host) == 403
+    for origin in ("http://other.example", "null", "http://127.0.0.1:1", ""):
+        assert status(origin=origin) == 403
+
+
+def test_only_the_files_of_the_page_are_served(http) -> None:
+    page = http("GET", "/")
+    assert "default-src 'none'" in page.headers["content-security-policy"]
+    assert "unsafe" not in page.headers["content-security-policy"]
+    assert http("GET", "/", if_none_match=page.headers["etag"]).status == 304
+    assert http("GET", "/console/../app.py").status == 404
+    assert http("GET", "/v1/query").headers["allow"] == "POST"
+
+
+@pytest.mark.parametrize(
+    ("sent", "status"),
+    [
+        (b"\x16\x03\x01\x02\x00", b"400"),
+        (b"GET / HTTP/1.1\r\nx: " + b"x" * 1_000_000, b"400"),
+        (b"POST /v1/query HTTP/1.1\r\nhost: localhost\r\ncontent-length: 99999999\r\n\r\n", b"413"),
+        (b"POST /v1/query HTTP/1.1\r\nhost: localhost\r\ncontent-length: 9\r\n\r\nSEL", b"400"),
+    ],
+    ids=["tls", "endless head", "huge body", "half a body"],
+)
+def test_what_is_no_whole_request_is_refused(http, monkeypatch, sent, status) -> None:
+    monkeypatch.setattr(call, "BODY_S", 0.05)
+    with connected(http) as client:
+        with suppress(ConnectionError):
+            client.sendall(sent)
+        assert client.recv(12) == b"HTTP/1.1 " + status
+
+
+def test_silent_connections_make_room_and_harm_nobody(http, monkeypatch) -> None:
+    path = created(http, "patient")
+    monkeypatch.setattr(connections, "IDLE_S", 3600)
+    with ExitStack() as stack:
+        upload = stack.enter_context(closing(http.connection()))
+        upload.request("POST", path, "{}\n", {"content-length": "5"})
+        eventually(lambda: http.rows("SELECT count(*) FROM patient") == [(1,)], "the upload")
+        silent = []
+        for _ in range(1000):
+            silent.append(stack.enter_context(connected(http)))
+            if len(silent) > connections.IDLE_MAX:
+                with silent.pop(0) as oldest:
+                    assert oldest.recv(1) == b""
+        assert http.rows("SELECT 1") == [(1,)]
+        monkeypatch.setattr(connections, "WORKING_MAX", 1)
+        assert http("GET", "/v1/session").headers["retry-after"] == "1"
+        upload.send(b"{}")
+        assert json.load(upload.getresponse())["documents"] == 2
+    monkeypatch.setattr(connections, "IDLE_S", 0.05)
+    with connected(http) as client:
+        assert client.recv(1) == b""

@@ -1,0 +1,236 @@
+"""The web page in a real browser. Elements are found by role and name, as screen readers do."""
+
+import json
+import re
+from contextlib import ExitStack, closing
+from pathlib import Path
+
+import pytest
+from hatchling.builders.wheel import WheelBuilder
+from http_client import ENDLESS, Http
+from jvm import free_port
+from listening_server import listening
+from playwright.sync_api import expect
+from waiting import eventually
+from web_page import chromium, named, opened, run, write
+
+from alder.cli.server import gateways
+from alder.cli.server.standalone import StandaloneSettings
+from tailer.settings import DecodeLimits, TailerSettings
+
+MARKUP = "<img src=x onerror=alert(1)><i>\"a.b'</i>"
+TRIPS = [
+    {"day": f"2026-03-0{1 + n % 2}T00:00:00", "city": "aab"[n % 3], "km": n, "fare": 2 * n}
+    | {"at": {"lat": 50, "lon": n}}
+    for n in range(60)
+]
+DRAWN = """async (canvas) => {
+    const { Chart } = await import("/console/vendor/charts.js");
+    return Chart.getChart(canvas).data.datasets.map(({ data }) => data);
+}"""
+
+
+@pytest.fixture(scope="module")
+def browser():
+    with chromium() as context:
+        yield context
+
+
+@pytest.fixture(scope="module")
+def server(browser, tmp_path_factory):
+    with listening(tmp_path_factory.mktemp("page"), postgres=False) as one:
+        load(one, "trips", TRIPS)
+        yield one
+
+
+@pytest.fixture
+def page(browser, server):
+    with opened(browser, server.http_port) as one:
+        yield one
+
+
+def load(server, name: str, documents: list) -> None:
+    with server.connect() as connection:
+        connection.create_collection(name, shards=1, log_partitions=1)
+        token = connection.append(name, documents)
+        connection.execute(f"SELECT count(*) FROM {name}", min_positions=token).fetchall()
+
+
+def drawn(page, name: str) -> list:
+    return page.get_by_role("img", name=name).evaluate(DRAWN)
+
+
+def exported(page, form: str) -> bytes:
+    named(page, "button", "Export").click()
+    with page.expect_download() as download:
+        named(page, "button", form).click()
+    return download.value.path().read_bytes()
+
+
+def test_one_click_gives_a_chart_that_suits_the_columns(page) -> None:
+    first, second = 1772323200000, 1772409600000
+    cities = [[one["km"] for one in TRIPS if one["city"] == city] for city in "ab"]
+    for question, chart, points in [
+        ("Rows over time", "Time series", [[{"x": first, "y": 30}, {"x": second, "y": 30}]]),
+        ("Rows by city", "Bars", [[40, 20]]),
+        ("fare against km", "Scatter", [[{"x": n, "y": 2 * n} for n in one] for one in cities]),
+        ("Rows on a map", "Map", [[{"x": n, "y": 50} for n in one] for one in cities]),
+    ]:
+        named(page, "tab", "Start").click()
+        page.get_by_role("button", name=question).click()
+        assert drawn(page, chart) == points
+    run(page, "SELECT day, city, count(*) AS n FROM trips GROUP BY ALL")
+    lines = drawn(page, "Time series of a, b")
+    assert [[point["y"] for point in line] for line in lines] == [[20, 20], [10, 10]]
+    named(page, "combobox", "Kind").select_option("Bars")
+    assert sorted(drawn(page, "Bars")[0]) == [20, 40]
+    assert exported(page, "Chart as PNG").startswith(b"\x89PNG")
+
+
+def test_100000_rows_are_scrolled_and_exported(page) -> None:
+    run(page, "SELECT 9007199254740993 + range AS n FROM range(100000)")
+    expect(named(page, "gridcell", "9007199254740993")).to_be_in_viewport()
+    named(page, "grid", "Rows").hover()
+    page.mouse.wheel(0, 28 * 50_000)
+    expect(named(page, "gridcell", "9007199254790993")).to_be_in_viewport()
+    named(page, "grid", "Rows").press("Control+End")
+    expect(named(page, "gridcell", "9007199254840992")).to_be_in_viewport(ratio=0.9)
+    assert page.get_by_role("row").count() < 100
+    run(page, "FROM range(200001)")
+    expect(page.get_by_role("alert")).to_contain_text("first 200,000 rows")
+    assert exported(page, "CSV").split()[1:] == [b"%d" % n for n in range(200_001)]
+
+
+def test_the_keyboard_alone_completes_runs_and_explains(page) -> None:
+    def press(*keys: str) -> None:
+        for key in keys:
+            page.keyboard.press(key)
+
+    editor = named(page, "textbox", "SQL")
+    expect(editor).to_be_focused()
+    for typed, offered in [("FROM tr", "trips"), (" SELECT medi", "median"), ("(at.la", "at.lat")]:
+        page.keyboard.insert_text(typed)
+        expect(page.get_by_role("listbox").get_by_role("option").first).to_contain_text(offered)
+        press("Tab")
+    press(")", "Control+Enter")
+    expect(editor).to_have_text('FROM trips SELECT median("at".lat)')
+    expect(page.get_by_role("gridcell")).to_have_text(["50.0"])
+    press("Tab", "Tab", "Tab", "Enter")
+    shard = page.locator(".tree details details details li")
+    expect(shard).to_contain_text("60 rows in the cut")
+    press("Tab", "Tab", "Tab", "Tab", "Enter")
+    expect(shard).to_be_hidden()
+    press("Shift+Tab", "Shift+Tab", "ArrowLeft", "ArrowLeft", "Tab", "Tab", "Enter")
+    expect(page.get_by_role("dialog").locator("pre")).to_have_text("50.0")
+    press("Escape")
+    expect(named(page, "grid", "Rows")).to_be_focused()
+
+
+def test_markup_stays_text_everywhere(page, server) -> None:
+    def shows(selector: str, text: str = MARKUP) -> None:
+        expect(page.locator(selector).filter(has_text=text).first).to_be_visible()
+        assert page.locator("img[src=x], i").count() == 0
+
+    tag = MARKUP[:30]
+    load(server, "odd", [{MARKUP: MARKUP, "__proto__": 7}, MARKUP])
+    page.reload()
+    shows("#names", tag)
+    page.get_by_role("button", name="Rows by <img").click()
+    assert drawn(page, "Bars") == [[1]]
+    named(page, "button", "Explain").click()
+    shows(".tree", tag)
+    run(page, "FROM odd")
+    expect(page.get_by_role("gridcell")).to_have_text([MARKUP, "7"])
+    shows("[role=columnheader]")
+    named(page, "gridcell", MARKUP).dblclick()
+    shows("dialog pre")
+    page.keyboard.press("Escape")
+    run(page, f'SELECT "{tag}" FROM odd')
+    shows("#failure", tag)
+    named(page, "link", "Quarantine").click()
+    shows("td")
+
+
+def test_queries_are_stopped_and_cancelled(page, server) -> None:
+    http = Http(server.http_port)
+    run(page, f"SET timeout_s = 3600; {ENDLESS}")
+    named(page, "button", "Stop").click()
+    eventually(lambda: not http("GET", "/v1/queries")["queries"], "its end")
+    with closing(http.connection()) as other:
+        other.request("POST", "/v1/query", json.dumps({"sql": ENDLESS, "query_id": "q1"}))
+        named(page, "link", "Running").click()
+        named(page, "button", "Cancel query q1").click()
+        assert json.load(other.getresponse())["error"]["reason"] == "CANCELLED"
+    expect(page.get_by_text("No query is running.")).to_be_visible()
+
+
+def test_collections_and_cluster_also_in_the_dark_on_a_phone(page, server) -> None:
+    def row(table: str, text: str):
+        found = named(page, "table", table).get_by_role("row").filter(has_text=text).first
+        found.wait_for()
+        assert page.locator("main").evaluate("one => one.scrollWidth") == 360
+        return found
+
+    load(server, "halves", [{"n": 1}])
+    with server.connect() as connection:
+        connection.cluster.submit(connection.cluster.plan_split("halves", 0))
+    page.set_viewport_size({"width": 360, "height": 700})
+    named(page, "combobox", "Colours").select_option("Dark")
+    expect(page.locator("body")).to_have_css("background-color", "rgb(16, 21, 20)")
+    named(page, "link", "Collections").click()
+    cells = ["trips", "up to date", re.compile("ago"), "60", re.compile(r"\d .?B"), "0"]
+    expect(row("Collections", "trips").get_by_role("cell")).to_have_text(cells)
+    named(page, "link", "trips").click()
+    expect(row("Columns", "at.lat")).to_contain_text("bigint")
+    named(page, "link", "Cluster").click()
+    expect(row("Nodes", "leaf")).to_contain_text("live")
+    expect(row("Jobs", "split")).to_contain_text("done")
+    expect(row("Shards", "halves/2")).to_contain_text("1 of 1 serving")
+
+
+def test_login_refresh_a_lost_server_and_redrive(browser, tmp_path, monkeypatch) -> None:
+    port, bind = free_port(), gateways.listening
+    monkeypatch.setattr(gateways, "listening", lambda address, *_: bind(address, "off", port))
+    flat = StandaloneSettings(tailer=TailerSettings(decode=DecodeLimits(depth_max=2)))
+    with ExitStack() as stack:
+        with listening(tmp_path, auth=True, settings=flat) as server, server.connect() as client:
+            load(server, "live", [{"n": 1}, "bad", *[{"a": {"b": {"c": {"d": 1}}}}] * 101])
+            token = client.access.create_token("ana", roles=["admin"])
+            page = stack.enter_context(opened(browser, port))
+            page.get_by_label("Token").fill("wrong")
+            page.keyboard.press("Enter")
+            expect(page.get_by_role("dialog").get_by_role("alert")).to_contain_text("token")
+            page.get_by_label("Token").fill(token.secret)
+            page.keyboard.press("Enter")
+            run(page, "SELECT count(*) FROM live")
+            count = page.get_by_role("gridcell")
+            expect(count).to_have_text("1")
+            named(page, "combobox", "Refresh").select_option("1")
+            client.append("live", [{"n": 2}])
+            expect(count).to_have_text("2")
+            write(page, "a draft")
+        lost = page.get_by_text("The server does not answer")
+        expect(lost).to_be_visible()
+        expect(count).to_have_text("2")
+
+        with listening(tmp_path, auth=True) as server, server.connect() as client:
+            client.append("live", [{"n": 3}])
+            expect(count).to_have_text("3")
+            expect(lost).to_be_hidden()
+            expect(named(page, "textbox", "SQL")).to_have_text("a draft")
+            named(page, "link", "Quarantine").click()
+            named(page, "link", "Next page").click()
+            named(page, "button", "Redrive log/0/102").click()
+            expect(page.get_by_role("status")).to_contain_text("1 record applied")
+            named(page, "button", "Redrive all of live").click()
+            expect(page.get_by_role("status")).to_contain_text("100 records applied, 1 still")
+            assert client.execute("SELECT count(*) FROM live").fetchall() == [(104,)]
+            client.access.revoke_token(token.token_id)
+            expect(named(page, "button", "Sign in")).to_be_visible()
+
+
+def test_the_wheel_has_every_file_of_the_page() -> None:
+    root = Path(__file__).parents[4]
+    shipped = {Path(one.path) for one in WheelBuilder(str(root)).recurse_included_files()}
+    http = root / "alder/gateways/http"
+    assert {http / "openapi.json", *(http / "console").rglob("*.*")} <= shipped
