@@ -13,7 +13,7 @@ JSON: Final = "application/json"
 _AGAIN: Final = 503, "Send the request again in a moment."
 OUTCOMES: Final[Mapping[Reason, tuple[int, str]]] = {
     Reason.SYNTAX: (400, "Correct the statement."),
-    Reason.UNSUPPORTED: (400, "Do without what the message names."),
+    Reason.UNSUPPORTED: (400, "Write the request in a way that Alder supports."),
     Reason.UNAUTHENTICATED: (401, "Send a valid token in the header Authorization: Bearer TOKEN."),
     Reason.FORBIDDEN: (403, "Ask who runs the server for access."),
     Reason.UNKNOWN_COLLECTION: (404, "SHOW TABLES lists the collections."),

@@ -40,7 +40,8 @@ async def answer(call: Call) -> None:
 
     def read() -> tuple[query_pb2.ExecuteRequest, float | None, int | None]:
         # No statement begins with a brace, and curl's -d does not say that it sends JSON.
-        given = members(text, MEMBERS) if is_json or text.startswith("{") else {"sql": text}
+        is_object = is_json or text.lstrip().startswith("{")
+        given: Mapping[str, Any] = members(text, MEMBERS) if is_object else {"sql": text}
         return *_request(given), given.get("rows_max")
 
     is_short = len(text) <= _SHORT_CHARACTERS
