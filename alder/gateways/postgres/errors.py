@@ -14,6 +14,7 @@ class State(enum.StrEnum):
 
     PROTOCOL_VIOLATION = "08P01"
     NOT_SUPPORTED = "0A000"
+    NOT_UTF8 = "22021"
     INVALID_VALUE = "22023"
     INVALID_TEXT = "22P02"
     INVALID_BINARY = "22P03"
@@ -58,6 +59,8 @@ STATES: Final[Mapping[Reason, str]] = {
     Reason.CORRUPT: "XX001",
     Reason.INTERNAL: State.INTERNAL,
 }
+_FINER_STATES: Final = {"Could not convert": State.INVALID_TEXT, "there is no function": "42883"}
+"""By the beginning of a message, where PostgreSQL tells apart what has one reason here."""
 _MESSAGE_CHARACTERS_MAX: Final = 2_000
 
 
@@ -96,7 +99,8 @@ def translated(error: AlderError | PgError) -> PgError:
     if isinstance(error, PgError):
         return error
     kind = Fatal if error.reason is Reason.UNAUTHENTICATED else PgError
-    failure = kind(STATES[error.reason], error.message)
+    finer = (state for begin, state in _FINER_STATES.items() if error.message.startswith(begin))
+    failure = kind(next(finer, STATES[error.reason]), error.message)
     if query_id := error.metadata.get("query_id"):
         failure.fields["D"] = f"query {query_id}"
     return failure

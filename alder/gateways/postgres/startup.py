@@ -1,7 +1,6 @@
 """The start of a connection: TLS, the version of the protocol, and the login."""
 
 import secrets
-from contextlib import suppress
 from typing import Final
 
 from pygwire import messages
@@ -17,7 +16,6 @@ from alder.rpc.caller import CREDENTIALS
 
 JWT_USER: Final = "jwt"
 """Who logs in by this name is asked for the password itself: a JWT can't be proved by SCRAM."""
-_ACTION: Final = "postgres login"
 
 
 async def opening(wire: Wire, backend: Backend) -> messages.StartupMessage | messages.CancelRequest:
@@ -45,29 +43,34 @@ async def opening(wire: Wire, backend: Backend) -> messages.StartupMessage | mes
 
 async def log_in(wire: Wire, login: Login, user: str) -> str:
     """Sets ``CREDENTIALS`` and returns the name of the user. All failures look the same."""
-    if user and user == _common_name(wire):
-        CREDENTIALS.set(Credentials(certificate=user))
-        with suppress(AlderError):
-            return (await login.authenticate(_ACTION)).user
-    proof = None
+    if user and user == _common_name(wire) and await _user_of(login, Credentials(certificate=user)):
+        return user
     if user == JWT_USER:
-        CREDENTIALS.set(await _by_password(wire))
+        credentials, proof = await _by_password(wire), None
     else:
         credentials, proof = await _by_scram(wire, login, user)
-        CREDENTIALS.set(credentials)
-    try:
-        identity = await login.authenticate(_ACTION)
-    except AlderError as error:
-        if error.reason is not Reason.UNAUTHENTICATED:
-            raise
+    name = await _user_of(login, credentials)
+    if name is None:
         raise Fatal(
             State.WRONG_PASSWORD,
             "password authentication failed; the password is a valid token of this user, or a JWT "
             f"with the user name {JWT_USER}",
-        ) from error
+        )
     if proof is not None:
         wire.send(messages.AuthenticationSASLFinal(proof))
-    return identity.user
+    return name
+
+
+async def _user_of(login: Login, credentials: Credentials) -> str | None:
+    """None if the credentials are wrong, or those of a node."""
+    CREDENTIALS.set(credentials)
+    try:
+        identity = await login.authenticate("postgres login")
+    except AlderError as error:
+        if error.reason is not Reason.UNAUTHENTICATED:
+            raise
+        return None
+    return None if identity.node else identity.user
 
 
 async def _by_password(wire: Wire) -> Credentials:

@@ -9,7 +9,7 @@ from typing import Final, TypeVar, cast
 from pygwire.exceptions import PygwireError
 from pygwire.messages import PGMessage
 
-from alder.gateways.postgres.errors import Fatal, State
+from alder.gateways.postgres.errors import Fatal, PgError, State
 
 LOGIN_BYTES_MAX: Final = 16 << 10
 """The longest message before a login."""
@@ -89,14 +89,17 @@ class Wire(asyncio.Protocol):
 
     async def send_encoded(self, data: bytes | memoryview) -> None:
         """Adds whole messages; waits if they are many and the client is slow."""
-        self._unsent += data
-        if len(self._unsent) > BUFFER_BYTES:
+        if len(self._unsent) + len(data) <= BUFFER_BYTES:
+            self._unsent += data
+        else:
             await self.flush()
+            self._write(data)
 
     async def flush(self) -> None:
         """Waits until the client has taken what was sent before, then sends the rest."""
         await self._writable.wait()
-        self._write()
+        self._write(self._unsent)
+        self._unsent = bytearray()
 
     async def start_tls(self, context: ssl.SSLContext) -> None:
         """Agrees to TLS. Raises OSError if the handshake fails."""
@@ -112,13 +115,12 @@ class Wire(asyncio.Protocol):
 
     def close(self) -> None:
         """Sends what is left, if the client takes it soon, and closes the connection."""
-        self._write()
+        self._write(self._unsent)
         self._received.clear()
         self.transport.close()
         asyncio.get_running_loop().call_later(CLOSING_S_MAX, self.transport.abort)
 
-    def _write(self) -> None:
-        data, self._unsent = self._unsent, bytearray()
+    def _write(self, data: bytes | bytearray | memoryview) -> None:
         if data and not self.transport.is_closing():
             self.transport.write(data)
 
@@ -150,10 +152,10 @@ class Wire(asyncio.Protocol):
 
 
 def decoded(kind: type[Message], payload: bytes) -> Message:
-    """The message in a payload. Raises Fatal if there is none of this kind."""
+    """The message in a payload. Raises PgError if there is none of this kind."""
     try:
         return kind.decode(memoryview(payload))
     except (PygwireError, struct.error, IndexError, ValueError) as error:
-        raise Fatal(
-            State.PROTOCOL_VIOLATION, f"a {kind.__name__} message is malformed, or not in UTF-8"
-        ) from error
+        if isinstance(error.__context__, UnicodeDecodeError):
+            raise PgError(State.NOT_UTF8, "a text is not valid UTF-8") from error
+        raise Fatal(State.PROTOCOL_VIOLATION, f"a {kind.__name__} message is malformed") from error

@@ -33,7 +33,7 @@ class SystemCatalog:
         self._backend = backend
         self._engine = EngineProcess()
 
-    async def describe(self, sql: str, session: SessionInfo) -> tuple[list[int], pa.Schema]:
+    async def describe(self, sql: str) -> tuple[list[int], pa.Schema]:
         """The OIDs of the parameters, 0 if unknown, and the columns of the result."""
         await self._admit(sql)
         oids, schema = await self._engine.call("describe", sql)

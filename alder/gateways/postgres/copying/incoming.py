@@ -47,15 +47,15 @@ class Reader:
         if not self.names and not options.header:
             raise PgError(
                 State.INVALID_VALUE,
-                "the collection has no fields yet; name the columns, as in COPY t (a, b), or send "
-                "them in a HEADER",
+                "the collection has no fields yet, or you may not query it; name the columns, as "
+                "in COPY t (a, b), or send them in a HEADER",
             )
         untyped = [name for name in self.names if self._types.get(name) is None]
         if self.binary and untyped and self.names != [WHOLE_DOCUMENT]:
             raise PgError(
                 State.NOT_SUPPORTED,
-                f"the field {untyped[0]!r} has no type yet, which the binary format needs; use "
-                "text or csv",
+                f"the field {untyped[0]!r} has no known type, which the binary format needs; "
+                "use text or csv",
             )
 
     def batches(self, data: bytes, last: bool) -> list[documents.Batch]:

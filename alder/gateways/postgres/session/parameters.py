@@ -30,7 +30,8 @@ _CASTS: Final[Mapping[int, str]] = {
 }
 """Values of these types reach the aggregator as text."""
 _EXAMPLES: Final[Mapping[int, Value]] = {
-    **dict.fromkeys((Oid.INT2, Oid.INT4, Oid.INT8, Oid.OID), 1),
+    **dict.fromkeys((Oid.INT2, Oid.INT4), 1),
+    **dict.fromkeys((Oid.INT8, Oid.OID), 1 << 31),
     **dict.fromkeys((Oid.FLOAT4, Oid.FLOAT8), 1.0),
     **dict.fromkeys((Oid.TIMESTAMP, Oid.TIMESTAMPTZ), datetime.datetime(2000, 1, 1)),
     Oid.BOOL: True,

@@ -13,7 +13,7 @@ from alder.gateways.postgres.session.statements import Statement
 
 STATEMENTS_MAX: Final = 1_000
 PORTALS_MAX: Final = 16
-HELD_BYTES_MAX: Final = 16 << 20
+HELD_BYTES_MAX: Final = 8 << 20
 """Of the texts of all statements of a session, and again of the parameters of all its portals."""
 
 

@@ -2,6 +2,8 @@
 
 import itertools
 from collections.abc import AsyncGenerator, AsyncIterator, Mapping, Sequence
+from contextlib import suppress
+from typing import Final
 
 import pyarrow as pa
 
@@ -21,6 +23,9 @@ from alder.gateways.postgres.session.settings import Settings
 from alder.gateways.postgres.session.statements import Query
 from alder.gateways.postgres.types import oid_of_sql_type
 from alder.v1 import log_pb2, query_pb2
+
+_LOG_S_MAX: Final = 10.0
+_FIELDS_S_MAX: Final = 30.0
 
 
 class Queries:
@@ -44,26 +49,27 @@ class Queries:
         self._query_ids = (f"{session_id}-{number}" for number in itertools.count(1))
         self._unread: dict[str, PositionVector] = {}
         """What the session has appended, until an answer includes it."""
+        self._topic_ids: dict[str, str] = {}
 
     async def run(self, query: Query, values: Sequence[Value]) -> Result:
         """Returns once the first rows are there."""
         if query.of_catalog:
-            await self._await_own_writes()
+            await self._await_own_fields()
             return Result(await self._catalog.run(query.sql, values, self._info()))
         request = query_pb2.ExecuteRequest(sql=query.sql, query_id=next(self._query_ids))
         request.MergeFrom(self.settings.request)
         if values:
             request.parameters.extend(to_proto(values))
         if self._unread:
-            request.min_positions.extend(Token(self._unread).to_proto())
-        tables = self._tables(request)
+            request.min_positions.extend((await self._own_writes()).to_proto())
+        tables = self._tables(request, self.settings.timeout_s)
         return Result(await anext(tables), tables)
 
     async def describe(self, query: Query, values: Parameters) -> tuple[dict[str, int], pa.Schema]:
         """The OIDs of parameters by their numbers, and the columns, without running anything."""
-        await self._await_own_writes()
+        await self._await_own_fields()
         if query.of_catalog:
-            oids, schema = await self._catalog.describe(query.sql, self._info())
+            oids, schema = await self._catalog.describe(query.sql)
             return {str(number): oid for number, oid in enumerate(oids, 1)}, schema
         request = query_pb2.DescribeStatementRequest(sql=query.sql, parameters=to_proto(values))
         answer = await self._backend.query.describe_statement(request, self.settings.timeout_s)
@@ -75,9 +81,11 @@ class Queries:
         if not self.identity.may(Right.APPEND, collection):
             # The log refuses it, so that the refusal is in the audit log.
             await self._backend.log.append(_alone(log_pb2.AppendRequest(topic=collection)))
-        await self._await_own_writes()
+        await self._await_own_fields()
         request = query_pb2.DescribeCollectionRequest(name=collection)
-        return (await self._backend.query.describe_collection(request)).columns
+        described = await self._backend.query.describe_collection(request)
+        self._topic_ids[collection] = await self._topic_id(collection)
+        return described.columns
 
     async def append(self, target: documents.Target, batch: documents.Batch) -> documents.Target:
         """Stores documents; returns where the next ones must go to stay in order."""
@@ -86,25 +94,35 @@ class Queries:
         self._unread[name] = self._unread.get(name, token).merged(token)
         return documents.Target(name, answer.token.positions[0].partition)
 
-    async def _await_own_writes(self) -> None:
-        """Descriptions take no positions, so a query waits for the fields that were appended."""
+    async def _own_writes(self) -> Token:
+        """What is unread, without collections that were dropped: their positions never come."""
         for name in list(self._unread):
-            if self.identity.may(Right.QUERY, name):
-                request = query_pb2.ExecuteRequest(
-                    sql=f"SELECT 1 FROM {quote(name)} LIMIT 0",
-                    min_positions=Token(self._unread).to_proto(),
-                )
-                try:
-                    async for _ in self._tables(request):
-                        pass
-                except AlderError as error:
-                    if error.reason is not Reason.UNKNOWN_COLLECTION:
-                        raise
-                    del self._unread[name]
+            try:
+                same = await self._topic_id(name) == self._topic_ids[name]
+            except AlderError as error:
+                same = error.reason not in (Reason.UNKNOWN_COLLECTION, Reason.FORBIDDEN)
+            if not same or not self.identity.may(Right.QUERY, name):
+                del self._unread[name]
+        return Token(dict(self._unread))
 
-    async def _tables(self, request: query_pb2.ExecuteRequest) -> AsyncGenerator[pa.Table, None]:
+    async def _topic_id(self, collection: str) -> str:
+        request = log_pb2.OffsetsRequest(topic=collection)
+        return (await self._backend.log.offsets(request, _LOG_S_MAX)).topic_id
+
+    async def _await_own_fields(self) -> None:
+        """Descriptions take no positions, so a query waits for what was appended, for a while."""
+        for written in (await self._own_writes()).to_proto():
+            sql = f"SELECT 1 FROM {quote(written.collection)} LIMIT 0"
+            request = query_pb2.ExecuteRequest(sql=sql, min_positions=[written])
+            with suppress(AlderError):
+                async for _ in self._tables(request, _FIELDS_S_MAX):
+                    pass
+
+    async def _tables(
+        self, request: query_pb2.ExecuteRequest, timeout_s: float | None
+    ) -> AsyncGenerator[pa.Table, None]:
         pieces = Pieces()
-        responses = self._backend.query.execute(request, self.settings.timeout_s)
+        responses = self._backend.query.execute(request, timeout_s)
         try:
             async for response in responses:
                 last = response.HasField("trailer")

@@ -21,11 +21,11 @@ class Result:
     def conform(self, told: pa.Schema, may_cast: bool) -> None:
         """Keeps to the columns that the client was told. Raises ColumnsChanged if it can't.
 
-        ``may_cast``: there are parameters, on whose values the types may depend.
+        ``may_cast``: there are parameters, on whose values names and types may depend.
         """
         if told.equals(self.schema, check_metadata=True):
             return
-        if told.names != self.schema.names:
+        if len(told) != len(self.schema) or (told.names != self.schema.names and not may_cast):
             raise ColumnsChanged
         fields = []
         for old, new in zip(told, self.schema, strict=True):

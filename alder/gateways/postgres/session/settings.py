@@ -47,7 +47,7 @@ _OPTION: Final = re.compile(r"(?:^|\s)(?:-c\s*|--)([\w.-]+)=((?:\\.|\S)*)")
 _CUSTOM: Final = re.compile(r"\w+(\.\w+)+")
 
 
-def is_setting(name: str) -> bool:
+def _is_setting(name: str) -> bool:
     """True for the name of a setting, in lower case. Programs may make up names with a dot."""
     return name in _FIXED or name in _FREE or name in _OWN or bool(_CUSTOM.fullmatch(name))
 
@@ -61,7 +61,7 @@ class Settings:
         for name, value in _OPTION.findall(given.get("options", "")):
             given[name.lower().replace("-", "_")] = re.sub(r"\\(.)", r"\1", value)
         self._user = parameters["user"]
-        self._initial = {name: value for name, value in given.items() if is_setting(name)}
+        self._initial = {name: value for name, value in given.items() if _is_setting(name)}
         self._reported: dict[str, str] = {}
         self._apply({}, {})
 
@@ -75,7 +75,7 @@ class Settings:
         """Sets a value, or the default for None. False if the setting has to keep another one."""
         if name == "all" and value is None:
             self._apply({}, {})
-        elif not is_setting(name):
+        elif not _is_setting(name):
             raise self._unknown(name)
         elif name in _FIXED:
             return value is None or _SAME.get(value.lower(), value.lower()) == _FIXED[name].lower()

@@ -9,7 +9,6 @@ from alder.gateways.postgres.catalog.recognition import is_catalog_query
 from alder.gateways.postgres.copying.options import Options, parse_options
 from alder.gateways.postgres.copying.splitting import COLUMNS_MAX
 from alder.gateways.postgres.errors import PgError, State
-from alder.gateways.postgres.session.settings import is_setting
 from alder.gateways.postgres.words import Words
 from alder.sql.tokens import Kind, statements
 
@@ -88,6 +87,8 @@ _PHRASES: Final = {
     "transaction isolation level": "transaction_isolation",
     "session authorization": "session_authorization",
 }
+_LISTS: Final = ("tables", "collections", "views", "queries")
+"""After SHOW, every other single word is the name of a setting."""
 _MODES: Final = (
     "WORK", "TRANSACTION", "ISOLATION", "LEVEL", "SERIALIZABLE", "REPEATABLE", "READ", "COMMITTED",
     "UNCOMMITTED", "WRITE", "ONLY", "NOT", "DEFERRABLE", "AS", ",",
@@ -178,7 +179,7 @@ def _setting_name(words: Words) -> str:
 
 def _show(words: Words) -> Show | None:
     name = _setting_name(words)
-    return Show(name) if name == "all" or is_setting(name) else None
+    return None if " " in name or name in _LISTS else Show(name)
 
 
 def _declare(words: Words) -> Declare:

@@ -42,9 +42,9 @@ def packed(values: NDArray[Any]) -> pa.Array:
     return cut(values, np.arange(0, values.nbytes + 1, values.nbytes // len(values), np.int32))
 
 
-def joined(*parts: pa.Array | bytes) -> pa.Array:
+def joined(*parts: pa.Array | bytes, separator: pa.Scalar = NOTHING) -> pa.Array:
     """The byte strings of each row as one; a null adds nothing."""
-    return pc.call_function("binary_join_element_wise", [*parts, NOTHING], _NULL_AS_NOTHING)
+    return pc.call_function("binary_join_element_wise", [*parts, separator], _NULL_AS_NOTHING)
 
 
 def lengths(values: pa.Array) -> NDArray[np.int32]:

@@ -15,7 +15,7 @@ from alder.gateways.postgres.values.text import texts
 
 TEXT: Final = 0
 BINARY: Final = 1
-_HEAD: Final = np.dtype([("kind", "S1"), ("length", ">i4"), ("columns", ">i2")])
+_GAP: Final = pa.scalar(bytes(4))
 
 
 def each_format(formats: Sequence[int], count: int) -> Sequence[int]:
@@ -40,17 +40,20 @@ def description(schema: pa.Schema, formats: Sequence[int]) -> messages.RowDescri
 
 def data_rows(formats: Sequence[int], batch: pa.RecordBatch, kind: bytes = b"D") -> memoryview:
     """One message for each row. The batch has at least one."""
-    count = batch.num_columns
-    parts = []
-    sizes = np.full(batch.num_rows, 6 + 4 * count, np.int32)
-    for field, column, code in zip(
-        batch.schema, batch.columns, each_format(formats, count), strict=True
-    ):
-        oid = oid_of_field(field)
-        values = binaries(column, oid) if code else texts(column, oid).view(pa.binary())
-        lengths = arrays.lengths(values)
-        sizes += np.maximum(lengths, 0)
-        parts += [arrays.packed(lengths.astype(">i4")), values]
-    heads = np.empty(batch.num_rows, _HEAD)
-    heads["kind"], heads["length"], heads["columns"] = kind, sizes, count
-    return arrays.content(arrays.joined(arrays.packed(heads), *parts))
+    codes = each_format(formats, batch.num_columns)
+    oids = map(oid_of_field, batch.schema)
+    columns = [
+        binaries(column, oid) if code else texts(column, oid).view(pa.binary())
+        for column, oid, code in zip(batch.columns, oids, codes, strict=True)
+    ]
+    # Each piece of a join is dear, so it leaves gaps, into which numpy then writes the lengths.
+    head = kind + bytes(4) + len(columns).to_bytes(2)
+    rows = arrays.joined(pa.scalar(head, pa.binary()), *columns, separator=_GAP)
+    data, begins = arrays.content(rows), arrays.offsets(rows)[:-1].astype(np.intp)
+    number_at = np.ndarray(len(data) - 3, ">i4", data, strides=(1,))
+    number_at[begins + 1] = arrays.lengths(rows) - 1
+    places = begins + len(head)
+    for values in columns:
+        number_at[places] = lengths = arrays.lengths(values)
+        places += np.maximum(lengths, 0) + 4
+    return data

@@ -1,0 +1,257 @@
+"""Queries, parameters, cursors, settings and COPY, by psycopg, asyncpg and psql."""
+
+import asyncio
+import datetime as dt
+import itertools
+import shutil
+import subprocess
+import uuid
+from contextlib import suppress
+from decimal import Decimal
+
+import asyncpg
+import pyarrow as pa
+import pytest
+from listening_server import listening
+from postgres_client import connected, fails_with, warnings_of
+from psycopg.pq import TransactionStatus
+
+from alder.gateways.postgres.session import execution
+
+ROWS = 30_000
+NAMES = (f"t{number}" for number in itertools.count())
+STORABLE = [
+    True, -(2**63), 0.1, "ä\t'\"\\N,|\n\r;", "", b"\0\xff\\", Decimal("-0.000012300"),
+    dt.date(1969, 12, 31), dt.time(1, 2, 3, 400), dt.datetime(2031, 1, 2, 3, 4, 5, 60),
+    [1, None, 3], ["a b", "NULL", '"\\', ""],
+]  # fmt: skip
+VALUES = [*STORABLE, None, float("inf"), 10**30, uuid.UUID(int=7), dt.timedelta(-3, 5, 7)]
+
+
+@pytest.fixture(scope="module")
+def server(tmp_path_factory):
+    with listening(tmp_path_factory.mktemp("postgres"), http=False) as server:
+        filled(server, pa.table({"n": range(ROWS), "s": list(map(text, range(ROWS)))}), "numbers")
+        yield server
+
+
+@pytest.fixture
+def pg(server):
+    with connected(server.pg_port) as connection:
+        yield connection
+
+
+def text(n):
+    return f"{n:0100}" if n % 7 else None
+
+
+def filled(server, documents=(), name=None, **definition):
+    name = name or next(NAMES)
+    with server.connect() as alder:
+        alder.create_collection(name, **definition)
+        alder.execute(f"SELECT count(*) FROM {name}", min_positions=alder.append(name, documents))
+    return name
+
+
+def copy_in(pg, sql, *pieces):
+    with (cursor := pg.cursor()).copy(sql) as copy:
+        for piece in pieces:
+            copy.write(piece)
+    return cursor.rowcount
+
+
+def by_asyncpg(server, work):
+    async def run():
+        place = {"host": "127.0.0.1", "port": server.pg_port, "user": "a"}
+        async with asyncpg.create_pool(**place, min_size=1) as pool, pool.acquire() as connection:
+            await work(connection)
+
+    asyncio.run(run())
+
+
+@pytest.mark.parametrize("binary", [False, True])
+def test_values_come_back_as_they_were_sent(pg, binary):
+    places = ["%b" if binary else "%t"] * len(VALUES)
+    places[len(STORABLE) - 1] += "::text[]"
+    row = pg.execute(f"SELECT {', '.join(places)}", VALUES, binary=binary).fetchone()
+    assert list(row) == VALUES
+
+
+@pytest.mark.parametrize("binary", [False, True])
+def test_types_that_postgresql_lacks(pg, binary):
+    sql = """SELECT {'a': [1], 'b': NULL}, [[1], []], MAP {'k': 1}, [{'x': 1}], 5::VARIANT,
+        'b'::ENUM('a', 'b'), 255::UTINYINT, 18446744073709551615::UBIGINT, [1, 2]::INT[2],
+        '2020-01-01 00:00:00.000001999'::TIMESTAMP_NS, []"""
+    assert pg.execute(sql, binary=binary).fetchone() == (
+        {"a": [1], "b": None}, [[1], []], {"k": 1}, [{"x": 1}], 5, "b", 255, 2**64 - 1, [1, 2],
+        dt.datetime(2020, 1, 1, microsecond=1), [],
+    )  # fmt: skip
+
+
+@pytest.mark.parametrize("binary", [False, True])
+def test_a_result_of_many_pieces(pg, binary):
+    cursor = pg.execute("SELECT n, s FROM numbers ORDER BY n", binary=binary)
+    assert cursor.fetchall() == [(n, text(n)) for n in range(ROWS)]
+    assert cursor.statusmessage == f"SELECT {ROWS}"
+
+
+def test_parameters_without_types_are_read_as_their_places_ask(pg):
+    sql = "SELECT n FROM numbers WHERE n > %s AND s = ANY(%s) ORDER BY n LIMIT %s"
+    assert pg.execute(sql, ["1", [text(1), text(2), text(3)], "1"]).fetchall() == [(2,)]
+    sql = "SELECT n + %s FROM numbers WHERE n < %s ORDER BY n DESC LIMIT %s"
+    assert pg.execute(sql, ["1", "10", "1"]).fetchall() == [(10,)]
+    assert pg.execute("SELECT %s, '$2;'", ["{'; --"]).fetchall() == [("{'; --", "$2;")]
+
+
+@pytest.mark.parametrize(
+    ("sql", "state"),
+    [
+        ("SELEC 1", "42601"),
+        ("SELECT * FROM missing", "42P01"),
+        ("SELECT missing FROM numbers", "42703"),
+        ("SELECT 2147483647 + 1", "22003"),
+        ("SELECT 'x'::INT", "22P02"),
+        ("SELECT missing(1)", "42883"),
+        ("DELETE FROM numbers", "0A000"),
+        ("SET missing = 1", "42704"),
+        ("SHOW missing", "42704"),
+        ("SET consistency = 'some'", "22023"),
+        ("SET ROLE other", "0A000"),
+        ("FETCH 1 FROM missing", "34000"),
+        ("DEALLOCATE missing", "26000"),
+        ("COPY numbers TO 'file'", "0A000"),
+        ("COPY numbers FROM PROGRAM 'true'", "0A000"),
+        ("COPY missing FROM STDIN", "42P01"),
+        pytest.param("SELECT 1" + " " * (3 << 20), "54000", id="long"),
+    ],
+)
+def test_an_error_has_its_sqlstate_and_the_session_goes_on(pg, sql, state):
+    with pg.transaction():
+        with fails_with(state):
+            pg.execute(sql)
+        assert pg.execute("SELECT 1").fetchall() == [(1,)]
+
+
+def test_settings_and_transactions(server):
+    with connected(server.pg_port, options="-c consistency=latest") as pg:
+        said = warnings_of(pg)
+        pg.execute("SET application_name TO 'it''s'; SET TIME ZONE 'Asia/Tokyo'; SET NAMES 'utf-8'")
+        assert pg.info.parameter_status("application_name") == "it's"
+        assert said == ["timezone stays UTC"]
+        with pg.transaction(), pg.transaction():
+            pg.execute("SET LOCAL plan_class = gather")
+            assert pg.info.transaction_status == TransactionStatus.INTRANS
+            assert "gather" in pg.execute("EXPLAIN SELECT count(*) FROM numbers").fetchone()[0]
+        assert pg.execute("SHOW plan_class").fetchone() == ("auto",)
+        pg.execute("SET consistency = cut; SET statement_timeout = '20ms'")
+        with fails_with("57014"):
+            pg.execute("SELECT sum(a.n * b.n % (c.n + 1)) FROM numbers a, numbers b, numbers c")
+        pg.execute("DISCARD ALL")
+        assert ("consistency", "latest", "") in pg.execute("SHOW ALL").fetchall()
+        assert "numbers" in [row[0] for row in pg.execute("SHOW TABLES")]
+
+
+def test_cursors_go_side_by_side_and_end_with_their_transaction(pg):
+    with pg.cursor("up") as up, pg.cursor("Down", binary=True, withhold=True) as down:
+        with pg.transaction():
+            up.execute("SELECT n, s FROM numbers WHERE n >= %s ORDER BY n", [1])
+            down.execute("SELECT n, s FROM numbers ORDER BY n DESC")
+            assert up.fetchmany(2) == [(1, text(1)), (2, text(2))]
+            assert down.fetchone()[0] == ROWS - 1
+            up.scroll(12_000)
+            assert up.fetchone()[0] == 12_003
+        with fails_with("34000"):
+            up.fetchone()
+        assert [n for n, _ in down.fetchall()] == list(reversed(range(ROWS - 1)))
+    assert len(pg.execute("SHOW QUERIES").fetchall()) == 1
+
+
+def test_asyncpg_learns_types_and_follows_new_fields(server):
+    name = filled(server, [{"a": 1}])
+
+    async def work(pg):
+        statement = await pg.prepare("SELECT n, $2 + 1 FROM numbers WHERE n = ANY($1) ORDER BY n")
+        assert await statement.fetch([5, 3], 1) == [(3, 2), (5, 2)]
+        assert await statement.fetchrow([5], None) == (5, None)
+        sent = Decimal("-10000.50"), dt.timedelta(1, 2), dt.datetime(2020, 1, 1, tzinfo=dt.UTC)
+        assert (
+            await pg.fetchrow("SELECT $1::numeric(9,2), $2::interval, $3::timestamptz", *sent)
+            == sent
+        )
+        async with pg.transaction():
+            cursor = pg.cursor("SELECT n, s FROM numbers ORDER BY n", prefetch=7_500)
+            assert [row["n"] async for row in cursor] == list(range(ROWS))
+        await pg.prepare("CREATE VIEW never AS SELECT 1")
+        assert await pg.fetch("SHOW VIEWS") == []
+        assert await pg.copy_records_to_table(name, records=[(2,)]) == "COPY 1"
+        sql = f"SELECT * FROM {name} WHERE a > $1 ORDER BY a"
+        assert await pg.fetch(sql, 1) == [(2,)]
+        await pg.copy_to_table(name, source=memoryview(b"a,b\n3,x"), format="csv", header=True)
+        assert await pg.fetch(sql, 1) == [(2, None), (3, "x")]
+
+    by_asyncpg(server, work)
+
+
+@pytest.mark.parametrize("options", ["", "DELIMITER '|'", "CSV HEADER", "(FORMAT binary)"])
+def test_what_copy_writes_it_reads_again(server, pg, options):
+    values = [*STORABLE, {"x": {"y": "z"}}, "12"]
+    name = filled(server, pa.table({f"c{at}": [one, None] for at, one in enumerate(values)}))
+    with pg.cursor().copy(f"COPY {name} TO STDOUT {options}") as copy:
+        data = b"".join(copy)
+    assert copy_in(pg, f"COPY public.{name} FROM STDIN {options}", data[:30], data[30:]) == 2
+    rows = pg.execute(f"SELECT * FROM {name} ORDER BY c0").fetchall()
+    assert rows == [tuple(values)] * 2 + [(None,) * len(values)] * 2
+
+
+def test_psql_copies_both_ways(server, pg, tmp_path):
+    if shutil.which("psql") is None:
+        pytest.skip("PSQL TESTS SKIPPED: there is no psql. Install postgresql-client.")
+    name = filled(server)
+    lines = 'id,zip,price,ok,note\n1,01234,1.5,t,"a,""b""\nc"\n2,12345,,f,""\n'
+    (tmp_path / "in.csv").write_text(lines)
+    script = f"""\\copy {name} from in.csv csv header
+        \\copy (select * from {name} order by id) to out.csv with (format csv, header)
+        copy {name} (_doc) from stdin;\n{{"id": 3}}\n\\.
+        select sum(id) from {name};"""
+    command = ["psql", "-XAt", "-h", "127.0.0.1", "-p", str(server.pg_port)]
+    done = subprocess.run(command, input=script, cwd=tmp_path, capture_output=True, text=True)
+    assert (done.stdout, done.stderr) == ("COPY 2\nCOPY 2\nCOPY 1\n6\n", "")
+    assert (tmp_path / "out.csv").read_text() == lines
+    row = pg.execute(f"SELECT * FROM {name} WHERE id = 2").fetchone()
+    assert row == (2, "12345", None, False, "")
+
+
+def test_a_copy_that_fails_says_what_is_stored(server, pg, monkeypatch):
+    name, said = filled(server, [{"a": 0}]), warnings_of(pg)
+    with fails_with("22P02", "row 2, column 'a'"):
+        copy_in(pg, f"COPY {name} FROM STDIN", "1\nx\n")
+    with fails_with("22P04"):
+        copy_in(pg, f"COPY {name} FROM STDIN", "1\n2\t3\n")
+    with fails_with("22P04"):
+        copy_in(pg, f"COPY {name} FROM STDIN CSV", '1\n"2\n')
+    with suppress(KeyError), pg.cursor().copy(f"COPY {name} FROM STDIN") as copy:
+        copy.write("1\n")
+        raise KeyError
+    monkeypatch.setattr(execution, "COPY_BLOCK_BYTES", 1)
+    with pg.transaction(force_rollback=True), fails_with("22P02", "row 3"):
+        copy_in(pg, f"COPY {name} FROM STDIN", "5\n6\n7", "x\n", "8\n")
+    assert said == [
+        "COPY fails, but its first 2 rows stay stored",
+        "the 2 rows of COPY stay stored",
+    ]
+    assert pg.execute(f"SELECT a FROM {name} ORDER BY a").fetchall() == [(0,), (5,), (6,)]
+
+
+def test_a_session_reads_its_own_writes_in_their_order(server, pg):
+    name = filled(server)
+    copy_in(pg, f"COPY {name} (n) FROM STDIN", "".join(f"{n}\n" for n in range(ROWS)))
+    assert pg.execute(f"SELECT count(*) FROM {name} WHERE n = _offset").fetchone() == (ROWS,)
+
+
+def test_own_writes_to_a_collection_that_was_made_anew_are_not_waited_for(server, pg):
+    name = filled(server)
+    copy_in(pg, f"COPY {name} (n) FROM STDIN", "1\n2\n")
+    with server.connect() as alder:
+        alder.drop_collection(name)
+    filled(server, name=name)
+    assert pg.execute(f"SELECT count(*) FROM {name}").fetchone() == (0,)
