@@ -31,7 +31,6 @@ class State(enum.StrEnum):
     LIMIT = "54000"
     CANCELLED = "57014"
     SHUTDOWN = "57P01"
-    INTERNAL = "XX000"
 
 
 STATES: Final[Mapping[Reason, str]] = {
@@ -57,7 +56,7 @@ STATES: Final[Mapping[Reason, str]] = {
     Reason.QUARANTINED: "55000",
     Reason.OVERLOADED: "53000",
     Reason.CORRUPT: "XX001",
-    Reason.INTERNAL: State.INTERNAL,
+    Reason.INTERNAL: "XX000",
 }
 _FINER_STATES: Final = {"Could not convert": State.INVALID_TEXT, "there is no function": "42883"}
 """By the beginning of a message, where PostgreSQL tells apart what has one reason here."""

@@ -16,6 +16,7 @@ from listening_server import listening
 from postgres_client import connected, fails_with, warnings_of
 from psycopg.pq import TransactionStatus
 
+from aggregator import service
 from alder.gateways.postgres.session import execution
 
 ROWS = 30_000
@@ -113,6 +114,7 @@ def test_parameters_without_types_are_read_as_their_places_ask(pg):
         ("SELECT 'x'::INT", "22P02"),
         ("SELECT missing(1)", "42883"),
         ("DELETE FROM numbers", "0A000"),
+        ("SELECT 1::BIGNUM", "0A000"),
         ("SET missing = 1", "42704"),
         ("SHOW missing", "42704"),
         ("SET consistency = 'some'", "22023"),
@@ -194,7 +196,7 @@ def test_asyncpg_learns_types_and_follows_new_fields(server):
 
 @pytest.mark.parametrize("options", ["", "DELIMITER '|'", "CSV HEADER", "(FORMAT binary)"])
 def test_what_copy_writes_it_reads_again(server, pg, options):
-    values = [*STORABLE, {"x": {"y": "z"}}, "12"]
+    values = [*STORABLE, {"x": [{"y": "z"}], "n": 1}, "12"]
     name = filled(server, pa.table({f"c{at}": [one, None] for at, one in enumerate(values)}))
     with pg.cursor().copy(f"COPY {name} TO STDOUT {options}") as copy:
         data = b"".join(copy)
@@ -234,18 +236,31 @@ def test_a_copy_that_fails_says_what_is_stored(server, pg, monkeypatch):
         raise KeyError
     monkeypatch.setattr(execution, "COPY_BLOCK_BYTES", 1)
     with pg.transaction(force_rollback=True), fails_with("22P02", "row 3"):
-        copy_in(pg, f"COPY {name} FROM STDIN", "5\n6\n7", "x\n", "8\n")
+        copy_in(pg, f"COPY {name} FROM STDIN", "5\n6.5\n7", "x\n", "8\n")
     assert said == [
         "COPY fails, but its first 2 rows stay stored",
         "the 2 rows of COPY stay stored",
     ]
-    assert pg.execute(f"SELECT a FROM {name} ORDER BY a").fetchall() == [(0,), (5,), (6,)]
+    assert pg.execute(f"SELECT a FROM {name} ORDER BY a").fetchall() == [(0,), (5,), (6.5,)]
 
 
 def test_a_session_reads_its_own_writes_in_their_order(server, pg):
     name = filled(server)
     copy_in(pg, f"COPY {name} (n) FROM STDIN", "".join(f"{n}\n" for n in range(ROWS)))
     assert pg.execute(f"SELECT count(*) FROM {name} WHERE n = _offset").fetchone() == (ROWS,)
+
+
+def test_an_answer_with_missing_shards_comes_with_a_warning(server, pg, monkeypatch):
+    def trailer(*arguments, whole=service._trailer):
+        made = whole(*arguments)
+        made.collections[0].coverage = 0.5
+        made.collections[0].shards_missing.add(shard=3)
+        return made
+
+    monkeypatch.setattr(service, "_trailer", trailer)
+    said = warnings_of(pg)
+    pg.execute("SELECT count(*) FROM numbers")
+    assert said == ["the answer covers 50% of numbers; missing shards: 3"]
 
 
 def test_own_writes_to_a_collection_that_was_made_anew_are_not_waited_for(server, pg):

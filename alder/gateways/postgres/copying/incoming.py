@@ -4,7 +4,7 @@ A value gets the type that its field has in the collection. COPY itself has no t
 gets its type from the values that come first.
 """
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
 from typing import Final
 
@@ -22,6 +22,7 @@ from alder.gateways.postgres.values.reading import read
 from alder.v1 import query_pb2
 
 WHOLE_DOCUMENT: Final = "_doc"
+_KEYS_BYTES_MAX: Final = 4 << 20
 _JSON: Final = pa.json_()
 _NUMBER: Final = r"^-?(0|[1-9]\d*)(\.\d+)?([eE][+-]?\d+)?$"
 _TRUTH: Final = r"^(?i:t|f|true|false)$"
@@ -33,13 +34,13 @@ _MIXED: Final = {
 
 
 class Reader:
-    """Reads the data of one COPY. ``rows``: how many it has made documents of."""
+    """Reads the data of one COPY."""
 
     def __init__(
         self, options: Options, names: Sequence[str], columns: Iterable[query_pb2.Column]
     ) -> None:
         """``names``: the columns that the statement lists. ``columns``: those of the collection."""
-        self.rows = 0
+        self._rows = 0
         self.binary = options.format == "binary"
         self._types = _top_level(columns)
         self.names = list(names or (() if options.header else self._types))
@@ -58,18 +59,20 @@ class Reader:
                 "use text or csv",
             )
 
-    def batches(self, data: bytes, last: bool) -> list[documents.Batch]:
-        """The documents of the rows that are complete with this data."""
+    def batches(self, data: bytes, last: bool) -> Iterator[documents.Batch]:
+        """The documents of the rows that are complete with this data; all are checked first."""
         columns = self._splitter.columns(data, last)
         if not columns:
-            return []
+            return
         names = self._splitter.names
         if names == [WHOLE_DOCUMENT]:
-            rows = columns[0].drop_null().to_pylist()
+            rows = (one.as_py() for one in columns[0].drop_null())
         else:
-            rows = pa.table(list(map(self._typed, names, columns)), names=names)
-        self.rows += len(rows)
-        return list(documents.batches(rows))
+            table = pa.table(list(map(self._typed, names, columns)), names=names)
+            # Each document repeats the names, so it may be far longer than its row.
+            rows = table.to_reader(_KEYS_BYTES_MAX // sum(len(name) + 8 for name in names) + 1)
+        self._rows += len(columns[0])
+        yield from documents.batches(rows)
 
     def _typed(self, name: str, column: pa.Array) -> pa.Array:
         if column.null_count == len(column):
@@ -77,7 +80,8 @@ class Reader:
         kind = self._types.get(name)
         if kind is None:
             kind = self._types[name] = _inferred(column)
-        if kind == _JSON:
+        # A field that had only whole numbers so far may get others.
+        if kind == _JSON or (kind == pa.int64() and not self.binary and _inferred(column) == _JSON):
             return _as_json(self._converted(name, column, pa.string()))
         values = self._converted(name, column, kind)
         if pa.types.is_floating(kind) and pc.is_finite(values).false_count:
@@ -98,7 +102,7 @@ class Reader:
             try:
                 values.append(pa.scalar(read(data, oid, self.binary), kind))
             except (PgError, ValueError, TypeError, OverflowError) as error:
-                row = self.rows + column.index(data).as_py() + 1
+                row = self._rows + column.index(data).as_py() + 1
                 raise PgError(
                     State.INVALID_BINARY if self.binary else State.INVALID_TEXT,
                     f"row {row}, column {name!r}: {data[:80].decode(errors='replace')!r} is no "

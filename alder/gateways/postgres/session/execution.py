@@ -215,7 +215,8 @@ class Executor:
         try:
             while not last:
                 data, last = await self._copy_block()
-                for batch in await asyncio.to_thread(reader.batches, data, last):
+                batches = reader.batches(data, last)
+                while batch := await asyncio.to_thread(next, batches, None):
                     target = await self._queries.append(target, batch)
                     stored += len(batch.values)
         except BaseException:

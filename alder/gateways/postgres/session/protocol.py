@@ -10,9 +10,9 @@ import pyarrow as pa
 from pygwire import messages
 from pygwire.constants import TransactionStatus
 
-from alder.errors import AlderError
+from alder.errors import AlderError, Reason
 from alder.gateways.backend import Login
-from alder.gateways.postgres.errors import Fatal, PgError, State, translated
+from alder.gateways.postgres.errors import ColumnsChanged, Fatal, PgError, State, translated
 from alder.gateways.postgres.session import parameters
 from alder.gateways.postgres.session.execution import Executor
 from alder.gateways.postgres.session.portals import Portal, Prepared
@@ -21,6 +21,7 @@ from alder.gateways.postgres.session.statements import CopyOut, Declare, Query, 
 from alder.gateways.postgres.types import Oid
 from alder.gateways.postgres.values.rows import description
 from alder.gateways.postgres.wire import Wire, decoded
+from alder.runtime.logs.queries import QUERY_ID
 
 REQUEST_BYTES_MAX: Final = 2 << 20
 """The longest message with a statement or with parameters."""
@@ -72,6 +73,7 @@ class Session:
     async def _answer(self, kind: bytes, payload: bytes) -> bool:
         """Answers a request; False if the answer is an error."""
         name, handle = REQUESTS[kind]
+        QUERY_ID.set("")
         try:
             async with asyncio.timeout(None) as self._running:
                 await self._authenticate(name)
@@ -89,7 +91,8 @@ class Session:
             failure = translated(error)
         except Exception:
             logger.exception("a %s message of a PostgreSQL client failed", name)
-            failure = PgError(State.INTERNAL, "the statement failed; the server's log says why")
+            text = "the statement failed; the server's log says why"
+            failure = translated(AlderError(Reason.INTERNAL, text, query_id=QUERY_ID.get()))
         finally:
             self._running = None
         if isinstance(failure, Fatal):
@@ -196,7 +199,11 @@ class Session:
         begun, told = portal.result is not None, portal.prepared.told
         await self._executor.start(portal)
         if not begun and told is not None and portal.result is not None:
-            portal.result.conform(told, may_cast=bool(portal.values))
+            try:
+                portal.result.conform(told, may_cast=bool(portal.values))
+            except ColumnsChanged:
+                await self._executor.close_portals([message.portal])
+                raise
         await self._executor.execute(portal, message.max_rows or None)
 
     async def _close(self, payload: bytes) -> None:

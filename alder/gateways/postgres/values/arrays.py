@@ -39,7 +39,9 @@ def cut(data: bytes | NDArray[Any], bounds: NDArray[Any]) -> pa.Array:
 
 def packed(values: NDArray[Any]) -> pa.Array:
     """Byte strings: the memory of each row."""
-    return cut(values, np.arange(0, values.nbytes + 1, values.nbytes // len(values), np.int32))
+    return cut(
+        values, np.arange(0, values.nbytes + 1, values.nbytes // len(values), dtype=np.int32)
+    )
 
 
 def joined(*parts: pa.Array | bytes, separator: pa.Scalar = NOTHING) -> pa.Array:

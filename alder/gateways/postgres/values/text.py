@@ -13,6 +13,7 @@ from numpy.typing import NDArray
 
 from alder.catalog.arrow_types import is_string, plain
 from alder.client.conversion.json_rows import json_text
+from alder.gateways.postgres.errors import PgError, State
 from alder.gateways.postgres.types import ELEMENTS, Oid
 from alder.gateways.postgres.values import arrays
 from alder.runtime import duckdb_engine
@@ -151,9 +152,13 @@ def _engine() -> duckdb.DuckDBPyConnection:
 def _json(column: pa.Array) -> pa.Array:
     if is_string(column.type):
         return column.cast(pa.string())
-    with _engine().cursor() as cursor:
-        rows = cursor.from_arrow(pa.table({"c": column})).project(json_text(column.type, "c"))
-        return rows.to_arrow_table().column(0).combine_chunks()
+    try:
+        with _engine().cursor() as cursor:
+            rows = cursor.from_arrow(pa.table({"c": column})).project(json_text(column.type, "c"))
+            return rows.to_arrow_table().column(0).combine_chunks()
+    except duckdb.Error as error:
+        message = f"a column of the type {column.type} can't be sent; cast it to VARCHAR"
+        raise PgError(State.NOT_SUPPORTED, message) from error
 
 
 _WRITERS: Final[Mapping[int, Callable[[pa.Array], pa.Array]]] = {
