@@ -24,17 +24,24 @@ class Authenticator:
 
     def __init__(self, settings: AuthSettings, secrets: Sequence[str]) -> None:
         self._secrets = frozenset(map(tokens.digest_of, secrets))
+        self._access = AccessList()
+        self._accepted: dict[bytes, Principal] = {}
         self._node_certificate = settings.node_certificate
         self._jwts = _jwts(settings.jwt) if settings.jwt.issuer else None
 
     async def principal_of(self, shown: Credentials, access: AccessList) -> Principal:
         """Raises AlderError(UNAUTHENTICATED, UNAVAILABLE)."""
         if shown.token:
-            if tokens.digest_of(shown.token) in self._secrets:
+            digest = tokens.digest_of(shown.token)
+            if digest in self._secrets:
                 return A_NODE
             if self._jwts is not None and "." in shown.token:
                 return await self._jwts.principal_of(shown.token)
-            return access.principal_of_token(shown.token)
+            if access is not self._access:
+                self._access, self._accepted = access, {}
+            if digest not in self._accepted:
+                self._accepted[digest] = access.principal_of_token(shown.token)
+            return self._accepted[digest]
         if shown.proven_token_id:
             return access.principal_of_id(shown.proven_token_id)
         if shown.certificate:

@@ -48,7 +48,7 @@ class Call:
     names: set[str] = field(default_factory=set)
     _detail: str = ""
     _ended: AlderError | None = None
-    _wait: asyncio.Timeout | None = None
+    _waiting: asyncio.Task[Any] | None = None
 
     @property
     def path(self) -> str:
@@ -87,16 +87,19 @@ class Call:
         """The next answer of the service, which works for the caller only meanwhile."""
         self._raise_if_ended()
         identity, call = IDENTITY.set(self.identity), GUARDED_CALL.set(self)
+        task = self._waiting = asyncio.current_task()
         try:
-            async with asyncio.timeout(None) as self._wait:
-                answer = await work()
-        except TimeoutError:
-            self._raise_if_ended()
-            raise
+            return await work()
         finally:
-            self._wait = None
+            self._waiting = None
             IDENTITY.reset(identity)
             GUARDED_CALL.reset(call)
+            # A review has cancelled the task. If nobody else has, it goes on with the reason.
+            if self._ended is not None and task is not None and not task.uncancel():
+                self._raise_if_ended()
+
+    def trimmed(self, answer: T) -> T:
+        """What the caller may see of an answer, by its present rights."""
         if (trim := self.rpc.rule.trim) is not None and not self.identity.node:
             self.review()
             self._raise_if_ended()
@@ -115,8 +118,8 @@ class Call:
             self.identity = now
         except AlderError as error:
             self._ended = error
-            if self._wait is not None:
-                self._wait.reschedule(0)
+            if self._waiting is not None:
+                self._waiting.cancel()
 
     def event(self, refusal: str) -> Event:
         """For the audit log."""

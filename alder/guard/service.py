@@ -102,7 +102,7 @@ class Guard:
             self._allowed(call)
         if isinstance(response, access_pb2.AccessChanged | access_pb2.CreateTokenResponse):
             await self._catch_up(response.revision)
-        return response
+        return call.trimmed(response)
 
     async def _upload(
         self, rpc: Rpc, serve: Serve, requests: AsyncIterator[Any], timeout_s: float | None = None
@@ -129,19 +129,16 @@ class Guard:
     ) -> AsyncIterator[Any]:
         call = await self._begin(rpc)
 
-        async def answers() -> Any:
-            async with aclosing(serve(request, timeout_s=timeout_s)) as responses:
-                async for response in responses:
-                    yield response
+        async def begin() -> Any:
+            return serve(request, timeout_s=timeout_s)
 
         self._watch(call)
         try:
             call.admit(request)
-            # Through ``answers``, all of the service runs inside a step, its first call included.
-            async with aclosing(answers()) as responses:
+            async with aclosing(await call.step(begin)) as responses:
                 while (response := await call.step(lambda: anext(responses, None))) is not None:
                     self._allowed(call)
-                    yield response
+                    yield call.trimmed(response)
         except AlderError as error:
             self._failed(call, error)
             raise
