@@ -75,7 +75,9 @@ def test_a_newer_client_is_told_the_version(server):
 def test_a_client_that_does_not_read_holds_up_only_its_query(server):
     with RawClient(server.pg_port) as client:
         client.start().ask(m.Query(LARGE), until="D")
-        assert {stage for _ in range(20) for stage in stages(server) or ["ended"]} == {"sending"}
+        with connected(server.pg_port) as other:
+            assert other.execute(LARGE).rowcount == 20_000
+        assert stages(server) == ["sending"]
     eventually(lambda: not stages(server), "the end of the query")
 
 
