@@ -14,12 +14,14 @@ let result;
 let choice;
 let shape;
 
-// What the user has chosen stays for as long as results have the same columns.
-export function showChart(next) {
+// What the user has chosen stays for as long as results have the same columns,
+// unless the title of a kind is given.
+export function showChart(next, title) {
   result = next;
-  if (shape !== JSON.stringify(result.columns) || !choice || !result.rows.length) {
+  if (title || shape !== JSON.stringify(result.columns) || !choice || !result.rows.length) {
     shape = JSON.stringify(result.columns);
-    [choice] = choicesFor(result);
+    const choices = choicesFor(result);
+    choice = choices.find(({ kind }) => KINDS[kind] === title) ?? choices[0];
     const lack = result.rows.length ? "A chart needs a column of numbers, such as count(*)." : "No rows.";
     byId("chart").replaceChildren(...(choice ? [controls, frame] : [empty(lack)]));
     if (choice) showControls();

@@ -16,9 +16,10 @@ export function draw(canvas, choice, { series, labels }) {
   Object.assign(Chart.defaults, { color: style.color, borderColor: style.borderTopColor });
   Chart.defaults.font.family = style.fontFamily;
   const { type, look, options, tooltip = {}, plugins = [] } = KINDS[choice.kind](choice, series, style);
+  const points = Math.max(...series.map(({ data }) => data.length));
   const datasets = series.map((one, index) => ({
     ...one,
-    ...look(PALETTE[index], one.data.length),
+    ...look(PALETTE[index], points),
     hidden: series.length > 1 && hidden.some(({ label }) => label === one.label),
   }));
   new Chart(canvas, {

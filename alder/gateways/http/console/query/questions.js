@@ -8,9 +8,10 @@ import { distinct, rolesOf } from "./series.js";
 const UNITS = { second: 1, minute: 60, hour: 3600, day: 86_400, week: 604_800, month: 2_630_000 };
 const BUCKETS_MAX = 400;
 const COLUMNS_MAX = 40;
+const NO_MEASURE = /(^|[._ ])(id|zip|year|month|day|hour|minute)$/i;
 const known = new Map();
 
-// Buttons that call ask(sql, tab). The sample is read again only when columns change.
+// Buttons that call ask(sql, kind). The sample is read again only when columns change.
 export async function questionButtons(collection, ask) {
   const columns = (await columnsOf(collection.name))
     .filter((one) => one.isField && (isNumeric(one) || /^(VARCHAR|BOOLEAN|DATE|TIMESTAMP\w*)$/.test(one.type)))
@@ -20,7 +21,7 @@ export async function questionButtons(collection, ask) {
   const buttons = known.get(key).map(([kind, title, sql]) => {
     async function onclick() {
       try {
-        ask(await sql(), kind === "Table" ? "table" : "chart");
+        ask(await sql(), kind);
       } catch (error) {
         toast(error.message);
       }
@@ -43,7 +44,7 @@ async function questions({ name, time_path: timePath }, columns) {
   const groups = texts.filter((path) => kinds(path) > 1).sort((a, b) => kinds(a) - kinds(b));
   const group = texts.find((path) => kinds(path) > 2 && kinds(path) <= 40) ?? groups[0] ?? texts[0];
   const [a, b] = numbers.filter(
-    (path) => ![latitude, longitude, timePath].includes(path) && !/(^|[._])id$/i.test(path) && kinds(path) > 1,
+    (path) => ![latitude, longitude, timePath].includes(path) && !NO_MEASURE.test(path) && kinds(path) > 1,
   );
   const bars = (by, value) => () => `SELECT ${sql(by)}, ${value}\n${from}\nGROUP BY 1\nORDER BY 2 DESC\nLIMIT 20`;
   const colours = group && kinds(group) <= 8 ? [group] : [];
@@ -51,6 +52,7 @@ async function questions({ name, time_path: timePath }, columns) {
   const asTime = (path) => (column(path).type === "VARCHAR" ? `TRY_CAST(${sql(path)} AS TIMESTAMPTZ)` : sql(path));
   const time = timePath ? "_time" : times[0] && asTime(times[0]);
   const average = a && `avg(${sql(a)}) AS average`;
+  const isView = timePath === undefined;
   const counted = group ?? a;
   return [
     time && ["Time series", "Rows over time", () => overTime(from, time, "count(*) AS count")],
@@ -59,7 +61,7 @@ async function questions({ name, time_path: timePath }, columns) {
     group && a && ["Bars", `Average ${a} by ${group}`, bars(group, average)],
     b && ["Scatter", `${b} against ${a}`, points(a, b)],
     latitude && longitude && ["Map", "Rows on a map", points(latitude, longitude)],
-    !time && ["Time series", "Rows as they arrived", () => overTime(from, "_time", "count(*) AS count")],
+    !time && !isView && ["Time series", "Rows as they arrived", () => overTime(from, "_time", "count(*) AS count")],
     firstRows,
   ].filter(Boolean);
 }
@@ -67,6 +69,8 @@ async function questions({ name, time_path: timePath }, columns) {
 async function overTime(from, time, value) {
   const [{ low, high }] = (await query(`SELECT min(${time}) AS low, max(${time}) AS high ${from}`)).rows;
   const seconds = (timeOf(high) - timeOf(low)) / 1000;
-  const unit = Object.keys(UNITS).find((name) => seconds / UNITS[name] <= BUCKETS_MAX) ?? "year";
+  const areDays = [low, high].every((one) => timeOf(one) % (UNITS.day * 1000) === 0);
+  const finest = Math.max(seconds / BUCKETS_MAX, areDays ? UNITS.day : 0);
+  const unit = Object.keys(UNITS).find((name) => UNITS[name] >= finest) ?? "year";
   return `SELECT date_trunc('${unit}', ${time}) AS ${unit}, ${value}\n${from}\nGROUP BY 1\nORDER BY 1`;
 }

@@ -12,18 +12,18 @@ const panelOf = (tab) => tab.getAttribute("aria-controls");
 const grid = new Grid();
 let result;
 
-export function showTab(name) {
+function showTab(name, kind) {
   for (const tab of tabs) {
     const isChosen = panelOf(tab) === name;
     tab.ariaSelected = isChosen;
     tab.tabIndex = isChosen ? 0 : -1;
     byId(panelOf(tab)).hidden = !isChosen;
   }
-  redraw();
+  redraw(kind);
 }
 
-export function redraw() {
-  if (result && !byId("chart").hidden) showChart(result);
+export function redraw(kind) {
+  if (result && !byId("chart").hidden) showChart(result, kind);
 }
 
 export function showPlan({ rows }) {
@@ -31,12 +31,13 @@ export function showPlan({ rows }) {
   showTab("plan");
 }
 
-export function showRows(next, { tab, isRefresh, isRepeatable }) {
+export function showRows(next, { kind, isRefresh, isRepeatable }) {
   result = next;
   byId("export").disabled = !isRepeatable;
   if (!grid.element.isConnected) byId("table").replaceChildren(grid.element);
+  const isTable = kind ? kind === "Table" : byId("chart").hidden;
   if (isRefresh) redraw();
-  else showTab(tab ?? (byId("chart").hidden ? "table" : "chart"));
+  else showTab(isTable ? "table" : "chart", kind);
   grid.show(result, isRefresh);
 }
 

@@ -20,10 +20,11 @@ let running;
 let repeated;
 let timer;
 
-export function ask(sql, tab) {
+// `kind` is "Table", or the title of a kind of chart.
+export function ask(sql, kind) {
   location.hash = "query";
   editor.set(sql);
-  run(sql, { tab });
+  run(sql, { kind });
 }
 
 export async function update() {
@@ -31,7 +32,9 @@ export async function update() {
   await showNames(names, editor.insert);
   if (byId("start").hidden) return;
   const { collections } = names;
-  const sections = collections.slice(0, START_COLLECTIONS).map(async (one) => [
+  // Some users may read views only.
+  const tables = collections.length ? collections : names.views.map((name) => ({ name }));
+  const sections = tables.slice(0, START_COLLECTIONS).map(async (one) => [
     h("h2", {}, one.name),
     await questionButtons(one, ask).catch((error) => h("p", { class: "muted" }, error.message)),
   ]);
@@ -39,11 +42,11 @@ export async function update() {
     byId("start"),
     await Promise.all(sections),
     collections.length > START_COLLECTIONS && h("a", { href: "#collections" }, `All ${count(collections.length)} collections`),
-    !collections.length && empty("No collections yet. Load a file with ", h("code", {}, "alder ingest --create NAME FILE"), "."),
+    !tables.length && empty("No collections yet. Load a file with ", h("code", {}, "alder ingest --create NAME FILE"), "."),
   );
 }
 
-async function run(sql, { tab, isRefresh = false } = {}) {
+async function run(sql, { kind, isRefresh = false } = {}) {
   if (!sql) return editor.focus();
   running?.abort();
   clearTimeout(timer);
@@ -57,7 +60,7 @@ async function run(sql, { tab, isRefresh = false } = {}) {
   try {
     const result = await withProgress(sql, mine.signal);
     if (isPlan) showPlan(result);
-    else showRows(result, { tab, isRefresh, isRepeatable });
+    else showRows(result, { kind, isRefresh, isRepeatable });
     byId("summary").textContent = isPlan ? "Plan" : summaryOf(result);
     patch(byId("failure"), warningsOf(result).map((text) => notice("warn", text)));
     if (!isRepeatable) forget();

@@ -34,7 +34,7 @@ export function columnsOf(table) {
     const isView = (await catalog()).views.includes(table);
     return rows.map(({ column_name: name, column_type: type, physical_types: stored }) => {
       const sql = (isView ? [name] : keysOf(name)).map(quote).join(".");
-      return { name, type, sql, isField: stored.length > 0 && !/^\\|\\e/.test(name) };
+      return { name, type, sql, isField: isView || (stored.length > 0 && !/^\\|\\e/.test(name)) };
     });
   });
 }
