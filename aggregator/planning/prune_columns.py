@@ -99,7 +99,7 @@ class ColumnPruner:
         alone: set[str] = set()
         for part in tree.walk(query):
             match part.get("type"):
-                case "STAR":
+                case "STAR" | "POSITIONAL_REFERENCE":
                     stars += 1
                 case "SELECT_NODE" if self._has_no_names(part["from_table"]):
                     stars -= sum(item["type"] == "STAR" for item in part["select_list"])

@@ -119,6 +119,10 @@ def test_a_plan_without_barrier_is_not_shared(admin: Connection, reader: Connect
     assert rows(reader, sql) == [(44,)]
 
 
+def test_numbers_of_columns_are_those_of_the_view(reader: Connection) -> None:
+    assert rows(reader, "SELECT #2 FROM v_plain WHERE #1 = 6") == [("2",)]
+
+
 def test_leaves_still_aggregate(reader: Connection) -> None:
     sql = "SELECT count(*) FROM v_plain WHERE code::int = 1 AND n < 10"
     assert rows(reader, sql, plan_class="partials") == [(1,)]

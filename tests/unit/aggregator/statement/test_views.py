@@ -405,3 +405,13 @@ def test_a_view_answers_as_its_select_in_a_with(
     shared.rows(f"CREATE OR REPLACE VIEW v AS {replacing}")
     assert rows(query) == rows(f"WITH v AS ({replacing}) {query}", "e")
     assert rows(query.replace("FROM v", "FROM v@1")) == expected
+
+
+def test_statements_that_differ_only_in_their_last_as_of_are_told_apart() -> None:
+    own = Cluster({"ev": [{"n": n} for n in range(5)]})
+    own.ask("create view v as from ev")
+    for end in (2, 3):
+        assert own.rows(f"select count(*) from v where true as of position 'log/0:{end}'") == [
+            (end,)
+        ]
+    own.close()
