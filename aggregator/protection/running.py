@@ -11,9 +11,8 @@ from dataclasses import dataclass, field
 from typing import Final
 
 from alder.auth.model import Right
-from alder.auth.tokens import without_secrets
 from alder.contract.interfaces import QueryService
-from alder.errors import AlderError, Reason
+from alder.errors import AlderError, Reason, without_secrets
 from alder.rpc.caller import IDENTITY
 from alder.v1 import query_pb2
 

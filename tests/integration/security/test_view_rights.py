@@ -20,18 +20,19 @@ PEOPLE = [
     for n in range(130)
 ]
 """Only the codes of team 0 are numbers, so a cast fails if it meets any other row."""
-_OURS = "md5(team::text) = md5('0')"
-"""No index can serve it, and the engine prefers cheaper conditions."""
+_OURS = "team + n = n"
+"""No index can serve it, and the engine takes conditions on a single column first."""
 VIEWS = {
     "v_plain": f"SELECT n, code FROM people WHERE {_OURS}",
     "v_joined": "SELECT n, code FROM people JOIN teams ON md5(team::text) = md5(id::text)",
     "v_grouped": "SELECT n, code FROM people GROUP BY ALL HAVING max(team) = 0",
+    "v_except": "SELECT n, code FROM people EXCEPT SELECT n, code FROM people WHERE team > 0",
     "v_nested": "WITH a AS (FROM v_plain) FROM a WHERE n < 50 UNION ALL FROM a WHERE n >= 50",
 }
 STATEMENTS = [
-    "FROM {} WHERE code::int > 1",
+    "FROM {} WHERE code::int IS NOT NULL",
     "FROM {} WHERE n > 9 AND (code < 'a' OR error(code))",
-    "SELECT count(*) FROM {} WHERE code::int > 1",
+    "SELECT count(*) FROM {} WHERE code::int IS NULL",
     "SELECT code::int k, sum(code::int) FROM {} GROUP BY k HAVING count(*) > 1",
     "SELECT code FROM {} GROUP BY code HAVING code::int > 1",
     "FROM (SELECT code::int k FROM {} WHERE n % 2 = 0) WHERE k > 1",
