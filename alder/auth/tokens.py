@@ -11,7 +11,6 @@ from alder.v1.access_pb2 import TokenHashes
 SCRAM_ITERATIONS: Final = 4_096
 """The least that RFC 7677 allows."""
 _TOKEN: Final = re.compile(r"alder_([0-9a-f]{12})_[0-9a-f]{64}")
-_BEGINNING: Final = re.compile(r"(alder_[0-9a-f]{12}_)[0-9a-f]+")
 
 
 def new_token() -> str:
@@ -23,11 +22,6 @@ def id_of(token: str) -> str:
     """The part that is not secret; empty if the text is not one of Alder's tokens."""
     match = _TOKEN.fullmatch(token)
     return match[1] if match else ""
-
-
-def without_secrets(text: str) -> str:
-    """The text with each token cut off after its id."""
-    return _BEGINNING.sub(r"\1…", text)
 
 
 def digest_of(secret: str) -> bytes:

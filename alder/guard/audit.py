@@ -15,8 +15,7 @@ from typing import Final, NamedTuple
 
 import orjson
 
-from alder.auth.tokens import without_secrets
-from alder.errors import AlderError, Reason
+from alder.errors import AlderError, Reason, without_secrets
 from alder.runtime.logs.repeats import ALWAYS
 from alder.runtime.metrics import AUTH_REFUSALS
 
