@@ -130,4 +130,4 @@ def _check_count(entries: Sized, count_max: int, what: str) -> None:
 
 
 def _invalid(message: str) -> AlderError:
-    return AlderError(Reason.INVALID_ARGUMENT, tokens.without_secrets(message))
+    return AlderError(Reason.INVALID_ARGUMENT, message)
