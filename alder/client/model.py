@@ -2,13 +2,39 @@
 
 from dataclasses import dataclass
 
-from alder.catalog.model import Collection, Snapshot
-from alder.catalog.positions import PositionVector
+from alder.catalog.model import Collection
+from alder.client.cluster.status import (
+    CacheState,
+    ClusterStatus,
+    LeafState,
+    PartitionLag,
+    PartitionProgress,
+    Problem,
+    ShardState,
+    TailerState,
+)
 from alder.client.errors import ProgrammingError
 from alder.contract.lag import US_PER_S
-from alder.contract.source_state import State, state_of
 from alder.errors import Reason
-from alder.v1 import common_pb2, leaf_pb2, quarantine_pb2, query_pb2, tailer_pb2
+from alder.v1 import common_pb2, quarantine_pb2, query_pb2
+
+# Programs import the values of a status from here, too.
+__all__ = [
+    "CacheState",
+    "ClusterStatus",
+    "CollectionDescription",
+    "Column",
+    "LeafState",
+    "PartitionLag",
+    "PartitionProgress",
+    "Problem",
+    "QuarantinedRecord",
+    "RecordPosition",
+    "Redriven",
+    "RunningQuery",
+    "ShardState",
+    "TailerState",
+]
 
 
 @dataclass(frozen=True, slots=True)
@@ -166,271 +192,3 @@ class RunningQuery:
             rows_read=message.rows_read,
             lag_s=message.lag_us / US_PER_S if message.HasField("lag_us") else None,
         )
-
-
-@dataclass(frozen=True, slots=True)
-class ShardState:
-    """A shard on a leaf.
-
-    ``rows``: rows that queries see. ``tail_rows``: the newest rows, which are not in a segment yet.
-    ``rows_stored``: all rows on disk, also replaced, deleted and expired ones. ``rows_late``: rows
-    that were already older than the retention period when they arrived. ``tombstones``: marks of
-    replaced or deleted rows, kept for queries of earlier states.
-
-    ``positions``: how far the shard has read the log. ``history_from``: the earliest positions for
-    which it can answer. ``retained_from_us``: the event time of the oldest rows in answers, in
-    microseconds since 1970 UTC; None for no limit. ``digest``: a checksum of all rows ever stored,
-    in any order. ``damage``: what can't be read, "" if nothing is known. ``epoch``: the shard
-    refuses rows from tailers that work with an earlier epoch of the collection.
-    """
-
-    collection: str
-    shard: int
-    rows: int
-    tail_rows: int
-    segments: int
-    disk_bytes: int
-    quarantined: int
-    digest: str
-    positions: PositionVector
-    rows_stored: int
-    rows_late: int
-    tombstones: int
-    history_from: PositionVector
-    retained_from_us: int | None
-    damage: str
-    epoch: int
-
-    @classmethod
-    def from_proto(cls, message: leaf_pb2.ShardDescription) -> "ShardState":
-        """The entry of a leaf's answer."""
-        return cls(
-            collection=message.collection,
-            shard=message.shard,
-            rows=message.rows,
-            tail_rows=message.tail_rows,
-            segments=message.segments,
-            disk_bytes=message.disk_bytes,
-            quarantined=message.quarantined,
-            digest=message.digest,
-            positions=PositionVector.from_proto(message.positions),
-            rows_stored=message.rows_stored,
-            rows_late=message.rows_late,
-            tombstones=message.tombstones,
-            history_from=PositionVector.from_proto(message.history_from),
-            retained_from_us=(
-                message.retained_from_us if message.HasField("retained_from_us") else None
-            ),
-            damage=message.damage,
-            epoch=message.epoch,
-        )
-
-
-@dataclass(frozen=True, slots=True)
-class CacheState:
-    """A cache of a leaf. Hits, misses and evictions are counted since the leaf started."""
-
-    name: str
-    size_bytes: int
-    size_bytes_max: int
-    hits: int
-    misses: int
-    evictions: int
-
-    @classmethod
-    def from_proto(cls, message: leaf_pb2.CacheDescription) -> "CacheState":
-        """The entry of a leaf's answer."""
-        return cls(
-            name=message.name,
-            size_bytes=message.size_bytes,
-            size_bytes_max=message.size_bytes_max,
-            hits=message.hits,
-            misses=message.misses,
-            evictions=message.evictions,
-        )
-
-
-@dataclass(frozen=True, slots=True)
-class LeafState:
-    """A leaf (a node that stores shards) that answered the status request."""
-
-    node_id: str
-    shards: tuple[ShardState, ...]
-    caches: tuple[CacheState, ...]
-
-
-@dataclass(frozen=True, slots=True)
-class PartitionLag:
-    """How far the shards have read one partition; unknown values are None.
-
-    ``next_offset``: the position of the shard that is furthest behind. ``end_offset``: the end of
-    the partition. ``lag_s``: every record that was appended more than this many seconds ago is in
-    all shards. ``applied_log_time_us``: the log time of the last record that is in all shards, in
-    microseconds since 1970 UTC.
-    """
-
-    collection: str
-    source: str
-    partition: int
-    next_offset: int
-    end_offset: int | None
-    lag_s: float | None = None
-    applied_log_time_us: int | None = None
-
-    @property
-    def lag_records(self) -> int:
-        """Records that queries don't see yet; 0 if the end of the partition is unknown."""
-        return 0 if self.end_offset is None else max(self.end_offset - self.next_offset, 0)
-
-    @classmethod
-    def from_proto(cls, message: query_pb2.SourceLag) -> "PartitionLag":
-        """The entry of a status."""
-        end = message.end_offset if message.end_offset >= 0 else None
-        return cls(
-            message.collection,
-            message.source,
-            message.partition,
-            message.next_offset,
-            end,
-            message.lag_us / US_PER_S if message.HasField("lag_us") else None,
-            message.applied_log_time_us or None,
-        )
-
-
-@dataclass(frozen=True, slots=True)
-class PartitionProgress:
-    """How far a tailer has read one partition.
-
-    ``error``: why it can't go on, "" if it can. ``held_bytes``: the size of rows in the tailer's
-    memory that no leaf has confirmed yet. ``at_open_transaction``: the next record of a topic is
-    not committed yet. ``begin_offset``: the first offset that a paused topic still has.
-    """
-
-    collection: str
-    source: str
-    partition: int
-    next_offset: int
-    records: int
-    quarantined: int
-    error: str
-    held_bytes: int
-    paused: bool = False
-    at_open_transaction: bool = False
-    begin_offset: int | None = None
-    state: State = State.READING
-
-    @classmethod
-    def from_proto(cls, message: tailer_pb2.PartitionProgress) -> "PartitionProgress":
-        """The entry of a tailer's answer."""
-        return cls(
-            collection=message.collection,
-            source=message.source,
-            partition=message.partition,
-            next_offset=message.next_offset,
-            records=message.records,
-            quarantined=message.quarantined,
-            error=message.error,
-            held_bytes=message.held_bytes,
-            paused=message.paused,
-            at_open_transaction=message.at_open_transaction,
-            begin_offset=message.begin_offset if message.HasField("begin_offset") else None,
-            state=state_of(message),
-        )
-
-
-@dataclass(frozen=True, slots=True)
-class TailerState:
-    """A tailer (a node that reads sources) that answered the status request."""
-
-    node_id: str
-    partitions: tuple[PartitionProgress, ...]
-
-
-@dataclass(frozen=True, slots=True)
-class Problem:
-    """What is wrong with a ``part`` of a collection, its log or a shard, and what to do."""
-
-    collection: str
-    part: str
-    state: str
-    message: str
-
-    @classmethod
-    def from_proto(cls, message: common_pb2.Problem) -> "Problem":
-        """The entry of a server's answer."""
-        return cls(message.collection, message.part, message.state, message.message)
-
-
-@dataclass(frozen=True, slots=True)
-class ClusterStatus:
-    """The state of the cluster; ``unreachable`` names the nodes that did not answer."""
-
-    catalog: Snapshot
-    leaves: tuple[LeafState, ...]
-    tailers: tuple[TailerState, ...]
-    lags: tuple[PartitionLag, ...]
-    unreachable: tuple[str, ...]
-    problems: tuple[Problem, ...] = ()
-    warnings: tuple[str, ...] = ()
-    """Unsafe settings, each with its cure."""
-    machines: tuple[common_pb2.Machine, ...] = ()
-
-    @classmethod
-    def from_proto(cls, message: query_pb2.StatusResponse) -> "ClusterStatus":
-        """The answer of a server."""
-        return cls(
-            catalog=Snapshot.from_proto(message.catalog),
-            leaves=tuple(
-                LeafState(
-                    leaf.node_id,
-                    tuple(map(ShardState.from_proto, leaf.shards)),
-                    tuple(map(CacheState.from_proto, leaf.caches)),
-                )
-                for leaf in message.leaves
-            ),
-            tailers=tuple(
-                TailerState(
-                    tailer.node_id, tuple(map(PartitionProgress.from_proto, tailer.partitions))
-                )
-                for tailer in message.tailers
-            ),
-            lags=tuple(PartitionLag.from_proto(lag) for lag in message.lags),
-            unreachable=tuple(message.unreachable),
-            problems=tuple(map(Problem.from_proto, message.problems)),
-            warnings=tuple(message.warnings),
-            machines=tuple(message.machines),
-        )
-
-    def replicas(self, collection: str) -> dict[tuple[int, str], ShardState]:
-        """All replicas on the leaves that answered, also those in transit, by shard and leaf."""
-        known = ((leaf.node_id, one) for leaf in self.leaves for one in leaf.shards)
-        return {(one.shard, leaf): one for leaf, one in known if one.collection == collection}
-
-    def shards(self, collection: str) -> list[ShardState]:
-        """Each serving shard that answered, once: by its sound replica that has read furthest."""
-        replicas, entry = self.replicas(collection), self.catalog.collections.get(collection)
-        serving = (
-            [replicas[key] for leaf in shard.leaves if (key := (shard.shard, leaf)) in replicas]
-            for shard in (entry.shards if entry else ())
-        )
-        return [
-            max(some, key=lambda one: (not one.damage, sum(one.positions.offsets.values())))
-            for some in serving
-            if some
-        ]
-
-    def progress(self) -> list[PartitionProgress]:
-        """What the tailers that answered say about their partitions."""
-        return [one for tailer in self.tailers for one in tailer.partitions]
-
-    def rows(self, collection: str) -> int:
-        """The number of rows of a collection, on the leaves that answered."""
-        return sum(shard.rows for shard in self.shards(collection))
-
-    def quarantined(self, collection: str) -> int:
-        """The number of records of a collection in quarantine, on the leaves that answered."""
-        return sum(shard.quarantined for shard in self.shards(collection))
-
-    def lag_records(self, collection: str) -> int:
-        """The number of records of a collection that queries don't see yet."""
-        return sum(lag.lag_records for lag in self.lags if lag.collection == collection)

@@ -8,7 +8,7 @@ from typing import Final
 from alder.catalog.model import Collection, Node, Snapshot
 from alder.catalog.positions import PositionVector
 from alder.catalog.shards import Replica, ReplicaState
-from alder.client.model import Problem
+from alder.client.cluster.status import Problem
 from alder.v1 import catalog_pb2, cluster_pb2, leaf_pb2
 
 MEASURES: Final = {
