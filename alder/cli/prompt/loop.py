@@ -4,7 +4,6 @@ The client takes longer to load than all the rest, so a thread loads it while th
 """
 
 import asyncio
-import os
 import signal
 import sys
 from collections.abc import Callable, Iterable, Iterator
@@ -36,8 +35,6 @@ if TYPE_CHECKING:
 
 def run_prompt(server: str | None, choices: Choices, history: Path) -> None:
     """Returns when the user leaves."""
-    # Otherwise gRPC writes into the line being typed when a server stops.
-    os.environ.setdefault("GRPC_VERBOSITY", "ERROR")
     click.echo(f"Alder {__version__}. Statements end with ;  Tab completes, \\? helps, \\q leaves.")
     with exiting_on_signals(), ThreadPoolExecutor(1, "client") as thread, suppress(EOFError):
         _Prompt(server, choices, thread).run(history)

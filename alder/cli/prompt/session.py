@@ -38,7 +38,7 @@ _Value = TypeVar("_Value")
 
 
 class Session:
-    """``draft``: what an editor left for the next prompt."""
+    """``draft``: what an editor left, or was not finished, for the next prompt."""
 
     def __init__(self, server: str | None, choices: Choices) -> None:
         self.connection = connect(server)
@@ -75,11 +75,21 @@ class Session:
         parts = parse(text)
         for part, following in pairwise([*parts, Statement("", True)]):
             if isinstance(part, Statement):
-                self._last = part.sql
-                if part.is_ended or not _takes_statement(following):
-                    self._deliver(ask(self.connection, part.sql, self._choices))
+                self._take(part, following)
             else:
                 self._obey(part)
+
+    def _take(self, statement: Statement, following: Statement | Command) -> None:
+        """A command in the middle of a statement must not run the half that is there."""
+        if statement.is_ended or isinstance(following, Statement):
+            self._last = statement.sql
+            self._deliver(ask(self.connection, statement.sql, self._choices))
+        elif following.name in ("e", "watch"):
+            self._last = statement.sql
+        elif self._including:
+            raise CommandError(f"end the statement before \\{following.name} with a semicolon")
+        else:
+            self.draft = statement.sql + "\n"
 
     def _obey(self, command: Command) -> None:
         if command.name not in COMMANDS:
@@ -194,11 +204,6 @@ class Session:
             click.clear()
             tables.print_lines([title, *lines[:room], *["…"] * (len(lines) > room)])
         return replace(answer, rows=None)
-
-
-def _takes_statement(part: Statement | Command) -> bool:
-    """True if a statement without a semicolon is not to be run before this."""
-    return isinstance(part, Command) and part.name in ("e", "q", "watch")
 
 
 def _chosen(word: str, values: Mapping[str, _Value]) -> _Value:

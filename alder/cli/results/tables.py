@@ -63,9 +63,12 @@ def _joined(lines: Sequence[str], styled: bool = True) -> str:
 
 
 def _page(lines: Sequence[str]) -> bool:
-    """Shows lines in the pager. False if there is none, or nobody to press its keys."""
+    """Shows lines in the pager. False if there is none, it fails, or nobody can press its keys."""
     pager = os.environ.get("PAGER", _LESS if shutil.which("less") else "more")
-    command = shlex.split(pager)
+    try:
+        command = shlex.split(pager)
+    except ValueError:
+        return False
     if not (command and shutil.which(command[0]) and sys.stdin.isatty()):
         return False
     # Ctrl-C is meant for the pager. It would inherit SIG_IGN, but not a handler.
@@ -78,7 +81,7 @@ def _page(lines: Sequence[str]) -> bool:
                 process.terminate()
     finally:
         signal.signal(signal.SIGINT, handler)
-    return True
+    return process.returncode <= 0
 
 
 def _print_framed(rows: Rows) -> None:

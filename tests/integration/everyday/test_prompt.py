@@ -130,6 +130,15 @@ def test_commands_and_mistakes(prompt) -> None:
         assert re.search(shown, prompt.enter(typed), re.DOTALL)
 
 
+def test_a_command_does_not_run_half_a_statement(prompt, home) -> None:
+    prompt.type("SELECT 6 * 7\r\\dq\r")
+    assert "42" not in prompt.shows(r"\A(.*?)name.*top_n.*alder> SELECT 6 \* 7\n")[1]
+    prompt.type("+ 1 AS a;\r")
+    prompt.shows("\n43\n")
+    (home / "half.sql").write_text("SELECT 6 * 7\n\\dq")
+    assert prompt.enter(r"\i half.sql").startswith(r"alder: end the statement before \dq")
+
+
 def test_files_and_the_editor(prompt, home) -> None:
     (home / "a.sql").write_text(
         "\\o out.csv\nSELECT repeat('x', 500) a; SELECT 2 b;\n\\o\n\\i a.sql"
