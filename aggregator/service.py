@@ -27,6 +27,7 @@ from aggregator.proving import Prover
 from aggregator.quarantine import Quarantine
 from aggregator.statement import rights
 from aggregator.statement.syntax import check_size
+from aggregator.statement.table_name import TableName
 from alder.auth.model import Right
 from alder.cluster.membership import CatalogFollower
 from alder.contract.arrow_ipc import SMALL_BYTES, stream_pieces, to_bytes
@@ -170,7 +171,7 @@ class Aggregator:
     ) -> query_pb2.DescribeCollectionResponse:
         """A collection, with its fields as SQL sees them if the caller may query it."""
         caller = IDENTITY.get()
-        rights.require_any(caller, request.name, self._follower.snapshot)
+        rights.require_any(caller, TableName.decode(request.name).name, self._follower.snapshot)
         found = await status.described(self._queries, request.name, self._limit(timeout_s))
         if not caller.may(Right.QUERY, found.collection.name):
             found.ClearField("columns")

@@ -85,6 +85,11 @@ class Controller:
         survey = Survey(directory, history, self._revisions_in_use, self._monotonic_s)
         return Cluster(self._catalog, survey, self._settings.placement)
 
+    def aggregators_have(self, revision: int) -> bool:
+        """True if all live aggregators have said that they go by this revision or a later one."""
+        live = self.snapshot.live_nodes(catalog_pb2.NODE_ROLE_AGGREGATOR)
+        return all(self._revisions_in_use.get(one.node_id, 0) >= revision for one in live)
+
     @property
     def snapshot(self) -> Snapshot:
         """The newest snapshot."""

@@ -67,6 +67,7 @@ class Call:
         name = getattr(request, rule.field)[:TEXT_CHARACTERS_MAX] if rule.field else ALL
         if not name and self.names:
             return  # Later messages of a stream need not repeat the name.
+        name = name.partition("@")[0]  # An aggregator takes the rest for a version or an AS OF.
         if rule.field:
             self.names.add(name)
         if self.identity.node:

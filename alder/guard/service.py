@@ -25,9 +25,12 @@ from alder.v1 import access_pb2
 
 T = TypeVar("T")
 Serve = Callable[..., Any]
+OthersHave = Callable[[int], bool]
+"""True if the other processes that users call have this revision of the catalog."""
 REVIEW_S: Final = 0.5
 """How often running streams are compared with the catalog and the clock."""
-_CATCH_UP_S: Final = 2.0
+_SPREAD_S_MAX: Final = 2.0
+_SPREAD_POLL_S: Final = 0.005
 _NO_CATALOG: Final = Snapshot()
 _STRANGER: Final = Principal("", "")
 
@@ -40,6 +43,7 @@ class Guard:
         self._authenticator = Authenticator(settings, secrets)
         self._audit = AuditLog(settings.audit_file)
         self._follower: CatalogFollower | None = None
+        self._others_have: OthersHave | None = None
         self._streams: set[Call] = set()
         self._next_review: asyncio.TimerHandle | None = None
 
@@ -53,9 +57,9 @@ class Guard:
             self._next_review.cancel()
         await self._audit.close()
 
-    def follow(self, follower: CatalogFollower) -> None:
+    def follow(self, follower: CatalogFollower, others_have: OthersHave | None = None) -> None:
         """Takes users, roles and tokens from this catalog; until then it knows none."""
-        self._follower = follower
+        self._follower, self._others_have = follower, others_have
 
     def services(
         self, services: Mapping[ServiceDescriptor, object]
@@ -79,8 +83,12 @@ class Guard:
         return cast(T, SimpleNamespace(**calls))
 
     async def authenticate(self, action: str) -> Identity:
-        """Who calls. Raises AlderError(UNAUTHENTICATED); the audit log then names ``action``."""
-        return (await self._caller(action))[1]
+        """Who calls. Raises AlderError(UNAUTHENTICATED); the audit log then names ``action``.
+
+        Of a call that is passed on, that is the node: a controller that does not lead knows no
+        users, and has to answer that it does not lead.
+        """
+        return (await self._caller(action, b""))[1]
 
     def scram_verifier(self, user: str) -> ScramVerifier:
         """An unknown user has one without keys."""
@@ -101,7 +109,7 @@ class Guard:
         finally:
             self._allowed(call)
         if isinstance(response, access_pb2.AccessChanged | access_pb2.CreateTokenResponse):
-            await self._catch_up(response.revision)
+            await self._spread(response.revision)
         return call.trimmed(response)
 
     async def _upload(
@@ -147,18 +155,21 @@ class Guard:
             self._allowed(call)
 
     async def _begin(self, rpc: Rpc) -> Call:
-        principal, identity, client, is_passed_on = await self._caller(rpc.action)
+        on_behalf_of = CREDENTIALS.get().on_behalf_of
+        principal, identity, client, is_passed_on = await self._caller(rpc.action, on_behalf_of)
         is_routine = identity.node and not rpc.rule.is_change
         return Call(rpc, principal, identity, client, self._snapshot, is_passed_on or is_routine)
 
-    async def _caller(self, action: str) -> tuple[Principal, Identity, str, bool]:
+    async def _caller(
+        self, action: str, on_behalf_of: bytes
+    ) -> tuple[Principal, Identity, str, bool]:
         """Who calls, its rights, its host, and whether a node has passed the call on."""
         shown, client, principal = CREDENTIALS.get(), _host_of(CALLER.get()), _STRANGER
         try:
             principal = await self._authenticator.principal_of(shown, self._snapshot().access)
-            is_passed_on = principal is A_NODE and bool(shown.on_behalf_of)
+            is_passed_on = principal is A_NODE and bool(on_behalf_of)
             if is_passed_on:
-                principal, client = from_header(shown.on_behalf_of)
+                principal, client = from_header(on_behalf_of)
             identity = self._snapshot().access.identity_of(principal, time.time())
         except AlderError as error:
             what, why = _action_of(action)[:TEXT_CHARACTERS_MAX], error.reason.value
@@ -188,10 +199,13 @@ class Guard:
             call.review()
             self._watch(call)
 
-    async def _catch_up(self, revision: int) -> None:
-        """A change of access is to hold for the next call that comes here."""
-        if self._follower is not None:
-            await self._follower.wait_until(lambda one: one.revision >= revision, _CATCH_UP_S)
+    async def _spread(self, revision: int) -> None:
+        """A change of access is to hold for the next call, whichever process gets that."""
+        for _ in range(round(_SPREAD_S_MAX / _SPREAD_POLL_S)):
+            is_here = self._snapshot().revision >= revision
+            if is_here and (self._others_have is None or self._others_have(revision)):
+                return
+            await asyncio.sleep(_SPREAD_POLL_S)
 
     def _snapshot(self) -> Snapshot:
         return _NO_CATALOG if self._follower is None else self._follower.snapshot

@@ -18,6 +18,10 @@ class Watermark:
         """Notes that a process tells a client something of this edition."""
         self._versions[process] = max(self._versions[process], version)
 
+    def all_have(self, version: int) -> bool:
+        """True if each process has noted this version or a higher one."""
+        return min(self._versions) >= version
+
     @property
     def version(self) -> int:
         """The highest version noted."""

@@ -68,7 +68,7 @@ async def controller_node(stack: AsyncExitStack, config: NodeConfig) -> str:
 async def _lead(
     stack: AsyncExitStack, data: Path, controller: Controller, log: EmbeddedLog, security: Security
 ) -> Leading:
-    follower, directory = await join(stack, controller, security)
+    follower, directory = await join(stack, controller, security, controller.aggregators_have)
     reach = TailersReach(follower, directory)
     controller.ask_about_sources(reach)
     await controller.guard_log(log, directory)

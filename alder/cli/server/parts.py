@@ -26,6 +26,7 @@ from alder.config import NodeConfig
 from alder.contract.health import Keeper
 from alder.contract.interfaces import CatalogClient, LogClient, TailerClient
 from alder.errors import AlderError, Reason
+from alder.guard.service import OthersHave
 from alder.rpc.clients import catalog_client, log_client
 from alder.rpc.leader import Controllers
 from alder.rpc.server import Server
@@ -90,11 +91,14 @@ async def follow(
 
 
 async def join(
-    stack: AsyncExitStack, catalog: CatalogClient, security: Security
+    stack: AsyncExitStack,
+    catalog: CatalogClient,
+    security: Security,
+    others_have: OthersHave | None = None,
 ) -> tuple[CatalogFollower, Directory]:
     """Follows the catalog, from which a node learns of users and of the other nodes."""
     follower = await follow(stack, catalog)
-    security.follow(follower)
+    security.follow(follower, others_have)
     directory = Directory(follower, security.channels.open_channel)
     stack.push_async_callback(directory.close)
     return follower, directory

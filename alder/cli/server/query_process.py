@@ -1,5 +1,6 @@
 """Starts a query process: an aggregator, and shards that follow those of the applying process."""
 
+import asyncio
 from collections.abc import AsyncIterator, Iterator, Sequence
 from contextlib import AsyncExitStack, aclosing, contextmanager
 from dataclasses import dataclass
@@ -46,6 +47,8 @@ class Siblings:
     sockets: Path
     names: Sequence[str]
     watermark: Watermark
+    revisions: Watermark
+    """With authentication, the revision of the catalog that each of ``names`` has."""
 
     def address(self, name: str) -> str:
         """Where a process or a leaf takes calls of the others."""
@@ -76,6 +79,9 @@ async def query_process(
     log = wrapped(clients.log_client(applying), _passing_on)
     follower = await follow(stack, catalog)
     security.follow(follower)
+    if security.guard:
+        noting = asyncio.create_task(_note_revisions(follower, siblings.revisions, number - 1))
+        stack.callback(noting.cancel)
     leaves = FollowingLeaves(name, siblings.sockets / UPDATES, follower, settings.leaf)
     await start(stack, leaves.start, leaves.close)
     share_metrics(stack, server.metrics_port, leaves.samples)
@@ -110,6 +116,12 @@ async def query_process(
     }
     await serve_users(stack, server.listen, server.listeners, services, security, shared_port=True)
     return name
+
+
+async def _note_revisions(follower: CatalogFollower, revisions: Watermark, place: int) -> None:
+    while True:
+        revisions.raise_to(place, follower.snapshot.revision)
+        await follower.changed()
 
 
 @contextmanager

@@ -13,7 +13,7 @@ from alder.auth.settings import AuthSettings
 from alder.cluster.membership import CatalogFollower
 from alder.config import NodeConfig, TlsSettings, settings_from
 from alder.errors import AlderError, Reason
-from alder.guard.service import Guard
+from alder.guard.service import Guard, OthersHave
 from alder.rpc.ports import is_loopback
 from alder.rpc.security import ChannelSecurity
 from alder.rpc.server import Server
@@ -34,10 +34,10 @@ class Security:
     channels: ChannelSecurity
     guard: Guard | None
 
-    def follow(self, follower: CatalogFollower) -> None:
+    def follow(self, follower: CatalogFollower, others_have: OthersHave | None = None) -> None:
         """Says where users come from. Until then only nodes are let in."""
         if self.guard:
-            self.guard.follow(follower)
+            self.guard.follow(follower, others_have)
 
     def service(self, service: ServiceDescriptor, implementation: T) -> T:
         """The same service, which checks each call."""

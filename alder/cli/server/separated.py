@@ -44,7 +44,7 @@ def run_separated(server: Standalone, processes: int) -> None:
     ):
         server = replace(server, listen=listen, settings=share_of(server.settings, processes))
         names = [f"query-{number}" for number in range(1, processes + 1)]
-        siblings = Siblings(Path(sockets), names, Watermark(processes + 1))
+        siblings = Siblings(Path(sockets), names, Watermark(processes + 1), Watermark(processes))
         supervisor.start([Child(0, APPLYING, partial(_applying_process, server, siblings))])
         remove_leftovers(server.data)
         supervisor.start(
@@ -60,7 +60,7 @@ def run_separated(server: Standalone, processes: int) -> None:
 async def _applying_process(server: Standalone, siblings: Siblings, stack: AsyncExitStack) -> str:
     security = (await server.security(stack)).without_tls()
     parts = await ingest_parts(stack, server)
-    security.follow(parts.follower)
+    security.follow(parts.follower, siblings.revisions.all_have)
     publisher = Publisher(
         siblings.sockets / UPDATES,
         lambda: (one for leaf in parts.leaves.values() for one in leaf.open_shards().items()),

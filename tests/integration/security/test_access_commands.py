@@ -232,3 +232,10 @@ def test_the_python_of_the_manual_runs(server):
     with server.connect() as connection:
         exec(code, {"connection": connection})
         assert connection.access.users()["shop"] == ("writers",)
+
+
+@pytest.mark.parametrize("method", ["describe", "quarantine", "drop_quarantined"])
+def test_an_as_of_does_not_make_a_name_match_a_pattern(server, method):
+    token = token_with(server, ["query", "operate"], "*_public")
+    with server.connect(token=token.secret) as user, pytest.raises(Error, match="lacks the right"):
+        list(getattr(user, method)("salaries@@P_public"))

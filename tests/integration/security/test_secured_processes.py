@@ -110,7 +110,7 @@ def test_the_trial_of_the_manual_works_on_all_ports_of_query_processes(tmp_path)
         with connect(shell.target, tls_ca=ca) as stranger:
             assert reason_of(stranger.collections) is Reason.UNAUTHENTICATED
         with connect(shell.target, tls_ca=ca, token=idle) as bob:
-            assert eventually(lambda: [bob.collections()], "bob's token", Error) == [[]]
+            assert bob.collections() == []
         place = f"host=127.0.0.1 port={pg} user=ann sslmode=verify-full sslrootcert={ca}"
         with psycopg.connect(place, password=token) as postgres:
             assert postgres.execute("SELECT n FROM events").fetchall() == [(7,)]

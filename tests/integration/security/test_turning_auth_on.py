@@ -12,14 +12,18 @@ from jvm import free_port
 from waiting import eventually
 
 from alder.auth.node_secret import new_secret_file
+from alder.cli.server.aggregator import aggregator_node
+from alder.cli.server.controller import controller_node
 from alder.cli.server.kafka_log import log_of
 from alder.client import Error, connect
+from alder.cluster.membership import CatalogFollower
 from alder.config import NodeConfig
 from alder.errors import AlderError, Reason
 from alder.rpc import clients
 from alder.rpc.security import ChannelSecurity
 from alder.v1 import catalog_pb2, leaf_pb2, tailer_pb2
 from controller.election.shared_store import Versioned
+from controller.service import Controller
 from leaf.service import Leaf
 
 FOR_NODES = {
@@ -62,7 +66,7 @@ def without_other_servers(monkeypatch):
     with ThreadPoolExecutor(1) as sealing:
         for name, value in {
             "elected.store_at": lambda *_: store,
-            "controller.log_of": lambda data, _, settings, leads: log_of(data, "", settings),
+            "controller.log_of": lambda data, _, settings, *__: log_of(data, "", settings),
             "controller.check_kind": lambda *_: None,
             "leaf.Leaf": partial(Leaf, seal_executor=sealing),
             "security.is_loopback": lambda _: False,
@@ -131,4 +135,36 @@ def test_the_cluster_works_after_each_restart_and_each_node_checks_by_itself(tmp
                 assert await refusal(role, token) is Reason.FORBIDDEN
             await patiently(token, lambda at: named_as_open(at) == [])
 
+    asyncio.run(scenario())
+
+
+def test_a_change_of_access_holds_at_once_on_an_aggregator_that_lags(tmp_path, monkeypatch):
+    monkeypatch.setattr("alder.guard.service._SPREAD_S_MAX", 60)
+    controller, aggregator = (f"127.0.0.1:{free_port()}" for _ in range(2))
+    new_secret_file(tmp_path / "secret")
+    auth = {"mode": "required", "secret_file": str(tmp_path / "secret")}
+    config = partial(NodeConfig, controller=controller, data=str(tmp_path), auth=auth)
+    take = CatalogFollower._take
+
+    def take_late(follower, snapshot):
+        delay_s = 0 if isinstance(follower._catalog, Controller) else 0.1
+        asyncio.get_running_loop().call_later(delay_s, take, follower, snapshot)
+
+    def create_use_revoke():
+        with connect(controller, token=(tmp_path / "secret").read_text()) as node:
+            eventually(node.cluster.nodes, "the aggregator")
+            token = node.access.create_token("ann")
+            with connect(aggregator, token=token.secret) as ann:
+                assert ann.execute("SELECT 1").fetchall() == [(1,)]
+                node.access.revoke_token(token.token_id)
+                with pytest.raises(Error, match="not valid here"):
+                    ann.execute("SELECT 1")
+
+    async def scenario():
+        async with AsyncExitStack() as stack:
+            await controller_node(stack, config("controller", controller))
+            await aggregator_node(stack, config("aggregator", aggregator))
+            await asyncio.to_thread(create_use_revoke)
+
+    monkeypatch.setattr(CatalogFollower, "_take", take_late)
     asyncio.run(scenario())

@@ -17,7 +17,11 @@ from alder.errors import AlderError
 from alder.guard import service
 from alder.guard.service import Guard
 from alder.rpc.caller import CREDENTIALS, IDENTITY, on_behalf_of
+from alder.rpc.clients import log_client
+from alder.rpc.leader import while_leading
 from alder.rpc.methods import methods
+from alder.rpc.security import ChannelSecurity
+from alder.rpc.server import Server
 from alder.v1 import access_pb2, backup_pb2, catalog_pb2, log_pb2, proof_pb2
 from controller.access import edits
 
@@ -101,6 +105,7 @@ def test_every_message_of_an_upload_is_checked():
         ("mine#next", 0, "ana"),
         ("mine", 2, "FORBIDDEN"),
         ("money", 0, "FORBIDDEN"),
+        ("money@@Plog/0:1", 0, "FORBIDDEN"),
     ],
 )
 def test_another_case_or_an_id_leads_to_no_other_collection(name, number, expected):
@@ -125,6 +130,21 @@ def test_a_call_that_is_passed_on_is_checked_again_and_only_nodes_pass_on():
     ]:
         call = guarded(known, LOG).offsets(request)
         assert outcome(call, token=token, on_behalf_of=sent) == expected
+
+
+def test_a_controller_that_does_not_lead_says_so_and_does_not_blame_the_token():
+    async def pass_on():
+        standby = Server(authenticate=Guard(AuthSettings("required"), [SECRET]).authenticate)
+        standby.add(LOG, while_leading(LOG, lambda: None, "standby"))
+        port = await standby.start("127.0.0.1:0")
+        try:
+            async with ChannelSecurity(SECRET).open_channel(f"127.0.0.1:{port}") as channel:
+                log = guarded(catalog("query"), LOG, log_client(channel).offsets)
+                await log.offsets(log_pb2.OffsetsRequest(topic="mine"))
+        finally:
+            await standby.stop(0)
+
+    assert outcome(pass_on()) == "UNAVAILABLE"
 
 
 def test_the_publisher_is_the_caller_whatever_it_says():
