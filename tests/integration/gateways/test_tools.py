@@ -20,6 +20,9 @@ import sqlalchemy as sa
 from listening_server import listening
 from sqlalchemy import orm
 
+from alder.errors import AlderError, Reason
+from alder.gateways.postgres.catalog.service import SystemCatalog
+
 pytestmark = pytest.mark.filterwarnings("error::UserWarning", "error::sqlalchemy.exc.SAWarning")
 
 JDBC_VERSION = "42.7.8"
@@ -305,3 +308,25 @@ def test_a_user_sees_only_what_was_granted_and_nothing_after_a_revocation(server
             admin.access.revoke_token(token.token_id)
             with pytest.raises(psycopg.OperationalError):
                 ann.execute("SELECT version()")
+
+
+def test_unavailable_collections_fail_only_statements_that_list_their_columns(server, monkeypatch):
+    async def columns_of(catalog, relation, real=SystemCatalog._columns):
+        if relation.name in {"Odd", "empty"}:
+            raise AlderError(Reason.UNAVAILABLE, f"{relation.name} is away")
+        return await real(catalog, relation)
+
+    monkeypatch.setattr(SystemCatalog, "_columns", columns_of)
+    sql, warnings = (
+        "SELECT column_name FROM information_schema.columns WHERE table_name LIKE %s",
+        [],
+    )
+    with psycopg.connect(url(server), autocommit=True) as connection:
+        connection.add_notice_handler(lambda notice: warnings.append(notice.message_primary))
+        assert connection.execute(sql, ["cheap"]).fetchall() == [("id",), ("item",)]
+        assert warnings == ["the columns of Odd and of 1 more are left out: Odd is away"]
+        for pattern, away in {"%": "Odd", "Odd": "Odd", "empty": "empty"}.items():
+            with pytest.raises(psycopg.Error, match=f"{away} is away"):
+                connection.execute(sql, [pattern])
+    engine = sa.create_engine(url(server, "postgresql+psycopg"), poolclass=sa.NullPool)
+    assert sa.Table("orders", sa.MetaData(), autoload_with=engine).columns.keys() == COLUMNS

@@ -1,7 +1,9 @@
 """The private DuckDB that answers queries of the system catalog."""
 
+from bisect import bisect_left
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
+from dataclasses import replace
 from typing import Final
 
 import duckdb
@@ -10,7 +12,7 @@ from duckdb.func import SPECIAL
 
 from alder.errors import AlderError, Reason
 from alder.gateways.postgres.catalog.functions import BARE, Context
-from alder.gateways.postgres.catalog.model import Relation, SessionInfo
+from alder.gateways.postgres.catalog.model import Column, Relation, SessionInfo
 from alder.gateways.postgres.catalog.tables import DEFINITIONS
 from alder.gateways.postgres.catalog.translation import Translation, Translator
 from alder.gateways.postgres.catalog.type_names import TYPE_OIDS, TYPES
@@ -20,6 +22,7 @@ from alder.runtime.lru import Recent
 
 MEMORY_BYTES_MAX: Final = 128 << 20
 RESULT_BYTES_MAX: Final = 32 << 20
+_STAND_INS: Final = (Column("_id", TYPE_OIDS["text"]), Column("_time", TYPE_OIDS["timestamp"]))
 _REASONS: Final[dict[type[Exception], Reason]] = {
     duckdb.OutOfMemoryException: Reason.LIMIT,
     MemoryError: Reason.LIMIT,
@@ -100,6 +103,29 @@ class Engine:
             finally:
                 self._context = None
                 self._database.rollback()
+
+    def first_shown(
+        self,
+        sql: str,
+        parameters: Sequence[object],
+        session: SessionInfo,
+        relations: Sequence[Relation],
+        unknown: Sequence[str],
+    ) -> str | None:
+        """The first relation with unknown columns for which made-up ones change the result."""
+
+        def rows(count: int) -> list[str]:
+            names = set(unknown[:count])
+            filled = [
+                replace(one, columns=_STAND_INS) if one.name in names else one for one in relations
+            ]
+            columns = self.run(sql, parameters, session, filled).columns
+            return sorted(map(repr, zip(*(one.to_pylist() for one in columns), strict=True)))
+
+        without = rows(0)
+        if rows(len(unknown)) == without:
+            return None
+        return unknown[bisect_left(range(1, len(unknown)), True, key=lambda n: rows(n) != without)]
 
     def _fill(self, table: str, rows: Sequence[Sequence[object]]) -> None:
         if rows:

@@ -1,6 +1,6 @@
 """Answers queries of the system catalog with what the guarded services show to the caller."""
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import replace
 from typing import Final
 
@@ -22,8 +22,8 @@ SQL_CHARACTERS_MAX: Final = 1 << 18
 _UNREADABLE: Final = frozenset(
     {Reason.FORBIDDEN, Reason.UNKNOWN_COLLECTION, Reason.UNKNOWN_COLUMN, Reason.WRONG_TYPE}
 )
-"""It was just dropped, or it is a view that has lost its rights or no longer fits its data.
-Other errors fail the query: a tool would take missing columns for dropped ones."""
+"""It was just dropped, or it is a view that has lost its rights or no longer fits its data."""
+_NOT_OF_A_RELATION: Final = frozenset({Reason.UNAUTHENTICATED, Reason.OVERLOADED, Reason.CANCELLED})
 
 
 class SystemCatalog:
@@ -39,15 +39,33 @@ class SystemCatalog:
         oids, schema = await self._engine.call("describe", sql)
         return oids, schema
 
-    async def run(self, sql: str, parameters: Sequence[object], session: SessionInfo) -> pa.Table:
-        """The result of a query."""
+    async def run(
+        self,
+        sql: str,
+        parameters: Sequence[object],
+        session: SessionInfo,
+        warn: Callable[[str], None],
+    ) -> pa.Table:
+        """The result of a query.
+
+        It fails if it would show columns that can't be read now, since a tool would take them for
+        dropped ones. Other queries about columns get a warning.
+        """
         caller = await self._admit(sql)
         inputs = await self._engine.call("inputs", sql)
         relations = await self._relations(caller) if inputs & {"relations", "columns"} else []
+        failures: dict[str, AlderError] = {}
         if "columns" in inputs:
-            relations = [replace(one, columns=await self._columns(one)) for one in relations]
+            relations, failures = await self._described(relations)
         session = replace(session, settings=dict(session.settings))
-        return await self._engine.call("run", sql, parameters, session, relations)
+        arguments = sql, parameters, session, relations
+        if failures:
+            if needed := await self._engine.call("first_shown", *arguments, list(failures)):
+                raise failures[needed]
+            (name, error), *others = failures.items()
+            more = f" and of {len(others):,} more" if others else ""
+            warn(f"the columns of {name}{more} are left out: {error.message}")
+        return await self._engine.call("run", *arguments)
 
     def close(self) -> None:
         """Ends the engine's process."""
@@ -72,6 +90,21 @@ class SystemCatalog:
             Relation(oid, name, definitions.get(name), readable=caller.may(Right.QUERY, name))
             for name, oid in oids.items()
         ]
+
+    async def _described(
+        self, relations: Sequence[Relation]
+    ) -> tuple[list[Relation], dict[str, AlderError]]:
+        """All with their columns, and by name why some have none."""
+        described, failures = [], {}
+        for one in relations:
+            try:
+                described.append(replace(one, columns=await self._columns(one)))
+            except AlderError as error:
+                if error.reason in _NOT_OF_A_RELATION:
+                    raise
+                described.append(one)
+                failures[one.name] = error
+        return described, failures
 
     async def _columns(self, relation: Relation) -> list[Column]:
         if not relation.readable:

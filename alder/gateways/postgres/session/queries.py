@@ -55,7 +55,9 @@ class Queries:
         """Returns once the first rows are there."""
         if query.of_catalog:
             await self._await_own_fields()
-            return Result(await self._catalog.run(query.sql, values, self._info()))
+            return Result(
+                await self._catalog.run(query.sql, values, self._info(), self.warnings.append)
+            )
         request = query_pb2.ExecuteRequest(sql=query.sql, query_id=next(self._query_ids))
         request.MergeFrom(self.settings.request)
         if values:
