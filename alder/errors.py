@@ -18,7 +18,10 @@ from google.rpc.status_pb2 import Status
 
 DOMAIN: Final = "alder"
 DETAILS_KEY: Final = "grpc-status-details-bin"
-_SECRET: Final = re.compile(r"(alder_[0-9a-f]{12}_)[0-9a-f]+|(://[^\s/:@]*:)[^\s@?\"]{1,200}(?=@)")
+_SECRET: Final = re.compile(
+    r"(alder_[0-9a-f]{12}_)[0-9a-f]+|(://[^\s/:@]*:)[^\s@?\"]{1,200}(?=@)"
+    r"|(?<![\w-])(eyJ)[\w-]+\.[\w-]+\.[\w-]+"  # A JWT begins with {" in Base64.
+)
 
 
 class Reason(enum.StrEnum):
@@ -149,8 +152,8 @@ def _unfilled(kind: type[AlderError], args: tuple[object, ...]) -> AlderError:
 
 
 def without_secrets(text: str) -> str:
-    """The text without passwords in URLs, and with each token cut off after its id."""
-    return _SECRET.sub(r"\1\2…", text)
+    """The text without JWTs and passwords in URLs, and with each token cut off after its id."""
+    return _SECRET.sub(r"\1\2\3…", text)
 
 
 def _clipped(text: str, size_bytes_max: int) -> str:

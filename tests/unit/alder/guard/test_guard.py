@@ -196,3 +196,14 @@ def test_a_silent_stream_ends(monkeypatch, lost, upload):
     call = guarded(follower, LOG, wait).append(stream()) if upload else download()
     assert outcome(call) == ("FORBIDDEN" if lost == "right" else "UNAUTHENTICATED")
     assert ended == ["ana"]
+
+
+def test_a_jwt_in_the_place_of_a_name_is_neither_quoted_nor_logged(caplog):
+    request = log_pb2.OffsetsRequest(topic="eyJhbGciOiJFUzI1NiJ9.eyJzdWIiOiJhIn0.c2ln-bmF0_dXJl")
+
+    async def refused():
+        with pytest.raises(AlderError, match="on 'eyJ…';"):
+            await guarded(catalog("query"), LOG).offsets(request)
+
+    outcome(refused())
+    assert '"about":"eyJ…"' in caplog.text
