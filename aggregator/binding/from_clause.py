@@ -5,13 +5,12 @@ the engine itself finds columns by name (USING, PIVOT), a collection is wrapped 
 has them under the user's names.
 """
 
-from collections.abc import Mapping
 from typing import Final
 
 from aggregator.binding.columns import Columns
 from aggregator.binding.expressions import BindQuery, Expressions
 from aggregator.binding.pivot import Pivoted
-from aggregator.binding.select_list import column_names, expand
+from aggregator.binding.select_list import FunctionSource, column_names, expand
 from aggregator.statement import tree
 from aggregator.statement.scope import Bindings, Reference, Scope, Source
 from aggregator.statement.syntax import Parser
@@ -20,10 +19,7 @@ from alder.catalog.field_types import quote
 from alder.errors import AlderError, Reason
 
 _UNNAMED: Final = "unnamed_subquery"
-_TABLE_FUNCTION_COLUMNS: Final[Mapping[str, list[str]]] = {
-    name: ["key", "value", "type", "atom", "id", "parent", "fullkey", "path", "json", "root"]
-    for name in ("json_each", "json_tree")
-}
+_JSON_COLUMNS: Final = ("key", "value", "type", "atom", "id", "parent", "fullkey", "path")
 
 
 class Sources:
@@ -88,12 +84,15 @@ class Sources:
     def _table_function(self, node: tree.Node, scope: Scope) -> tree.Node:
         call = self._expressions.bound(node["function"], scope)
         name = str(node["function"]["function_name"]).lower()
-        columns = _TABLE_FUNCTION_COLUMNS.get(name, [name])
-        alias = node["alias"] or name
-        known = renamed([*columns], node["column_name_alias"]) or []
-        if node["alias"] and not node["column_name_alias"] and len(known) == 1:
-            known.append(alias)
-        scope.sources.append(Source(alias, known))
+        alias, aliases = node["alias"] or name, node["column_name_alias"]
+        if name in {"json_each", "json_tree"}:
+            columns, others = [*_JSON_COLUMNS], ["json", "root"]
+        else:
+            columns, others = [alias], [] if aliases else [name]
+        if node["with_ordinality"] == "WITH_ORDINALITY":
+            columns.append("ordinality")
+        shown = renamed(columns, aliases) or []
+        scope.sources.append(FunctionSource(alias, shown + others, shown=shown))
         return {**node, "function": call}
 
     def _show(self, node: tree.Node, scope: Scope) -> tree.Node:

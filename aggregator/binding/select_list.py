@@ -6,7 +6,7 @@ of an object.
 """
 
 from collections.abc import Callable
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 
 from aggregator.statement import tree
 from aggregator.statement.access import key_of, steps
@@ -35,6 +35,13 @@ class Item:
         return self.names[0] if self.names is not None and len(self.names) == 1 else None
 
 
+@dataclass(slots=True)
+class FunctionSource(Source):
+    """A table function. All its ``columns`` can be named, but a `*` gives only those ``shown``."""
+
+    shown: list[str] = field(default_factory=list)
+
+
 def default_name(item: tree.Node, parser: Parser) -> str:
     """The name that the engine gives to an expression without alias."""
     if item["type"] == "COLUMN_REF":
@@ -48,7 +55,7 @@ def column_names(source: Source) -> list[str] | None:
         return []
     if source.names is not None:
         return [name for name, _ in _fields(source.names)]
-    return source.columns
+    return source.shown if isinstance(source, FunctionSource) else source.columns
 
 
 def expand(item: tree.Node, scope: Scope, bindings: Bindings, bind: Bind) -> list[Item]:
@@ -125,7 +132,7 @@ def _unknown(source: Source, merged: set[str]) -> Item:
 
 def _left_to_engine(item: tree.Node, sources: list[Source], scope: Scope, bind: Bind) -> list[Item]:
     plain = not (item["exclude_list"] or item["replace_list"] or item["rename_list"])
-    known = [source.columns for source in sources if source.columns is not None]
+    known = [names for names in map(column_names, sources) if names is not None]
     if not plain or len(known) != len(sources) or scope.using:
         return [Item(None, tree.mapped(item, lambda child: bind(child, scope)))]
     return [Item(tuple(name for names in known for name in names), item)]
@@ -152,10 +159,10 @@ def _inside(item: tree.Node, scope: Scope, bindings: Bindings, bind: Bind) -> li
 
 def _columns(source: Source, bindings: Bindings) -> list[Item]:
     if source.names is None or source.reference is None:
-        if source.columns is None:
+        if (names := column_names(source)) is None:
             return [Item(None, {**tree.star(), "relation_name": source.alias}, source.alias)]
         alias = source.alias
-        return [Item((name,), tree.column(alias, name), alias) for name in source.columns]
+        return [Item((name,), tree.column(alias, name), alias) for name in names]
     return _bound(_fields(source.names), source, source.reference, bindings)
 
 
