@@ -32,17 +32,20 @@ _CSV_SPECIAL: Final = '[",\\r\\n]'
 _WITH_COMMAS: Final = ", ',', "
 
 
-def json_object(schema: pa.Schema, columns: Iterable[str]) -> str:
-    """SQL for the JSON text of a row whose columns are the given SQL expressions."""
+def json_object(schema: pa.Schema, columns: Iterable[str], stored: bool = False) -> str:
+    """SQL for the JSON text of a row whose columns are the given SQL expressions.
+
+    ``stored``: the row becomes a document, in which maps and unions have the spelling of DuckDB.
+    """
     keys = [json.dumps(name, ensure_ascii=False) for name in unique_names(schema.names)]
     members = [
-        f"{_literal(key + ':')}, coalesce({json_text(kind, column)}, 'null')"
+        f"{_literal(key + ':')}, coalesce({json_text(kind, column, stored)}, 'null')"
         for key, kind, column in zip(keys, schema.types, columns, strict=True)
     ]
     return f"concat('{{', {_WITH_COMMAS.join(members)}, '}}')" if members else "'{}'"
 
 
-def json_text(data_type: pa.DataType, column: str) -> str:
+def json_text(data_type: pa.DataType, column: str, stored: bool = False) -> str:
     """SQL for the JSON text of a column; NULL where the value is NULL."""
     if is_json(data_type):
         # Line ends in JSON text are white space between tokens; jsonl has one document per line.
@@ -59,15 +62,33 @@ def json_text(data_type: pa.DataType, column: str) -> str:
         return f"replace({column}::VARCHAR, '.', '0.')"
     if is_number(data_type) or pa.types.is_boolean(data_type):
         return f"{column}::VARCHAR"
+    if pa.types.is_nested(data_type):
+        return _nested_text(data_type, column, stored)
+    return f"to_json({scalar_text(data_type, column)})::VARCHAR"
+
+
+def _nested_text(data_type: pa.DataType, column: str, stored: bool) -> str:
     if any(test(data_type) for test in _LISTS):
-        item = f"coalesce({json_text(data_type.value_type, 'x')}, 'null')"
+        item = f"coalesce({json_text(data_type.value_type, 'x', stored)}, 'null')"
         items = f"array_to_string(list_transform({column}, lambda x: {item}), ',')"
         return f"'[' || {items} || ']'"
     if pa.types.is_struct(data_type):
         fields = [f"{column}.{quote(field.name)}" for field in data_type]
-        row = json_object(pa.schema(list(data_type)), fields)
+        row = json_object(pa.schema(list(data_type)), fields, stored)
         return f"CASE WHEN {column} IS NOT NULL THEN {row} END"
-    return f"to_json({scalar_text(data_type, column)})::VARCHAR"
+    if pa.types.is_map(data_type) and not stored:
+        value = f"coalesce({json_text(data_type.item_type, 'x.value')}, 'null')"
+        member = f"to_json(x.key::VARCHAR)::VARCHAR || ':' || {value}"
+        members = f"array_to_string(list_transform(map_entries({column}), lambda x: {member}), ',')"
+        return f"'{{' || {members} || '}}'"
+    if pa.types.is_union(data_type) and not stored:
+        cases = [
+            f"WHEN {_literal(one.name)} THEN "
+            + json_object(pa.schema([one]), [f"union_extract({column}, {_literal(one.name)})"])
+            for one in data_type
+        ]
+        return f"CASE union_tag({column}) {' '.join(cases)} END"
+    return f"to_json({column})::VARCHAR"
 
 
 def plain_text(data_type: pa.DataType, column: str) -> str:
@@ -115,7 +136,8 @@ def scalar_text(data_type: pa.DataType, column: str) -> str:
     """SQL for a value that is no list or object, with times and bytes as text."""
     if pa.types.is_timestamp(data_type):
         if data_type.tz is not None:
-            return f"replace({column}::TIMESTAMP::VARCHAR, ' ', 'T') || 'Z'"
+            zone = f"if(isfinite({column}), 'Z', '')"
+            return f"replace({column}::TIMESTAMP::VARCHAR, ' ', 'T') || {zone}"
         return f"replace({column}::VARCHAR, ' ', 'T')"
     if any(test(data_type) for test in _BYTES):
         return f"base64({column})"

@@ -83,7 +83,7 @@ def documents_of(batches: Iterable[pa.RecordBatch]) -> Iterator[tuple[pa.Array, 
                 schema = pa.schema(list(zip(batch.schema.names, types, strict=True)))
                 names = json_rows.column_names(schema)
                 engine.register("batch", pa.table(columns, names=names))
-                document = json_rows.json_object(schema, names)
+                document = json_rows.json_object(schema, names, stored=True)
                 texts = engine.sql(f"SELECT {document} FROM batch").to_arrow_table()
                 types_lacking = types_of(batch.schema.names, batch.columns, BASE64)
                 for chunk in texts.column(0).cast(pa.binary()).chunks:

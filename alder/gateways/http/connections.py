@@ -8,6 +8,7 @@ import asyncio
 import logging
 import socket
 import ssl
+import struct
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass
@@ -140,6 +141,10 @@ class Connections:
         try:
             await protocol.lost.wait()
         except asyncio.CancelledError:
+            if (cycle := protocol.cycle) and cycle.response_started and not cycle.response_complete:
+                # A reset, because in HTTP/1.0 an ordinary close says that the answer is whole.
+                with suppress(OSError):
+                    client.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
             transport.abort()
             await protocol.lost.wait()
             raise

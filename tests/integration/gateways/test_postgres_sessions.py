@@ -18,6 +18,7 @@ from psycopg.pq import TransactionStatus
 
 from aggregator import service
 from alder.gateways.postgres.session import execution
+from alder.v1 import query_pb2
 
 ROWS = 30_000
 NAMES = (f"t{number}" for number in itertools.count())
@@ -270,3 +271,22 @@ def test_own_writes_to_a_collection_that_was_made_anew_are_not_waited_for(server
         alder.drop_collection(name)
     filled(server, name=name)
     assert pg.execute(f"SELECT count(*) FROM {name}").fetchone() == (0,)
+
+
+@pytest.mark.parametrize(("value", "kind"), [("101", "BIT"), ("01:00:00+02", "TIMETZ")])
+def test_a_type_that_would_be_wrong_is_refused(pg, value, kind):
+    with fails_with("0A000"):
+        pg.execute(f"SELECT '{value}'::{kind}")
+    assert pg.execute(f"SELECT '{value}'::{kind}::VARCHAR").fetchall() == [(value,)]
+
+
+def test_an_answer_without_its_end_is_an_error(pg, monkeypatch):
+    execute = service.Aggregator.execute
+
+    async def without_trailer(*arguments):
+        async for response in execute(*arguments):
+            yield query_pb2.ExecuteResponse(arrow=response.arrow)
+
+    monkeypatch.setattr(service.Aggregator, "execute", without_trailer)
+    with fails_with("XX000", "before it was complete"):
+        pg.execute("SELECT 1")

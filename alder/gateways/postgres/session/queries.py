@@ -123,7 +123,7 @@ class Queries:
     async def _tables(
         self, request: query_pb2.ExecuteRequest, timeout_s: float | None
     ) -> AsyncGenerator[pa.Table, None]:
-        pieces = Pieces()
+        pieces, last = Pieces(), False
         responses = self._backend.query.execute(request, timeout_s)
         try:
             async for response in responses:
@@ -136,6 +136,8 @@ class Queries:
         finally:
             if isinstance(responses, AsyncGenerator):
                 await responses.aclose()
+        if not last:
+            raise AlderError(Reason.INTERNAL, "the answer ended before it was complete; ask again")
         # Only now, so that a query has ended even if its client never asks for more.
         yield table
 

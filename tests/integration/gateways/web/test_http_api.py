@@ -102,6 +102,20 @@ def test_values_keep_their_digits_and_texts(http) -> None:
     assert http.rows("SELECT $a + 1", parameters={"a": 2}) == [(3,)]
 
 
+@pytest.mark.parametrize(
+    ("sql", "value"),
+    [
+        ("MAP {'\"': 'nan'::DOUBLE, 'b': 1}", {'"': None, "b": 1}),
+        ("[MAP {1: MAP {2: ['ab'::BLOB]}}, MAP {}, NULL]", [{"1": {"2": ["YWI="]}}, {}, None]),
+        ("[union_value(a := 'inf'::DOUBLE)]", [{"a": None}]),
+        ("'infinity'::TIMESTAMPTZ", "infinity"),
+        ("{'BIGNUM': 1, 'a BIT, b': 2}", {"BIGNUM": 1, "a BIT, b": 2}),
+    ],
+)
+def test_rare_values_are_spelt_as_the_others(http, sql, value) -> None:
+    assert http.rows(f"SELECT {sql}") == [(value,)]
+
+
 @pytest.mark.parametrize("count", [0, 3000])
 def test_all_formats_have_the_same_rows(http, count) -> None:
     sql = f"SELECT range::VARCHAR AS n, repeat('\",' || chr(10), 300) AS s FROM range({count})"
@@ -137,6 +151,10 @@ def test_all_formats_have_the_same_rows(http, count) -> None:
         ("", {"sql": "SELECT 1", "min_positions": "x"}, 400, "position"),
         ("", f"SET timeout_s = 0.05; {ENDLESS}", 504, "DEADLINE"),
         ("?format=csv", "SET policy = 'COVERAGE >= 0.5'; SELECT 1", 400, "partial"),
+        ("", "SELECT ['101'::BIT]", 400, "cast it to VARCHAR"),
+        ("", "SELECT 1::BIGNUM", 400, "cast it to VARCHAR"),
+        ("", f"SELECT {2**128 - 1}::UHUGEINT", 400, "cast it to VARCHAR"),
+        ("", "SELECT {'a': '01:00:00+02'::TIMETZ}", 400, "cast it to VARCHAR"),
         ("?format=xml", "SELECT 1", 400, "jsonl, csv"),
         ("", [b" " * (1 << 20)] * 3, 413, "2 MiB"),
         ("s", "SELECT 1", 404, "openapi.json"),
@@ -164,6 +182,18 @@ def test_a_result_is_streamed_and_one_that_fails_does_not_look_whole(http) -> No
         assert http("DELETE", f"/v1/queries/{query_id}").status == 200
         with pytest.raises((IncompleteRead, ConnectionError)):
             response.read()
+
+
+def test_a_result_that_fails_does_not_look_whole_without_chunks(http) -> None:
+    head = f"POST /v1/query HTTP/1.0\r\nhost: localhost\r\ncontent-length: {len(LARGE)}"
+    eventually(lambda: not running(http), "the end of earlier queries")
+    with connected(http) as client, client.makefile("rb") as answer:
+        client.sendall(f"{head}\r\n\r\n{LARGE}".encode())
+        assert b"200" in answer.readline()
+        [query_id] = running(http)
+        assert http("DELETE", f"/v1/queries/{query_id}").status == 200
+        with pytest.raises(ConnectionResetError):
+            answer.read()
 
 
 def test_a_client_that_does_not_read_loses_its_result(http, monkeypatch) -> None:
