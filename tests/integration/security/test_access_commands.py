@@ -3,7 +3,10 @@
 import json
 import re
 import shlex
+import subprocess
+import sys
 from itertools import count
+from types import SimpleNamespace
 
 import grpc
 import pytest
@@ -50,6 +53,11 @@ def token_with(server, rights, on="events*"):
 
 def alder(server, line, token=None):
     environment = server.environment() | ({"ALDER_TOKEN": token} if token else {})
+    if line.startswith(("verify", "backup create")):
+        # gRPC's asynchronous API is not made for a second event loop beside the server's.
+        command = [sys.executable, "-m", "alder", *shlex.split(line)]
+        ran = subprocess.run(command, env=environment, capture_output=True, text=True)
+        return SimpleNamespace(exit_code=ran.returncode, output=ran.stdout, stderr=ran.stderr)
     return CliRunner().invoke(cli, shlex.split(line), env=environment)
 
 
