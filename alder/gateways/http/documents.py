@@ -8,6 +8,7 @@ import re
 from collections.abc import AsyncIterator
 from typing import Final
 
+from alder.auth.model import Right
 from alder.catalog.positions import PositionVector
 from alder.client.documents import (
     DOCUMENT_BYTES_MAX,
@@ -59,7 +60,7 @@ class Lines:
 
 def json_documents(text: str) -> list[Document]:
     """The texts of the JSON values that follow each other; of an array, those of its elements."""
-    decoder = json.JSONDecoder()
+    decoder = json.JSONDecoder(parse_constant=_refuse_constant)
 
     def values(part: str, between: re.Pattern[str]) -> list[str]:
         found, end = [], 0
@@ -77,11 +78,16 @@ def json_documents(text: str) -> list[Document]:
     return documents
 
 
+def _refuse_constant(name: str) -> None:
+    raise ValueError(f"{name} is no JSON value")
+
+
 async def append(call: Call) -> None:
     """Each message is a call of its own, so a revoked token ends an endless upload too."""
     log, producer = call.backend.log, _producer(call)
     before = count = 0
-    if producer:
+    # Who may not append is refused by this call, before a body is waited for.
+    if producer or not call.identity.may(Right.APPEND, call.name):
         asked = log_pb2.ProducerRequest(topic=call.name, producer=producer)
         before = (await log.producer(asked, TIMEOUT_S)).next_sequence
     ends = PositionVector()

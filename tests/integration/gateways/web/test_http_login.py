@@ -121,6 +121,14 @@ def test_each_user_has_idempotency_keys_of_their_own(callers) -> None:
         assert answer["repeated"] == 0
 
 
+def test_who_may_not_append_is_refused_before_the_body_comes(callers) -> None:
+    reader = callers["query"]
+    with closing(reader.connection()) as upload:
+        headers = {"authorization": f"Bearer {reader.token}", "content-length": "999"}
+        upload.request("POST", "/v1/collections/t/documents", "{", headers)
+        assert upload.getresponse().status == 403
+
+
 def test_revoking_ends_an_upload(server, callers) -> None:
     admin = callers["admin"]
     with server.connect() as connection, closing(admin.connection()) as upload:

@@ -73,3 +73,8 @@ def test_the_best_format_of_accept_is_chosen(accept, form) -> None:
 
 def test_completion_knows_all_functions_of_alder() -> None:
     assert OWN_FUNCTIONS == OWN
+
+
+def test_nan_is_no_json() -> None:
+    with pytest.raises(AlderError, match="NaN is no JSON value"):
+        json_documents('[{"a": NaN}]')
