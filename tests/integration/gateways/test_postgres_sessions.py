@@ -97,6 +97,14 @@ def test_a_result_of_many_pieces(pg, binary):
     assert cursor.statusmessage == f"SELECT {ROWS}"
 
 
+def test_a_time_with_a_zone_is_moved_to_another_and_is_found_by_indexes(pg):
+    sent = [dt.datetime.fromisoformat("2020-01-01 10:00+02:00")]
+    [moved] = pg.execute("SELECT %s AT TIME ZONE 'Asia/Tokyo'", sent).fetchone()
+    assert moved == dt.datetime(2020, 1, 1, 17)
+    plan = pg.execute("EXPLAIN SELECT n FROM numbers WHERE _time > %s", sent).fetchall()
+    assert 'for indexes: _time > "2020-01-01 08:00:00"' in str(plan)
+
+
 def test_parameters_without_types_are_read_as_their_places_ask(pg):
     sql = "SELECT n FROM numbers WHERE n > %s AND s = ANY(%s) ORDER BY n LIMIT %s"
     assert pg.execute(sql, ["1", [text(1), text(2), text(3)], "1"]).fetchall() == [(2,)]
@@ -243,6 +251,15 @@ def test_a_copy_that_fails_says_what_is_stored(server, pg, monkeypatch):
         "the 2 rows of COPY stay stored",
     ]
     assert pg.execute(f"SELECT a FROM {name} ORDER BY a").fetchall() == [(0,), (5,), (6.5,)]
+
+
+def test_rollback_says_that_a_view_stays_dropped(pg):
+    said = warnings_of(pg)
+    pg.execute("CREATE VIEW brief AS SELECT n FROM numbers")
+    for sql in ("SELECT 1", "/* try */ drop VIEW brief", "SELECT 2"):
+        with pg.transaction(force_rollback=True):
+            pg.execute(sql)
+    assert said == ["ROLLBACK does not undo CREATE, ALTER or DROP"]
 
 
 def test_a_session_reads_its_own_writes_in_their_order(server, pg):

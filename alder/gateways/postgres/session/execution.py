@@ -56,12 +56,14 @@ class Executor:
         self._queries = queries
         self._settings = queries.settings
         self._rows_stored = 0
+        self._has_changed = False
 
     async def start(self, portal: Portal) -> pa.Schema | None:
         """Starts a query that has not begun. Returns the columns; None if there will be no rows."""
         statement = portal.prepared.statement
         if portal.result is None and isinstance(statement, Query):
             portal.result = await self._queries.run(statement, portal.values)
+            self._has_changed |= self.in_transaction and statement.is_change
         elif portal.result is None and isinstance(statement, Show):
             portal.result = Result(self._shown(statement.name))
         return self.columns(statement) if portal.result is None else portal.result.schema
@@ -100,7 +102,7 @@ class Executor:
 
     async def end_transaction(self) -> None:
         """Also ends the one that statements outside of BEGIN and COMMIT are in."""
-        self.in_transaction, self._rows_stored = False, 0
+        self.in_transaction, self._rows_stored, self._has_changed = False, 0, False
         self._settings.end_transaction()
         await self.close_portals(name for name, one in self.portals.items.items() if not one.hold)
 
@@ -128,6 +130,8 @@ class Executor:
     async def _control(self, statement: Control) -> str:
         if statement.tag == "ROLLBACK" and self._rows_stored:
             self._wire.send(warning(f"the {self._rows_stored} rows of COPY stay stored"))
+        if statement.tag == "ROLLBACK" and self._has_changed:
+            self._wire.send(warning("ROLLBACK does not undo CREATE, ALTER or DROP"))
         match statement:
             case Control("BEGIN"):
                 self.in_transaction = True

@@ -24,11 +24,14 @@ _UNLIKE_SQL: Final = re.compile(rb"\{|(\d{4}-\d\d-\d\d |\d\d:\d\d:[\d.]+)[+-]\d\
 """What may be an array, or a date or time of day with a zone, as the JDBC driver sends them."""
 _CASTS: Final[Mapping[int, str]] = {
     Oid.INTERVAL: "INTERVAL",
+    Oid.TIMESTAMPTZ: "TIMESTAMPTZ",
     Oid.UUID: "UUID",
     Oid.JSON: "JSON",
     Oid.JSONB: "JSON",
 }
-"""Values of these types reach the aggregator as text."""
+"""Values of these types reach the aggregator as text, or as a time without a zone."""
+_AT_ZONE: Final = re.compile(r"\s+AT\s+TIME\b", re.IGNORECASE)
+"""A time is cast only before this: in a condition, the cast would keep indexes from being used."""
 _EXAMPLES: Final[Mapping[int, Value]] = {
     **dict.fromkeys((Oid.INT2, Oid.INT4), 1),
     **dict.fromkeys((Oid.INT8, Oid.OID), 1 << 31),
@@ -60,7 +63,7 @@ def with_casts(sql: str, oids: Sequence[int]) -> str:
     casts = {number: _CASTS[oid] for number, oid in enumerate(oids, 1) if oid in _CASTS}
     parts, done = [], 0
     for number, end in _places(sql) if casts else ():
-        if number in casts:
+        if number in casts and (casts[number] != "TIMESTAMPTZ" or _AT_ZONE.match(sql, end)):
             parts.append(f"{sql[done:end]}::{casts[number]} ")
             done = end
     return "".join(parts) + sql[done:]

@@ -20,6 +20,11 @@ class Query:
     sql: str
     of_catalog: bool
 
+    @property
+    def is_change(self) -> bool:
+        """True if it changes a collection, a view or a saved query."""
+        return bool(Words(self.sql).accept("CREATE", "ALTER", "DROP"))
+
 
 @dataclass(frozen=True, slots=True)
 class Control:
