@@ -1,5 +1,7 @@
 """The web page in a real browser. Elements are found by role and name, as screen readers do."""
 
+import csv
+import io
 import json
 import re
 from contextlib import ExitStack, closing
@@ -27,6 +29,12 @@ TRIPS = [
 DRAWN = """async (canvas) => {
     const { Chart } = await import("/console/vendor/charts.js");
     return Chart.getChart(canvas).data.datasets.map(({ data }) => data);
+}"""
+TOOLTIP = """async (canvas) => {
+    const { Chart } = await import("/console/vendor/charts.js");
+    const { tooltip } = Chart.getChart(canvas);
+    tooltip.setActiveElements([{ datasetIndex: 0, index: 0 }], { x: 0, y: 0 });
+    return [...tooltip.title, ...tooltip.body[0].lines];
 }"""
 
 
@@ -101,6 +109,62 @@ def test_100000_rows_are_scrolled_and_exported(page) -> None:
     assert exported(page, "CSV").split()[1:] == [b"%d" % n for n in range(200_001)]
 
 
+def test_nulls_zones_and_small_numbers_in_table_and_chart(page) -> None:
+    run(page, "FROM (VALUES (TIMESTAMPTZ '2026-03-01 01:00:00+02', 0.0004), (NULL, 1)) v(t, n)")
+    cells = ["2026-02-28T23:00:00Z", "0.0004", "NULL", "1.0000"]
+    expect(page.get_by_role("gridcell")).to_have_text(cells)
+    named(page, "tab", "Chart").click()
+    chart = page.get_by_role("img", name="Time series")
+    assert chart.evaluate(TOOLTIP) == ["2026-02-28 23:00:00", "n: 0.0004"]
+    expect(page.get_by_text("1 point without a time")).to_be_visible()
+
+
+def test_exports_have_the_rows_shown_and_no_formulas_for_spreadsheets(page, server) -> None:
+    def rows(form: str) -> list:
+        return list(csv.reader(io.StringIO(exported(page, form).decode("utf-8-sig"))))
+
+    formulas, plain = ["=1+1", '@A("b",1)', "-1+1", "\t+1"], 'é",=1\n=2'
+    documents = [{"=s": text, "n": -1.5} for text in [*formulas, plain]]
+    load(server, "sheet", documents)
+    run(page, "FROM sheet ORDER BY _offset")
+    expect(named(page, "gridcell", "=1+1")).to_be_visible()
+    with server.connect() as client:
+        client.execute("FROM sheet", min_positions=client.append("sheet", [{"n": 0.5}])).fetchall()
+    assert json.loads(exported(page, "JSON"))["rows"] == documents
+    assert [text for text, _ in rows("CSV")] == ["=s", *formulas, plain]
+    guarded = [[f"'{text}", "-1.5"] for text in formulas]
+    assert rows("CSV for spreadsheets") == [["'=s", "n"], *guarded, [plain, "-1.5"]]
+
+
+def test_a_change_is_never_repeated(page) -> None:
+    # Refreshes come at once, so one would be sent before the result can be looked at.
+    page.evaluate("""() => {
+        const later = setTimeout;
+        window.setTimeout = (work, ms) => (ms === 30000 ? work() : later(work, ms));
+    }""")
+    sent = []
+    page.on("request", lambda request: sent.append(request.post_data or ""))
+    write(page, "/* a /* b */ c */ SET timeout_s = 99 -- it's\n; CREATE VIEW once AS FROM trips")
+    named(page, "combobox", "Refresh").select_option("30")
+    named(page, "button", "Run").click()
+    expect(named(page, "gridcell", "once")).to_be_visible()
+    expect(named(page, "button", "Export")).to_be_disabled()
+    assert sum("CREATE VIEW" in one for one in sent) == 1
+
+
+def test_a_slow_question_does_not_replace_a_later_query(page) -> None:
+    page.evaluate("""async () => {
+        const { ask } = await import("/console/query/workbench.js");
+        const { promise, resolve } = Promise.withResolvers();
+        const asked = ask(() => promise, "Table");
+        window.finish = () => (resolve("SELECT 1"), asked);
+    }""")
+    run(page, "SELECT 2")
+    page.evaluate("finish()")
+    expect(named(page, "textbox", "SQL")).to_have_text("SELECT 2")
+    expect(page.get_by_role("gridcell")).to_have_text(["2"])
+
+
 def test_the_keyboard_alone_completes_runs_and_explains(page) -> None:
     def press(*keys: str) -> None:
         for key in keys:
@@ -124,6 +188,15 @@ def test_the_keyboard_alone_completes_runs_and_explains(page) -> None:
     expect(page.get_by_role("dialog").locator("pre")).to_have_text("50.0")
     press("Escape")
     expect(named(page, "grid", "Rows")).to_be_focused()
+
+
+def test_a_view_gets_questions_about_its_times_with_a_zone(page, server) -> None:
+    Http(server.http_port).rows("CREATE VIEW zoned AS SELECT day::TIMESTAMPTZ AS t FROM trips")
+    only_the_view = {"collections": [], "views": ["zoned"], "saved_queries": []}
+    page.route("**/v1/catalog", lambda route: route.fulfill(json=only_the_view))
+    page.reload()
+    page.get_by_role("button", name="Rows over time").click()
+    assert [point["y"] for point in drawn(page, "Time series")[0]] == [30, 30]
 
 
 def test_markup_stays_text_everywhere(page, server) -> None:
@@ -227,6 +300,11 @@ def test_login_refresh_a_lost_server_and_redrive(browser, tmp_path, monkeypatch)
             assert client.execute("SELECT count(*) FROM live").fetchall() == [(104,)]
             client.access.revoke_token(token.token_id)
             expect(named(page, "button", "Sign in")).to_be_visible()
+            page.get_by_label("Token").fill(client.access.create_token("bo").secret)
+            with page.expect_event("load"):
+                page.keyboard.press("Enter")
+            named(page, "link", "Query").click()
+            expect(named(page, "textbox", "SQL")).to_contain_text("Write SQL")
 
 
 def test_the_wheel_has_every_file_of_the_page() -> None:

@@ -7,6 +7,8 @@ const PALETTE = ["#1f9e78", "#4c86e8", "#e8912d", "#d9568b", "#8f6be0", "#26aec4
 const DAY_MS = 86_400_000;
 const iso = (time) => new Date(time).toISOString().replace("T", " ").replace(/(\.000)?Z/, "");
 const title = (text) => ({ display: Boolean(text), text });
+// By default a tooltip has three decimals, so 0.0004 would be 0.
+Chart.defaults.scales.linear.ticks.format = { maximumSignificantDigits: 6, roundingPriority: "morePrecision" };
 
 export function draw(canvas, choice, { series, labels }) {
   const style = getComputedStyle(canvas);

@@ -11,21 +11,15 @@ const COLUMNS_MAX = 40;
 const NO_MEASURE = /(^|[._ ])(id|zip|year|month|day|hour|minute)$/i;
 const known = new Map();
 
-// Buttons that call ask(sql, kind). The sample is read again only when columns change.
+// Buttons that call ask(writeSql, kind). The sample is read again only when columns change.
 export async function questionButtons(collection, ask) {
   const columns = (await columnsOf(collection.name))
-    .filter((one) => one.isField && (isNumeric(one) || /^(VARCHAR|BOOLEAN|DATE|TIMESTAMP\w*)$/.test(one.type)))
+    .filter((one) => one.isField && (isNumeric(one) || /^(VARCHAR|BOOLEAN|DATE|TIMESTAMP[\w ]*)$/.test(one.type)))
     .slice(0, COLUMNS_MAX);
   const key = JSON.stringify([collection, columns]);
   if (!known.has(key)) known.set(key, await questions(collection, columns));
-  const buttons = known.get(key).map(([kind, title, sql]) => {
-    async function onclick() {
-      try {
-        ask(await sql(), kind);
-      } catch (error) {
-        toast(error.message);
-      }
-    }
+  const buttons = known.get(key).map(([kind, title, writeSql]) => {
+    const onclick = () => ask(writeSql, kind).catch((error) => toast(error.message));
     return h("button", { onclick, "data-kind": kind }, h("small", {}, kind), " ", title);
   });
   return h("div", { class: "questions" }, buttons);

@@ -41,6 +41,16 @@ export function showRows(next, { kind, isRefresh, isRepeatable }) {
   grid.show(result, isRefresh);
 }
 
+// An apostrophe keeps a text from being run as a formula. The mark at the start says that it is UTF-8.
+async function forSpreadsheets() {
+  const text = await (await exported(result, "csv")).text();
+  // Browsers give no text for a file that is longer than a string can be.
+  if (!text) throw new Error("The result is too large for a spreadsheet.");
+  const isFormula = (field) => /^"?\s*[=+@-]/.test(field) && !/^-[\d.]+(e[+-]?\d+)?$/.test(field);
+  const guarded = (field) => (isFormula(field) ? field.replace(/^"?/, "$&'") : field);
+  return new Blob(["\ufeff", text.replace(/(?:"[^"]*")+|[^,\n]+/g, guarded)], { type: "text/csv" });
+}
+
 function offerExport() {
   function button(label, file, make) {
     async function onclick() {
@@ -59,6 +69,7 @@ function offerExport() {
   }
   const picture = () => new Promise((resolve) => canvas.toBlob(resolve));
   const buttons = [
+    button("CSV for spreadsheets", "result.csv", forSpreadsheets),
     Object.entries(FORMATS).map(([format, label]) => button(label, `result.${format}`, () => exported(result, format))),
     canvas.checkVisibility() && button("Chart as PNG", "chart.png", picture),
   ];

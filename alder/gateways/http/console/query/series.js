@@ -1,5 +1,5 @@
 // Which chart suits a result, and its points. Nothing here touches the page.
-import { count, isNumeric, numberOf, textOf, timeOf } from "../shared/values.js";
+import { count, counted, isNumeric, numberOf, textOf, timeOf } from "../shared/values.js";
 
 const SERIES_MAX = 10;
 const BARS_MAX = 40;
@@ -70,10 +70,13 @@ export function seriesOf(result, { kind, x, y, by }) {
   // Sorted, so that a series keeps its colour when a refresh brings the rows in another order.
   if (by) series.sort((a, b) => a.label.localeCompare(b.label));
   if (kind === "bars") return asBars(series, [...new Set(rows.map((row) => textOf(row[x])))], notes);
+  let lost = 0;
   for (const one of series) {
-    one.data = one.data.filter((point) => Number.isFinite(point.x) && (kind === "time" || point.y !== null));
-    one.data.sort((a, b) => a.x - b.x);
+    const kept = one.data.filter((point) => Number.isFinite(point.x) && (kind === "time" || point.y !== null));
+    lost += one.data.length - kept.length;
+    one.data = kept.sort((a, b) => a.x - b.x);
   }
+  if (lost) notes.push(`nothing of ${counted(lost, "point")} without ${kind === "time" ? "a time" : "both numbers"}`);
   return { series, notes };
 }
 

@@ -10,8 +10,6 @@ import { showPlan, showRows } from "./results.js";
 
 export { redraw } from "./results.js";
 
-// Comments and settings before a statement.
-const PREAMBLE = /^(\s|--.*|\/\*[^]*?\*\/|(re)?set\b('[^']*'|[^;'])*;)*/i;
 const CHANGES = /^(create|alter|drop|cancel|release)\b/i;
 const START_COLLECTIONS = 4;
 const editor = createEditor(byId("editor"), () => run(editor.statement()));
@@ -19,9 +17,14 @@ export const { focus } = editor;
 let running;
 let repeated;
 let timer;
+let turn = 0;
 
 // `kind` is "Table", or the title of a kind of chart.
-export function ask(sql, kind) {
+export async function ask(writeSql, kind) {
+  const mine = ++turn;
+  // This may need a query, and the user may ask for something else meanwhile.
+  const sql = await writeSql();
+  if (mine !== turn) return;
   location.hash = "query";
   editor.set(sql);
   run(sql, { kind });
@@ -48,10 +51,11 @@ export async function update() {
 
 async function run(sql, { kind, isRefresh = false } = {}) {
   if (!sql) return editor.focus();
+  if (!isRefresh) turn++;
   running?.abort();
   clearTimeout(timer);
   const mine = (running = new AbortController());
-  const statement = sql.replace(PREAMBLE, "");
+  const [, statement] = split(sql);
   const isPlan = /^explain\b/i.test(statement);
   const isRepeatable = !isPlan && !CHANGES.test(statement);
   repeated = isRepeatable ? sql : null;
@@ -116,10 +120,24 @@ function warningsOf({ rows, info }) {
   ].filter(Boolean);
 }
 
+// The comments and settings before a statement, and the statement. Comments nest.
+function split(sql) {
+  let [place, depth, isSetting] = [0, 0, false];
+  while (place < sql.length) {
+    const [token] = sql.slice(place).match(depth ? /\/\*|\*\/|[^]/ : /\/\*|--[^\n\r]*|'[^']*'|\w+|[^]/);
+    if (token === "/*") depth++;
+    else if (depth) depth -= token === "*/";
+    else if (isSetting || /^(re)?set$/i.test(token)) isSetting = token !== ";";
+    else if (/^[\w(]/.test(token)) break;
+    place += token.length;
+  }
+  return [sql.slice(0, place), sql.slice(place)];
+}
+
 function explain(verb) {
   const sql = editor.statement();
-  const [preamble] = sql.match(PREAMBLE);
-  run(sql && `${preamble}${verb} ${sql.slice(preamble.length).replace(/^explain(\s+analyze)?\b/i, "")}`);
+  const [preamble, statement] = split(sql);
+  run(sql && `${preamble}${verb} ${statement.replace(/^explain(\s+analy[sz]e)?\b/i, "")}`);
 }
 
 byId("run").onclick = () => run(editor.statement());

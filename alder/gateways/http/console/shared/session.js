@@ -11,7 +11,10 @@ async function check() {
     const { user } = await get("session");
     const before = byId("user").textContent;
     // What one user has seen must not stay on the screen for the next.
-    if (before && before !== user) location.reload();
+    if (before && before !== user) {
+      delete sessionStorage.draft;
+      return location.reload();
+    }
     byId("user").textContent = user;
     byId("sign-out").hidden = !user || !sessionStorage.token;
     byId("offline").hidden = true;
