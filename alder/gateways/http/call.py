@@ -12,6 +12,7 @@ from starlette.types import Receive, Send
 from alder.auth.model import Identity
 from alder.errors import AlderError, Reason
 from alder.gateways.backend import Backend
+from alder.gateways.http.connections import Connection
 from alder.gateways.http.errors import invalid, json_response
 
 BODY_BYTES_MAX: Final = 2 << 20
@@ -70,8 +71,13 @@ class Call:
             raise AlderError(Reason.UNSUPPORTED, "send the body without a Content-Encoding")
         return headers.get("content-type", "").partition(";")[0].strip().lower()
 
+    def hold(self, size_bytes: int) -> None:
+        """Notes how much of the body is kept in memory now. Raises AlderError(OVERLOADED)."""
+        connection: Connection = self.request.state.connection
+        connection.owner.hold(connection.task, size_bytes)
+
     async def text(self, size_bytes_max: int = BODY_BYTES_MAX) -> str:
-        """The whole body. Raises AlderError(LIMIT, INVALID_ARGUMENT)."""
+        """The whole body. Raises AlderError(LIMIT, OVERLOADED, INVALID_ARGUMENT)."""
         too_long = AlderError(
             Reason.LIMIT,
             f"this body may have {size_bytes_max >> 20} MiB; "
@@ -86,6 +92,7 @@ class Call:
                     data += piece
                     if len(data) > size_bytes_max:
                         raise too_long
+                    self.hold(len(data))
             return data.decode("utf-8-sig")
         except TimeoutError:
             raise invalid(f"send the whole body within {BODY_S:g} s") from None

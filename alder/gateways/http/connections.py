@@ -28,6 +28,9 @@ IDLE_MAX: Final = 256
 """Beyond so many the oldest idle connection is closed, so silent ones can't lock anybody out."""
 WORKING_MAX: Final = 256
 HEAD_BYTES_MAX: Final = 32 << 10
+LARGE_BYTES: Final = 1 << 20
+HELD_BYTES_MAX: Final = 256 << 20
+"""Of all large bodies and lines that are in memory whole. Small ones always have room."""
 GRACE_S: Final = 2.0
 _ACCEPT_RETRY_S: Final = 0.5
 _TLS_HANDSHAKE: Final = b"\x16"
@@ -61,6 +64,7 @@ class Connections:
         self._open: set[asyncio.Task[None]] = set()
         self._idle: dict[asyncio.Task[None], asyncio.TimerHandle] = {}
         self._working: list[asyncio.Task[None]] = []
+        self._held: dict[asyncio.Task[None], int] = {}
         listener.setblocking(False)
         self._accepting = asyncio.create_task(self._accept(listener), name="http-accept")
 
@@ -84,9 +88,18 @@ class Connections:
             yield
         finally:
             self._working.remove(task)
+            self.hold(task, 0)
             # With pipelining, the next request may have begun.
             if task in self._open and task not in self._working:
                 self._begin_idle(task)
+
+    def hold(self, task: asyncio.Task[None], size_bytes: int) -> None:
+        """Notes how much of its body a request keeps now. Raises AlderError(OVERLOADED)."""
+        self._held.pop(task, None)
+        if size_bytes > LARGE_BYTES:
+            if size_bytes + sum(self._held.values()) > HELD_BYTES_MAX:
+                raise AlderError(Reason.OVERLOADED, "too many large bodies are under way", 1.0)
+            self._held[task] = size_bytes
 
     def _begin_idle(self, task: asyncio.Task[None]) -> None:
         self._idle[task] = task.get_loop().call_later(IDLE_S, task.cancel)

@@ -41,6 +41,11 @@ class Lines:
         self._open = bytearray()
         self._open_bytes = 0
 
+    @property
+    def held_bytes(self) -> int:
+        """How much is kept of the line that has not ended."""
+        return len(self._open)
+
     def feed(self, piece: bytes) -> list[Document]:
         """The lines that end in this piece, without blank ones."""
         first, *others = piece.split(b"\n")
@@ -143,6 +148,7 @@ async def _messages(call: Call) -> AsyncIterator[_Messages]:
         async for piece in call.body:
             is_small = len(piece) <= SMALL_BYTES
             yield of_piece(piece) if is_small else await asyncio.to_thread(of_piece, piece)
+            call.hold(lines.held_bytes)
         yield of_piece(b"\n")
     else:
         raise AlderError(

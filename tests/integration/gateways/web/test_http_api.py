@@ -238,6 +238,21 @@ def test_documents_keep_their_text_and_bad_ones_wait_in_quarantine(http) -> None
     assert http("PUT", "/v1/collections/mixed").status == 409
 
 
+def test_large_bodies_and_lines_share_a_limit(http, monkeypatch) -> None:
+    path, body = created(http, "roomy"), "{}".ljust(700)
+    monkeypatch.setattr(connections, "LARGE_BYTES", 500)
+    monkeypatch.setattr(connections, "HELD_BYTES_MAX", 1000)
+
+    def status(text: str) -> int:
+        return http("POST", path, text, content_type="application/json").status
+
+    with closing(http.connection()) as upload:
+        upload.request("POST", path, f"{{}}\n{body}", {"content-length": "9999"})
+        eventually(lambda: http.rows("SELECT count(*) FROM roomy") == [(1,)], "the upload")
+        assert (status(body[:500]), status(body)) == (200, 429)
+    eventually(lambda: status(body) == 200, "room")
+
+
 def test_pages_of_other_sites_are_refused(http) -> None:
     def status(**headers):
         return http("POST", "/v1/query", "SELECT 1", **headers).status
