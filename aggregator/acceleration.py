@@ -9,7 +9,7 @@ import logging
 import time
 from collections.abc import Callable
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Final
 
 from aggregator.execution.model import Prepared, Run
@@ -17,7 +17,7 @@ from aggregator.execution.queries import Queries
 from aggregator.gather.coverage import leaf_of
 from aggregator.gather.leaf_calls import gather
 from aggregator.statement.table_name import TableName
-from alder.auth.model import UNRESTRICTED
+from alder.auth.model import UNRESTRICTED, Grant, Right
 from alder.catalog.definitions import Definition
 from alder.catalog.field_types import quote
 from alder.catalog.model import Collection, Snapshot
@@ -118,6 +118,12 @@ class Accelerator:
         sql = f"SELECT * FROM {quote(TableName(view.name, view.newest.number).encode())}"
         request = query_pb2.ExecuteRequest()
         run = Run("accelerate", request, sql, time.monotonic() + left_s, rights=UNRESTRICTED)
+        if view.newest.publisher is not None:
+            # Planning a PIVOT reads rows, and whoever may define a name can store any text.
+            publisher = self._follower.snapshot.access.rights_of(view.newest.publisher)
+            grants = publisher.grants | {Grant(Right.QUERY, view.name)}
+            run.rights = replace(publisher, grants=grants)
+            run.borrow_from(view.name)
         return await self._queries.prepare(run)
 
 

@@ -191,8 +191,8 @@ def _result(
         relation = cursor.sql(sql)
         names = list(relation.columns)
         types = [str(entry) for entry in relation.types]
-        if any("VARIANT" in entry for entry in types):
-            relation = cursor.sql(_variant_as_json(sql, types))
+        if any(map(_conversion, types)):
+            relation = cursor.sql(_converted(sql, types))
             types = [str(entry) for entry in relation.types]
         reader = (relation.limit(0) if only_columns else relation).to_arrow_reader(BATCH_ROWS)
         table = collected(
@@ -212,14 +212,21 @@ def _result(
     return pa.Table.from_arrays(table.columns, schema=pa.schema(fields))
 
 
-def _variant_as_json(sql: str, types: Sequence[str]) -> str:
-    """The statement with each VARIANT cast to JSON.
+def _conversion(sql_type: str) -> str:
+    """The SQL around a column that Arrow can't carry as it is; "" for others."""
+    if sql_type == "TIME WITH TIME ZONE":
+        return "timezone(INTERVAL 0 HOUR, {})"  # Arrow would drop the offset.
+    return "CAST({} AS JSON)" if "VARIANT" in sql_type else ""
+
+
+def _converted(sql: str, types: Sequence[str]) -> str:
+    """The statement with the conversion of each column.
 
     The inner columns get new names, because several columns may have the same name.
     """
     columns = [f"r{position}" for position in range(len(types))]
     items = [
-        f"CAST({column} AS JSON)" if "VARIANT" in sql_type else column
+        _conversion(sql_type).format(column) or column
         for column, sql_type in zip(columns, types, strict=True)
     ]
     return f"SELECT {', '.join(items)} FROM ({sql}) AS result({', '.join(columns)})"

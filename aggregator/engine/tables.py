@@ -34,7 +34,8 @@ def _identifiers(text: bytes) -> Iterator[tuple[str, slice]]:
     for (begin, kind), end in zip(tokens, ends, strict=True):
         if kind == duckdb.token_type.identifier:
             token = text[begin:end].rstrip()
-            yield token.decode().strip('"'), slice(begin, begin + len(token))
+            name = token.decode().removeprefix('"').removesuffix('"')
+            yield name, slice(begin, begin + len(token))
 
 
 def _after_tables(sql: str, queries: Mapping[str, str]) -> str:

@@ -9,7 +9,7 @@ from collections.abc import Sequence
 from typing import Final
 
 from aggregator.reads import pushdown
-from aggregator.statement import tree
+from aggregator.statement import barriers, tree
 from aggregator.statement.scope import Bindings
 
 ENTRIES_MAX: Final = 32
@@ -30,9 +30,19 @@ def in_place(query: tree.Node, bindings: Bindings) -> tree.Node | None:
     for entry in entries:
         if pushdown.lone_reference(entry["value"]["query_node"], bindings) is not None:
             use = _only_use(parts, entry)
-            if use is not None:
+            if use is not None and not _is_exposed(entry["value"]["query_node"], use, query):
                 return _placed(query, entry, use)
     return None
+
+
+def _is_exposed(cte: tree.Node, use: tree.Node, query: tree.Node) -> bool:
+    """True for a barrier that reads an alias, for which a column around ``use`` could be taken."""
+    if not barriers.is_marked(cte):
+        return False
+    table = query.get("from_table")
+    while table is not None and table["type"] == "SUBQUERY":
+        table = table["subquery"]["node"].get("from_table")
+    return table is not use and any(len(one.get("column_names", ())) == 1 for one in tree.walk(cte))
 
 
 def _only_use(parts: Sequence[tree.Node], entry: tree.Node) -> tree.Node | None:

@@ -11,6 +11,7 @@ If a name might mean something else, the tree stays as it is. Into a barrier
 (:mod:`aggregator.statement.barriers`) a condition moves unguarded only if no value makes it fail.
 """
 
+import re
 from collections.abc import Mapping
 from dataclasses import dataclass, replace
 
@@ -23,8 +24,13 @@ from aggregator.statement.aliases import explicit, unaliased
 from aggregator.statement.scope import Bindings
 from aggregator.statement.security import is_volatile
 from aggregator.statement.syntax import Parser
+from aggregator.values.families import spelled_time
 
-_PLAIN_STAR = ("relation_name", "exclude_list", "replace_list", "rename_list", "columns", "expr")
+_PLAIN_STAR = (
+    "relation_name", "exclude_list", "qualified_exclude_list", "replace_list", "rename_list",
+    "columns", "expr",
+)  # fmt: skip
+_PLAIN_TIME = re.compile(r"\d{4}-\d\d-\d\d( \d\d:\d\d:\d\d(\.\d{1,6})?)?", re.ASCII)
 Columns = Mapping[str, tree.Node]
 """The expressions behind the columns of a subquery, by their names in lower case."""
 
@@ -37,6 +43,10 @@ def _without_aliases(node: tree.Node, items: list[tree.Node]) -> tree.Node:
     """An expression of a SELECT without aliases, which mean nothing outside of it."""
     found = unaliased(node, items)
     if found is None:
+        raise _AmbiguousNameError
+    # Names inside of lambdas have stayed, and would mean those of the SELECT around it.
+    left = {names[0].lower() for names in _column_names(found)}
+    if any(item["alias"].lower() in left for item in items):
         raise _AmbiguousNameError
     return found
 
@@ -237,13 +247,16 @@ class _ColumnReplacer:
         """An ORDER BY, LIMIT or DISTINCT. A term that is an alias stays as it is."""
         if node["type"] != "ORDER_MODIFIER":
             return self.replaced(node)
+        first, *others = (order["expression"] for order in node["orders"])
+        is_star = first["type"] == "STAR" and not (first["exclude_list"] or tree.children(first))
+        if is_star and not others:
+            return node  # ORDER BY ALL; any other star means the columns after FROM.
         return {**node, "orders": [self._order(order) for order in node["orders"]]}
 
     def _order(self, order: tree.Node) -> tree.Node:
         term = order["expression"]
         names = term["column_names"] if term["type"] == "COLUMN_REF" else []
-        is_all = term["type"] == "STAR" and not any(tree.children(term))
-        if is_all or (len(names) == 1 and names[0].lower() in self.aliases):
+        if len(names) == 1 and names[0].lower() in self.aliases:
             return order
         return {**order, "expression": self.replaced(term)}
 
@@ -264,7 +277,13 @@ class _ColumnReplacer:
 
 def _cannot_fail(condition: tree.Node, bindings: Bindings) -> bool:
     """True for a comparison of a stored column with literals of its own type."""
-    return bool(index_terms.exact(condition, bindings.field_of))
+    terms = index_terms.exact(condition, bindings.field_of)
+    fields = [bindings.field_of(name) for name in _last_names(condition)]
+    if terms and any(one and one.sql_type.startswith("TIMESTAMP") for one in fields):
+        # A text that is no time fails only once a row gets as far as this condition.
+        texts = [value.strip('"') for term in terms for value in term.values_json]
+        return all(_PLAIN_TIME.fullmatch(text) and spelled_time(text) for text in texts)
+    return bool(terms)
 
 
 def _groups_plainly(inner: tree.Node) -> bool:

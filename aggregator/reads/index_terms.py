@@ -58,6 +58,8 @@ def terms(
 def exact(condition: tree.Node, field_of: Callable[[str], Field | None]) -> list[leaf_pb2.Term]:
     """Terms that together mean the same as a condition; none if there are no such terms."""
     found = _of_condition(condition, field_of)
+    if found and condition["type"] == "FUNCTION" and len(_of_function(condition, field_of)) > 1:
+        return []  # Of the elements that a list must have, only literals have become terms.
     whole = len(found) == _TERMS_PER_CONDITION.get(str(condition.get("type")), 1)
     return found if whole else []
 
@@ -162,6 +164,8 @@ def _time(node: tree.Node) -> tuple[str, str] | None:
     """The literal of a time, also inside a cast; a date means its midnight."""
     if node.get("type") != "OPERATOR_CAST" or node["try_cast"]:
         return tree.literal(node)
+    if node["type_expr"].get("children"):
+        return None  # TIMESTAMP(0) and the like are other types.
     kind, found = node["type_expr"].get("type_name"), tree.literal(node["child"])
     is_date = found is not None and _DATE.match(found[1])
     return found if kind == "TIMESTAMP" or (kind == "DATE" and is_date) else None

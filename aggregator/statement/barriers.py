@@ -76,3 +76,10 @@ def check_names(queries: Sequence[tree.Node]) -> None:
     found = _PLAN_NAME.search(json.dumps(queries))
     if found is not None:
         raise AlderError(Reason.FORBIDDEN, f"the name {found[1]} is reserved here; choose another")
+
+
+def check_functions(queries: Sequence[tree.Node]) -> None:
+    """Raises AlderError(FORBIDDEN) for a call that tells the range of all rows, hidden ones too."""
+    for part in (part for query in queries for part in tree.walk(query)):
+        if str(part.get("function_name")).lower() == "bitstring_agg" and len(part["arguments"]) < 2:
+            raise AlderError(Reason.FORBIDDEN, "write bitstring_agg(VALUE, MIN, MAX) here")

@@ -8,12 +8,12 @@ NULL does not become a column.
 """
 
 import re
-from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import dataclass
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass, replace
 from itertools import pairwise
 from typing import Final
 
-from aggregator.statement import tree
+from aggregator.statement import tables_read, tree
 from alder.errors import AlderError, Reason
 from alder.sql.tokens import Kind, Token, tokens
 
@@ -50,9 +50,25 @@ def with_placeholders(sql: str) -> str:
     return "".join([*made, sql[done:]])
 
 
-def first_open(query: tree.Node) -> OpenPivot | None:
-    """The open PIVOT whose values are needed next; None if there is none."""
-    return next(_open(query, {}), None)
+def first_open(node: tree.Node) -> OpenPivot | None:
+    """The open PIVOT whose values are needed next, if any. Raises AlderError(UNSUPPORTED).
+
+    Each name in its query means what it means in the statement: a CTE that was taken for a
+    collection would be read without a check of rights.
+    """
+    ctes = node["cte_map"]["map"] if "cte_map" in node else []
+    for number, entry in enumerate(ctes):
+        if found := first_open(entry["value"]["query_node"]):
+            return _after(ctes[:number], found)
+    for child in tree.children({key: value for key, value in node.items() if key != "cte_map"}):
+        if found := first_open(child):
+            if node.get("type") == "RECURSIVE_CTE_NODE" and child is node["right"]:
+                _check_not_recursive(found, node["cte_name"])
+            return _after(ctes, found)
+    for place, pivot in enumerate(node["pivots"] if node.get("type") == "PIVOT" else []):
+        if _has_placeholder(pivot):
+            return OpenPivot(node, place, _values_query(node, pivot))
+    return None
 
 
 def with_values(query: tree.Node, pivot: OpenPivot, values: Sequence[str | None]) -> tree.Node:
@@ -99,29 +115,30 @@ def _without_values(pivot: tree.Node) -> tree.Node:
     return {**table, "column_name_alias": pivot["column_name_alias"]}
 
 
-def _open(node: tree.Node, ctes: Mapping[str, tree.Node]) -> Iterator[OpenPivot]:
-    """The open PIVOTs below a node; those that others read come first."""
-    if "cte_map" in node:
-        for entry in node["cte_map"]["map"]:
-            yield from _open(entry["value"]["query_node"], ctes)
-            ctes = {**ctes, entry["key"]: entry}
-    if node.get("type") == "PIVOT":
-        yield from _open(node["source"], ctes)
-    for child in tree.children({key: value for key, value in node.items() if key != "cte_map"}):
-        yield from _open(child, ctes)
-    if node.get("type") == "PIVOT":
-        for place, pivot in enumerate(node["pivots"]):
-            if _has_placeholder(pivot):
-                yield OpenPivot(node, place, _values_query(node, pivot, list(ctes.values())))
+def _after(ctes: list[tree.Node], pivot: OpenPivot) -> OpenPivot:
+    """The PIVOT with one more WITH around its query."""
+    if not ctes:
+        return pivot
+    query = pivot.values_query
+    if query["cte_map"]["map"]:
+        query = tree.select([tree.star()], tree.subquery_table(query, ""))
+    return replace(pivot, values_query={**query, "cte_map": {"map": ctes}})
 
 
-def _values_query(node: tree.Node, pivot: tree.Node, ctes: list[tree.Node]) -> tree.Node:
+def _check_not_recursive(pivot: OpenPivot, cte: str) -> None:
+    if cte.lower() in map(str.lower, tables_read.tables(pivot.values_query)):
+        raise AlderError(
+            Reason.UNSUPPORTED,
+            f"PIVOT without IN can't read {cte} inside of {cte}; say the values by ON … IN (…)",
+        )
+
+
+def _values_query(node: tree.Node, pivot: tree.Node) -> tree.Node:
     (expression,) = pivot["pivot_expressions"]
     item = tree.named(tree.cast(expression, "VARCHAR"), "value")
     first = tree.constant("INTEGER", "1")
     limit = tree.limit(VALUES_MAX + 1)
-    query = tree.select([item], node["source"], groups=[first], modifiers=[limit])
-    return {**query, "cte_map": {"map": ctes}}
+    return tree.select([item], node["source"], groups=[first], modifiers=[limit])
 
 
 def _has_placeholder(pivot: tree.Node) -> bool:

@@ -115,5 +115,6 @@ class Check:
             self.lending.add(key)
         elif who != self.caller and view.version.publisher is not None:
             # Or whoever may replace an inner view would get the rights that the outer one lends.
-            who = _publisher(view.name, view.version, tables, self.snapshot)
+            # The outer publisher is followed too, since it may only borrow what lies further in.
+            self.follow(_publisher(view.name, view.version, tables, self.snapshot), tables, past)
         self.follow(who, tables, past)

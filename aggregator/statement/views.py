@@ -115,7 +115,9 @@ def expanded(statement: Statement, views: Views, parse: Parse) -> Statement:
     expansion = _Expansion(views, parse)
     expansion.add(statement.node, None)
     if any(view.barrier for view in views.values()):
-        barriers.check_names([statement.node, *(part.node for part in expansion.parts)])
+        queries = [statement.node, *(part.node for part in expansion.parts)]
+        barriers.check_names(queries)
+        barriers.check_functions(queries)
     texts = [statement.sql, *map(_text, expansion.parts)]
     sql = "\0".join(texts)
     node = expansion.expanded(statement.node, _prefix(sql))

@@ -19,7 +19,8 @@ def snapshot(message: catalog_pb2.CatalogSnapshot, caller: Identity) -> None:
     for definition in message.definitions:
         if not caller.may(Right.DEFINE, definition.name):
             for version in definition.versions:
-                if not all(caller.may(Right.QUERY, unpinned(one)[0]) for one in version.reads):
+                names = definition.name, *version.reads
+                if not all(caller.may(Right.QUERY, unpinned(one)[0]) for one in names):
                     version.ClearField("sql")
                     version.ClearField("reads")
 

@@ -12,11 +12,12 @@ import alder
 from alder.cli.server.standalone import StandaloneSettings
 from alder.client import Connection
 from alder.errors import Reason
-from alder.v1 import catalog_pb2
+from alder.v1 import catalog_pb2, query_pb2
 from leaf.settings import LeafSettings
 
 PEOPLE = [
     {"n": n, "code": f"hush{n % 4}" if n % 3 else str(n % 4), "team": n % 3, "salary": 7000 + n}
+    | {"tags": [n % 2]}
     for n in range(130)
 ]
 """Only the codes of team 0 are numbers, so a cast fails if it meets any other row."""
@@ -43,6 +44,7 @@ STATEMENTS = [
     "FROM {} QUALIFY count(*) OVER (PARTITION BY code) > 0 AND code::int > 1",
     "FROM {} ORDER BY code::int, n LIMIT 3",
     "PIVOT (FROM {} WHERE code::int > 1) ON code USING sum(n)",
+    "SELECT * EXCLUDE (x.n) FROM {} x",
     "WITH teams AS (SELECT 1 id), people AS (SELECT 1) SELECT x::text FROM {} x",
 ]
 
@@ -103,6 +105,14 @@ def refusal(who: Connection, sql: str, reason: Reason = Reason.FORBIDDEN, **opti
     return told
 
 
+def replace_unchecked(who: Connection, view: str, sql: str, *reads: str) -> None:
+    """Makes the second version of a view without an aggregator, as any client can."""
+    kind, version = catalog_pb2.DEFINITION_KIND_VIEW, {"sql": sql, "reads": reads}
+    request = catalog_pb2.DefineRequest(name=view, kind=kind, definition=version, or_replace=True)
+    who._open_channel().unary("Catalog.define", request, 60)
+    eventually(lambda: rows(who, f"SHOW CREATE VIEW {view}")[0][1] == 2, "the new version")
+
+
 @pytest.mark.parametrize("sql", STATEMENTS)
 def test_answers_are_as_if_hidden_rows_did_not_exist(
     admin: Connection, reader: Connection, sql: str
@@ -120,8 +130,58 @@ def test_a_plan_without_barrier_is_not_shared(admin: Connection, reader: Connect
     assert rows(reader, sql) == [(44,)]
 
 
+@pytest.mark.parametrize(
+    "condition",
+    [
+        "list_has_all(tags, [1, code::int])",
+        "_time > 'never'",
+        "_time IN (TIMESTAMP '2026-02-30 00:00:00')",
+        "true GROUP BY n HAVING 'never'::int > 0",
+    ],
+)
+def test_no_failure_tells_that_a_hidden_row_exists(
+    admin: Connection, reader: Connection, condition: str
+) -> None:
+    slow = "md5(md5((team + n)::text)) = md5(md5(n::text))"
+    admin.execute(
+        f"CREATE VIEW IF NOT EXISTS v_wide AS SELECT n, code, tags, _time FROM people WHERE {slow}"
+    )
+    for code in ("absent", "hush1"):
+        assert rows(reader, f"SELECT n FROM v_wide WHERE code = '{code}' AND {condition}") == []
+
+
+def test_a_pivot_does_not_take_a_cte_for_a_hidden_collection(reader: Connection) -> None:
+    pivot = "PIVOT people ON salary"
+    twice = f"WITH people AS (SELECT 1 salary) FROM (WITH people AS (FROM people) {pivot}), v_plain"
+    assert [one[0] for one in reader.execute(twice).description] == ["1", "n", "code"]
+    recursive = f"people AS (SELECT 1 salary UNION SELECT 1 FROM ({pivot}))"
+    refusal(reader, f"WITH RECURSIVE {recursive} FROM people, v_plain", Reason.UNSUPPORTED)
+
+
+@pytest.mark.parametrize(
+    "view",
+    [
+        "SELECT n, team AS t FROM people WHERE len(list_filter([0], lambda x: x = t)) > 0",
+        "SELECT n, rank() OVER (ORDER BY team) - 1 AS t FROM people QUALIFY t = 0",
+        "SELECT n, rank() OVER (ORDER BY team) - 1 AS t FROM people, teams QUALIFY t = 0",
+    ],
+)
+def test_an_alias_stays_that_of_the_view(admin: Connection, reader: Connection, view: str) -> None:
+    admin.execute(f"CREATE OR REPLACE VIEW v_alias AS {view}")
+    for sql in (
+        "SELECT count(n) FROM v_alias",
+        "SELECT count(n) FROM (SELECT 0 t), (SELECT n FROM v_alias)",
+        "SELECT (SELECT count(n) FROM v_alias) FROM (SELECT 0 t)",
+    ):
+        assert rows(reader, sql) == [(44,)], sql
+
+
 def test_numbers_of_columns_are_those_of_the_view(reader: Connection) -> None:
     assert rows(reader, "SELECT #2 FROM v_plain WHERE #1 = 6") == [("2",)]
+
+
+def test_a_star_in_an_order_means_the_columns_of_the_view(reader: Connection) -> None:
+    assert rows(reader, "SELECT code FROM v_plain ORDER BY COLUMNS(*) DESC, 1 LIMIT 1") == [("1",)]
 
 
 def test_leaves_still_aggregate(reader: Connection) -> None:
@@ -165,6 +225,8 @@ def test_ways_around_a_view_are_refused_though_cached(
         ("SELECT _doc FROM v_plain", Reason.UNKNOWN_COLUMN),
         ("SELECT #3 FROM v_plain", Reason.WRONG_TYPE),
         ("SELECT score() FROM v_plain WHERE match(code, 'a')", Reason.UNSUPPORTED),
+        ("SELECT n.bitstring_agg() FROM v_plain", Reason.FORBIDDEN),
+        ("SELECT bitstring_agg(n) OVER () FROM v_plain", Reason.FORBIDDEN),
         ("FROM peopl", Reason.UNKNOWN_COLLECTION),
         ("EXECUTE v_saved(1)", Reason.WRONG_TYPE),
         ("WITH __g1 AS (SELECT 1) FROM v_joined", Reason.FORBIDDEN),
@@ -238,13 +300,43 @@ def test_an_inner_view_gets_no_rights_from_an_outer_one(
         bo.execute("CREATE VIEW v_inner AS SELECT 1 n")
         admin.execute("CREATE VIEW v_outer AS FROM v_inner, teams")
         assert rows(bo, "FROM v_outer") == [(1, 0)]
-        kind = catalog_pb2.DEFINITION_KIND_VIEW
-        request = catalog_pb2.DefineRequest(name="v_inner", kind=kind, or_replace=True)
-        request.definition.sql = "FROM people"  # It does not say that it reads anything.
-        bo._open_channel().unary("Catalog.define", request, 60)
-        eventually(lambda: rows(bo, "SHOW CREATE VIEW v_inner")[0][1] == 2, "the new version")
+        replace_unchecked(bo, "v_inner", "FROM people")
         refusal(bo, "FROM v_inner")
         refusal(bo, "FROM v_outer")
+
+
+def test_a_publisher_who_borrows_lends_no_more_than_that(
+    server: ListeningServer, admin: Connection
+) -> None:
+    with (
+        user(server, "di", query="v_*", define="v_di") as di,
+        user(server, "ed", query="v_di") as ed,
+    ):
+        di.execute("CREATE VIEW v_di AS SELECT count(*) FROM v_nested WHERE code::int >= 0")
+        assert rows(ed, "FROM v_di") == [(44,)]
+        replace_unchecked(di, "v_di", "FROM v_nested AS OF POSITION 'log/0:0'", "v_nested")
+        refusal(ed, "FROM v_di")
+
+
+def test_acceleration_has_the_rights_of_the_publisher(
+    server: ListeningServer, admin: Connection
+) -> None:
+    accelerate = "ALTER VIEW v_fay SET (accelerate = true)"
+    with user(server, "fay", query="v_plain", define="v_fay") as fay:
+        fay.execute("CREATE VIEW v_fay AS SELECT sum(n) FROM v_plain")
+        fay.execute(accelerate)
+        replace_unchecked(fay, "v_fay", "PIVOT people ON code::int")
+        refusal(fay, accelerate)
+        fay.execute("DROP VIEW v_fay")
+
+
+def test_the_catalog_has_no_text_for_who_may_not_query(
+    server: ListeningServer, admin: Connection
+) -> None:
+    admin.execute("CREATE VIEW v_listed AS SELECT 'hush' word")
+    with user(server, "gil", operate="v_listed") as gil:
+        status = gil._open_channel().unary("Query.status", query_pb2.StatusRequest(), 60)
+    assert [one.versions[0].sql for one in status.catalog.definitions] == [""]
 
 
 def test_running_queries_are_for_their_user_and_operators(

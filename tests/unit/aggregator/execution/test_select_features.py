@@ -5,11 +5,14 @@ documents themselves, through the class that the planner takes and through class
 """
 
 from collections.abc import Iterator
+from datetime import time
 
 import duckdb
 import pytest
 from aggregator_model import Cluster
 from aggregator_truth import EVENTS, PEOPLE, expected, same
+
+from aggregator.engine.tables import with_tables
 
 FEATURES = {
     "joins": """
@@ -555,3 +558,12 @@ def test_the_answer_is_that_of_duckdb(
         got = list(zip(*[column.to_pylist() for column in table.columns], strict=True))
         assert same(got, wanted, "order by" in sql), (got[:5], wanted[:5])
         assert table.column_names == names
+
+
+def test_a_time_with_an_offset_comes_in_utc(cluster: Cluster) -> None:
+    table, _ = cluster.ask("select '01:00:00+02'::timetz as t, 1::variant as v")
+    assert table.to_pylist() == [{"t": time(23), "v": "1"}]
+
+
+def test_quotes_inside_a_name_belong_to_it() -> None:
+    assert with_tables('FROM t AS """t"""', {"t": "SELECT 1"}) == 'FROM (SELECT 1) AS """t"""'
