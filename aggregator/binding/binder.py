@@ -196,11 +196,12 @@ class Binder:
     def _modifier(self, entry: tree.Node, scope: Scope, columns: Columns) -> tree.Node:
         if entry["type"] != "ORDER_MODIFIER":
             return self._expressions.bound(entry, scope)
+        if tree.orders_by_all(entry):
+            return entry
         orders = []
         for order in entry["orders"]:
             term = order["expression"]
-            alias = term["type"] == "COLUMN_REF" and _is_alias(term, scope)
-            if alias or (term["type"] == "STAR" and term["expr"] is None):
+            if term["type"] == "COLUMN_REF" and _is_alias(term, scope):
                 orders.append(order)
                 continue
             for _, one in columns.repeated(term):

@@ -12,6 +12,13 @@ GEO: Final = frozenset({DISTANCE, WITHIN_RADIUS, WITHIN_BOX, WITHIN_POLYGON})
 OWN: Final = frozenset({MATCH, SCORE}) | GEO
 """Alder's own functions, which are rewritten as plain SQL before anything runs."""
 
+CHANGING_ROWS: Final = frozenset(
+    {"unnest", "generate_subscripts", "regexp_split_to_table"}
+    | {"geomean", "geometric_mean", "wavg", "weighted_avg", "variant_group_array"}
+    | {"json_group_array", "json_group_object", "json_group_structure"}
+)
+"""UNNEST, and the engine's macros around it or an aggregate: they change the number of rows."""
+
 NUMERIC: Final = frozenset(
     {
         "corr",

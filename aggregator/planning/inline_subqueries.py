@@ -17,6 +17,7 @@ from dataclasses import dataclass, replace
 
 from aggregator.binding.binder import Bound
 from aggregator.binding.select_list import default_name
+from aggregator.functions.allowed import CHANGING_ROWS
 from aggregator.planning import inline_ctes
 from aggregator.reads import index_terms, pushdown, scan
 from aggregator.statement import barriers, tree
@@ -222,7 +223,7 @@ class Inliner:
     def _aggregates(self, item: tree.Node) -> bool:
         return any(
             part.get("type") == "FUNCTION"
-            and str(part["function_name"]).lower() in self.aggregates | {"unnest"}
+            and str(part["function_name"]).lower() in self.aggregates | CHANGING_ROWS
             for part in tree.walk(item)
         )
 
@@ -247,10 +248,8 @@ class _ColumnReplacer:
         """An ORDER BY, LIMIT or DISTINCT. A term that is an alias stays as it is."""
         if node["type"] != "ORDER_MODIFIER":
             return self.replaced(node)
-        first, *others = (order["expression"] for order in node["orders"])
-        is_star = first["type"] == "STAR" and not (first["exclude_list"] or tree.children(first))
-        if is_star and not others:
-            return node  # ORDER BY ALL; any other star means the columns after FROM.
+        if tree.orders_by_all(node):
+            return node
         return {**node, "orders": [self._order(order) for order in node["orders"]]}
 
     def _order(self, order: tree.Node) -> tree.Node:

@@ -68,11 +68,13 @@ def shape_of(sql: str, node: tree.Node) -> Shape:
     """The shape of a statement."""
     where = node.get("where_clause")
     values: list[Literal | str] = []
-    if node.get("type") == "SELECT_NODE" and where is not None and not holds_placeholder(sql):
+    if node.get("type") == "SELECT_NODE" and where is not None:
         taken = {**node, "where_clause": _without_values(where, values)}
     if not values or len(values) > SLOTS_MAX:
         return as_written(sql, node)
     text = json.dumps(_without_places(taken))
+    if holds_placeholder(text):  # Escapes could hide it in the SQL.
+        return as_written(sql, node)
     return Shape(text, taken, tuple(values), _parameters(taken))
 
 
@@ -88,7 +90,12 @@ def kinds(values: Sequence[Literal]) -> str | None:
 
 def holds_placeholder(text: str) -> bool:
     """True if a text may contain something that looks like a placeholder."""
-    return _TEXT_PLACEHOLDER in text or str(_NUMBER_PLACEHOLDER // 10_000) in text
+    return _lookalikes(text) > 0
+
+
+def _lookalikes(text: str) -> int:
+    digits = str(_NUMBER_PLACEHOLDER // 10_000)
+    return text.count(_TEXT_PLACEHOLDER) + text.replace("_", "").count(digits)
 
 
 def with_placeholders(shape: Shape, values: Sequence[Literal]) -> tree.Node:
@@ -107,8 +114,12 @@ def whole(shape: Shape, values: Sequence[Literal | tree.Node]) -> tree.Node:
 
 
 def fits_any_value(bound: Bound) -> bool:
-    """True if each placeholder is compared with a column that takes any value of its kind."""
-    return all(
+    """True if each placeholder is compared with a column that takes any value of its kind.
+
+    Binding makes new texts and names. A value that was filled into one would be read as SQL.
+    """
+    placeholders = sum(_slot_of(part) is not None for part in tree.walk(bound.node))
+    return placeholders == _lookalikes(json.dumps(bound.node)) and all(
         _fits(column, value, bound)
         for part in tree.walk(bound.node)
         for column, value in _pairs(part)

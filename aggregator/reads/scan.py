@@ -6,6 +6,7 @@ of its kind on its leaf, too, and no more such rows come before it there than ov
 """
 
 from aggregator.binding.binder import Bound
+from aggregator.functions.allowed import CHANGING_ROWS
 from aggregator.reads import pushdown
 from aggregator.reads.direct_finish import DirectFinish, direct_finish, final_select
 from aggregator.statement import tree
@@ -30,7 +31,7 @@ def is_scan(node: tree.Node, aggregates: frozenset[str]) -> bool:
             return False
         if part.get("type") == "FUNCTION":
             name = str(part["function_name"]).lower()
-            if name == "unnest" or name in aggregates:
+            if name in CHANGING_ROWS or name in aggregates:
                 return False
     return True
 

@@ -79,7 +79,10 @@ def check_names(queries: Sequence[tree.Node]) -> None:
 
 
 def check_functions(queries: Sequence[tree.Node]) -> None:
-    """Raises AlderError(FORBIDDEN) for a call that tells the range of all rows, hidden ones too."""
+    """Raises AlderError(FORBIDDEN) for a call that tells hidden rows' range or a view's text."""
     for part in (part for query in queries for part in tree.walk(query)):
-        if str(part.get("function_name")).lower() == "bitstring_agg" and len(part["arguments"]) < 2:
+        name = str(part.get("function_name")).lower()
+        if name == "alias":
+            raise AlderError(Reason.FORBIDDEN, "alias() is not available here; write the name")
+        if name == "bitstring_agg" and len(part["arguments"]) < 2:
             raise AlderError(Reason.FORBIDDEN, "write bitstring_agg(VALUE, MIN, MAX) here")

@@ -10,6 +10,7 @@ wins, but a whole term of ORDER BY prefers the alias, and so does HAVING unless 
 group key.
 """
 
+import itertools
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Final
@@ -96,10 +97,12 @@ class Bindings:
         while self.prefix in sql.lower():
             self.prefix += "_"
         self._fields: dict[str, Field] = {}
+        # DESCRIBE removes its references, but their names stay in the tree.
+        self._numbers = itertools.count()
 
     def add(self, collection: str) -> Reference:
         """Adds a reference to a collection."""
-        number = len(self.references)
+        number = next(self._numbers)
         stem = self.prefix.removeprefix("__c")
         reference = Reference(collection, f"__g{stem}{number}", f"__t{stem}{number}")
         self.references.append(reference)

@@ -84,6 +84,9 @@ class Catalog:
             raise AlderError(
                 Reason.FORBIDDEN, f"call {name} by its plain name, not by {'.'.join(path)}"
             )
+        if part.get("is_operator") and "." in name:
+            # The engine prints the schema of OPERATOR("...".+) without quotes, so it would be SQL.
+            raise AlderError(Reason.FORBIDDEN, "write the operator without a schema")
         if name in self.scalars or part.get("is_operator") or name in TABLE_FUNCTIONS:
             return
         if is_refused(name):

@@ -85,6 +85,12 @@ def is_kind(node: Node, *kinds: str) -> bool:
     return kind(node) in kinds
 
 
+def orders_by_all(order: Node) -> bool:
+    """True for ORDER BY ALL; any other star in an order means the columns after FROM."""
+    first, *others = (entry["expression"] for entry in order["orders"])
+    return first["type"] == "STAR" and not (others or first["exclude_list"] or children(first))
+
+
 def column(*parts: str) -> Node:
     """A reference to a column by its (qualified) name."""
     return {

@@ -176,6 +176,33 @@ def test_an_alias_stays_that_of_the_view(admin: Connection, reader: Connection, 
         assert rows(reader, sql) == [(44,)], sql
 
 
+def test_a_value_stays_text_beside_a_forged_placeholder(reader: Connection) -> None:
+    value, forged = "') OR (1 = 1) OR (NULL = '", r"E'\070731559204610000'"
+    assert rows(reader, f"FROM v_plain WHERE code <> {value} AND code = {forged} || ''") == []
+    sql = f"SELECT lower({forged}) FROM v_plain WHERE code <> ' || 42 || ' LIMIT 1"
+    assert rows(reader, sql) == [("8731559204610000",)]
+
+
+def test_a_macro_that_aggregates_hides_the_rows(admin: Connection, reader: Connection) -> None:
+    admin.execute("CREATE VIEW v_mean AS SELECT geomean(salary) mean FROM people")
+    assert rows(reader, "SELECT count(*) FROM v_mean") == [(1,)]
+
+
+def test_the_expressions_of_a_view_are_not_told(admin: Connection, reader: Connection) -> None:
+    admin.execute("CREATE VIEW v_masked AS SELECT md5(code || 'hush') mask FROM people")
+    refusal(reader, "SELECT upper(alias(mask)) FROM v_masked")
+
+
+def test_a_described_query_does_not_limit_what_a_view_reads(
+    server: ListeningServer, admin: Connection
+) -> None:
+    admin.execute("CREATE VIEW v_others AS SELECT n FROM people ANTI JOIN teams ON team = id")
+    with user(server, "hal", query="ours v_*", define="v_hal") as hal:
+        described = "DESCRIBE SELECT 1 FROM ours, (SELECT 1 FROM ours LIMIT 0)"
+        hal.execute(f"CREATE VIEW v_hal AS FROM ({described})")
+        assert rows(hal, "SELECT count(*) FROM v_hal a, v_hal b, v_others") == [(86,)]
+
+
 def test_numbers_of_columns_are_those_of_the_view(reader: Connection) -> None:
     assert rows(reader, "SELECT #2 FROM v_plain WHERE #1 = 6") == [("2",)]
 
@@ -227,6 +254,7 @@ def test_ways_around_a_view_are_refused_though_cached(
         ("SELECT score() FROM v_plain WHERE match(code, 'a')", Reason.UNSUPPORTED),
         ("SELECT n.bitstring_agg() FROM v_plain", Reason.FORBIDDEN),
         ("SELECT bitstring_agg(n) OVER () FROM v_plain", Reason.FORBIDDEN),
+        ('SELECT OPERATOR("(SELECT count(*) FROM __g0) + 0".+) n FROM v_plain', Reason.FORBIDDEN),
         ("FROM peopl", Reason.UNKNOWN_COLLECTION),
         ("EXECUTE v_saved(1)", Reason.WRONG_TYPE),
         ("WITH __g1 AS (SELECT 1) FROM v_joined", Reason.FORBIDDEN),

@@ -177,6 +177,8 @@ class Translator:
             operands = (self._visit(one["expression"]) for one in node["arguments"])
             return self._call(f"{_LIKE[name]}_escape", *operands, self._text("\\"))
         if node.get("is_operator"):
+            if "." in name:  # The engine would print the schema without quotes, as SQL.
+                raise _unsupported("an operator with a schema")
             return self._inside(node)
         if name not in FUNCTIONS:
             if is_refused(name) and name not in {"pg_size_pretty", "pg_typeof"}:

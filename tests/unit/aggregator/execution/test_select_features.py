@@ -517,6 +517,11 @@ select * from pe order by all limit 2
 select * from pe order by 2 desc, 1 limit 2
 select name, id from pe order by columns('id|name')
 select name, id from pe order by columns(*)
+select count(*) from (describe from (select 1 from pe limit 0)), ev
+select count(*) from (select regexp_split_to_table(name, 'a') from pe)
+select wavg(id, n) from pe limit 1
+select name from pe order by columns(*) desc, 1
+select name, id from pe order by columns(* exclude (id)) desc limit 3
 select * exclude (p1.name) from pe p1 join pe p2 on p1.id = p2.boss order by all
 select p1.id from pe p1 join pe p2 on p1.id = p2.boss join pe p3 on p3.boss = p2.id order by all
 """,

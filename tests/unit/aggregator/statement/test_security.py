@@ -1,13 +1,17 @@
 """What is refused, and the sentence that says why."""
 
+import re
 from collections.abc import Iterator
 
+import duckdb
 import pytest
 from aggregator_model import Cluster
 
 from aggregator.engine.engine import EngineSettings
+from aggregator.functions.allowed import CHANGING_ROWS
 from aggregator.service import AggregatorSettings
 from aggregator.statement.security import Catalog
+from aggregator.statement.syntax import Parser
 from alder.errors import AlderError, Reason
 
 DOCUMENTS = [{"n": n, "type": ["push", "fork"][n % 2], "actor": {"login": "a"}} for n in range(20)]
@@ -57,6 +61,7 @@ select json_serialize_sql('select 1')
 select n from ev where n > to_aggregate_state(1, 'sum', ['BIGINT'])
 select sum(n) export_state from ev
 select main.lower(type) from ev
+select operator("(select count(*) from duckdb_tables) + 0".+) 0
 select list_transform([1], lambda x: getvariable('y')) from ev
 select sum(nextval('s')) over () from ev
 select n from ev order by current_setting('x')
@@ -301,3 +306,36 @@ def test_every_function_of_the_engine_is_either_listed_or_refused_by_name() -> N
     }
     assert not dangerous & catalog.scalars
     assert {"lower", "count_star", "sum", "row_number", "json_extract"} <= catalog.scalars
+
+
+def test_all_macros_that_change_the_number_of_rows_are_known() -> None:
+    catalog = Catalog.of_engine()
+    macros = "SELECT function_name, macro_definition FROM duckdb_functions()"
+    with duckdb.connect() as engine:
+        found = {
+            name
+            for name, text in engine.execute(macros).fetchall()
+            if name in catalog.scalars - catalog.aggregates
+            and set(re.findall(r'(\w+)"?\(', text or "")) & (catalog.aggregates | CHANGING_ROWS)
+        }
+    assert found == CHANGING_ROWS - {"unnest"}
+
+
+@pytest.mark.parametrize(
+    "sql",
+    [
+        "SELECT @.@ AS @, (a).@, {@: 1}, abs(@ := 1), @.abs(), @.sum(1) OVER (), lambda @: 1",
+        "SELECT @.* EXCLUDE (@), * EXCLUDE (@.@), * REPLACE (1 AS @), * RENAME (@ AS @)",
+        "SELECT a COLLATE @, a::@, a::@.b, a::STRUCT(@ int), a::UNION(@ int), 1 OPERATOR(@.+) 2",
+        "WITH RECURSIVE @(@) USING KEY (@) AS (SELECT 1 UNION SELECT 2) FROM @ JOIN b USING (@)",
+        "FROM a PIVOT (sum(b) AS @ FOR @ IN (1 AS @) GROUP BY @) @(@), a PIVOT (sum(b) FOR c IN @)",
+        "FROM a UNPIVOT (@ FOR @ IN (@ AS @)), range(1) @(@)",
+    ],
+)
+def test_the_engine_prints_names_in_quotes(sql: str) -> None:
+    """Statements are checked as trees, but run as they are printed."""
+    name, parser = '"odd) ""name"', Parser()
+    printed = parser.to_sql(parser.parse(sql.replace("@", name)).node)
+    parser.close()
+    assert name in printed
+    assert "odd" not in printed.replace(name, "")

@@ -80,6 +80,7 @@ def test_other_statements_are_left_to_the_aggregator(sql):
         (f"SELECT * FROM read_text('{__file__}')", Reason.UNSUPPORTED),
         ("SELECT * FROM enable_logging()", Reason.INVALID_ARGUMENT),
         ("SELECT * FROM (SHOW TABLES)", Reason.UNSUPPORTED),
+        ('SELECT OPERATOR("(SELECT count(*) FROM duckdb_types) + 0".+) 0', Reason.UNSUPPORTED),
         ("SELECT system.main.sleep_ms(1)", Reason.UNSUPPORTED),
         ("SELECT 'missing'::regclass", Reason.UNKNOWN_COLLECTION),
         ("SELECT format('%s')", Reason.INVALID_ARGUMENT),
