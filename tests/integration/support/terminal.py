@@ -54,7 +54,12 @@ class Terminal:
         return self.shows(r"\Aalder>[^\n]*\n(?:  \.\.\.>[^\n]*\n)*(.*)alder>\Z")[1].rstrip()
 
     def exit_code(self) -> int:
-        return int(eventually(lambda: self.fact("pane_dead_status"), "the end of the program"))
+        def status() -> str:
+            # tmux may miss the signal that the program has ended. Another child makes it look.
+            self.tmux("run-shell", "true")
+            return self.fact("pane_dead_status")
+
+        return int(eventually(status, "the end of the program"))
 
 
 @contextmanager
