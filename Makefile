@@ -8,8 +8,8 @@ CONSTRAINTS := deploy/constraints.txt
 export PIP_CONSTRAINT := $(CONSTRAINTS)
 export PIP_BUILD_CONSTRAINT := $(CONSTRAINTS)
 NEWEST := $(VENV)/newest
-# Tests that run at the same time. A test keeps one core busy, or two at times.
-WORKERS ?= 2
+# Tests that run at the same time. Many wait for servers, so three fill two cores.
+WORKERS ?= 3
 
 .PHONY: setup renew demo test check lint types imports protos-check protos release-data release-surface bench fix clean
 

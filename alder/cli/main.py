@@ -7,7 +7,6 @@ import os
 import sys
 from collections.abc import Mapping
 from dataclasses import dataclass
-from importlib import import_module
 from importlib.util import find_spec
 from pathlib import Path
 from typing import Final
@@ -16,6 +15,7 @@ import click
 
 from alder.cli.errors import EXIT_INTERRUPTED, one_sentence_errors
 from alder.runtime.import_blocker import leave_out_pandas
+from alder.runtime.quick_import import quick_import
 
 
 @dataclass(frozen=True, slots=True)
@@ -82,7 +82,7 @@ class LazyGroup(click.Group):
         """Imports the command."""
         if cmd_name not in COMMANDS:
             return None
-        command = getattr(import_module(COMMANDS[cmd_name].module), cmd_name)
+        command = getattr(quick_import(COMMANDS[cmd_name].module), cmd_name)
         if not isinstance(command, click.Command):
             raise TypeError(f"{cmd_name} is not a command")
         return command

@@ -5,7 +5,6 @@ A node imports its own tier only, since every import costs a process time and me
 
 from collections.abc import Awaitable, Callable
 from contextlib import AsyncExitStack
-from importlib import import_module
 from pathlib import Path
 
 import click
@@ -16,6 +15,7 @@ from alder.cli.server.security import auth_of, warnings_of
 from alder.config import NodeConfig, load_node
 from alder.rpc.ports import check_ports
 from alder.runtime.machine import THIS_HOST
+from alder.runtime.quick_import import quick_import
 
 Start = Callable[[AsyncExitStack, NodeConfig], Awaitable[str]]
 
@@ -45,7 +45,7 @@ def _command(name: str, summary: str) -> click.Command:
         with server_process(log_format, log_level, node.node_id):
             check_ports(node.listen, node.metrics_port)
             THIS_HOST.use(node.node_id, node.data, node.tls.cert, node.tls.ca)
-            start: Start = getattr(import_module(f"alder.cli.server.{name}"), f"{name}_node")
+            start: Start = getattr(quick_import(f"alder.cli.server.{name}"), f"{name}_node")
             warnings = warnings_of(node.listen, auth_of(node), node.tls)
             run_until_signal(lambda stack: start(stack, node), warnings)
 
