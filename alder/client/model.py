@@ -2,7 +2,8 @@
 
 from dataclasses import dataclass
 
-from alder.catalog.model import Collection
+from alder.catalog.model import Collection, Snapshot
+from alder.catalog.positions import PositionVector
 from alder.client.cluster.status import (
     CacheState,
     ClusterStatus,
@@ -22,17 +23,20 @@ from alder.v1 import common_pb2, quarantine_pb2, query_pb2
 __all__ = [
     "CacheState",
     "ClusterStatus",
+    "Collection",
     "CollectionDescription",
     "Column",
     "LeafState",
     "PartitionLag",
     "PartitionProgress",
+    "PositionVector",
     "Problem",
     "QuarantinedRecord",
     "RecordPosition",
     "Redriven",
     "RunningQuery",
     "ShardState",
+    "Snapshot",
     "TailerState",
 ]
 
