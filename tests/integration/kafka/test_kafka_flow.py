@@ -187,7 +187,11 @@ def test_a_stopped_leaf_holds_back_only_itself(kafka: KafkaCluster, tmp_path: Pa
                 end = 40_000
                 produce(range(100, end))
                 eventually(lambda: positions(connection, "ev") == {"leaf-0": end}, "going on")
-                told = [one for one in connection.status().tailers[0].partitions if one.error]
+                # The error comes once a call to the leaf has timed out, which may be later.
+                told = eventually(
+                    lambda: [one for one in connection.status().tailers[0].partitions if one.error],
+                    "the error of the stopped leaf",
+                )
                 assert [(one.source, one.next_offset) for one in told] == [("kafka1", 100)]
                 assert told[0].held_bytes < 20_000_000, "not all of it waits in the tailer"
                 # Half of its time a query waits for the leaf that does not answer.
