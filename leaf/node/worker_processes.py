@@ -13,7 +13,6 @@ queries had to wait.
 
 import asyncio
 import logging
-import multiprocessing
 import os
 import signal
 import threading
@@ -21,7 +20,6 @@ from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import BrokenExecutor, Executor, ProcessPoolExecutor
 from contextlib import contextmanager, suppress
 from functools import partial
-from multiprocessing.context import SpawnContext, SpawnProcess
 from pathlib import Path
 from tempfile import NamedTemporaryFile
 from typing import Final, ParamSpec, TypeVar
@@ -30,20 +28,14 @@ import pyarrow as pa
 
 from alder.catalog.index_settings import IndexSetting
 from alder.errors import AlderError, Reason
-from alder.runtime.child_process import end_with_parent
-from alder.runtime.import_blocker import leave_out_pandas
 from alder.runtime.lanes import stopped
-from alder.runtime.logs.setup import log_like_parent
-from alder.runtime.memory_allocator import share_memory
+from leaf.node.worker_pools import low_priority_pool, merge_pool, seal_pool
 from leaf.segment.builder import SealedSegment, seal
 from leaf.segment.merge_job import Compute
 
 logger = logging.getLogger(__name__)
 P = ParamSpec("P")
 T = TypeVar("T")
-LOWEST_PRIORITY: Final = 19
-LOW_PRIORITY: Final = 10
-"""For splits and merges of shards: somebody waits, and the lowest would starve on a busy leaf."""
 _ROWS_PREFIX: Final = "sealing-"
 
 
@@ -100,8 +92,7 @@ class WorkerProcesses:
         if self._given_executor is not None:
             yield _ProcessCompute(self._given_executor, self._stopping, wanted)
             return
-        context = multiprocessing.get_context("spawn")
-        with ProcessPoolExecutor(1, context, _begin_merge_worker) as executor:
+        with merge_pool() as executor:
             yield _ProcessCompute(executor, self._stopping, wanted)
 
     async def run_aside(self, call: Callable[[], T], threads: Executor) -> T:
@@ -116,7 +107,7 @@ class WorkerProcesses:
             finally:
                 await stopped(job, _do_nothing)
         loop = asyncio.get_running_loop()
-        pool = ProcessPoolExecutor(1, _LowPriority(), _begin_worker)
+        pool = low_priority_pool()
         try:
             process_id = await loop.run_in_executor(pool, os.getpid)
             try:
@@ -166,11 +157,7 @@ class WorkerProcesses:
 
     def _seal_pool(self) -> ProcessPoolExecutor:
         if self._own_pool is None:
-            self._own_pool = ProcessPoolExecutor(
-                self._workers,
-                mp_context=multiprocessing.get_context("spawn"),
-                initializer=_begin_worker,
-            )
+            self._own_pool = seal_pool(self._workers)
         return self._own_pool
 
 
@@ -195,20 +182,6 @@ class _ProcessCompute:
             raise AlderError(
                 Reason.UNAVAILABLE, "the worker process that merges died; it is started again"
             ) from error
-
-
-class _LowPriorityProcess(SpawnProcess):
-    """Gives way from its start on: for a small shard, its imports are most of its work."""
-
-    def start(self) -> None:
-        super().start()
-        if self.pid:
-            with suppress(ProcessLookupError):
-                os.setpriority(os.PRIO_PROCESS, self.pid, os.nice(0) + LOW_PRIORITY)
-
-
-class _LowPriority(SpawnContext):
-    Process = _LowPriorityProcess
 
 
 def _do_nothing() -> None:
@@ -240,15 +213,3 @@ def _read(path: Path) -> pa.Table:
 def _first_row_id(table: pa.Table) -> int:
     row_id: int = table.column("_birth")[0].as_py()
     return row_id
-
-
-def _begin_merge_worker() -> None:
-    os.nice(LOWEST_PRIORITY)
-    _begin_worker()
-
-
-def _begin_worker() -> None:
-    log_like_parent()
-    leave_out_pandas()
-    share_memory()
-    end_with_parent()

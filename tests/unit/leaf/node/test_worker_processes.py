@@ -4,12 +4,14 @@ import asyncio
 import multiprocessing
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
+from importlib.util import find_spec
 from pathlib import Path
 
 import numpy as np
 import pyarrow as pa
 from waiting import until
 
+from leaf.node.worker_pools import seal_pool
 from leaf.node.worker_processes import WorkerProcesses
 from leaf.rows.row_ids import pack_row_ids
 from leaf.segment.builder import seal
@@ -52,3 +54,12 @@ def test_work_aside_ends_with_its_caller(tmp_path: Path) -> None:
 
     asyncio.run(cancel())
     assert set(multiprocessing.active_children()) <= others
+
+
+def test_no_worker_imports_pandas(tmp_path: Path) -> None:
+    assert find_spec("pandas")
+    loaded = partial(eval, "{'pandas', 'leaf.segment.builder'} & __import__('sys').modules.keys()")
+    workers = WorkerProcesses(1, tmp_path)
+    with workers.merging() as compute, seal_pool(1) as sealing:
+        assert compute(loaded) == sealing.submit(loaded).result() == {"leaf.segment.builder"}
+    assert asyncio.run(workers.run_aside(loaded, ThreadPoolExecutor(1))) == {"leaf.segment.builder"}
