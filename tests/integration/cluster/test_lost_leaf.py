@@ -1,6 +1,7 @@
 """The replicas of a leaf that stays away are made anew on another, without anybody asking.
 
-``--long -s`` takes a million events, and prints the time beside that of a plain copy.
+``--long -s`` takes a million events, and prints the time beside that of a plain copy. Nothing else
+may run on the machine then.
 """
 
 import shutil
@@ -8,6 +9,7 @@ import subprocess
 import time
 from pathlib import Path
 
+import psutil
 import pytest
 from replicated import Replicated, replicated
 from waiting import WAIT_S_MAX, eventually
@@ -26,6 +28,11 @@ def copy_s(source: Path, target: Path) -> float:
     took_s = time.monotonic() - began_s
     shutil.rmtree(target)
     return took_s
+
+
+def wait_for_rest() -> None:
+    """Until merges are over. They would slow down the copies, and change their size."""
+    eventually(lambda: psutil.cpu_percent(interval=5) < 15, "a machine at rest")
 
 
 def lose(cluster: Replicated, leaf: str) -> Job:
@@ -56,10 +63,11 @@ def test_a_lost_leaf_is_replaced(tmp_path: Path, pytestconfig: pytest.Config) ->
         token = connection.append("events", events, timeout_s=WAIT_S_MAX)
         answer = connection.execute(QUESTION, min_positions=token, timeout_s=WAIT_S_MAX).fetchall()
         assert sum(row[1] for row in answer) == count
-        time.sleep(30 * long)
         for replicas in [2] * (5 if long else 1) + [1]:
             connection.execute(f"ALTER COLLECTION events SET REPLICAS {replicas}")
             cluster.wait_until_whole("events")
+            if long:
+                wait_for_rest()
             leaf = connection.cluster.shards("events")[0].replicas[0].leaf
             job = lose(cluster, leaf)
             assert connection.execute(QUESTION).fetchall() == answer

@@ -36,6 +36,7 @@ def finish(cluster: Replicated, load: CheckedLoad) -> None:
     cluster.connection.drop_collection(load.collection)
 
 
+@pytest.mark.timeout(7_200)  # On a slow machine the full size takes an hour.
 def test_moves_and_splits(cluster: Replicated, pytestconfig: pytest.Config) -> None:
     """After each job comes a calm of the same length, to compare latencies with."""
     long, rng = pytestconfig.getoption("--long"), random.Random(0)
@@ -56,10 +57,11 @@ def test_moves_and_splits(cluster: Replicated, pytestconfig: pytest.Config) -> N
                 1e3 * one.took_s for one in load.answers if begin <= one.began_s < end
             ]
         finish(cluster, load)
-    took_ms["jobs"] = took_ms["move"] + took_ms["split"]
-    assert took_ms["jobs"]
-    for kind, times in took_ms.items() if long else ():
-        print(kind, len(times), "questions; p50, p99:", np.percentile(times, [50, 99]).round(1))
+        took_ms["jobs"] = took_ms["move"] + took_ms["split"]
+        assert took_ms["jobs"]
+        for kind, times in took_ms.items() if long else ():
+            p50, p99 = np.percentile(times, [50, 99])
+            print(f"{kind}: {len(times)} questions so far, p50 {p50:.0f} ms, p99 {p99:.0f} ms")
 
 
 def test_one_of_two_replicas_is_killed(cluster: Replicated, pytestconfig: pytest.Config) -> None:
