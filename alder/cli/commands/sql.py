@@ -12,6 +12,7 @@ import orjson
 
 from alder.cli.options import server_option
 from alder.cli.results.choices import FORMATS, Choices, Destination, Scalar
+from alder.runtime.quick_import import quick_import
 
 
 @click.command()
@@ -87,6 +88,7 @@ def sql(
     )
     text = script_of(statement, file)
     if text is None:
+        quick_import("alder.cli.prompt.loop")
         from alder.cli.prompt.history import history_file
         from alder.cli.prompt.loop import run_prompt
 

@@ -11,7 +11,7 @@ from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import contextmanager, suppress
 from functools import cached_property
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Final
 
 import click
 from prompt_toolkit import PromptSession
@@ -32,6 +32,9 @@ from alder.cli.results.choices import Choices
 if TYPE_CHECKING:
     from alder.cli.prompt.session import Session
 
+TIDYING_S_MAX: Final = 120
+"""A signal can break off code that holds a lock, and then a thread waits for that lock for good."""
+
 
 def run_prompt(server: str | None, choices: Choices, history: Path) -> None:
     """Returns when the user leaves."""
@@ -47,6 +50,7 @@ def exiting_on_signals() -> Iterator[None]:
     def leave(number: int, _: object) -> None:
         for one in before:
             signal.signal(one, signal.SIG_IGN)
+        signal.alarm(TIDYING_S_MAX)  # It has no handler, so it ends the process.
         sys.exit(128 + number)
 
     before = {one: signal.signal(one, leave) for one in (signal.SIGTERM, signal.SIGHUP)}

@@ -1,6 +1,7 @@
 """How the prompt reads and remembers what is typed, and what it loads to open."""
 
 import random
+import signal
 import subprocess
 import sys
 from pathlib import Path
@@ -82,3 +83,15 @@ main()
     command = [sys.executable, "-c", code, "sql", "--server", "no address"]
     done = subprocess.run(command, input="", capture_output=True, text=True, check=True)
     assert done.stdout.endswith("[]\n")
+
+
+def test_a_closed_terminal_ends_the_process_although_a_thread_hangs() -> None:
+    program = """
+import signal, threading
+from alder.cli.prompt import loop
+loop.TIDYING_S_MAX = 1
+threading.Thread(target=threading.Event().wait, args=[20]).start()
+with loop.exiting_on_signals():
+    signal.raise_signal(signal.SIGHUP)
+"""
+    assert subprocess.run([sys.executable, "-c", program]).returncode == -signal.SIGALRM
