@@ -4,7 +4,10 @@ Queries check only what they read. A scrub finds damage in the rest, while there
 replica or the log to build the shard again from.
 """
 
+from collections import deque
 from collections.abc import Callable, Iterator, Mapping, Sequence
+from concurrent.futures import Executor, Future
+from functools import partial
 from itertools import chain
 from typing import Final
 
@@ -18,6 +21,7 @@ from leaf.format.segment_meta import (
     PAGE,
     TERMS,
     ColumnMeta,
+    Index,
     decode_meta,
     parts_of,
     suffix,
@@ -28,6 +32,9 @@ from leaf.snapshot.memtable import TailBlock
 
 _OF_COLUMNS: Final = frozenset({PAGE, TERMS})
 """Parts of a column that are its values; the others are of indexes."""
+_READ_BYTES: Final = 4 << 20
+"""About this much is read at once. Other threads run meanwhile, which they can't during a scan."""
+READS_AHEAD: Final = 2
 
 
 class Scrub:
@@ -40,12 +47,15 @@ class Scrub:
         name: str,
         check: Callable[[], None],
         segments: Sequence[Segment] = (),
+        readers: Executor | None = None,
     ) -> None:
         """``check`` is called between blocks, and raises to end the reading.
 
         ``segments`` are held, or a merge could delete their blocks, which would look like damage.
+        ``readers`` read ahead, which takes more cores; shut them down before the store is closed.
         """
         self._segments = segments
+        self._readers = readers
         self.blocks = 0
         self.size_bytes = 0
         self._store = store
@@ -85,24 +95,51 @@ class Scrub:
         except AlderError as error:
             yield f"the live tail of shard {self._name}: {_corrupt(error)}"
 
-    def _is_sound(self, entry: SegmentEntry) -> bool:
+    def _is_sound(self, entry: SegmentEntry, columns: Mapping[str, ColumnMeta]) -> bool:
         """By checksums and size alone, which is faster than naming each block."""
         blocks = size_bytes = 0
-        for block, value in self._scanned(keyspace.number_key(entry.segment)):
-            self._check()
-            try:
+        try:
+            for value in chain(self._column_blocks(entry, columns), self._index_blocks(entry)):
+                self._check()
+                if value is None:
+                    return False
                 check_frame(value, "")
-                if block != META_SUFFIX:
-                    parts_of(block)  # Raises for a part that only a newer program knows.
-            except AlderError:
+                blocks += 1
+                size_bytes += len(value)
+        except AlderError as error:
+            if error.reason in (Reason.CORRUPT, Reason.UNSUPPORTED):
                 return False
-            blocks += 1
-            size_bytes += len(value)
+            raise
         if size_bytes != entry.size_bytes:
             return False
         self.blocks += blocks
         self.size_bytes += size_bytes
         return True
+
+    def _column_blocks(
+        self, entry: SegmentEntry, columns: Mapping[str, ColumnMeta]
+    ) -> Iterator[bytes | None]:
+        prefix = keyspace.number_key(entry.segment)
+        keys = [prefix + block for block in (*_of_columns(columns), META_SUFFIX)]
+        step = 1 + len(keys) * _READ_BYTES // max(entry.size_bytes, 1)
+        ahead: deque[Future[list[bytes | None]]] = deque()
+        for begin in range(0, len(keys), step):
+            read = partial(self._store.get_many, keyspace.COLUMNS, keys[begin : begin + step])
+            if self._readers is None:
+                yield from read()
+                continue
+            ahead.append(self._readers.submit(read))
+            if len(ahead) > READS_AHEAD:
+                yield from ahead.popleft().result()
+        for one in ahead:
+            yield from one.result()
+
+    def _index_blocks(self, entry: SegmentEntry) -> Iterator[bytes]:
+        """Only a scan finds them, since the description does not name them all."""
+        prefix = keyspace.number_key(entry.segment)
+        for key, value in self._store.scan(keyspace.POSTINGS, prefix, prefix_end(prefix)):
+            parts_of(key[len(prefix) :])  # Raises for a part that only a newer program knows.
+            yield value
 
     def _segment(self, entry: SegmentEntry) -> Iterator[str]:
         what = f"segment {entry.segment} of shard {self._name}"
@@ -115,7 +152,7 @@ class Scrub:
         except AlderError as error:
             yield _corrupt(error)
             return
-        if self._is_sound(entry):
+        if self._is_sound(entry, columns):
             return
         named = _Names(columns)
         found: set[bytes] = set()
@@ -191,17 +228,20 @@ class _Names:
         return f"page {page} of column {name!r} (rows {first} to {last})"
 
 
+def _of_columns(columns: Mapping[str, ColumnMeta]) -> Iterator[bytes]:
+    """The pages and terms of all columns."""
+    for meta in columns.values():
+        for page in range(meta.pages):
+            if not meta.zone_of_page(page).empty:
+                yield suffix(meta.number, PAGE, page)
+        if meta.coded or meta.has(Index.TERMS):
+            yield suffix(meta.number, TERMS)
+
+
 def _needed(columns: Mapping[str, ColumnMeta]) -> set[bytes]:
     """The blocks that must be there, the description left out."""
-    needed: set[bytes] = set()
+    needed = set(_of_columns(columns))
     for meta in columns.values():
-        needed |= {
-            suffix(meta.number, PAGE, page)
-            for page in range(meta.pages)
-            if not meta.zone_of_page(page).empty
-        }
-        if meta.coded:
-            needed.add(suffix(meta.number, TERMS))
         for index in meta.indexes:
             needed |= KINDS[index.kind].needed(meta.number, index.details)
     return needed

@@ -8,7 +8,7 @@ import asyncio
 import secrets
 import shutil
 from collections.abc import AsyncIterator, Callable, Iterator
-from concurrent.futures import Executor
+from concurrent.futures import Executor, ThreadPoolExecutor
 from contextlib import asynccontextmanager, closing, contextmanager
 from functools import partial
 from pathlib import Path
@@ -23,7 +23,7 @@ from leaf.format import keyspace
 from leaf.node import replica_directory
 from leaf.node.threads import uninterrupted
 from leaf.shard.recovery import outline
-from leaf.shard.scrub import Scrub
+from leaf.shard.scrub import READS_AHEAD, Scrub
 
 STAGING: Final = "staging"
 
@@ -91,10 +91,13 @@ def adopt(
     Raises AlderError: CORRUPT if it is damaged; others if it is not ours, or can't be read now.
     """
     replica_directory.check_origin(path, origin)
-    with closing(Store(path, keyspace.FAMILIES)) as store:
+    with (
+        closing(Store(path, keyspace.FAMILIES)) as store,
+        ThreadPoolExecutor(READS_AHEAD, "copy-scrub") as readers,
+    ):
         manifest, positions, identities = outline(store)
         replica_directory.check_partitions(path, identities, collection)
-        scrub = Scrub(store, manifest, collection.name, check)
+        scrub = Scrub(store, manifest, collection.name, check, readers=readers)
         if damage := next(scrub.damages_everywhere(), ""):
             raise AlderError(Reason.CORRUPT, damage)
         batch = store.batch()

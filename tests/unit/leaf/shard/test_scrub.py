@@ -2,6 +2,7 @@
 
 import random
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
@@ -17,6 +18,7 @@ from leaf.format.segment_meta import META_SUFFIX, parts_of, suffix
 from leaf.rows.push_acceptance import PushHeader
 from leaf.segment.page_cache import PageCache
 from leaf.settings import LeafSettings
+from leaf.shard import scrub
 from leaf.shard.shard import Shard
 
 ROWS = 80
@@ -89,6 +91,25 @@ def test_damage_and_absence_of_every_block_are_found(shard: Shard) -> None:
         assert "is missing" in shard.damage(), (family, key)
         put(shard, family, key, value)
         assert shard.damage() == ""
+
+
+@pytest.mark.parametrize("read_bytes", [0, 300, 1 << 20])
+@pytest.mark.parametrize("ahead", [False, True])
+def test_a_sound_block_is_read_once_and_a_damaged_one_found(
+    shard: Shard, monkeypatch: pytest.MonkeyPatch, read_bytes: int, ahead: bool
+) -> None:
+    monkeypatch.setattr(scrub, "_READ_BYTES", read_bytes)
+    store, manifest, blocks = shard._replica.store, shard._replica.manifest, blocks_of(shard)
+    checks = []
+    with ThreadPoolExecutor(scrub.READS_AHEAD) as threads:
+        readers = threads if ahead else None
+        one = scrub.Scrub(store, manifest, "0", lambda: checks.append(1), readers=readers)
+        assert list(one._segment(manifest.segments[0])) == []
+        assert one.blocks == len(checks) == len(blocks)
+        for family, key, value in blocks:
+            put(shard, family, key, value[:-1] + bytes([value[-1] ^ 1]))
+            assert "is damaged" in next(one.damages()), (family, key)
+            put(shard, family, key, value)
 
 
 def test_damage_of_the_stored_live_tail_is_told_and_no_reason_to_build_again(shard: Shard) -> None:
