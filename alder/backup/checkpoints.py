@@ -94,7 +94,7 @@ class Checkpoints:
                     if request.with_data:
                         pieces = pieces_of(held.directory / part.directory)
                         while piece := await asyncio.to_thread(next, pieces, None):
-                            yield HoldCheckpointResponse(piece=piece)
+                            yield piece
                     else:
                         listed = await asyncio.to_thread(self._with_files, held, part)
                         yield HoldCheckpointResponse(part=listed)

@@ -6,6 +6,7 @@ at the same time.
 
 import asyncio
 import os
+from collections import deque
 from collections.abc import Awaitable, Callable, Generator
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
@@ -16,20 +17,30 @@ from zlib_ng.zlib_ng import crc32
 from alder.backup.objects import make_directory, sync
 from alder.backup.transfer import Tell
 from alder.errors import AlderError, Reason
-from alder.v1.backup_pb2 import FilePiece
+from alder.v1.backup_pb2 import FilePiece, HoldCheckpointResponse
 
 PIECE_BYTES: Final = 1 << 20
 """The event loop copies a message, which takes less than a millisecond at this size."""
+UNWRITTEN_MAX: Final = 8
+"""Pieces that may wait for the disk, so that a slow write does not hold up the network."""
 
 
-def pieces_of(directory: Path) -> Generator[FilePiece, None, None]:
+def pieces_of(directory: Path) -> Generator[HoldCheckpointResponse, None, None]:
     """All files of a directory. Each step blocks, and may raise OSError."""
     for path in sorted(filter(Path.is_file, directory.iterdir())):
         with path.open("rb") as file:
             while data := file.read(PIECE_BYTES):
-                yield FilePiece(name=path.name, data=data, crc32=crc32(data))
-        yield FilePiece(name=path.name)
-    yield FilePiece()
+                yield _message(path.name, data)
+        yield _message(path.name)
+    yield _message("")
+
+
+def _message(name: str, data: bytes = b"") -> HoldCheckpointResponse:
+    # Filled in place, since a piece that is put into a message is copied.
+    message = HoldCheckpointResponse()
+    piece = message.piece
+    piece.name, piece.data, piece.crc32 = name, data, crc32(data)
+    return message
 
 
 async def receive(next_piece: Callable[[], Awaitable[FilePiece]], target: Path, tell: Tell) -> None:
@@ -38,7 +49,7 @@ async def receive(next_piece: Callable[[], Awaitable[FilePiece]], target: Path, 
     Raises what ``next_piece`` raises, AlderError(UNAVAILABLE), and OSError. No thread writes then.
     """
     writer, syncer = ThreadPoolExecutor(1, "copy-write"), ThreadPoolExecutor(1, "copy-sync")
-    writing, syncs, size_bytes = writer.submit(make_directory, target), [], 0
+    writes, syncs, size_bytes = deque([writer.submit(make_directory, target)]), [], 0
 
     def write(piece: FilePiece) -> None:
         nonlocal size_bytes
@@ -50,14 +61,20 @@ async def receive(next_piece: Callable[[], Awaitable[FilePiece]], target: Path, 
         if not data:
             syncs.append(syncer.submit(sync, target / piece.name))
 
+    async def written(but: int) -> None:
+        while len(writes) > but:
+            if not (oldest := writes.popleft()).done():
+                await asyncio.wrap_future(oldest)
+            oldest.result()
+
     try:
         while (piece := await next_piece()).name:
-            await asyncio.wrap_future(writing)
-            writing = writer.submit(write, piece)
+            writes.append(writer.submit(write, piece))
+            await written(but=UNWRITTEN_MAX)
             tell(f"copied {size_bytes / 1e6:,.1f} MB")
-        await asyncio.wrap_future(writing)
+        await written(but=0)
         for one in (*syncs, syncer.submit(sync, target)):
             await asyncio.wrap_future(one)
     finally:
-        await asyncio.to_thread(writer.shutdown)
+        await asyncio.to_thread(writer.shutdown, cancel_futures=True)
         syncer.shutdown(wait=False, cancel_futures=True)
