@@ -38,6 +38,7 @@ from leaf.calls.uploads import Uploads
 from leaf.node.copying.build import BuildTools
 from leaf.node.copying.copier import Copier
 from leaf.node.copying.peers import Peers
+from leaf.node.copying.source_scrub import SourceScrub
 from leaf.node.copying.staging import Staging
 from leaf.node.maintenance import Maintenance
 from leaf.node.open_shards import Follower, ShardKey, Shards
@@ -175,7 +176,8 @@ class Leaf:
         self._index_checks = IndexCheckCalls(shards, readiness, repair, queries, tools, settings)
         self.prover = ProofCalls(shards, readiness, repair, queries, tools)
         self._copies = CheckpointCalls(shards, readiness, self._maintenance_threads)
-        self.checkpoints = Checkpoints(self._directory, self._copies.take)
+        scrub = SourceScrub(self._copy_threads).sound_in
+        self.checkpoints = Checkpoints(self._directory, self._copies.take, scrub)
         self._uploads = self._store and Uploads(
             self._node_id, self._copies, self.checkpoints, self._store, settings
         )

@@ -38,6 +38,8 @@ READ_S_MAX: Final = 300.0
 
 Take = Callable[[HoldCheckpointRequest, Path], Coroutine[Any, Any, Checkpoint]]
 """Puts the parts of a checkpoint into a directory, and says which they are."""
+Scrub = Callable[[Path], Coroutine[Any, Any, str]]
+"""Gives ``sound_in`` (``backup.proto``) for the parts in a directory; empty if it is not sure."""
 _Hashes = dict[tuple[str, int, int, int], list[FileChunk]]
 """The chunks of files, by name, inode, size and time. All hard links to a file share these."""
 
@@ -45,6 +47,7 @@ _Hashes = dict[tuple[str, int, int, int], list[FileChunk]]
 @dataclass(slots=True)
 class _Held:
     directory: Path
+    scrubbing: asyncio.Task[str] | None = None
     places: dict[str, tuple[Path, int]] = field(default_factory=dict)
     """The file and the offset of each chunk."""
 
@@ -52,10 +55,11 @@ class _Held:
 class Checkpoints:
     """Implements :class:`alder.contract.checkpoints.CheckpointClient` for a node."""
 
-    def __init__(self, directory: Path, take: Take) -> None:
+    def __init__(self, directory: Path, take: Take, scrub: Scrub | None = None) -> None:
         """``directory`` is the node's own."""
         self._directory = directory / CHECKPOINTS
         self._take = take
+        self._scrub = scrub
         self._run = secrets.token_hex(8)
         self._held: dict[str, _Held] = {}
         self._hashes: Recent[str, _Hashes] = Recent(HASHED_PARTS_MAX)
@@ -90,6 +94,8 @@ class Checkpoints:
                 checkpoint = await asyncio.shield(taking)
                 checkpoint.checkpoint_id, checkpoint.run = name, self._run
                 yield HoldCheckpointResponse(checkpoint=checkpoint)
+                if request.with_data and request.scrub and self._scrub:
+                    held.scrubbing = asyncio.create_task(self._scrub(held.directory))
                 for part in checkpoint.parts:
                     if request.with_data:
                         pieces = pieces_of(held.directory / part.directory)
@@ -98,6 +104,8 @@ class Checkpoints:
                     else:
                         listed = await asyncio.to_thread(self._with_files, held, part)
                         yield HoldCheckpointResponse(part=listed)
+            if held.scrubbing and (sound_in := await asyncio.shield(held.scrubbing)):
+                yield HoldCheckpointResponse(sound_in=sound_in)
             if not request.with_data:
                 await asyncio.Future()
         finally:
@@ -127,6 +135,9 @@ class Checkpoints:
     async def _remove(self, name: str, taking: asyncio.Task[Checkpoint]) -> None:
         # A thread that still takes the checkpoint would add files after their removal.
         await asyncio.gather(taking, return_exceptions=True)
+        if scrubbing := self._held[name].scrubbing:
+            scrubbing.cancel()
+            await asyncio.gather(scrubbing, return_exceptions=True)
         await asyncio.to_thread(shutil.rmtree, self._held.pop(name).directory, ignore_errors=True)
 
     def _with_files(self, held: _Held, part: CheckpointPart) -> CheckpointPart:

@@ -9,14 +9,16 @@ from typing import ClassVar as _ClassVar, Optional as _Optional, Union as _Union
 DESCRIPTOR: _descriptor.FileDescriptor
 
 class HoldCheckpointRequest(_message.Message):
-    __slots__ = ("node_id", "shards", "with_data")
+    __slots__ = ("node_id", "shards", "with_data", "scrub")
     NODE_ID_FIELD_NUMBER: _ClassVar[int]
     SHARDS_FIELD_NUMBER: _ClassVar[int]
     WITH_DATA_FIELD_NUMBER: _ClassVar[int]
+    SCRUB_FIELD_NUMBER: _ClassVar[int]
     node_id: str
     shards: _containers.RepeatedCompositeFieldContainer[CheckpointShard]
     with_data: bool
-    def __init__(self, node_id: _Optional[str] = ..., shards: _Optional[_Iterable[_Union[CheckpointShard, _Mapping]]] = ..., with_data: _Optional[bool] = ...) -> None: ...
+    scrub: bool
+    def __init__(self, node_id: _Optional[str] = ..., shards: _Optional[_Iterable[_Union[CheckpointShard, _Mapping]]] = ..., with_data: _Optional[bool] = ..., scrub: _Optional[bool] = ...) -> None: ...
 
 class CheckpointShard(_message.Message):
     __slots__ = ("collection_id", "shard", "complete")
@@ -29,14 +31,16 @@ class CheckpointShard(_message.Message):
     def __init__(self, collection_id: _Optional[int] = ..., shard: _Optional[int] = ..., complete: _Optional[bool] = ...) -> None: ...
 
 class HoldCheckpointResponse(_message.Message):
-    __slots__ = ("checkpoint", "part", "piece")
+    __slots__ = ("checkpoint", "part", "piece", "sound_in")
     CHECKPOINT_FIELD_NUMBER: _ClassVar[int]
     PART_FIELD_NUMBER: _ClassVar[int]
     PIECE_FIELD_NUMBER: _ClassVar[int]
+    SOUND_IN_FIELD_NUMBER: _ClassVar[int]
     checkpoint: Checkpoint
     part: CheckpointPart
     piece: FilePiece
-    def __init__(self, checkpoint: _Optional[_Union[Checkpoint, _Mapping]] = ..., part: _Optional[_Union[CheckpointPart, _Mapping]] = ..., piece: _Optional[_Union[FilePiece, _Mapping]] = ...) -> None: ...
+    sound_in: str
+    def __init__(self, checkpoint: _Optional[_Union[Checkpoint, _Mapping]] = ..., part: _Optional[_Union[CheckpointPart, _Mapping]] = ..., piece: _Optional[_Union[FilePiece, _Mapping]] = ..., sound_in: _Optional[str] = ...) -> None: ...
 
 class FilePiece(_message.Message):
     __slots__ = ("name", "data", "crc32")

@@ -4,17 +4,14 @@ Queries check only what they read. A scrub finds damage in the rest, while there
 replica or the log to build the shard again from.
 """
 
-from collections import deque
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from concurrent.futures import Executor, Future
-from functools import partial
 from itertools import chain
 from typing import Final
 
 from alder.errors import AlderError, Reason
 from alder.runtime.store.rocksdb import Store, prefix_end
 from leaf.format import keyspace
-from leaf.format.frame import check_frame
+from leaf.format.frame import FRAME_FORMAT, check_frame
 from leaf.format.keyspace import Manifest, SegmentEntry
 from leaf.format.segment_meta import (
     META_SUFFIX,
@@ -30,11 +27,12 @@ from leaf.indexes.registry import KINDS
 from leaf.segment.reader import Segment
 from leaf.snapshot.memtable import TailBlock
 
+FORMATS: Final = f"leaf {keyspace.LEAF_FORMAT.decode()}, frame {FRAME_FORMAT}"
+"""What is sound for a program that knows other formats may be unreadable for this one."""
 _OF_COLUMNS: Final = frozenset({PAGE, TERMS})
 """Parts of a column that are its values; the others are of indexes."""
 _READ_BYTES: Final = 4 << 20
 """About this much is read at once. Other threads run meanwhile, which they can't during a scan."""
-READS_AHEAD: Final = 2
 
 
 class Scrub:
@@ -47,15 +45,12 @@ class Scrub:
         name: str,
         check: Callable[[], None],
         segments: Sequence[Segment] = (),
-        readers: Executor | None = None,
     ) -> None:
         """``check`` is called between blocks, and raises to end the reading.
 
         ``segments`` are held, or a merge could delete their blocks, which would look like damage.
-        ``readers`` read ahead, which takes more cores; shut them down before the store is closed.
         """
         self._segments = segments
-        self._readers = readers
         self.blocks = 0
         self.size_bytes = 0
         self._store = store
@@ -122,17 +117,8 @@ class Scrub:
         prefix = keyspace.number_key(entry.segment)
         keys = [prefix + block for block in (*_of_columns(columns), META_SUFFIX)]
         step = 1 + len(keys) * _READ_BYTES // max(entry.size_bytes, 1)
-        ahead: deque[Future[list[bytes | None]]] = deque()
         for begin in range(0, len(keys), step):
-            read = partial(self._store.get_many, keyspace.COLUMNS, keys[begin : begin + step])
-            if self._readers is None:
-                yield from read()
-                continue
-            ahead.append(self._readers.submit(read))
-            if len(ahead) > READS_AHEAD:
-                yield from ahead.popleft().result()
-        for one in ahead:
-            yield from one.result()
+            yield from self._store.get_many(keyspace.COLUMNS, keys[begin : begin + step])
 
     def _index_blocks(self, entry: SegmentEntry) -> Iterator[bytes]:
         """Only a scan finds them, since the description does not name them all."""

@@ -170,12 +170,13 @@ class Build:
             await self._check_history(reported)
         try:
             async with tools.transfers:
+                scrubbed = False
                 if leaf == tools.node_id:
                     await self._link(peer.key, target)
                 else:
                     with tools.staging.room(report.disk_bytes):
-                        await peer.fetch(target, report.disk_bytes, self._progress(leaf))
-                positions = await self._adopt(target, behind=self.replaces)
+                        scrubbed = await peer.fetch(target, report.disk_bytes, self._progress(leaf))
+                positions = await self._adopt(target, behind=self.replaces, scrubbed=scrubbed)
             if not positions.reaches(reported):
                 raise AlderError(Reason.UNAVAILABLE, "it has lost rows meanwhile")
         except AlderError as error:
@@ -221,10 +222,10 @@ class Build:
     def _progress(self, source: str) -> Callable[[str], None]:
         return lambda progress: self.tell(f"comes from {source}: {progress}")
 
-    async def _adopt(self, path: Path, *, behind: bool) -> PositionVector:
+    async def _adopt(self, path: Path, *, behind: bool, scrubbed: bool = False) -> PositionVector:
         shards, stop = self.tools.shards, Cancellation()
         origin = shards.placement.snapshot.origins.of(self.key[0])
         # The copy may have read a file that was found after this attempt began.
         collection = shards.collection(self.key) or self.collection
-        call = partial(adopt, path, collection, origin, shards.generation, behind, stop.check)
-        return await interruptible(self.tools.threads, call, stop, None)
+        arguments = path, collection, origin, shards.generation, behind, scrubbed, stop.check
+        return await interruptible(self.tools.threads, partial(adopt, *arguments), stop, None)

@@ -15,6 +15,7 @@ from alder.contract.interfaces import NodeDirectory
 from alder.errors import AlderError, Reason
 from alder.v1 import backup_pb2, leaf_pb2, proof_pb2
 from leaf.node.placement import ShardKey
+from leaf.shard.scrub import FORMATS
 
 T = TypeVar("T")
 READ_BYTES_PER_S_MIN: Final = 20 << 20
@@ -54,10 +55,13 @@ class PeerReplica:
             # If it is being built, its leaf answers the moment that it is done.
             request.wait_ms = round(self.timeout_s * 1_000 / 4)
 
-    async def fetch(self, target: Path, size_bytes: int, tell: Tell) -> None:
-        """Has a checkpoint taken, and makes the new directory ``target`` of it."""
+    async def fetch(self, target: Path, size_bytes: int, tell: Tell) -> bool:
+        """Has a checkpoint taken, and makes the new directory ``target`` of it.
+
+        True if its leaf has scrubbed it meanwhile, as this one would, and found it sound.
+        """
         client = self.peers.checkpoints(self.leaf)
-        request = backup_pb2.HoldCheckpointRequest(node_id=self.leaf, with_data=True)
+        request = backup_pb2.HoldCheckpointRequest(node_id=self.leaf, with_data=True, scrub=True)
         request.shards.add(collection_id=self.key[0], shard=self.key[1], complete=True)
         async with aclosing(client.hold(request)) as held:
             await self._in_time(anext(held, None), size_bytes)
@@ -69,6 +73,10 @@ class PeerReplica:
                 return response.piece
 
             await receive(next_piece, target, tell)
+            with suppress(AlderError):
+                last = await self._in_time(anext(held, None), size_bytes)
+                return last is not None and last.sound_in == FORMATS
+        return False
 
     async def have_checked(self, collection: Collection, size_bytes: int) -> None:
         """Has its leaf look for damage, and repair what it finds. Never raises."""

@@ -8,7 +8,7 @@ import asyncio
 import secrets
 import shutil
 from collections.abc import AsyncIterator, Callable, Iterator
-from concurrent.futures import Executor, ThreadPoolExecutor
+from concurrent.futures import Executor
 from contextlib import asynccontextmanager, closing, contextmanager
 from functools import partial
 from pathlib import Path
@@ -23,7 +23,7 @@ from leaf.format import keyspace
 from leaf.node import replica_directory
 from leaf.node.threads import uninterrupted
 from leaf.shard.recovery import outline
-from leaf.shard.scrub import READS_AHEAD, Scrub
+from leaf.shard.scrub import Scrub
 
 STAGING: Final = "staging"
 
@@ -81,24 +81,23 @@ def adopt(
     origin: int,
     generation: int,
     behind: bool,
+    scrubbed: bool,
     check: Callable[[], None],
 ) -> PositionVector:
     """Reads all of a copy, makes it one of this leaf, and returns its positions. Blocks.
 
     Where ``path`` does not exist, it is an empty replica. One that may be ``behind`` what was
-    answered will wait for the ends of its sources (I8). ``check`` raises to end the reading.
+    answered will wait for the ends of its sources (I8). One that its source has
+    ``scrubbed`` is not read again. ``check`` raises to end the reading.
 
     Raises AlderError: CORRUPT if it is damaged; others if it is not ours, or can't be read now.
     """
     replica_directory.check_origin(path, origin)
-    with (
-        closing(Store(path, keyspace.FAMILIES)) as store,
-        ThreadPoolExecutor(READS_AHEAD, "copy-scrub") as readers,
-    ):
+    with closing(Store(path, keyspace.FAMILIES)) as store:
         manifest, positions, identities = outline(store)
         replica_directory.check_partitions(path, identities, collection)
-        scrub = Scrub(store, manifest, collection.name, check, readers=readers)
-        if damage := next(scrub.damages_everywhere(), ""):
+        scrub = Scrub(store, manifest, collection.name, check)
+        if not scrubbed and (damage := next(scrub.damages_everywhere(), "")):
             raise AlderError(Reason.CORRUPT, damage)
         batch = store.batch()
         batch.put(keyspace.META, keyspace.GENERATION_KEY, b"%d" % generation)

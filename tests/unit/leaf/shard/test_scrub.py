@@ -2,7 +2,6 @@
 
 import random
 from collections.abc import Iterator
-from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
@@ -94,22 +93,18 @@ def test_damage_and_absence_of_every_block_are_found(shard: Shard) -> None:
 
 
 @pytest.mark.parametrize("read_bytes", [0, 300, 1 << 20])
-@pytest.mark.parametrize("ahead", [False, True])
 def test_a_sound_block_is_read_once_and_a_damaged_one_found(
-    shard: Shard, monkeypatch: pytest.MonkeyPatch, read_bytes: int, ahead: bool
+    shard: Shard, monkeypatch: pytest.MonkeyPatch, read_bytes: int
 ) -> None:
     monkeypatch.setattr(scrub, "_READ_BYTES", read_bytes)
-    store, manifest, blocks = shard._replica.store, shard._replica.manifest, blocks_of(shard)
-    checks = []
-    with ThreadPoolExecutor(scrub.READS_AHEAD) as threads:
-        readers = threads if ahead else None
-        one = scrub.Scrub(store, manifest, "0", lambda: checks.append(1), readers=readers)
-        assert list(one._segment(manifest.segments[0])) == []
-        assert one.blocks == len(checks) == len(blocks)
-        for family, key, value in blocks:
-            put(shard, family, key, value[:-1] + bytes([value[-1] ^ 1]))
-            assert "is damaged" in next(one.damages()), (family, key)
-            put(shard, family, key, value)
+    blocks, checks = blocks_of(shard), []
+    one = shard.scrub(lambda: checks.append(1))
+    assert list(one._segment(shard._replica.manifest.segments[0])) == []
+    assert one.blocks == len(checks) == len(blocks)
+    for family, key, value in blocks:
+        put(shard, family, key, value[:-1] + bytes([value[-1] ^ 1]))
+        assert "is damaged" in shard.damage(), (family, key)
+        put(shard, family, key, value)
 
 
 def test_damage_of_the_stored_live_tail_is_told_and_no_reason_to_build_again(shard: Shard) -> None:

@@ -1,0 +1,48 @@
+"""Scrubs a checkpoint while it is sent to another leaf, which would else do so afterwards."""
+
+from collections.abc import Callable
+from concurrent.futures import Executor
+from dataclasses import dataclass
+from functools import partial
+from pathlib import Path
+
+from alder.errors import AlderError
+from alder.runtime.store.links import link_files
+from alder.runtime.store.rocksdb import Store
+from leaf.engine.duckdb_pool import Cancellation
+from leaf.format import keyspace
+from leaf.node.threads import interruptible
+from leaf.shard.recovery import outline
+from leaf.shard.scrub import FORMATS, Scrub
+
+
+@dataclass(slots=True)
+class SourceScrub:
+    """Takes one checkpoint at a time, since a leaf that many copy from has no time to spare."""
+
+    threads: Executor
+    _busy: bool = False
+
+    async def sound_in(self, checkpoint: Path) -> str:
+        """The formats in which all its shards are sound; if empty, the receiver has to find out."""
+        if self._busy:
+            return ""
+        self._busy, stop = True, Cancellation()
+        try:
+            call = partial(_is_sound, checkpoint, stop.check)
+            return FORMATS if await interruptible(self.threads, call, stop, None) else ""
+        except (AlderError, OSError):
+            return ""
+        finally:
+            self._busy = False
+
+
+def _is_sound(checkpoint: Path, check: Callable[[], None]) -> bool:
+    for shard in sorted(checkpoint.glob("*/*")):
+        # Opening a store writes a file, which must not get among those that are being sent.
+        (links := shard / "scrubbed").mkdir()
+        link_files(shard, links)
+        store = Store(links, keyspace.FAMILIES, read_only=True)
+        if any(Scrub(store, outline(store)[0], shard.name, check).damages_everywhere()):
+            return False
+    return True
