@@ -9,12 +9,12 @@ import hashlib
 import secrets
 import shutil
 from collections.abc import AsyncGenerator, Callable, Coroutine, Iterator
-from contextlib import contextmanager
+from contextlib import aclosing, contextmanager
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, Final
 
-from alder.backup.pieces import pieces_of
+from alder.backup.pieces import read_ahead
 from alder.contract.checkpoints import CheckpointClient
 from alder.errors import AlderError, Reason
 from alder.runtime.lru import Recent
@@ -98,9 +98,9 @@ class Checkpoints:
                     held.scrubbing = asyncio.create_task(self._scrub(held.directory))
                 for part in checkpoint.parts:
                     if request.with_data:
-                        pieces = pieces_of(held.directory / part.directory)
-                        while piece := await asyncio.to_thread(next, pieces, None):
-                            yield piece
+                        async with aclosing(read_ahead(held.directory / part.directory)) as pieces:
+                            async for piece in pieces:
+                                yield piece
                     else:
                         listed = await asyncio.to_thread(self._with_files, held, part)
                         yield HoldCheckpointResponse(part=listed)

@@ -7,8 +7,9 @@ at the same time.
 import asyncio
 import os
 from collections import deque
-from collections.abc import Awaitable, Callable, Generator
+from collections.abc import AsyncGenerator, Awaitable, Callable, Generator
 from concurrent.futures import ThreadPoolExecutor
+from functools import partial
 from pathlib import Path
 from typing import Final
 
@@ -16,6 +17,7 @@ from zlib_ng.zlib_ng import crc32
 
 from alder.backup.objects import make_directory, sync
 from alder.backup.transfer import Tell
+from alder.contract.piece import piece_response
 from alder.errors import AlderError, Reason
 from alder.v1.backup_pb2 import FilePiece, HoldCheckpointResponse
 
@@ -30,17 +32,22 @@ def pieces_of(directory: Path) -> Generator[HoldCheckpointResponse, None, None]:
     for path in sorted(filter(Path.is_file, directory.iterdir())):
         with path.open("rb") as file:
             while data := file.read(PIECE_BYTES):
-                yield _message(path.name, data)
-        yield _message(path.name)
-    yield _message("")
+                yield piece_response(path.name, data, crc32(data))
+        yield piece_response(path.name, b"", 0)
+    yield piece_response("", b"", 0)
 
 
-def _message(name: str, data: bytes = b"") -> HoldCheckpointResponse:
-    # Filled in place, since a piece that is put into a message is copied.
-    message = HoldCheckpointResponse()
-    piece = message.piece
-    piece.name, piece.data, piece.crc32 = name, data, crc32(data)
-    return message
+async def read_ahead(directory: Path) -> AsyncGenerator[HoldCheckpointResponse, None]:
+    """As :func:`pieces_of`; a thread reads the next piece while one is sent. Raises OSError."""
+    pieces = pieces_of(directory)
+    read = partial(asyncio.get_running_loop().run_in_executor, None, next, pieces, None)
+    reading = read()
+    try:
+        while piece := await reading:
+            reading = read()
+            yield piece
+    finally:
+        reading.cancel()
 
 
 async def receive(next_piece: Callable[[], Awaitable[FilePiece]], target: Path, tell: Tell) -> None:

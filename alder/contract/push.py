@@ -8,12 +8,10 @@ message. A push to another process is written directly in protobuf's format.
 
 from collections.abc import Iterable
 from dataclasses import dataclass
-from typing import Final, Protocol
+from typing import Protocol
 
+from alder.contract.wire_format import before
 from alder.v1 import common_pb2, leaf_pb2
-
-_LENGTH_DELIMITED: Final = 2
-"""Protobuf's wire type of bytes and messages."""
 
 
 class ShardRowsFields(Protocol):
@@ -109,7 +107,7 @@ def serialized(push: PushFields) -> bytes:
     for part in push.shards:
         inner = _shard_pieces(part)
         size = sum(map(len, inner))
-        pieces += [_before(leaf_pb2.ApplyRequest.SHARDS_FIELD_NUMBER, size), *inner]
+        pieces += [before(leaf_pb2.ApplyRequest.SHARDS_FIELD_NUMBER, size), *inner]
     return b"".join(pieces)
 
 
@@ -122,20 +120,5 @@ def _shard_pieces(part: ShardRowsFields) -> list[bytes | memoryview]:
         (leaf_pb2.ShardRows.ROWS_FIELD_NUMBER, part.rows),
         (leaf_pb2.ShardRows.QUARANTINE_FIELD_NUMBER, part.quarantine),
     ):
-        pieces += [_before(number, len(content)), content]
+        pieces += [before(number, len(content)), content]
     return pieces
-
-
-def _before(number: int, size: int) -> bytes:
-    """The bytes before the content of a field: its tag and its length."""
-    return _varint(number << 3 | _LENGTH_DELIMITED) + _varint(size)
-
-
-def _varint(value: int) -> bytes:
-    """A number in groups of seven bits, the lowest first; the highest bit says that more follow."""
-    groups = bytearray()
-    while value > 0x7F:
-        groups.append(value & 0x7F | 0x80)
-        value >>= 7
-    groups.append(value)
-    return bytes(groups)

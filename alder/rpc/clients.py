@@ -25,6 +25,7 @@ from alder.contract.interfaces import (
     QueryService,
     TailerClient,
 )
+from alder.contract.piece import parsed_response
 from alder.contract.push import serialized
 from alder.errors import DETAILS_KEY, AlderError, Reason, Silent, Unreachable, from_rpc_error
 from alder.rpc.methods import methods
@@ -114,7 +115,8 @@ def proof_client(channel: grpc.aio.Channel) -> ProofClient:
 
 def checkpoint_client(channel: grpc.aio.Channel) -> CheckpointClient:
     """The checkpoints of the node at the other end, or of those that it passes calls on to."""
-    calls = _calls(channel, backup_pb2.DESCRIPTOR.services_by_name["Checkpoints"])
+    service = backup_pb2.DESCRIPTOR.services_by_name["Checkpoints"]
+    calls = _calls(channel, service, parsers={"hold": parsed_response})
     return cast(CheckpointClient, SimpleNamespace(**calls))
 
 
@@ -134,14 +136,15 @@ def _calls(
     channel: grpc.aio.Channel,
     service: ServiceDescriptor,
     serializers: Mapping[str, Callable[[Any], bytes]] = MappingProxyType({}),
+    parsers: Mapping[str, Callable[[bytes], Any]] = MappingProxyType({}),
 ) -> Calls:
     """The methods of a service by their Python names.
 
-    ``serializers``: for methods whose requests are not protobuf messages.
+    ``serializers``: for methods whose requests are not protobuf messages; ``parsers``: responses.
     """
     return {
         method.name: (_stream if method.server_streaming else _unary)(
-            method.on(channel, serializers.get(method.name)),
+            method.on(channel, serializers.get(method.name), parsers.get(method.name)),
             _PEERS.get(service.name, "the node"),
         )
         for method in methods(service)

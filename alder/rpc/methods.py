@@ -64,15 +64,20 @@ class Method:
         names = ("unary", "stream")
         return f"{names[self.client_streaming]}_{names[self.server_streaming]}"
 
-    def on(self, channel: Any, serializer: Callable[[Any], bytes] | None = None) -> Any:
+    def on(
+        self,
+        channel: Any,
+        serializer: Callable[[Any], bytes] | None = None,
+        parser: Callable[[bytes], Any] | None = None,
+    ) -> Any:
         """gRPC's callable for it on a channel, a blocking or an asynchronous one.
 
-        ``serializer``: for requests that are not protobuf messages.
+        ``serializer``: for requests that are not protobuf messages; ``parser``: for such responses.
         """
         return getattr(channel, self.kind)(
             self.path,
             request_serializer=serializer or self.request.SerializeToString,
-            response_deserializer=self.response.FromString,
+            response_deserializer=parser or self.response.FromString,
         )
 
 

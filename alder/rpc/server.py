@@ -10,6 +10,7 @@ from contextlib import aclosing, suppress
 from dataclasses import replace
 from functools import partial
 from inspect import isasyncgen
+from operator import methodcaller
 from typing import Any, Final
 
 import grpc
@@ -179,7 +180,7 @@ class Server:
         handler: grpc.RpcMethodHandler[Any, Any] = make(
             answer,
             request_deserializer=method.request.FromString,
-            response_serializer=method.response.SerializeToString,
+            response_serializer=methodcaller("SerializeToString"),
         )
         return handler
 
