@@ -38,7 +38,7 @@ READ_S_MAX: Final = 300.0
 
 Take = Callable[[HoldCheckpointRequest, Path], Coroutine[Any, Any, Checkpoint]]
 """Puts the parts of a checkpoint into a directory, and says which they are."""
-Scrub = Callable[[Path], Coroutine[Any, Any, str]]
+SoundIn = Callable[[Path], Coroutine[Any, Any, str]]
 """Gives ``sound_in`` (``backup.proto``) for the parts in a directory; empty if it is not sure."""
 _Hashes = dict[tuple[str, int, int, int], list[FileChunk]]
 """The chunks of files, by name, inode, size and time. All hard links to a file share these."""
@@ -55,7 +55,7 @@ class _Held:
 class Checkpoints:
     """Implements :class:`alder.contract.checkpoints.CheckpointClient` for a node."""
 
-    def __init__(self, directory: Path, take: Take, scrub: Scrub | None = None) -> None:
+    def __init__(self, directory: Path, take: Take, scrub: SoundIn | None = None) -> None:
         """``directory`` is the node's own."""
         self._directory = directory / CHECKPOINTS
         self._take = take

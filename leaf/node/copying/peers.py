@@ -73,6 +73,7 @@ class PeerReplica:
                 return response.piece
 
             await receive(next_piece, target, tell)
+            # All files are here, so a peer that fails now only leaves the scrub to this leaf.
             with suppress(AlderError):
                 last = await self._in_time(anext(held, None), size_bytes)
                 return last is not None and last.sound_in == FORMATS

@@ -84,11 +84,11 @@ def adopt(
     scrubbed: bool,
     check: Callable[[], None],
 ) -> PositionVector:
-    """Reads all of a copy, makes it one of this leaf, and returns its positions. Blocks.
+    """Scrubs a copy, makes it one of this leaf, and returns its positions. Blocks.
 
     Where ``path`` does not exist, it is an empty replica. One that may be ``behind`` what was
-    answered will wait for the ends of its sources (I8). One that its source has
-    ``scrubbed`` is not read again. ``check`` raises to end the reading.
+    answered will wait for the ends of its sources (I8). One that its source has ``scrubbed`` is not
+    read again. ``check`` raises to end the reading.
 
     Raises AlderError: CORRUPT if it is damaged; others if it is not ours, or can't be read now.
     """
