@@ -198,6 +198,7 @@ class Leaf:
             asyncio.create_task(self._refills.run_forever(), name="leaf-refills"),
             asyncio.create_task(self._view_partials.run_forever(), name="leaf-view-partials"),
             asyncio.create_task(self._patrol.scrub_forever(), name="leaf-scrub"),
+            asyncio.create_task(self._patrol.scrub_copies_forever(), name="leaf-scrub-copies"),
             asyncio.create_task(self._patrol.replace_forever(), name="leaf-replace"),
         ]
         if self._uploads:

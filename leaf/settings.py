@@ -65,7 +65,7 @@ class LeafSettings:
     repair_retry_s: float = 300.0
     """Time before a shard that was searched for damage is searched again."""
     scrub_every_s: float = 86_400.0
-    """Time in which each replica is read once, on average, to find damage; 0: never."""
+    """Time in which each replica is read once, on average, to find damage; 0: only new copies."""
     copy_timeout_s: float = 20.0
     """How long a leaf from which a replica is copied may be silent or fail."""
     checkpoint_interval_s: float = 300.0

@@ -52,9 +52,12 @@ class Patrol:
                 await asyncio.sleep(self.settings.retry_s)
             for key in random.sample(keys, len(keys)):
                 await asyncio.sleep(random.uniform(0, 2) * self.settings.scrub_every_s / len(keys))
-                with self.shards.using([key]) as held, suppress(AlderError):
-                    if key in held and await self._is_damaged(key, held[key]):
-                        self.repair.suspect(key)
+                await self._scrub(key)
+
+    async def scrub_copies_forever(self) -> None:
+        """Reads each new replica that was opened without a scrub, as soon as it is there."""
+        while True:
+            await self._scrub(await self.copier.unscrubbed.get())
 
     async def replace_forever(self) -> None:
         """Has replicas replaced that can't become whole by themselves, or only slowly."""
@@ -92,6 +95,11 @@ class Patrol:
             if self._was_emptied(key) or await self.history.missing(collection, at):
                 return await self.copier.replace(key, at)
         return False
+
+    async def _scrub(self, key: ShardKey) -> None:
+        with self.shards.using([key]) as held, suppress(AlderError):
+            if key in held and await self._is_damaged(key, held[key]):
+                self.repair.suspect(key)
 
     async def _is_damaged(self, key: ShardKey, shard: Shard) -> bool:
         stop, rested_s = Cancellation(), time.monotonic()

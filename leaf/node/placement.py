@@ -52,6 +52,10 @@ class Placement:
         """The other leaves from which a replica can be copied, live or not."""
         return self._peers.get(key, ())
 
+    def misses_a_peer(self, key: ShardKey) -> bool:
+        """True while another leaf with a replica of the shard is down."""
+        return not all(map(self.is_live, self.peers(key)))
+
     def is_live(self, leaf: str) -> bool:
         """True if the leaf holds its lease."""
         return leaf in self.snapshot.nodes and self.snapshot.nodes[leaf].live

@@ -9,7 +9,7 @@ import logging
 import random
 from collections.abc import Awaitable, Callable, Sequence
 from concurrent.futures import Executor
-from contextlib import AsyncExitStack
+from contextlib import AsyncExitStack, suppress
 from dataclasses import dataclass, field
 from functools import partial
 from pathlib import Path
@@ -35,6 +35,8 @@ from leaf.settings import LeafSettings
 logger = logging.getLogger(__name__)
 TRANSFERS_MAX: Final = 3
 """Copies that a leaf fetches and checks at once; more would only take from its queries."""
+ASK_SOURCES_S: Final = 0.5
+"""Sources that take longer to say how far back they reach are not waited for; a scrub is safe."""
 STORED: Final = ("the newest stored checkpoint", "the stored checkpoint before the newest")
 
 
@@ -76,6 +78,8 @@ class Build:
     """Why each source that was tried gave nothing."""
     fragments: list[leaf_pb2.Fragment] = field(default_factory=list)
     """What the source was asked of late."""
+    unscrubbed: bool = False
+    """True if the directory that was given has yet to be scrubbed."""
     _fetched_bytes: int = 0
 
     async def from_peers(self, shard: int, leaves: Sequence[str]) -> Path | None:
@@ -170,13 +174,15 @@ class Build:
             await self._check_history(reported)
         try:
             async with tools.transfers:
-                scrubbed = False
+                later, sound = await self._scrub_can_wait(shard), False
                 if leaf == tools.node_id:
                     await self._link(peer.key, target)
                 else:
                     with tools.staging.room(report.disk_bytes):
-                        scrubbed = await peer.fetch(target, report.disk_bytes, self._progress(leaf))
-                positions = await self._adopt(target, behind=self.replaces, scrubbed=scrubbed)
+                        tell = self._progress(leaf)
+                        sound = await peer.fetch(target, report.disk_bytes, tell, scrub=not later)
+                scrub = not (later or sound)
+                positions = await self._adopt(target, behind=self.replaces, scrub=scrub)
             if not positions.reaches(reported):
                 raise AlderError(Reason.UNAVAILABLE, "it has lost rows meanwhile")
         except AlderError as error:
@@ -184,6 +190,20 @@ class Build:
                 await peer.have_checked(self.collection, report.disk_bytes)
             raise
         self._fetched_bytes += report.disk_bytes
+        self.unscrubbed = later
+
+    async def _scrub_can_wait(self, shard: int) -> bool:
+        """True if a replica of the shard is down, and the sources could undo any damage.
+
+        Queries check what they read, so the scrub is not for them. It keeps a damaged copy from
+        taking the place of the last sound one, and there is no last one while the sources have all.
+        """
+        placement = self.tools.shards.placement
+        if not self.replaces and shard == self.key[1] and placement.misses_a_peer(self.key):
+            with suppress(AlderError, TimeoutError):
+                async with asyncio.timeout(ASK_SOURCES_S):
+                    return not await self.tools.history.missing(self.collection)
+        return False
 
     async def _download(self, store: ShardCheckpoints, place: int, target: Path) -> None:
         placement = self.tools.shards.placement
@@ -222,10 +242,10 @@ class Build:
     def _progress(self, source: str) -> Callable[[str], None]:
         return lambda progress: self.tell(f"comes from {source}: {progress}")
 
-    async def _adopt(self, path: Path, *, behind: bool, scrubbed: bool = False) -> PositionVector:
+    async def _adopt(self, path: Path, *, behind: bool, scrub: bool = True) -> PositionVector:
         shards, stop = self.tools.shards, Cancellation()
         origin = shards.placement.snapshot.origins.of(self.key[0])
         # The copy may have read a file that was found after this attempt began.
         collection = shards.collection(self.key) or self.collection
-        arguments = path, collection, origin, shards.generation, behind, scrubbed, stop.check
+        arguments = path, collection, origin, shards.generation, behind, scrub, stop.check
         return await interruptible(self.tools.threads, partial(adopt, *arguments), stop, None)

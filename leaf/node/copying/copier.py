@@ -58,6 +58,8 @@ class Copier:
         """Of each replica that is being built, as a part of a sentence."""
         self.failures: dict[ShardKey, str] = {}
         """Why joining replicas can't be built."""
+        self.unscrubbed: asyncio.Queue[ShardKey] = asyncio.Queue()
+        """New replicas that were opened without a scrub, and are due for one."""
 
     def follow(self) -> None:
         """Begins and cancels builds, after the shards have followed the catalog."""
@@ -179,14 +181,15 @@ class Copier:
             extra=ALWAYS,
         )
         self._installed(build.key)
+        if build.unscrubbed:
+            self.unscrubbed.put_nowait(build.key)
 
     async def _warm_up(self, key: ShardKey, fragments: Sequence[leaf_pb2.Fragment]) -> None:
         """Runs what the source was asked of late, so that the first queries find full caches.
 
         Not while a replica of the shard is down: making up for that one comes first.
         """
-        placement = self._shards.placement
-        if not all(map(placement.is_live, placement.peers(key))):
+        if self._shards.placement.misses_a_peer(key):
             return
         self.progress[key] = "is filling its caches"
         stop = Cancellation()

@@ -55,13 +55,14 @@ class PeerReplica:
             # If it is being built, its leaf answers the moment that it is done.
             request.wait_ms = round(self.timeout_s * 1_000 / 4)
 
-    async def fetch(self, target: Path, size_bytes: int, tell: Tell) -> bool:
+    async def fetch(self, target: Path, size_bytes: int, tell: Tell, scrub: bool) -> bool:
         """Has a checkpoint taken, and makes the new directory ``target`` of it.
 
-        True if its leaf has scrubbed it meanwhile, as this one would, and found it sound.
+        ``scrub`` asks its leaf to scrub it meanwhile; True if it did so as this one would, and
+        found it sound.
         """
         client = self.peers.checkpoints(self.leaf)
-        request = backup_pb2.HoldCheckpointRequest(node_id=self.leaf, with_data=True, scrub=True)
+        request = backup_pb2.HoldCheckpointRequest(node_id=self.leaf, with_data=True, scrub=scrub)
         request.shards.add(collection_id=self.key[0], shard=self.key[1], complete=True)
         async with aclosing(client.hold(request)) as held:
             await self._in_time(anext(held, None), size_bytes)

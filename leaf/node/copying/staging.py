@@ -81,14 +81,14 @@ def adopt(
     origin: int,
     generation: int,
     behind: bool,
-    scrubbed: bool,
+    scrub: bool,
     check: Callable[[], None],
 ) -> PositionVector:
-    """Scrubs a copy, makes it one of this leaf, and returns its positions. Blocks.
+    """Makes a copy one of this leaf, and returns its positions. Blocks.
 
     Where ``path`` does not exist, it is an empty replica. One that may be ``behind`` what was
-    answered will wait for the ends of its sources (I8). One that its source has ``scrubbed`` is not
-    read again. ``check`` raises to end the reading.
+    answered will wait for the ends of its sources (I8). With ``scrub`` all of it is read first;
+    ``check`` raises to end that.
 
     Raises AlderError: CORRUPT if it is damaged; others if it is not ours, or can't be read now.
     """
@@ -96,8 +96,8 @@ def adopt(
     with closing(Store(path, keyspace.FAMILIES)) as store:
         manifest, positions, identities = outline(store)
         replica_directory.check_partitions(path, identities, collection)
-        scrub = Scrub(store, manifest, collection.name, check)
-        if not scrubbed and (damage := next(scrub.damages_everywhere(), "")):
+        reading = Scrub(store, manifest, collection.name, check)
+        if scrub and (damage := next(reading.damages_everywhere(), "")):
             raise AlderError(Reason.CORRUPT, damage)
         batch = store.batch()
         batch.put(keyspace.META, keyspace.GENERATION_KEY, b"%d" % generation)

@@ -38,9 +38,9 @@ def text(number: int) -> str:
     return random.Random(number).randbytes(200).hex()
 
 
-def flip_a_byte(replica: Path) -> None:
+def flip_a_byte(replica: Path, files: str = "*.blob") -> None:
     """In the middle of the largest file of values."""
-    with max(replica.glob("*.blob"), key=lambda one: one.stat().st_size).open("r+b") as file:
+    with max(replica.glob(files), key=lambda one: one.stat().st_size).open("r+b") as file:
         data = file.read()
         file.seek(len(data) // 2)
         file.write(bytes([data[len(data) // 2] ^ 0x10]))

@@ -226,7 +226,7 @@ async def test_a_directory_of_another_catalog_fails_the_job_and_stays(leaves: Le
 
 @with_leaves(copy_timeout_s=3600.0)
 async def test_only_a_few_copies_are_fetched_at_once(leaves: Leaves) -> None:
-    async def never(*_: object) -> None:
+    async def never(*_: object, scrub: bool) -> None:
         await asyncio.Future()
 
     ready = await leaves.report("a"), []

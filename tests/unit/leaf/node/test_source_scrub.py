@@ -1,4 +1,4 @@
-"""Every copy is scrubbed once: by its source while it is sent, or else by its receiver."""
+"""A scrub that can't wait is done once: by the source while it sends, or else by the receiver."""
 
 import asyncio
 import threading
