@@ -92,7 +92,10 @@ async def test_with_a_short_log_damage_is_not_copied_and_the_lost_leaf_can_help(
     assert await leaves.has_all("c")
 
 
-async def both_are_built_again(leaves: Leaves) -> None:
+@with_leaves("ab")
+async def test_damage_that_was_copied_is_found_with_no_query_and_undone(leaves: Leaves) -> None:
+    flip_a_byte(leaves.path("a"))
+    await lose_b(leaves)
     for name in "ac":
         await leaves.wait(name, lambda one: f"offset 0 of {leaves.end}" in one.incomplete)
         with pytest.raises(AlderError):
@@ -104,13 +107,6 @@ async def both_are_built_again(leaves: Leaves) -> None:
 
 
 @with_leaves("ab")
-async def test_damage_that_was_copied_is_found_with_no_query_and_undone(leaves: Leaves) -> None:
-    flip_a_byte(leaves.path("a"))
-    await lose_b(leaves)
-    await both_are_built_again(leaves)
-
-
-@with_leaves("ab")
 async def test_a_copy_with_a_damaged_live_tail_is_built_again(leaves: Leaves) -> None:
     await leaves.feed("ab", 90)
     before = set(leaves.path("a").glob("*.blob"))
@@ -118,7 +114,7 @@ async def test_a_copy_with_a_damaged_live_tail_is_built_again(leaves: Leaves) ->
     (tail,) = set(leaves.path("a").glob("*.blob")) - before
     flip_a_byte(leaves.path("a"), tail.name)
     await lose_b(leaves)
-    await leaves.wait("c", lambda one: one.open)
+    await leaves.wait("c", lambda one: f"offset 0 of {leaves.end}" in one.incomplete)
     await leaves.feed("c")
     await leaves.complete("c")
     assert await leaves.has_all("c")
