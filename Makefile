@@ -35,7 +35,7 @@ demo: setup
 
 # Tests start many processes. Where Python may not write bytecode, each of them would compile all.
 test: setup
-	$(BIN)/python -m compileall -q aggregator alder controller leaf tailer tests
+	$(BIN)/python -m compileall -q aggregator alder alder_log alder_server controller leaf tailer tests
 	$(BIN)/python -m pytest -n $(WORKERS) --dist loadscope --no-loadscope-reorder $(PYTEST_ARGS)
 
 check: lint types imports protos-check

@@ -24,6 +24,8 @@ from alder.contract.log_reach import missing_in_log
 from alder.errors import AlderError, Reason
 from alder.sql.transformation import ordinal_bits_of
 from alder.v1 import catalog_pb2, log_pb2
+from alder_log import EmbeddedLog
+from alder_log.guard import LogGuard
 from controller.access.service import Access
 from controller.catalog import Catalog, Decision, Store
 from controller.changes import CatalogState, Change, PutCollection, RemoveCollection
@@ -33,8 +35,6 @@ from controller.collections.partitions import registered
 from controller.jobs.service import Cluster
 from controller.jobs.survey import Survey
 from controller.liveness import Liveness
-from controller.log import EmbeddedLog
-from controller.log_guard import LogGuard
 from controller.nodes import announced
 from controller.placement.new_shards import check_open_leaf
 from controller.settings import ControllerSettings

@@ -29,12 +29,12 @@ class LazyCommand:
 _ACCESS: Final = "alder.cli.commands.access"
 _CLUSTER: Final = "alder.cli.commands.cluster"
 COMMANDS: Final[Mapping[str, LazyCommand]] = {
-    "serve": LazyCommand("alder.cli.commands.serve", "Run everything on this machine."),
-    "dev": LazyCommand("alder.cli.prompt.dev", "Explore files, with a temporary server."),
+    "serve": LazyCommand("alder_server.commands.serve", "Run everything on this machine."),
+    "dev": LazyCommand("alder_server.commands.dev", "Explore files, with a temporary server."),
     "collection": LazyCommand(
         "alder.cli.commands.collection", "Create, list, show and drop collections."
     ),
-    "ingest": LazyCommand("alder.cli.commands.ingest", "Append files or stdin to a collection."),
+    "ingest": LazyCommand("alder_server.commands.ingest", "Append files or stdin to a collection."),
     "sql": LazyCommand("alder.cli.commands.sql", "Run statements, or open the prompt."),
     "status": LazyCommand("alder.cli.commands.status", "Show problems, collections and lag."),
     "doctor": LazyCommand("alder.cli.commands.doctor", "Check disks, clocks, ports and more."),
@@ -46,11 +46,13 @@ COMMANDS: Final[Mapping[str, LazyCommand]] = {
     ),
     "rebuild": LazyCommand("alder.cli.commands.rebuild", "Build a collection anew from its log."),
     "verify": LazyCommand(
-        "alder.cli.commands.verify", "Prove that a collection is what its log makes."
+        "alder_server.commands.verify", "Prove that a collection is what its log makes."
     ),
-    "log": LazyCommand("alder.cli.commands.log", "Show the log, or go on after it lost records."),
-    "backup": LazyCommand("alder.cli.commands.backup", "Create, list and restore backups."),
-    "shard": LazyCommand("alder.cli.commands.shard", "Look into the files of a shard."),
+    "log": LazyCommand(
+        "alder_server.commands.log", "Show the log, or go on after it lost records."
+    ),
+    "backup": LazyCommand("alder_server.commands.backup", "Create, list and restore backups."),
+    "shard": LazyCommand("alder_server.commands.shard", "Look into the files of a shard."),
     "shards": LazyCommand(f"{_CLUSTER}.placement", "Show where the replicas of shards are."),
     "nodes": LazyCommand(f"{_CLUSTER}.placement", "Show, undrain or remove nodes."),
     "move": LazyCommand(f"{_CLUSTER}.planning", "Move a replica to another leaf."),
@@ -63,11 +65,11 @@ COMMANDS: Final[Mapping[str, LazyCommand]] = {
     "role": LazyCommand(_ACCESS, "Grant rights to roles, and revoke them."),
     "user": LazyCommand(_ACCESS, "Give roles to users, and take them away."),
     "whoami": LazyCommand(_ACCESS, "Show your user, roles and rights."),
-    "certs": LazyCommand("alder.cli.commands.certs", "Make certificates for trying TLS out."),
-    "leaf": LazyCommand("alder.cli.commands.node", "Run a leaf of a cluster."),
-    "tailer": LazyCommand("alder.cli.commands.node", "Run a tailer of a cluster."),
-    "aggregator": LazyCommand("alder.cli.commands.node", "Run an aggregator of a cluster."),
-    "controller": LazyCommand("alder.cli.commands.node", "Run a controller of a cluster."),
+    "certs": LazyCommand("alder_server.commands.certs", "Make certificates for trying TLS out."),
+    "leaf": LazyCommand("alder_server.commands.node", "Run a leaf of a cluster."),
+    "tailer": LazyCommand("alder_server.commands.node", "Run a tailer of a cluster."),
+    "aggregator": LazyCommand("alder_server.commands.node", "Run an aggregator of a cluster."),
+    "controller": LazyCommand("alder_server.commands.node", "Run a controller of a cluster."),
 }
 
 

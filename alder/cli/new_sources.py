@@ -10,9 +10,9 @@ import click
 from alder.catalog.file_url import FileUrl
 from alder.catalog.kafka_url import KAFKA_SCHEME
 from alder.catalog.model import Collection
+from alder.catalog.read_options import ReadOptions
 from alder.client import Connection
 from alder.errors import AlderError
-from tailer.sources.files.options import ReadOptions
 
 WAIT_S_MAX: Final = 3.0
 POLL_S: Final = 0.1

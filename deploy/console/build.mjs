@@ -2,7 +2,7 @@
 import { readFileSync, readdirSync, writeFileSync } from "node:fs";
 import { build } from "esbuild";
 
-const outdir = "../../alder/gateways/http/console/vendor";
+const outdir = "../../alder_server/gateways/http/console/vendor";
 const { metafile } = await build({
   entryPoints: ["editor.js", "charts.js", "countries.js"],
   outdir,

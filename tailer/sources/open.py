@@ -6,12 +6,12 @@ from concurrent.futures import Executor
 from alder.catalog.file_url import FileUrl
 from alder.catalog.kafka_url import TopicUrl
 from alder.catalog.model import LOG_SOURCE
+from alder.catalog.read_options import ReadOptions
 from alder.catalog.sources import Source, SourcePartition
 from alder.contract.interfaces import LogReader
 from alder.errors import AlderError, Reason
 from tailer.settings import TailerSettings
 from tailer.sources.files.listing import FILE_SCHEMES
-from tailer.sources.files.options import ReadOptions
 from tailer.sources.files.partition import FileSource
 from tailer.sources.kafka.clients import KafkaClients
 from tailer.sources.kafka.source import KafkaSource

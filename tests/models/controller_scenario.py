@@ -7,7 +7,7 @@ from pathlib import Path
 from waiting import WAIT_S_MAX
 
 from alder.v1 import catalog_pb2
-from controller.log import EmbeddedLog
+from alder_log import EmbeddedLog
 from controller.service import Controller
 from controller.settings import ControllerSettings
 

@@ -9,7 +9,7 @@ from log_records import Record, appended, records_of
 
 from alder.errors import AlderError, Reason
 from alder.v1 import log_pb2
-from controller.log import EmbeddedLog, LogSettings
+from alder_log import EmbeddedLog, LogSettings
 
 Scenario = Callable[[EmbeddedLog], Awaitable[None]]
 

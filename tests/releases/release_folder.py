@@ -40,7 +40,9 @@ def formats_of_today() -> str:
 
     They are the constants NAME_FORMAT of the tiers that store something, wherever these are.
     """
-    sources = [path.read_text() for tier in ("controller", "leaf") for path in _modules(tier)]
+    sources = [
+        path.read_text() for tier in ("alder_log", "controller", "leaf") for path in _modules(tier)
+    ]
     found = sorted(_FORMAT.findall("\n".join(sources)))
     return "-".join(f"{name.lower()}{number}" for name, number in found)
 

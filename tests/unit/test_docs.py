@@ -23,7 +23,7 @@ from alder.client import Connection, connect
 from alder.config import SERVER_VARIABLE
 from alder.sql.tokens import statements
 from alder.sql.transformation import COLUMNS, Transformation
-from controller.log import LogSettings
+from alder_log import LogSettings
 from controller.settings import ControllerSettings
 from leaf.settings import LeafSettings
 from tailer.settings import TailerSettings
@@ -45,7 +45,7 @@ BLOCK_S_MAX: Final = 240.0
 """How long the first query may take on a machine that is busy with other things."""
 _SETTING: Final = re.compile(r"^\| `([\w.]+)` \| (\S+(?: [KMG]iB)?) \| .+ \|$", re.MULTILINE)
 _NAMED_FILE: Final = re.compile(
-    r"`((?:alder|tailer|leaf|aggregator|controller|tests|bench)/[\w/.*]+)`"
+    r"`((?:alder|alder_log|alder_server|tailer|leaf|aggregator|controller|tests|bench)/[\w/.*]+)`"
 )
 _FENCE: Final = re.compile(r"^```(\w*)\n(.*?)^```$", re.MULTILINE | re.DOTALL)
 _INLINE_CODE: Final = re.compile(r"`([^`\n]+)`")

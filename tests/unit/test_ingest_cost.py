@@ -21,14 +21,16 @@ from alder.catalog.positions import PositionVector
 from alder.catalog.slots import SLOTS
 from alder.catalog.sources import Source, SourcePartition
 from alder.v1 import catalog_pb2, leaf_pb2, log_pb2
-from controller.log import EmbeddedLog, InProcessLogReader, LogSettings
+from alder_log import EmbeddedLog, InProcessLogReader, LogSettings
 from leaf.service import Leaf
 from leaf.settings import LeafSettings
 from tailer.service import Tailer
 from tailer.settings import TailerSettings
 
 ROOT = Path(__file__).parents[2]
-PACKAGES = tuple(f"{ROOT / name}/" for name in ("alder", "controller", "tailer", "leaf"))
+PACKAGES = tuple(
+    f"{ROOT / name}/" for name in ("alder", "alder_log", "controller", "tailer", "leaf")
+)
 NO_TIMERS = TailerSettings(read_wait_ms=60_000, audit_interval_s=3600, look_interval_s=3600)
 APPENDS = 8
 

@@ -10,8 +10,8 @@ import click
 from alder.cli.main import cli
 from alder.client.errors import as_client_error
 from alder.errors import AlderError, Reason
-from alder.gateways.http.errors import OUTCOMES
-from alder.gateways.postgres.errors import STATES
+from alder_server.gateways.http.errors import OUTCOMES
+from alder_server.gateways.postgres.errors import STATES
 
 DOCS = Path(__file__).parents[2] / "docs"
 HEAD = """# Commands

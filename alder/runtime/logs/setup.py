@@ -15,7 +15,15 @@ from alder.runtime.logs.repeats import Repeats
 
 logger = logging.getLogger(__name__)
 SUMMARY_EVERY_S: Final = 60.0
-_OWN_LOGGERS: Final = ("alder", "aggregator", "controller", "leaf", "tailer")
+_OWN_LOGGERS: Final = (
+    "alder",
+    "alder_log",
+    "alder_server",
+    "aggregator",
+    "controller",
+    "leaf",
+    "tailer",
+)
 _INHERITED: Final = "ALDER_LOGS_OF_PARENT"
 _REPEATS: Final = Repeats()
 

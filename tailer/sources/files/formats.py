@@ -9,10 +9,10 @@ from collections.abc import Iterator
 from functools import partial
 from typing import Final, Protocol
 
+from alder.catalog.read_options import ReadOptions
 from tailer.sources.files.archives import ZIP, ArchivedFile, ArchiveError, is_spreadsheet, only_file
 from tailer.sources.files.json.json_documents import JsonDocuments, comments_above, holds_documents
 from tailer.sources.files.json.json_lines import JsonLines
-from tailer.sources.files.options import ReadOptions
 from tailer.sources.files.storage import StoredFile
 from tailer.sources.files.streams import ByteStream, format_suffix, is_compressed
 from tailer.sources.files.text.csv import CsvRows

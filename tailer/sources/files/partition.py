@@ -13,9 +13,9 @@ from dataclasses import replace
 
 import numpy as np
 
+from alder.catalog.read_options import ReadOptions
 from alder.errors import AlderError, Reason
 from tailer.sources.files.formats import NO_OPTIONS, RULES, FileFormat, choose_format
-from tailer.sources.files.options import ReadOptions
 from tailer.sources.files.storage import stored_file, time_us_of
 from tailer.sources.model import PartitionSource, RawBatch, ReadLimits, empty_batch
 

@@ -17,10 +17,10 @@ from alder.backup.create import Backup
 from alder.backup.shard_checkpoints import ShardName
 from alder.backup.store import BackupStore
 from alder.catalog.positions import PositionVector
-from alder.cli import restoring
 from alder.errors import AlderError, Reason
 from alder.v1 import catalog_pb2, cluster_pb2
 from alder.v1.backup_pb2 import BackupManifest
+from alder_server import restoring
 from controller.settings import ControllerSettings, PlacementSettings
 from leaf.service import Leaf
 

@@ -18,11 +18,11 @@ from manual import ROOT
 
 import alder
 from alder.cli.main import cli
-from alder.cli.server.readiness import Readiness
-from alder.cli.server.security import auth_of
-from alder.cli.server.standalone import StandaloneSettings
 from alder.config import NodeConfig, settings_from
-from controller.log.kafka.url import LogUrl
+from alder_log.kafka.url import LogUrl
+from alder_server.nodes.readiness import Readiness
+from alder_server.nodes.security import auth_of
+from alder_server.serve.standalone import StandaloneSettings
 
 CHART = ROOT / "deploy/helm"
 POD = {
@@ -61,9 +61,9 @@ def node_of(arguments: list[str]) -> NodeConfig:
     """What the command would start a node with."""
     role, start = arguments[0], Mock()
     with (
-        patch(f"alder.cli.server.{role}.{role}_node", start),
+        patch(f"alder_server.nodes.{role}.{role}_node", start),
         patch.multiple(
-            "alder.cli.commands.node",
+            "alder_server.commands.node",
             server_process=lambda *_: nullcontext(),
             check_ports=Mock(),
             THIS_HOST=Mock(),

@@ -8,9 +8,9 @@ from proofs import check_equal, verified
 from waiting import eventually
 
 from alder.catalog.model import CollectionSettings
-from alder.cli.proof.model import EXIT_NOT_PROVEN
 from alder.client import Connection
 from alder.cluster.jobs import Job, JobState
+from alder_server.verify.model import EXIT_NOT_PROVEN
 from leaf.verify.inspect_replica import inspect_store
 
 NUMBERS = itertools.count()

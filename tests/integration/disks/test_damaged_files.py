@@ -15,9 +15,9 @@ from log_records import records_of
 from log_scenario import read
 from small_server import Server, User, patiently, running, text
 
-from alder.cli.commands.log import log
 from alder.errors import AlderError, Reason
 from alder.v1 import catalog_pb2
+from alder_server.commands.log import log
 
 APPENDS = ((5, 70, 3, 70, 5), (70, 4, 6))
 ROWS = sum(map(sum, APPENDS))

@@ -9,7 +9,7 @@ from deployment import cluster
 from waiting import eventually
 
 from alder.client import Error
-from controller.log.storage import LogStorage
+from alder_log.storage import LogStorage
 
 
 def test_no_append_is_swallowed(tmp_path: Path) -> None:

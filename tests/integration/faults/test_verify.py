@@ -21,9 +21,9 @@ from tampering import (
 from waiting import eventually
 
 from alder.catalog.model import CollectionSettings
-from alder.cli.proof.coverage import Wanted
-from alder.cli.proof.model import EXIT_DIFFERS, Kind
 from alder.client import Connection
+from alder_server.verify.coverage import Wanted
+from alder_server.verify.model import EXIT_DIFFERS, Kind
 
 ROWS = 2_500
 FILE_ROWS = 1_500

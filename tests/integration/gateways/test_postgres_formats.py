@@ -13,14 +13,14 @@ from postgres_client import connected
 from pygwire.messages import CopyData, DataRow
 
 from alder.contract.arrow_ipc import SQL_TYPE_KEY
-from alder.gateways.postgres.copying.outgoing import Writer
-from alder.gateways.postgres.copying.splitting import Splitter
-from alder.gateways.postgres.session.statements import parse
-from alder.gateways.postgres.types import oid_of_field
-from alder.gateways.postgres.values.binary import binaries
-from alder.gateways.postgres.values.reading import read
-from alder.gateways.postgres.values.rows import data_rows
-from alder.gateways.postgres.values.text import texts
+from alder_server.gateways.postgres.copying.outgoing import Writer
+from alder_server.gateways.postgres.copying.splitting import Splitter
+from alder_server.gateways.postgres.session.statements import parse
+from alder_server.gateways.postgres.types import oid_of_field
+from alder_server.gateways.postgres.values.binary import binaries
+from alder_server.gateways.postgres.values.reading import read
+from alder_server.gateways.postgres.values.rows import data_rows
+from alder_server.gateways.postgres.values.text import texts
 from bench.peers.base import MissingError
 from bench.peers.postgres import Postgres
 

@@ -11,8 +11,8 @@ from postgres_client import RawClient, connected
 from pygwire import messages as m
 from waiting import eventually
 
-from alder.gateways.postgres import server as gateway
-from alder.gateways.postgres.session.portals import PORTALS_MAX, STATEMENTS_MAX
+from alder_server.gateways.postgres import server as gateway
+from alder_server.gateways.postgres.session.portals import PORTALS_MAX, STATEMENTS_MAX
 
 LARGE = "SELECT n, repeat('x', 2000) FROM t"
 

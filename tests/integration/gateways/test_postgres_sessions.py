@@ -17,8 +17,8 @@ from postgres_client import connected, fails_with, warnings_of
 from psycopg.pq import TransactionStatus
 
 from aggregator import service
-from alder.gateways.postgres.session import execution
 from alder.v1 import query_pb2
+from alder_server.gateways.postgres.session import execution
 
 ROWS = 30_000
 NAMES = (f"t{number}" for number in itertools.count())

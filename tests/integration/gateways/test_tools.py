@@ -21,7 +21,7 @@ from listening_server import listening
 from sqlalchemy import orm
 
 from alder.errors import AlderError, Reason
-from alder.gateways.postgres.catalog.service import SystemCatalog
+from alder_server.gateways.postgres.catalog.service import SystemCatalog
 
 pytestmark = pytest.mark.filterwarnings("error::UserWarning", "error::sqlalchemy.exc.SAWarning")
 

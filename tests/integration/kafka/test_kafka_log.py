@@ -21,12 +21,12 @@ from waiting import WAIT_S_MAX, eventually
 from alder.catalog.model import Collection
 from alder.errors import AlderError, Reason
 from alder.v1 import log_pb2
+from alder_log import EmbeddedLog, LogSettings
+from alder_log.kafka.client import KafkaLogClient
+from alder_log.kafka.storage import KafkaPlace
+from alder_log.kafka.url import LogUrl, new_topic_id
+from alder_log.kafka.writer import Writer
 from controller.collections.requests import sources
-from controller.log import EmbeddedLog, LogSettings
-from controller.log.kafka.client import KafkaLogClient
-from controller.log.kafka.storage import KafkaPlace
-from controller.log.kafka.url import LogUrl, new_topic_id
-from controller.log.kafka.writer import Writer
 
 
 class Away:

@@ -27,8 +27,8 @@ from topics import read_up_to
 from waiting import eventually
 
 from alder.catalog.model import next_name
-from alder.cli.proof.model import EXIT_DIFFERS, EXIT_EQUAL, EXIT_NOT_PROVEN, Kind
 from alder.client import Connection, Error
+from alder_server.verify.model import EXIT_DIFFERS, EXIT_EQUAL, EXIT_NOT_PROVEN, Kind
 
 ROWS = 2_500
 KEYS = 100

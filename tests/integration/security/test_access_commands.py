@@ -18,9 +18,9 @@ from waiting import eventually
 from alder.auth.model import Grant, Right
 from alder.auth.settings import AuthSettings
 from alder.cli.main import cli
-from alder.cli.server.standalone import StandaloneSettings
 from alder.client import Error
 from alder.v1 import catalog_pb2
+from alder_server.serve.standalone import StandaloneSettings
 
 NUMBERS = count()
 PAGE = "docs/security.md"

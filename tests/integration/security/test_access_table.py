@@ -28,10 +28,10 @@ from pygwire import messages as pg
 from waiting import WAIT_S_MAX, eventually
 
 import alder.v1
-from alder.gateways.http.app import App
-from alder.gateways.postgres.session.protocol import REQUESTS
-from alder.guard.rules import RULES
 from alder.rpc.methods import Method, methods
+from alder_server.gateways.http.app import App
+from alder_server.gateways.postgres.session.protocol import REQUESTS
+from alder_server.guard.rules import RULES
 
 ALLOWED, FORBIDDEN, STRANGER, ABSENT = "allowed", "forbidden", "stranger", "absent"
 _PROTOS = [

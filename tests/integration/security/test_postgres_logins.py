@@ -19,10 +19,10 @@ from pygwire import messages as m
 from waiting import WAIT_S_MAX
 
 from alder.auth.settings import AuthSettings, JwtSettings
-from alder.cli.commands.certs import write_certificates
-from alder.cli.server.standalone import StandaloneSettings
-from alder.gateways.postgres import server as gateway
-from alder.gateways.postgres.session.protocol import REQUESTS
+from alder_server.commands.certs import write_certificates
+from alder_server.gateways.postgres import server as gateway
+from alder_server.gateways.postgres.session.protocol import REQUESTS
+from alder_server.serve.standalone import StandaloneSettings
 from leaf.service import Leaf
 
 KEY, FOREIGN = (ECKey.generate_key("P-256", {"kid": "a"}) for _ in range(2))
@@ -120,7 +120,7 @@ def test_no_message_is_answered_once_the_token_is_invalid(plain, how, monkeypatc
         plain.access.revoke_token(token)
     else:
         later = SimpleNamespace(time=lambda: time.time() + 3_601, monotonic=time.monotonic)
-        monkeypatch.setattr("alder.guard.service.time", later)
+        monkeypatch.setattr("alder_server.guard.service.time", later)
     for client, (sent, _, _) in zip(clients, TABLE, strict=True):
         with client:
             assert client.ask(*sent) == "28000 closed"

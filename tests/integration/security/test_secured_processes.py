@@ -15,10 +15,10 @@ from listening_server import listening
 from manual import ROOT, commands, terminal
 from waiting import WAIT_S_MAX, eventually
 
-from alder.cli.commands.certs import write_certificates
 from alder.cli.main import cli
 from alder.client import Error, JobState, connect
 from alder.errors import Reason
+from alder_server.commands.certs import write_certificates
 
 OWN_NETWORK = ("unshare", "--map-root-user", "--net", "--pid", "--mount-proc", "--kill-child")
 

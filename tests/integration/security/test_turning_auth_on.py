@@ -12,9 +12,6 @@ from jvm import free_port
 from waiting import eventually
 
 from alder.auth.node_secret import new_secret_file
-from alder.cli.server.aggregator import aggregator_node
-from alder.cli.server.controller import controller_node
-from alder.cli.server.kafka_log import log_of
 from alder.client import Error, connect
 from alder.cluster.membership import CatalogFollower
 from alder.config import NodeConfig
@@ -22,6 +19,9 @@ from alder.errors import AlderError, Reason
 from alder.rpc import clients
 from alder.rpc.security import ChannelSecurity
 from alder.v1 import catalog_pb2, leaf_pb2, tailer_pb2
+from alder_server.nodes.aggregator import aggregator_node
+from alder_server.nodes.controller import controller_node
+from alder_server.nodes.kafka_log import log_of
 from controller.election.shared_store import Versioned
 from controller.service import Controller
 from leaf.service import Leaf
@@ -72,7 +72,7 @@ def without_other_servers(monkeypatch):
             "security.is_loopback": lambda _: False,
             "parts.GRACE_S": 0,
         }.items():
-            monkeypatch.setattr(f"alder.cli.server.{name}", value)
+            monkeypatch.setattr(f"alder_server.nodes.{name}", value)
         monkeypatch.setattr("leaf.service.warm_up", id)
         yield
 
@@ -95,7 +95,7 @@ def test_the_cluster_works_after_each_restart_and_each_node_checks_by_itself(tmp
             auth={"mode": mode, "secret_file": str(tmp_path / "secret")},
             **shared,
         )
-        await getattr(import_module(f"alder.cli.server.{role}"), f"{role}_node")(
+        await getattr(import_module(f"alder_server.nodes.{role}"), f"{role}_node")(
             stacks[role], config
         )
 
@@ -139,7 +139,7 @@ def test_the_cluster_works_after_each_restart_and_each_node_checks_by_itself(tmp
 
 
 def test_a_change_of_access_holds_at_once_on_an_aggregator_that_lags(tmp_path, monkeypatch):
-    monkeypatch.setattr("alder.guard.service._SPREAD_S_MAX", 60)
+    monkeypatch.setattr("alder_server.guard.service._SPREAD_S_MAX", 60)
     controller, aggregator = (f"127.0.0.1:{free_port()}" for _ in range(2))
     new_secret_file(tmp_path / "secret")
     auth = {"mode": "required", "secret_file": str(tmp_path / "secret")}

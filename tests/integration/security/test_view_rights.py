@@ -9,10 +9,10 @@ from listening_server import ListeningServer, listening
 from waiting import eventually
 
 import alder
-from alder.cli.server.standalone import StandaloneSettings
 from alder.client import Connection
 from alder.errors import Reason
 from alder.v1 import catalog_pb2, query_pb2
+from alder_server.serve.standalone import StandaloneSettings
 from leaf.settings import LeafSettings
 
 PEOPLE = [

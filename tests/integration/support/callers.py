@@ -23,13 +23,13 @@ import alder
 from alder.auth.node_secret import new_secret_file
 from alder.auth.settings import AuthSettings
 from alder.auth.tokens import new_token
-from alder.cli.server.aggregator import aggregator_node
-from alder.cli.server.controller import controller_node
-from alder.cli.server.leaf import leaf_node
-from alder.cli.server.standalone import StandaloneSettings
-from alder.cli.server.tailer import tailer_node
 from alder.client import Connection
 from alder.config import NodeConfig, settings_from
+from alder_server.nodes.aggregator import aggregator_node
+from alder_server.nodes.controller import controller_node
+from alder_server.nodes.leaf import leaf_node
+from alder_server.nodes.tailer import tailer_node
+from alder_server.serve.standalone import StandaloneSettings
 from leaf.service import Leaf
 
 ROLES = {
@@ -188,7 +188,7 @@ def cluster(root: Path) -> Iterator[Site]:
             if kind == "aggregator":
                 more |= {"pg_port": site.pg_port, "http_port": site.http_port}
             config = NodeConfig(kind, site.nodes[kind], data=str(root / kind), auth=auth, **more)
-            with patch("alder.cli.server.leaf.Leaf", leaf), patch("leaf.service.warm_up", id):
+            with patch("alder_server.nodes.leaf.Leaf", leaf), patch("leaf.service.warm_up", id):
                 asyncio.run_coroutine_threadsafe(start(stack, config), loop).result(WAIT_S_MAX)
         yield site
     finally:

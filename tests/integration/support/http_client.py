@@ -11,7 +11,7 @@ from importlib.resources import files
 import jsonschema
 from waiting import WAIT_S_MAX
 
-OPENAPI = json.loads((files("alder.gateways.http") / "openapi.json").read_text())
+OPENAPI = json.loads((files("alder_server.gateways.http") / "openapi.json").read_text())
 ENDLESS = "SELECT sum(hash(range)) FROM range(1000000000000)"
 
 

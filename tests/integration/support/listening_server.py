@@ -17,11 +17,11 @@ import uvloop
 from waiting import WAIT_S_MAX
 
 from alder.auth.node_secret import node_secrets
-from alder.cli.commands.certs import write_certificates
-from alder.cli.server import gateways
-from alder.cli.server.standalone import Standalone, StandaloneSettings, standalone
 from alder.client import Connection, connect
 from alder.config import TlsSettings
+from alder_server.commands.certs import write_certificates
+from alder_server.nodes import gateways
+from alder_server.serve.standalone import Standalone, StandaloneSettings, standalone
 from leaf.service import Leaf
 
 
@@ -97,7 +97,10 @@ def _running(server: Standalone) -> Iterator[tuple[str, asyncio.AbstractEventLoo
     async def run() -> None:
         async with AsyncExitStack() as stack:
             leaf = partial(Leaf, seal_executor=stack.enter_context(ThreadPoolExecutor(1)))
-            with patch("alder.cli.server.standalone.Leaf", leaf), patch("leaf.service.warm_up", id):
+            with (
+                patch("alder_server.serve.standalone.Leaf", leaf),
+                patch("leaf.service.warm_up", id),
+            ):
                 line = await standalone(server, stack)
             ready.set_result((line, asyncio.get_running_loop()))
             await asyncio.wrap_future(stop)

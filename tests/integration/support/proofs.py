@@ -4,10 +4,10 @@ import asyncio
 
 from waiting import WAIT_S_MAX, eventually
 
-from alder.cli.proof.coverage import Wanted
-from alder.cli.proof.model import EXIT_EQUAL, Report
-from alder.cli.proof.run import ProofSettings, prove
 from alder.client import Connection
+from alder_server.verify.coverage import Wanted
+from alder_server.verify.model import EXIT_EQUAL, Report
+from alder_server.verify.run import ProofSettings, prove
 
 STILL = {"seal_rows": 700, "seal_age_s": 0.2, "seal_rows_min": 1, "merge_factor": 0}
 """Settings of leaves that soon have nothing left to seal, and merge nothing."""

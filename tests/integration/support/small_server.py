@@ -16,11 +16,11 @@ from log_scenario import message, stream
 from waiting import WAIT_S_MAX
 
 from aggregator.service import Aggregator
-from alder.cli.server.standalone import IngestParts, Standalone, StandaloneSettings, ingest_parts
 from alder.contract.arrow_ipc import from_bytes
 from alder.errors import AlderError, Reason
 from alder.v1 import catalog_pb2, query_pb2
-from controller.log import LogSettings
+from alder_log import LogSettings
+from alder_server.serve.standalone import IngestParts, Standalone, StandaloneSettings, ingest_parts
 from leaf.service import Leaf
 from leaf.settings import LeafSettings
 from tailer.settings import TailerSettings
@@ -65,7 +65,7 @@ async def running(
     async with AsyncExitStack() as stack:
         stack.enter_context(patch("leaf.node.maintenance.MERGE_RETRY_S", TICK_S))
         leaf = partial(Leaf, seal_executor=stack.enter_context(ThreadPoolExecutor(1)))
-        with patch("alder.cli.server.standalone.Leaf", leaf), patch("leaf.service.warm_up", id):
+        with patch("alder_server.serve.standalone.Leaf", leaf), patch("leaf.service.warm_up", id):
             parts = await ingest_parts(stack, Standalone(data, "127.0.0.1:0", leaves, settings, 0))
         aggregator = Aggregator(
             parts.follower,

@@ -7,10 +7,10 @@ It can't notice that it was stopped for longer than its lease, so only the leave
 import sys
 from pathlib import Path
 
-from alder.cli.server.process import run_until_signal, server_process
-from alder.cli.server.tailer import tailer_node
 from alder.cluster.lease import Lease
 from alder.config import load_node
+from alder_server.nodes.process import run_until_signal, server_process
+from alder_server.nodes.tailer import tailer_node
 
 
 def main() -> None:

@@ -8,7 +8,7 @@ import pytest
 from aggregator.service import AggregatorSettings
 from alder.config import WITHOUT_EFFECT, NodeConfig, check_listen, load_node, settings_from
 from alder.errors import AlderError
-from controller.log import LogSettings
+from alder_log import LogSettings
 from controller.settings import ControllerSettings
 from leaf.settings import LeafSettings
 from tailer.settings import TailerSettings

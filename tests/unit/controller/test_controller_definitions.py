@@ -11,9 +11,9 @@ from alder.catalog.definitions import Definition, Parameter, Version, unpinned
 from alder.catalog.model import Collection, Snapshot
 from alder.errors import AlderError, Reason
 from alder.v1 import catalog_pb2
+from alder_log import EmbeddedLog
 from controller.changes import CatalogState, PutDefinition, RemoveDefinition
 from controller.collections import definitions
-from controller.log import EmbeddedLog
 from controller.service import Controller
 from controller.settings import ControllerSettings
 from controller.store import CatalogStore

@@ -11,8 +11,8 @@ from waiting import WAIT_S_MAX
 from alder.catalog.model import RULES_NEWEST, Collection, Snapshot, next_name
 from alder.errors import AlderError, Reason
 from alder.v1 import catalog_pb2, log_pb2
-from controller.log import EmbeddedLog
-from controller.log.history import Bounds
+from alder_log import EmbeddedLog
+from alder_log.history import Bounds
 from controller.service import Controller
 from controller.settings import ControllerSettings
 

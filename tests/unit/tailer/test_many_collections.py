@@ -13,7 +13,7 @@ from alder.catalog.model import Collection, Node, Snapshot
 from alder.catalog.snapshot_messages import SnapshotDecoder, SnapshotEncoder
 from alder.contract.lag import lag_us
 from alder.v1 import catalog_pb2, tailer_pb2
-from controller.log import EmbeddedLog
+from alder_log import EmbeddedLog
 from tailer.partition.audit import TURNS_PER_ROUND, Audit
 from tailer.partition.grouping import map_of
 from tailer.partition.ownership import CatalogChanges

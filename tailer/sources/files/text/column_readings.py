@@ -12,7 +12,7 @@ from typing import Final
 
 import pyarrow as pa
 
-from tailer.sources.files.options import DAY_FIRST, MONTH_FIRST, ReadOptions
+from alder.catalog.read_options import DAY_FIRST, MONTH_FIRST, ReadOptions
 from tailer.sources.files.text.column_forms import SIGNS, ColumnForms
 from tailer.sources.files.value_forms import (
     COMMA,

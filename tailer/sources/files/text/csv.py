@@ -13,8 +13,8 @@ import pyarrow as pa
 import pyarrow.compute as pc
 from numpy.typing import NDArray
 
+from alder.catalog.read_options import ReadOptions
 from tailer.sources.files.damage import damaged_rest
-from tailer.sources.files.options import ReadOptions
 from tailer.sources.files.storage import StoredFile
 from tailer.sources.files.text.csv_cells import RowNumbers, read_cells
 from tailer.sources.files.text.csv_first_rules import survey_by_first_rules

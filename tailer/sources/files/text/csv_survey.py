@@ -12,7 +12,7 @@ from typing import Final
 
 import pyarrow as pa
 
-from tailer.sources.files.options import ReadOptions
+from alder.catalog.read_options import ReadOptions
 from tailer.sources.files.storage import StoredFile
 from tailer.sources.files.streams import format_suffix
 from tailer.sources.files.text.column_forms import NULLS, ColumnForms

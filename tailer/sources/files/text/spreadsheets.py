@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING, Final
 
 import pyarrow as pa
 
-from tailer.sources.files.options import ReadOptions
+from alder.catalog.read_options import ReadOptions
 from tailer.sources.files.storage import StoredFile
 from tailer.sources.files.text.column_forms import NULLS
 from tailer.sources.files.text.csv import CsvRows

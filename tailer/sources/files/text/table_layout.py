@@ -13,7 +13,7 @@ from typing import Final
 
 import pyarrow as pa
 
-from tailer.sources.files.options import ReadOptions
+from alder.catalog.read_options import ReadOptions
 from tailer.sources.files.text.table_header import Header, commonest, filled, find_header, is_value
 
 HEAD_BYTES: Final = 1 << 20

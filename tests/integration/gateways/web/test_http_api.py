@@ -18,9 +18,9 @@ from listening_server import listening
 from waiting import WAIT_S_MAX, eventually
 
 from alder.errors import Reason
-from alder.gateways.http import app, call, connections, query, resources
-from alder.gateways.http.errors import OUTCOMES
-from alder.gateways.http.routes import API
+from alder_server.gateways.http import app, call, connections, query, resources
+from alder_server.gateways.http.errors import OUTCOMES
+from alder_server.gateways.http.routes import API
 
 MANUAL = (Path(__file__).parents[4] / "docs/http.md").read_text()
 LARGE = "SELECT range, repeat('x', 1000) FROM range(40000)"

@@ -17,9 +17,9 @@ from waiting import eventually
 
 from alder.auth.model import Right
 from alder.auth.settings import AuthSettings, JwtSettings
-from alder.cli.commands.certs import write_certificates
-from alder.cli.server.standalone import StandaloneSettings
-from alder.gateways.http.routes import API
+from alder_server.commands.certs import write_certificates
+from alder_server.gateways.http.routes import API
+from alder_server.serve.standalone import StandaloneSettings
 
 KEY = ECKey.generate_key()
 RIGHTS = [right.value for right in Right]

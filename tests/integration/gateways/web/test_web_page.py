@@ -16,8 +16,8 @@ from playwright.sync_api import expect
 from waiting import eventually
 from web_page import chromium, named, opened, run, write
 
-from alder.cli.server import gateways
-from alder.cli.server.standalone import StandaloneSettings
+from alder_server.nodes import gateways
+from alder_server.serve.standalone import StandaloneSettings
 from tailer.settings import DecodeLimits, TailerSettings
 
 MARKUP = "<img src=x onerror=alert(1)><i>\"a.b'</i>"
@@ -310,5 +310,5 @@ def test_login_refresh_a_lost_server_and_redrive(browser, tmp_path, monkeypatch)
 def test_the_wheel_has_every_file_of_the_page() -> None:
     root = Path(__file__).parents[4]
     shipped = {Path(one.path) for one in WheelBuilder(str(root)).recurse_included_files()}
-    http = root / "alder/gateways/http"
+    http = root / "alder_server/gateways/http"
     assert {http / "openapi.json", *(http / "console").rglob("*.*")} <= shipped

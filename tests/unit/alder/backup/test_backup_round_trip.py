@@ -23,12 +23,12 @@ from alder.backup.staging import staged
 from alder.backup.store import BackupStore
 from alder.catalog.sources import SkippedRange
 from alder.cli.main import cli
-from alder.cli.server.controller import control_plane
 from alder.contract.checkpoints import CONTROLLER
 from alder.errors import AlderError
 from alder.rpc.clients import checkpoint_client, open_channel
 from alder.rpc.server import Server
-from controller.log import LogSettings
+from alder_log import LogSettings
+from alder_server.nodes.controller import control_plane
 from controller.settings import ControllerSettings
 
 

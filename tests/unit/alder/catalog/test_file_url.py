@@ -3,8 +3,8 @@
 import pytest
 
 from alder.catalog.file_url import OPTIONS, FileUrl, check_options
+from alder.catalog.read_options import ReadOptions
 from alder.errors import AlderError
-from tailer.sources.files.options import ReadOptions
 
 
 def test_a_url_ends_in_options() -> None:

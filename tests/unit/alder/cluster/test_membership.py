@@ -19,7 +19,7 @@ from alder.errors import AlderError, Reason
 from alder.rpc.clients import catalog_client, open_channel
 from alder.rpc.server import Server
 from alder.v1 import catalog_pb2, leaf_pb2
-from controller.log import EmbeddedLog
+from alder_log import EmbeddedLog
 from controller.service import Controller
 from controller.settings import ControllerSettings
 

@@ -8,12 +8,12 @@ import grpc.aio
 import pytest
 from jvm import free_port
 
-from alder.cli.server.parts import CATALOG, LOG
 from alder.errors import AlderError, Silent, Unreachable
 from alder.rpc.clients import _error, catalog_client, log_client
 from alder.rpc.leader import Controllers, while_leading
 from alder.rpc.server import Server
 from alder.v1 import catalog_pb2, log_pb2
+from alder_server.nodes.parts import CATALOG, LOG
 
 HEARTBEAT = catalog_pb2.HeartbeatRequest()
 

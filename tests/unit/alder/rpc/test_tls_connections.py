@@ -19,9 +19,7 @@ from grpc_health.v1 import health_pb2, health_pb2_grpc
 from grpc_reflection.v1alpha import reflection_pb2, reflection_pb2_grpc
 from waiting import until
 
-from alder.cli.commands.certs import write_certificates
 from alder.cli.main import cli
-from alder.cli.server.process import allow_open_files
 from alder.client import OperationalError
 from alder.client.channel import Channel
 from alder.config import TlsSettings
@@ -34,6 +32,8 @@ from alder.rpc.security import PLAIN, ChannelSecurity
 from alder.rpc.server import Server
 from alder.rpc.tls import TlsFiles
 from alder.v1 import catalog_pb2
+from alder_server.commands.certs import write_certificates
+from alder_server.nodes.process import allow_open_files
 
 CATALOG = catalog_pb2.DESCRIPTOR.services_by_name["Catalog"]
 HEARTBEAT = catalog_pb2.HeartbeatRequest()

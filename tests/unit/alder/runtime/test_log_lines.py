@@ -18,7 +18,7 @@ from alder.runtime.logs.repeats import ALWAYS, SIMILAR_MAX, Repeats
 PROGRAM = """
 import asyncio, logging, os, signal, threading, warnings
 from pathlib import Path
-from alder.cli.server.process import run_until_signal, server_process
+from alder_server.nodes.process import run_until_signal, server_process
 from alder.errors import AlderError, Reason
 from leaf.node.worker_processes import WorkerProcesses
 

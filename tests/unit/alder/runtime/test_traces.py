@@ -25,7 +25,7 @@ def provider(monkeypatch):
 
 def test_by_default_nothing_is_loaded():
     program = """
-import sys, alder.cli.commands.serve
+import sys, alder_server.commands.serve
 from alder.runtime.traces import *
 with exporting(), client_span(None), server_span("a", "", "") as span:
     assert span is None and "opentelemetry" not in sys.modules

@@ -6,10 +6,10 @@ from contextlib import AsyncExitStack
 
 import pytest
 
-from alder.cli.server.controller import controller_node
 from alder.config import NodeConfig
 from alder.errors import AlderError
 from alder.v1.election_pb2 import LeaderRecord
+from alder_server.nodes.controller import controller_node
 from controller.election import encoding, location
 
 RECORD = LeaderRecord(holder="a", term=2, token="t", sequence=3, lease_ms=4, parts=["catalog/x"])

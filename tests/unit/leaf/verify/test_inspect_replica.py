@@ -9,8 +9,8 @@ from leaf_model import rows_bytes
 
 from alder.catalog.model import CollectionSettings
 from alder.catalog.positions import PositionVector
-from alder.cli.commands.shard import shard as command
 from alder.errors import AlderError, Reason
+from alder_server.commands.shard import shard as command
 from leaf.format import keyspace
 from leaf.rows.digests import to_hex
 from leaf.rows.push_acceptance import PushHeader

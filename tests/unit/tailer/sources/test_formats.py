@@ -10,13 +10,13 @@ from typing import cast
 import pytest
 from file_reading import LIMITS, read_all
 
+from alder.catalog.read_options import ReadOptions
 from alder.catalog.sources import Source, SourcePartition
 from alder.contract.interfaces import LogClient
 from alder.runtime.file_identity import identity_of
 from tailer.settings import TailerSettings
 from tailer.sources.files.formats import choose_format, holds_table
 from tailer.sources.files.listing import list_files
-from tailer.sources.files.options import ReadOptions
 from tailer.sources.files.partition import FileSource
 from tailer.sources.files.storage import LocalFile
 from tailer.sources.files.text_encoding import WINDOWS_NOTE, begins_as_windows

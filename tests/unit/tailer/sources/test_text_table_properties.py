@@ -9,7 +9,7 @@ import pyarrow as pa
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from tailer.sources.files.options import ReadOptions
+from alder.catalog.read_options import ReadOptions
 from tailer.sources.files.text.column_forms import ColumnForms
 from tailer.sources.files.text.csv import CsvRows
 from tailer.sources.files.text.table_layout import find_layout

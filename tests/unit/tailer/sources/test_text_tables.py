@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 from file_reading import LIMITS
 
-from tailer.sources.files.options import ReadOptions
+from alder.catalog.read_options import ReadOptions
 from tailer.sources.files.storage import LocalFile
 from tailer.sources.files.text.csv import CsvRows
 from tailer.sources.files.text.csv_cells import _Handed

@@ -6,10 +6,10 @@ import subprocess
 import sys
 from pathlib import Path
 
-from alder.cli.prompt.dev import collection_names
 from alder.cli.prompt.history import PrivateHistory
 from alder.cli.prompt.language import COMMANDS, Command, Statement, highlighted, is_complete, parse
 from alder.sql.tokens import statements
+from alder_server.commands.dev import collection_names
 
 
 def test_enter_runs_only_what_has_come_to_its_end() -> None:

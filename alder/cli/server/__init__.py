@@ -1,1 +1,0 @@
-"""Starts the server: controller, tailers, leaves and aggregators, in one process or several."""

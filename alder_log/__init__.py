@@ -1,0 +1,10 @@
+"""The log: partitioned, immutable records, fsynced on RocksDB or kept by Kafka (``kafka/``).
+
+Records are on disk before they are acknowledged. They are never rewritten, and their checksums are
+verified before they are served.
+"""
+
+from alder_log.service import EmbeddedLog, InProcessLogReader
+from alder_log.settings import LogSettings
+
+__all__ = ["EmbeddedLog", "InProcessLogReader", "LogSettings"]

@@ -1,0 +1,134 @@
+"""One append call: splits its messages into payloads, and follows them until they are on disk."""
+
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass, field
+from typing import Final
+
+import numpy as np
+import pyarrow as pa
+
+from alder.catalog.model import LOG_SOURCE
+from alder.contract import log_records
+from alder.errors import AlderError, Reason
+from alder.v1 import common_pb2, log_pb2
+from alder_log.budget import ByteBudget
+from alder_log.settings import LogSettings
+from alder_log.topics import Partition
+
+ANY_PARTITION: Final = -1
+
+
+@dataclass(frozen=True, slots=True)
+class Payload:
+    """Records of one partition that share a block: a table as
+    ``alder.contract.log_records.decode`` gives it.
+
+    ``size_bytes`` is what the payload takes from the byte budgets. It is never 0, so if nothing of
+    a budget is in use, no payload waits.
+    """
+
+    table: pa.Table = field(repr=False)
+    size_bytes: int
+
+    @property
+    def records(self) -> int:
+        """Number of records, at least 1."""
+        count: int = self.table.num_rows
+        return count
+
+    @property
+    def has_types(self) -> bool:
+        """True if the table has the column of types."""
+        return log_records.TYPES.name in self.table.column_names
+
+
+class AppendCall:
+    """Follows the payloads of one call until the disk has them."""
+
+    def __init__(self, call_bytes_max: int) -> None:
+        self.budget = ByteBudget(call_bytes_max)
+        self.error: AlderError | None = None
+        self._records = 0
+        self._next_offsets: dict[int, int] = {}
+
+    def committed(self, ends: Mapping[int, int], records: int) -> None:
+        """Notes that a payload is on disk, before these offsets by partition."""
+        self._records += records
+        self._next_offsets.update(ends)
+
+    def failed(self, error: AlderError) -> None:
+        """Notes that a payload is not on disk, or may not be. Only the first error is reported."""
+        self.error = self.error or error
+
+    def check(self) -> None:
+        """Raises the error of a payload that failed."""
+        if self.error is not None:
+            raise self.error.with_traceback(None)
+
+    def response(self) -> log_pb2.AppendResponse:
+        """The answer to the call, once all of its payloads are on disk."""
+        return log_pb2.AppendResponse(token=token_of(self._next_offsets), records=self._records)
+
+
+def token_of(ends: Mapping[int, int]) -> common_pb2.PositionVector:
+    """Offsets by partition as positions of a collection."""
+    positions = [
+        common_pb2.Position(source=LOG_SOURCE, partition=partition, next_offset=offset)
+        for partition, offset in sorted(ends.items())
+    ]
+    return common_pb2.PositionVector(positions=positions)
+
+
+@dataclass(slots=True)
+class Submission:
+    """A payload that waits to be written, with its partition and the call that sent it."""
+
+    call: AppendCall = field(repr=False)
+    partition: Partition = field(repr=False)
+    payload: Payload = field(repr=False)
+    producer: bytes = b""
+    sequence: int = 0
+    """The producer's number of the first record."""
+
+
+def payloads(request: log_pb2.AppendRequest, settings: LogSettings) -> list[Payload]:
+    """The records of a message in pieces of about ``block_bytes_max``.
+
+    Raises AlderError: LIMIT for a message or a record that is too large, INVALID_ARGUMENT for bytes
+    that are not an Arrow stream of records.
+    """
+    data = request.records
+    if len(data) > settings.message_bytes_max:
+        raise AlderError(
+            Reason.LIMIT,
+            f"an append message has {len(data)} bytes, the limit is {settings.message_bytes_max}; "
+            "send its records in several messages of one call",
+        )
+    if not data:
+        return []
+    table = log_records.decode(data)
+    if not table.num_rows:
+        return []
+    # No record is larger than its message.
+    may_exceed = len(data) > settings.record_bytes_max
+    largest = int(log_records.sizes_bytes(table).max()) if may_exceed else 0
+    if largest > settings.record_bytes_max:
+        raise AlderError(
+            Reason.LIMIT,
+            f"a record has {largest} bytes, the limit is {settings.record_bytes_max}; split the "
+            "document, or send its beginning with original_size_bytes set to have it quarantined",
+        )
+    if len(data) <= settings.block_bytes_max:
+        return [Payload(table, len(data))]
+    return list(_pieces(table, settings.block_bytes_max))
+
+
+def _pieces(table: pa.Table, block_bytes_max: int) -> Iterator[Payload]:
+    ends = np.cumsum(log_records.stored_bytes(table))
+    begin, begin_bytes = 0, 0
+    while begin < len(ends):
+        fitting = int(np.searchsorted(ends, begin_bytes + block_bytes_max, side="right"))
+        end = max(fitting, begin + 1)
+        end_bytes = int(ends[end - 1])
+        yield Payload(table.slice(begin, end - begin), end_bytes - begin_bytes)
+        begin, begin_bytes = end, end_bytes

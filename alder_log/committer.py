@@ -1,0 +1,126 @@
+"""Group commit: one fsync for all payloads that arrived during the fsync before it.
+
+Payloads wait in one queue. A group takes payloads from its head, gives them offsets and timestamps
+in this order, and writes them in one batch with one fsync. Groups grow with load. Records become
+visible to readers, and are acknowledged, only after the fsync, so a crash can't take them back.
+"""
+
+import asyncio
+from collections import deque
+from collections.abc import Awaitable, Callable
+
+from alder.errors import AlderError, Reason
+from alder_log.appending import Submission
+from alder_log.group import Group
+
+
+class Timestamps:
+    """Strictly increasing timestamps, in microseconds, also if the clock stops or goes back."""
+
+    def __init__(self, clock_us: Callable[[], int], next_us: int) -> None:
+        self._clock_us = clock_us
+        self.next_us = next_us
+
+    def take(self, count: int) -> int:
+        """The first of ``count`` consecutive timestamps."""
+        first = max(self._clock_us(), self.next_us)
+        self.next_us = first + count
+        return first
+
+    def pass_by(self, moment_us: int) -> int:
+        """Makes sure that all timestamps given out later are after ``moment_us``; returns 0.
+
+        If the moment is still to come, it only returns the microseconds to wait until it is past.
+        """
+        ahead_us = moment_us + 1 - max(self._clock_us(), self.next_us)
+        if ahead_us <= 0:
+            self.next_us = max(self.next_us, moment_us + 1)
+        return max(ahead_us, 0)
+
+
+class GroupCommitter:
+    """The only writer of blocks. ``exclusive`` keeps it apart from other writes to the store."""
+
+    def __init__(
+        self,
+        new_group: Callable[[], Group],
+        write: Callable[[Group], Awaitable[None]],
+        exclusive: asyncio.Lock,
+        group_bytes_max: int,
+        release: Callable[[int], None],
+    ) -> None:
+        self._new_group = new_group
+        self._write = write
+        self._exclusive = exclusive
+        self._group_bytes_max = group_bytes_max
+        self._release = release
+        self._queue: deque[Submission] = deque()
+        self._arrived = asyncio.Event()
+        self._closing = False
+
+    def submit(self, submission: Submission) -> None:
+        """Queues a payload. Its call is notified when the payload is on disk, or has failed."""
+        if self._closing:
+            self._fail(submission, AlderError(Reason.UNAVAILABLE, "the log is closing"))
+            return
+        self._queue.append(submission)
+        self._arrived.set()
+
+    async def run(self) -> None:
+        """Commits payloads until :meth:`close`, and then those that are still in the queue."""
+        while self._queue or not self._closing:
+            if not self._queue:
+                self._arrived.clear()
+                await self._arrived.wait()
+                continue
+            async with self._exclusive:
+                await self._commit(self._take_group())
+
+    def close(self) -> None:
+        """Lets :meth:`run` end once the queue is empty."""
+        self._closing = True
+        self._arrived.set()
+
+    def _take_group(self) -> list[Submission]:
+        group = [self._queue.popleft()]
+        room = self._group_bytes_max - group[0].payload.size_bytes
+        while self._queue and self._queue[0].payload.size_bytes <= room:
+            group.append(self._queue.popleft())
+            room -= group[-1].payload.size_bytes
+        return group
+
+    async def _commit(self, entries: list[Submission]) -> None:
+        group, placed = self._new_group(), []
+        for entry in entries:
+            try:
+                # What the log has of a call is its beginning, without a gap.
+                entry.call.check()
+                if entry.partition.topic.deleted:
+                    raise _deleted(entry)
+                placed.append((entry, group.add(entry)))
+            except AlderError as error:
+                self._fail(entry, error)
+        try:
+            await self._write(group)
+        except AlderError as error:
+            for entry, _ in placed:
+                self._fail(entry, error)
+            return
+        group.publish()
+        for entry, ends in placed:
+            entry.call.committed(ends, entry.payload.records)
+            self._settle(entry)
+
+    def _fail(self, entry: Submission, error: AlderError) -> None:
+        entry.call.failed(error)
+        self._settle(entry)
+
+    def _settle(self, entry: Submission) -> None:
+        size_bytes = entry.payload.size_bytes
+        entry.call.budget.give_back(size_bytes)
+        self._release(size_bytes)
+
+
+def _deleted(entry: Submission) -> AlderError:
+    name = entry.partition.topic.spec.name
+    return AlderError(Reason.UNKNOWN_COLLECTION, f"topic {name} was deleted while it was written")

@@ -1,0 +1,148 @@
+"""The log's store as the event loop uses it: on threads, and opened again after a failure.
+
+After a failed write nobody knows what is on disk, so no offset can be given out safely. Writes are
+refused until the store has been opened again and has told what it has.
+"""
+
+import asyncio
+import logging
+from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
+from typing import TypeVar
+
+from alder.errors import AlderError, Reason
+from alder_log.place import Place, Recovered, Storage
+from alder_log.settings import LogSettings
+
+logger = logging.getLogger(__name__)
+_Result = TypeVar("_Result")
+
+
+class LogDisk:
+    """One thread writes, some read. Its user keeps writing, opening and closing apart."""
+
+    def __init__(self, place: Place, settings: LogSettings) -> None:
+        self.failure: AlderError | None = None
+        """Why the store has to be opened again."""
+        self.shortage: AlderError | None = None
+        """Says that the disk has too little room for more records."""
+        self._place = place
+        self._settings = settings
+        self._storage: Storage | None = None
+        self._writer = ThreadPoolExecutor(1, thread_name_prefix="log-writer")
+
+    async def open(self) -> Recovered:
+        """Opens the store and reads its topics. Raises AlderError(UNAVAILABLE, CORRUPT)."""
+        try:
+            self._storage, recovered = await self._on_writer(self._opened)
+        except AlderError as error:
+            raise self._with_cure(error) from error
+        self._readers = ThreadPoolExecutor(self._place.readers, thread_name_prefix="log-reader")
+        return recovered
+
+    async def reopen(self) -> Recovered | None:
+        """Tries to end a failure; None if its cause is still there."""
+        try:
+            await self._on_writer(lambda: self._place.check_reopening(self._storage))
+            with suppress(AlderError):
+                await self._close_store()
+            recovered = await self.open()
+        except AlderError as error:
+            self._fail(error)
+            return None
+        self.failure = None
+        logger.info("the log takes records again")
+        return recovered
+
+    async def close(self) -> None:
+        """Closes the store. All that was acknowledged is on disk even if this fails."""
+        try:
+            await self._close_store()
+        except AlderError as error:
+            logger.warning("the log did not close well: %s", error)
+        self._writer.shutdown()
+
+    async def read(self, work: Callable[[Storage], _Result]) -> _Result:
+        """Does work that only reads. Raises AlderError(UNAVAILABLE, CORRUPT)."""
+        try:
+            loop = asyncio.get_running_loop()
+            return await loop.run_in_executor(self._readers, work, self._open())
+        except AlderError as error:
+            if error.reason is not Reason.CORRUPT or self._storage is None:
+                raise
+            raise self._with_cure(error) from error
+
+    async def write(self, work: Callable[[Storage], _Result]) -> _Result:
+        """Does work that writes. Raises AlderError(UNAVAILABLE, CORRUPT)."""
+        if self.failure is not None:
+            raise self.failure.with_traceback(None)
+        storage = self._open()
+        try:
+            return await self._on_writer(lambda: work(storage))
+        except AlderError as error:
+            raise self._fail(self._with_cure(error)) from error
+        except Exception as error:
+            logger.exception("a write of the log failed")
+            raise self._fail(AlderError(Reason.INTERNAL, repr(error))) from error
+
+    async def measure_room(self) -> None:
+        """Keeps the last room of the disk for the catalog, and for the store's own work."""
+        free_bytes_min = self._settings.disk_free_bytes_min
+        try:
+            shortage = await self._on_writer(lambda: self._place.shortage(free_bytes_min))
+        except OSError:
+            return  # the next write tells why
+        if not shortage:
+            if self.shortage is not None:
+                logger.info("the disk of the log has room again")
+            self.shortage = None
+        elif self.shortage is None:
+            self.shortage = self._not_now(shortage)
+            logger.error("%s", self.shortage)
+
+    def _opened(self) -> tuple[Storage, Recovered]:
+        storage = self._place.open()
+        try:
+            return storage, storage.recover()
+        except AlderError:
+            with suppress(AlderError):
+                storage.close()
+            raise
+
+    async def _close_store(self) -> None:
+        storage, self._storage = self._storage, None
+        if storage is not None:
+            await self._on_writer(self._readers.shutdown)
+            await self._on_writer(storage.close)
+
+    def _open(self) -> Storage:
+        if self._storage is None:
+            raise (self.failure or closed()).with_traceback(None)
+        return self._storage
+
+    def _fail(self, error: AlderError) -> AlderError:
+        failure = error if error.reason is Reason.CORRUPT else self._not_now(error.message)
+        if self.failure is None or self.failure.reason is not failure.reason:
+            logger.error("%s", failure)
+        self.failure = failure
+        return failure
+
+    def _not_now(self, why: str) -> AlderError:
+        message = f"the log takes no records for now, and goes on by itself afterwards: {why}"
+        return AlderError(Reason.UNAVAILABLE, message, self._settings.retry_s)
+
+    def _with_cure(self, error: AlderError) -> AlderError:
+        if error.reason is not Reason.CORRUPT:
+            return error
+        return AlderError(
+            Reason.CORRUPT, f"{self._place.cure()} ({error.message})", **error.metadata
+        )
+
+    async def _on_writer(self, work: Callable[[], _Result]) -> _Result:
+        return await asyncio.get_running_loop().run_in_executor(self._writer, work)
+
+
+def closed() -> AlderError:
+    """The error for a call that comes while the server stops."""
+    return AlderError(Reason.UNAVAILABLE, "the log is closed, because its server stops; try again")

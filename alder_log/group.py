@@ -1,0 +1,86 @@
+"""What one write of the log consists of: gives payloads their offsets. Without I/O."""
+
+from collections.abc import Callable, Iterator, Mapping
+from typing import Final
+
+from alder_log.appending import Payload, Submission
+from alder_log.history import Bounds, History
+from alder_log.place import PlacedBlock
+from alder_log.producers import Producer, Producers
+from alder_log.topics import Partition
+
+_JOINED_BYTES_MAX: Final = 1 << 20
+
+
+class Group:
+    """Payloads in the order in which they came. Nothing else changes before :meth:`publish`."""
+
+    def __init__(self, producers: Producers, generation: int, now_us: int) -> None:
+        self.histories: dict[Partition, History] = {}
+        """Those of the partitions to which this generation writes for the first time."""
+        self.producers: dict[bytes, bytes] = {}
+        self._known = producers
+        self._generation = generation
+        self._now_us = now_us
+        self._payloads: dict[Partition, list[Payload]] = {}
+        self.ends: dict[Partition, int] = {}
+
+    def add(self, entry: Submission) -> Mapping[int, int]:
+        """Takes the records that are new. Returns offsets by partition, before which all are.
+
+        Raises AlderError(CONFLICT) if records of the producer before these are missing.
+        """
+        partition, payload, key = entry.partition, entry.payload, entry.producer
+        if not key:
+            return {partition.number: self._place(partition, payload)}
+        changed = self.producers.get(key)
+        producer = self._known.get(key) if changed is None else Producer.decode(changed)
+        stored = producer.stored(entry.sequence, payload.records)
+        if stored < payload.records:
+            new = Payload(payload.table.slice(stored), payload.size_bytes) if stored else payload
+            end = self._place(partition, new)
+            producer = producer.advanced(new.records, partition.number, end, self._now_us)
+            self.producers[key] = producer.encode()
+        return producer.ends_since(entry.sequence)
+
+    def blocks(self, timestamps: Callable[[int], int]) -> list[PlacedBlock]:
+        """What is to be written. ``timestamps`` gives the first of so many."""
+        blocks = []
+        for partition, payloads in self._payloads.items():
+            spec, offset = partition.topic.spec, partition.bounds.end
+            for parts in _joined(payloads):
+                records = sum(part.records for part in parts)
+                first_us = timestamps(records)
+                place = spec, partition.number, offset
+                blocks.append(PlacedBlock(*place, records, first_us, parts, self._generation))
+                offset += records
+        return blocks
+
+    def publish(self) -> None:
+        """Shows the records to readers, once they are on disk."""
+        self._known.update(self.producers)
+        for partition, end in self.ends.items():
+            partition.history = self.histories.get(partition, partition.history)
+            partition.move(Bounds(partition.bounds.begin, end))
+
+    def _place(self, partition: Partition, payload: Payload) -> int:
+        if partition not in self.ends:
+            begin = self.ends[partition] = partition.bounds.end
+            if partition.history.last_generation != self._generation:
+                self.histories[partition] = partition.history.written(begin, self._generation)
+        self._payloads.setdefault(partition, []).append(payload)
+        self.ends[partition] += payload.records
+        return self.ends[partition]
+
+
+def _joined(payloads: list[Payload]) -> Iterator[tuple[Payload, ...]]:
+    """The payloads of each block; small ones share one."""
+    parts: list[Payload] = []
+    size_bytes = 0
+    for payload in payloads:
+        if parts and size_bytes + payload.size_bytes > _JOINED_BYTES_MAX:
+            yield tuple(parts)
+            parts, size_bytes = [], 0
+        parts.append(payload)
+        size_bytes += payload.size_bytes
+    yield tuple(parts)

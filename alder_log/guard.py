@@ -1,0 +1,194 @@
+"""Compares the log with the shards after a start, and lets a log that went back go on.
+
+Only while it is closed can a log be replaced by an older copy, so each collection is compared once,
+and after that only while it is said to have gone back: its shards may be replaced meanwhile.
+If the log's files are a copy, a topic takes no records until all its shards have been heard.
+Otherwise it takes them at once: a leaf that is away must not stop producers.
+"""
+
+import asyncio
+import uuid
+from collections import Counter
+from collections.abc import Callable
+from contextlib import suppress
+from typing import Final, NamedTuple
+
+from alder.catalog.model import LOG_SOURCE, Collection, Snapshot
+from alder.catalog.shards import Replica, ReplicaState
+from alder.contract.health import State, state_of
+from alder.contract.interfaces import PushDirectory
+from alder.errors import AlderError, Reason, Unreachable
+from alder.v1 import leaf_pb2
+from alder_log import EmbeddedLog
+from alder_log.history import UNKNOWN
+from alder_log.topics import Topic, TopicSpec
+
+ASK_TIMEOUT_S: Final = 10.0
+RETRY_S: Final = 0.5
+START_WAIT_S: Final = 2.0
+"""So long a start waits for the first comparison, so that a sound log refuses nobody."""
+
+
+class _Position(NamedTuple):
+    partition: int
+    offset: int
+    generation: int
+
+
+class LogGuard:
+    """Use between :meth:`start` and :meth:`close`, on the event loop of the log."""
+
+    def __init__(
+        self, log: EmbeddedLog, snapshot: Callable[[], Snapshot], directory: PushDirectory
+    ) -> None:
+        self._log = log
+        self._topics = log.topics
+        self._snapshot = snapshot
+        self._directory = directory
+        self._waiting: set[str] = set()
+        self._tried = asyncio.Event()
+
+    async def start(self) -> None:
+        """Begins to compare. Call it before the log is served."""
+        self._waiting = {one.log_topic for one in self._snapshot().collections.values()}
+        self._task = asyncio.create_task(self._compare_all())
+        with suppress(TimeoutError):
+            await asyncio.wait_for(self._tried.wait(), START_WAIT_S)
+
+    async def close(self) -> None:
+        """Stops comparing."""
+        self._task.cancel()
+        await asyncio.gather(self._task, return_exceptions=True)
+
+    async def new_generation(self, collection: Collection) -> None:
+        """Lets each partition go on after the last record that a shard has; the gap is lost.
+
+        Raises AlderError: UNAVAILABLE if a shard can't be asked, IDENTITY_CHANGED if the log has
+        given offsets of the shards to other records already.
+        """
+        positions = await self._positions(collection, {})
+        await self._log.skip_to(topic_of(collection), self._new_ends(collection, positions))
+        self._compare(collection, positions)
+        self._topics.release(collection.name)
+        self._waiting.discard(collection.name)
+
+    def _new_ends(self, collection: Collection, positions: list[_Position]) -> dict[int, int]:
+        """The furthest positions. Where a shard is behind one more offset is skipped, so that the
+        entry in quarantine which tells of its loss is new to whichever shard gets it.
+        """
+        topic = self._topic(collection)
+        ends = {one.number: one.bounds.end for one in topic.partitions} if topic else {}
+        shards = Counter((one.partition, one.offset) for one in positions)
+        return {
+            number: offset + (count < len(_replicas(collection)))
+            for (number, offset), count in sorted(shards.items())
+            if offset > ends.get(number, 0)
+        }
+
+    async def _compare_all(self) -> None:
+        while True:
+            silent: dict[str, AlderError] = {}
+            for name in sorted({*self._waiting, *self._topics.gone_back}):
+                await self._try(name, silent)
+            self._tried.set()
+            if not self._waiting and not self._topics.gone_back:
+                with suppress(AlderError):
+                    await self._log.confirm()
+            await asyncio.sleep(RETRY_S)
+
+    async def _try(self, name: str, silent: dict[str, AlderError]) -> None:
+        if collection := self._snapshot().collections.get(name):
+            try:
+                self._compare(collection, [])
+                positions = await self._positions(collection, silent)
+                if self._snapshot().collections.get(name) != collection:
+                    return
+                self._compare(collection, positions)
+            except AlderError as error:
+                if name in self._topics.held:
+                    self._topics.hold(name, error.message)
+                return
+        self._topics.release(name)
+        self._waiting.discard(name)
+
+    def _topic(self, collection: Collection) -> Topic | None:
+        topic = self._topics.by_name.get(collection.name)
+        return topic if topic and topic.spec.topic_id == topic_of(collection).topic_id else None
+
+    def _compare(self, collection: Collection, positions: list[_Position]) -> None:
+        if (topic := self._topic(collection)) is None:
+            how = "it has nothing of this collection (if that was being dropped, drop it again)"
+            raise self._topics.went_back(collection.name, how)
+        for partition, offset, generation in positions:
+            self._topics.compare(topic.partition(partition), offset, generation)
+
+    async def _positions(
+        self, collection: Collection, silent: dict[str, AlderError]
+    ) -> list[_Position]:
+        """Of all replicas. ``silent`` collects leaves that hang, to wait for each only once."""
+        found: list[_Position] = []
+        for shard in _replicas(collection):
+            try:
+                if shard.leaf in silent:
+                    raise silent[shard.leaf].with_traceback(None)
+                found += _read_up_to(collection, await self._ask(collection, shard))
+            except AlderError as error:
+                # A damaged shard has no rows to compare with.
+                if state_of(error) == State.DAMAGED:
+                    continue
+                if error.reason is Reason.DEADLINE or isinstance(error, Unreachable):
+                    silent[shard.leaf] = error
+                raise AlderError(
+                    Reason.UNAVAILABLE,
+                    f"{shard.leaf} does not tell how far shard {shard.shard} is: {error.message}",
+                ) from error
+        if collection.name in self._topics.held:
+            # An older copy would give new records offsets that are skipped.
+            entries = collection.source(LOG_SOURCE).partitions
+            found += [_Position(e.partition, s.end, UNKNOWN) for e in entries for s in e.skipped]
+        return found
+
+    async def _ask(self, collection: Collection, shard: Replica) -> leaf_pb2.ShardPositions:
+        request = leaf_pb2.PositionsRequest(
+            collection=collection.name,
+            collection_id=collection.collection_id,
+            shards=[shard.shard],
+            omit_schema=True,
+        )
+        return (await self._directory.leaf(shard.leaf).positions(request, ASK_TIMEOUT_S)).shards[0]
+
+
+def hold_copy(log: EmbeddedLog, snapshot: Snapshot) -> None:
+    """Keeps all from relying on a log whose files are a copy, until a guard has compared it."""
+    for collection in snapshot.collections.values() if log.is_copy else ():
+        log.topics.hold(collection.log_topic)
+
+
+def topic_of(collection: Collection) -> TopicSpec:
+    """The topic that the catalog expects in the log."""
+    source = collection.source(LOG_SOURCE)
+    return TopicSpec(collection.log_topic, uuid.UUID(source.topic_id), len(source.partitions))
+
+
+def _replicas(collection: Collection) -> list[Replica]:
+    """One that is joining may not be open; it serves only if it has the rows of these."""
+    return [one for one in collection.fed_replicas() if one.state is not ReplicaState.JOINING]
+
+
+def _read_up_to(collection: Collection, shard: leaf_pb2.ShardPositions) -> list[_Position]:
+    generations = {(one.source, one.partition): one.leader_epoch for one in shard.leader_epochs}
+    # A seek takes a shard to an offset that the log need not have.
+    sought = {
+        (entry.partition, skipped.end): skipped.begin
+        for entry in collection.source(LOG_SOURCE).partitions
+        for skipped in entry.skipped
+    }
+    return [
+        _Position(
+            one.partition,
+            sought.get((one.partition, one.next_offset), one.next_offset),
+            generations.get((LOG_SOURCE, one.partition), UNKNOWN),
+        )
+        for one in shard.positions.positions
+        if one.source == LOG_SOURCE
+    ]

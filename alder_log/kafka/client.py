@@ -1,0 +1,176 @@
+"""The log for tailers and aggregators, which go on while no controller leads.
+
+Records come straight from Kafka. Only where they do not continue what the reader has is the
+controller asked, which knows what was lost. It also has ends and recent times in memory, so these
+are looked up in Kafka only while it does not answer.
+"""
+
+import asyncio
+import sys
+import time
+from collections.abc import Awaitable, Callable
+from concurrent.futures import ThreadPoolExecutor
+from typing import Final, TypeVar
+
+from alder.catalog.model import Snapshot
+from alder.contract.health import LOG_PART, problem_of
+from alder.contract.interfaces import LogClient
+from alder.contract.log_read import Read, ReadFields
+from alder.contract.log_records import FIXED_BYTES
+from alder.errors import AlderError, Reason
+from alder.kafka.brokers import Brokers, TopicMissing
+from alder.v1 import log_pb2
+from alder_log.guard import topic_of
+from alder_log.kafka.cursors import Cursors
+from alder_log.kafka.messages import KafkaPartition
+from alder_log.kafka.url import LogUrl, is_in_kafka
+from alder_log.reading import READ_BYTES_MAX, WAIT_S_MAX
+
+CONTROLLER_WAIT_S: Final = 1.0
+CONTROLLER_PAUSE_S: Final = 3.0
+"""For so long a controller that did not answer is not asked again."""
+SETTLED_US: Final = 300_000_000
+"""No write that is still under way has records of so long ago."""
+_READS_MAX: Final = 16_384
+"""Each partition that is followed has a thread that waits for it."""
+_Result = TypeVar("_Result")
+
+
+class KafkaLogClient:
+    """Implements :class:`alder.contract.interfaces.LogClient`. For one event loop."""
+
+    def __init__(
+        self, url: LogUrl, controller: LogClient, snapshot: Callable[[], Snapshot]
+    ) -> None:
+        self.create_topic = controller.create_topic
+        self.delete_topic = controller.delete_topic
+        self.append = controller.append
+        self.producer = controller.producer
+        self._url = url
+        self._controller = controller
+        self._snapshot = snapshot
+        self._cursors = Cursors(Brokers(url.config_file, url.timeout_s))
+        self._threads = ThreadPoolExecutor(_READS_MAX, "log-kafka")
+        self._silent_until_s = 0.0
+        self._silence: AlderError
+        """Why the controller gave no answer, the last time that it gave none."""
+
+    async def close(self) -> None:
+        """Waits for the reads that are under way, and closes the connections."""
+        await asyncio.to_thread(self._threads.shutdown)
+        await asyncio.to_thread(self._cursors.close)
+
+    async def read(
+        self, request: log_pb2.ReadRequest, timeout_s: float | None = None
+    ) -> ReadFields:
+        """Consecutive records from an offset; waits if there is none yet."""
+        partitions = self._partitions(request.topic, request.topic_id)
+        if not 0 <= request.partition < len(partitions):
+            return await self._controller.read(request, timeout_s)
+        found: ReadFields | None = None
+        if request.size_bytes_max <= FIXED_BYTES and not request.wait_ms:
+            found = await self._ask(lambda limit: self._controller.read(request, limit), timeout_s)
+        partition = partitions[request.partition]
+        try:
+            found = found or await self._look(lambda: self._read(partition, request), timeout_s)
+        except AlderError as error:
+            if error.reason not in (Reason.CORRUPT, Reason.OUT_OF_RANGE):
+                raise
+        return found or await self._controller.read(request, timeout_s)
+
+    async def offsets(
+        self, request: log_pb2.OffsetsRequest, timeout_s: float | None = None
+    ) -> log_pb2.OffsetsResponse:
+        """The bounds of each partition. Only the controller's answer has losses."""
+        if not (partitions := self._partitions(request.topic)):
+            return await self._controller.offsets(request, timeout_s)
+        if request.HasField("at_timestamp_us"):
+            moment_us = request.at_timestamp_us
+            found = await self._look(lambda: self._bounds_at(partitions, moment_us), timeout_s)
+            return found or await self._controller.offsets(request, timeout_s)
+        found = await self._ask(lambda limit: self._controller.offsets(request, limit), timeout_s)
+        if found is not None:
+            return found
+        bounds, _ = await self._look(lambda: self._bounds(partitions), timeout_s)
+        bounds.problem.CopyFrom(problem_of(request.topic, LOG_PART, self._silence))
+        return bounds
+
+    def _partitions(self, name: str, topic_id: str = "") -> list[KafkaPartition]:
+        """Empty if the catalog, as this node has it, knows no such topic in Kafka."""
+        if (collection := self._snapshot().collections.get(name)) is None:
+            return []
+        topic = topic_of(collection)
+        if not is_in_kafka(topic) or topic_id not in ("", str(topic.topic_id)):
+            return []
+        url = self._url.topic(topic)
+        return [KafkaPartition(url, topic, number) for number in range(topic.partitions)]
+
+    async def _ask(
+        self, call: Callable[[float], Awaitable[_Result]], timeout_s: float | None
+    ) -> _Result | None:
+        """The controller's answer, if it gives one soon."""
+        if time.monotonic() < self._silent_until_s:
+            return None
+        try:
+            return await call(min(CONTROLLER_WAIT_S, (timeout_s or WAIT_S_MAX) / 2))
+        except AlderError as error:
+            if error.reason not in (Reason.UNAVAILABLE, Reason.DEADLINE):
+                raise
+            self._silence = AlderError(
+                error.reason, f"appends need the controller: {error.message}"
+            )
+        self._silent_until_s = time.monotonic() + CONTROLLER_PAUSE_S
+        return None
+
+    async def _look(self, work: Callable[[], _Result], timeout_s: float | None) -> _Result:
+        try:
+            async with asyncio.timeout(timeout_s):
+                return await asyncio.get_running_loop().run_in_executor(self._threads, work)
+        except TimeoutError:
+            message = f"the brokers of the log at {self._url} did not answer in time"
+            raise AlderError(Reason.DEADLINE, message) from None
+        except TopicMissing:
+            raise AlderError(
+                Reason.UNAVAILABLE,
+                f"the collection has no topic at {self._url}; check that log is the same in the "
+                "files of all nodes, and if the topic was deleted, see 'The log in Kafka' in the "
+                "manual",
+            ) from None
+
+    def _read(self, partition: KafkaPartition, request: log_pb2.ReadRequest) -> Read | None:
+        """None if the record before the offset is not the one that the reader has (I12)."""
+        offset = request.offset
+        with self._cursors.at(partition, offset) as cursor:
+            if request.generation > 0 and cursor.generation_at(offset - 1) != request.generation:
+                return None
+            if not cursor.wait(min(request.wait_ms / 1_000, WAIT_S_MAX)):
+                return Read(offset, b"", cursor.fetched_end)
+            size_bytes_max = min(request.size_bytes_max, READ_BYTES_MAX)
+            records = cursor.records(sys.maxsize, size_bytes_max, request.types)
+            generation = cursor.generation_at(offset) if request.generation else 0
+            return Read(offset, records, cursor.end_offset(), generation=generation or 0)
+
+    def _bounds(self, partitions: list[KafkaPartition]) -> tuple[log_pb2.OffsetsResponse, int]:
+        """With the time after that of the newest record."""
+        search = self._cursors.search
+        response = log_pb2.OffsetsResponse(topic_id=str(partitions[0].topic.topic_id))
+        newest = [search.newest(partition) for partition in partitions]
+        for partition, block in zip(partitions, newest, strict=True):
+            response.partitions.add(
+                partition=partition.number,
+                begin_offset=search.begin_offset(partition, block.end_offset),
+                end_offset=block.end_offset,
+            )
+        return response, max(block.end_timestamp_us for block in newest)
+
+    def _bounds_at(
+        self, partitions: list[KafkaPartition], moment_us: int
+    ) -> log_pb2.OffsetsResponse | None:
+        """None if only the writer can promise that no record of this moment is still to come."""
+        response, next_us = self._bounds(partitions)
+        if moment_us >= max(next_us, time.time_ns() // 1_000 - SETTLED_US):
+            return None
+        for partition, entry in zip(partitions, response.partitions, strict=True):
+            entry.at_offset = self._cursors.search.first_after(partition, moment_us)
+            entry.end_offset = max(entry.end_offset, entry.at_offset)
+        return response

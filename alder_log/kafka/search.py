@@ -1,0 +1,158 @@
+"""Finds blocks in a partition by their offsets or times, which Kafka knows nothing of."""
+
+import time
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from typing import Final
+
+from confluent_kafka import Consumer, KafkaError, Message, TopicPartition
+
+from alder.catalog.kafka_url import TopicUrl
+from alder.errors import AlderError, Reason
+from alder.kafka.brokers import Brokers, unreadable
+from alder_log.block import Block
+from alder_log.kafka.messages import Fetched, KafkaPartition
+
+FETCH_WAIT_MS: Final = 5
+"""A consumer neither jumps nor learns of the end while the brokers hold its fetch."""
+_SETTLE_PAUSE_S: Final = 0.005
+_IDLE_CONSUMERS_MAX: Final = 4
+
+
+class Search:
+    """For use from any thread. Calls block, and raise AlderError(UNAVAILABLE, CORRUPT)."""
+
+    def __init__(self, brokers: Brokers) -> None:
+        self._brokers = brokers
+        self._idle: list[Consumer] = []
+
+    def close(self) -> None:
+        """Closes the connections. No search may be running."""
+        while self._idle:
+            self._idle.pop().close()
+
+    def last(
+        self, partition: KafkaPartition, fits: Callable[[Block], bool] = lambda _: True
+    ) -> Fetched | None:
+        """The last block that fits; all before it must fit too."""
+        # Questions for offsets do not tell a missing topic from one without leaders.
+        self._brokers.topic(partition.url)
+        low, high = self._begin(partition), self.stable_offset(partition)
+        # The last offset has the mark that ends a transaction.
+        high -= 1
+        best, step = None, 1
+        while low < high:
+            # Most searches are for recent blocks, so the first steps stay near the end.
+            middle = max(high - step, (low + high) // 2)
+            step *= 4
+            found = self._next(partition, middle)
+            if found is not None and found.kafka_offset < high and fits(found.block):
+                best, low = found, found.kafka_offset + 1
+            else:
+                high = middle
+        return best
+
+    def begin_offset(self, partition: KafkaPartition, end: int) -> int:
+        """The first offset of the log that retention has left; ``end`` at most."""
+        if not (begin := self._begin(partition)):
+            return 0
+        settle(self._brokers, partition.url, partition.number)
+        first = self._next(partition, begin)
+        return end if first is None else min(first.block.first_offset, end)
+
+    def newest(self, partition: KafkaPartition) -> Block:
+        """The last block, or an empty one. Raises AlderError(OUT_OF_RANGE) if all were removed."""
+        last = self.last(partition)
+        if last is None and self._begin(partition):
+            message = f"the retention of the topic {partition.url.topic} has removed all records"
+            raise AlderError(Reason.OUT_OF_RANGE, message)
+        return Block(0, 0, 0, b"") if last is None else last.block
+
+    def first_after(self, partition: KafkaPartition, moment_us: int) -> int:
+        """The offset after the last record of this moment or an earlier one.
+
+        Raises AlderError(OUT_OF_RANGE) if that record, or the next one, may be gone.
+        """
+        settle(self._brokers, partition.url, partition.number)
+        last = self.last(partition, lambda block: block.first_timestamp_us <= moment_us)
+        if last is not None and last.block.end_timestamp_us > moment_us + 1:
+            return last.block.first_offset + moment_us + 1 - last.block.first_timestamp_us
+        end = 0 if last is None else last.block.end_offset
+        after = self._begin(partition) if last is None else last.kafka_offset + 1
+        following = self._next(partition, after)
+        if (last is None and after) or (following and following.block.first_offset != end):
+            raise AlderError(
+                Reason.OUT_OF_RANGE,
+                f"the log of {partition.topic.name} no longer has its records of the time asked "
+                "for; ask for a later one",
+            )
+        return end
+
+    def stable_offset(self, partition: KafkaPartition) -> int:
+        """Kafka's offset before which no transaction is open."""
+        return self._brokers.stable_offsets(partition.url, (partition.number,))[partition.number]
+
+    def _begin(self, partition: KafkaPartition) -> int:
+        return self._brokers.first_offsets(partition.url, (partition.number,))[partition.number]
+
+    def _next(self, partition: KafkaPartition, kafka_offset: int) -> Fetched | None:
+        with self._consumer(partition.url) as consumer:
+            consumer.assign([TopicPartition(partition.url.topic, partition.number, kafka_offset)])
+            messages = until_end(self._brokers, partition.url, consumer)
+            return next(filter(None, (fetched(partition, one) for one in messages)), None)
+
+    @contextmanager
+    def _consumer(self, url: TopicUrl) -> Iterator[Consumer]:
+        try:
+            consumer = self._idle.pop()
+        except IndexError:
+            consumer = self._brokers.consumer(url, 0, FETCH_WAIT_MS)
+        is_kept = False
+        try:
+            yield consumer
+            is_kept = len(self._idle) < _IDLE_CONSUMERS_MAX
+        finally:
+            if is_kept:
+                consumer.unassign()
+                self._idle.append(consumer)
+            else:
+                consumer.close()
+
+
+def settle(brokers: Brokers, url: TopicUrl, number: int) -> None:
+    """Waits until all that is committed can be read: Kafka acknowledges a moment before that."""
+    end = brokers.end_offsets(url, (number,))[number]
+    deadline_s, pause_s = time.monotonic() + brokers.timeout_s, _SETTLE_PAUSE_S
+    while brokers.stable_offsets(url, (number,))[number] < end:
+        if time.monotonic() > deadline_s:
+            raise unreadable(url, "a write has been neither committed nor aborted yet; try again")
+        time.sleep(pause_s)
+        pause_s += _SETTLE_PAUSE_S
+
+
+def until_end(brokers: Brokers, url: TopicUrl, consumer: Consumer) -> Iterator[Message]:
+    """The messages that a consumer has before it. Raises AlderError(UNAVAILABLE)."""
+    while (message := next_message(brokers, url, consumer, brokers.timeout_s)) is not None:
+        if message.error() is not None:
+            return
+        yield message
+    raise brokers.failure(url, KafkaError(KafkaError._TIMED_OUT))
+
+
+def next_message(
+    brokers: Brokers, url: TopicUrl, consumer: Consumer, wait_s: float
+) -> Message | None:
+    """One with an error only says that nothing follows yet. Raises AlderError(UNAVAILABLE)."""
+    while messages := consumer.consume(1, wait_s):
+        error = messages[0].error()
+        if error is None or error.code() == KafkaError._PARTITION_EOF:
+            return messages[0]
+        # The library asks for its group although it joins none.
+        if error.code() != KafkaError.GROUP_AUTHORIZATION_FAILED:
+            raise brokers.failure(url, error)
+    return None
+
+
+def fetched(partition: KafkaPartition, message: Message) -> Fetched | None:
+    """The block of a message, if it has one."""
+    return partition.decode(message.offset() or 0, message.key() or b"", message.value() or b"")

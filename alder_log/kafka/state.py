@@ -1,0 +1,79 @@
+"""The entries of the state topic: all that a controller needs to go on writing. Without I/O.
+
+The topic is compacted, so it keeps the newest value of each key.
+"""
+
+import struct
+from collections.abc import Callable, Mapping
+from typing import Final
+
+from alder.errors import AlderError, Reason
+from alder_log.block import partition_prefix
+from alder_log.history import Bounds, History
+from alder_log.place import Recovered, StoredTopic
+from alder_log.topics import TopicSpec
+
+STATE_FORMAT: Final = 1
+"""The version of these entries, and of the keys of blocks."""
+FORMAT: Final = b"format"
+TIMESTAMP: Final = b"timestamp"
+TOPIC: Final = b"topic/"
+BEGIN: Final = b"begin/"
+END: Final = b"end/"
+HISTORY: Final = b"history/"
+PRODUCER: Final = b"producer/"
+INT64: Final = struct.Struct(">q")
+Changes = dict[bytes, bytes | None]
+"""None removes an entry."""
+
+
+class State:
+    """The newest value of each key."""
+
+    def __init__(self) -> None:
+        self._entries: dict[bytes, bytes] = {}
+
+    def update(self, changes: Mapping[bytes, bytes | None]) -> None:
+        """Notes what was read or committed."""
+        for key, value in changes.items():
+            if value is None:
+                self._entries.pop(key, None)
+            else:
+                self._entries[key] = value
+
+    def number(self, key: bytes) -> int:
+        """The value of an entry that is a number; 0 if there is none."""
+        return int.from_bytes(self._entries.get(key, b""), signed=True)
+
+    def topics(self) -> list[TopicSpec]:
+        """All topics that were to be created."""
+        return list(map(TopicSpec.from_json, self._under(TOPIC).values()))
+
+    def without(self, topic: TopicSpec) -> Changes:
+        """Removes all entries of a topic."""
+        prefixes = tuple(kind + topic.key for kind in (TOPIC, BEGIN, END, HISTORY, PRODUCER))
+        return {key: None for key in self._entries if key.startswith(prefixes)}
+
+    def recovered(self, exists: Callable[[TopicSpec], bool]) -> Recovered:
+        """What the log has in the topics that exist. Raises AlderError(UNSUPPORTED, CORRUPT)."""
+        if self._entries and self.number(FORMAT) != STATE_FORMAT:
+            raise AlderError(
+                Reason.UNSUPPORTED,
+                f"the state topic of the log is not in format {STATE_FORMAT}, which this program "
+                "knows; run the version that wrote it, or give log another prefix",
+            )
+        topics = [self._stored(topic) for topic in self.topics() if exists(topic)]
+        return Recovered(topics, self._under(PRODUCER), self.number(TIMESTAMP), is_copy=False)
+
+    def _stored(self, topic: TopicSpec) -> StoredTopic:
+        keys = [partition_prefix(topic.key, number) for number in range(topic.partitions)]
+        histories = [self._entries.get(HISTORY + key) for key in keys]
+        return StoredTopic(
+            topic,
+            [Bounds(self.number(BEGIN + key), self.number(END + key)) for key in keys],
+            [History() if one is None else History.decode(one) for one in histories],
+        )
+
+    def _under(self, prefix: bytes) -> dict[bytes, bytes]:
+        entries = self._entries.items()
+        return {key.removeprefix(prefix): one for key, one in entries if key.startswith(prefix)}

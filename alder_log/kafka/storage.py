@@ -1,0 +1,192 @@
+"""Kafka as the place and the store of a log: implements ``alder_log.place``."""
+
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import closing
+from pathlib import Path
+from typing import Final
+
+from confluent_kafka import OFFSET_BEGINNING, TopicPartition
+
+from alder.errors import AlderError, Reason
+from alder.kafka.brokers import Brokers
+from alder_log.block import Block, partition_prefix
+from alder_log.history import Bounds, History
+from alder_log.kafka import state
+from alder_log.kafka.cursors import Cursors
+from alder_log.kafka.messages import KafkaPartition, Outgoing
+from alder_log.kafka.search import FETCH_WAIT_MS, settle, until_end
+from alder_log.kafka.state import INT64, Changes, State
+from alder_log.kafka.url import LogUrl
+from alder_log.kafka.writer import Writer
+from alder_log.place import PlacedBlock, Recovered, Storage
+from alder_log.settings import LogSettings
+from alder_log.topics import TopicSpec
+
+_SLACK_BYTES: Final = 2 << 20
+"""What a message may have beyond the largest record or block: types, headers, joined appends."""
+_STATE_QUEUE_BYTES: Final = 8 << 20
+
+
+class KafkaPlace:
+    """``leads`` tells whether this controller is still meant to write."""
+
+    readers = 8
+    is_shared = True
+
+    def __init__(self, url: LogUrl, settings: LogSettings, leads: Callable[[], bool]) -> None:
+        self._url = url
+        self._leads = leads
+        self._largest_bytes = max(settings.record_bytes_max, settings.block_bytes_max)
+
+    def open(self) -> "KafkaStorage":
+        """Makes clients, with the logins as they are now."""
+        return KafkaStorage(self._url, self._largest_bytes + _SLACK_BYTES)
+
+    def check_reopening(self, failed: Storage | None) -> None:
+        """Keeps a deposed controller from interrupting its successor. No record depends on it."""
+        if not self._leads():
+            raise AlderError(Reason.UNAVAILABLE, "this controller does not lead any more")
+
+    def shortage(self, free_bytes_min: int) -> str:
+        """Nothing: brokers without room refuse the write."""
+        return ""
+
+    def cure(self) -> str:
+        """What to do about damage."""
+        return f"the log at {self._url} is damaged; see 'The log in Kafka' in the manual"
+
+
+class KafkaStorage:
+    """The store of one log. It becomes the only writer with :meth:`recover`."""
+
+    def __init__(self, url: LogUrl, message_bytes_max: int) -> None:
+        self._url = url
+        self._brokers = Brokers(url.config_file, url.timeout_s)
+        self._writer = Writer(self._brokers, url, message_bytes_max)
+        self._cursors = Cursors(self._brokers)
+        self._state = State()
+
+    def recover(self) -> Recovered:
+        """Fences earlier writers, then reads what they have committed."""
+        names, url = self._writer.take_over(), self._url.state
+        settle(self._brokers, url, 0)
+        with closing(self._brokers.consumer(url, _STATE_QUEUE_BYTES, FETCH_WAIT_MS)) as consumer:
+            consumer.assign([TopicPartition(url.topic, 0, OFFSET_BEGINNING)])
+            messages = until_end(self._brokers, url, consumer)
+            self._state.update({one.key() or b"": one.value() for one in messages})
+        # A write to a topic that is gone would fail those to all others in its transaction.
+        recovered = self._state.recovered(lambda topic: self._url.topic(topic).topic in names)
+        self._check_is_writer()
+        return recovered
+
+    def confirm(self) -> None:
+        """Nothing: there are no files that could be a copy."""
+
+    def checkpoint(self, target: Path) -> None:
+        """Copies nothing: the records stay in Kafka."""
+
+    def write(
+        self,
+        group: Sequence[PlacedBlock],
+        histories: Mapping[bytes, History],
+        producers: Mapping[bytes, bytes | None],
+    ) -> None:
+        """Commits all together; None removes a producer."""
+        changes: Changes = {state.PRODUCER + key: entry for key, entry in producers.items()}
+        changes |= {state.HISTORY + key: history.encode() for key, history in histories.items()}
+        blocks = [
+            (self._partition(one.topic, one.partition), one.block(), one.generation)
+            for one in group
+        ] or list(self._ends_of_losses(histories))
+        for partition, block, _ in blocks:
+            key = partition_prefix(partition.topic.key, partition.number)
+            changes[state.END + key] = INT64.pack(block.end_offset)
+            changes[state.TIMESTAMP] = INT64.pack(block.end_timestamp_us)
+        self._commit(changes, [one.encode(block, generation) for one, block, generation in blocks])
+
+    def read(
+        self,
+        topic: TopicSpec,
+        partition: int,
+        offset: int,
+        end: int,
+        size_bytes_max: int,
+        types: bool,
+    ) -> memoryview:
+        """Records from ``offset`` on. Raises AlderError(OUT_OF_RANGE, CORRUPT, UNAVAILABLE)."""
+        place = self._partition(topic, partition)
+        settle(self._brokers, place.url, partition)
+        if (begin := self._cursors.search.begin_offset(place, end)) > offset:
+            message = f"the retention of the topic {place.url.topic} has removed offset {offset}"
+            raise AlderError(Reason.OUT_OF_RANGE, message, begin_offset=str(begin))
+        with self._cursors.at(place, offset) as cursor:
+            cursor.wait(self._url.timeout_s / 10)
+            return cursor.records(end, size_bytes_max, types)
+
+    def first_after(self, topic: TopicSpec, partition: int, bounds: Bounds, moment_us: int) -> int:
+        """The first offset of a record later than a moment; ``bounds.end`` if there is none."""
+        if bounds.begin == bounds.end:
+            return bounds.end
+        found = self._cursors.search.first_after(self._partition(topic, partition), moment_us)
+        return min(max(found, bounds.begin), bounds.end)
+
+    def expired_until(
+        self, topic: TopicSpec, partition: int, bounds: Bounds, horizon_us: int
+    ) -> int:
+        """The offset before which the brokers have removed all records, by their own clocks."""
+        return self._cursors.search.begin_offset(self._partition(topic, partition), bounds.end)
+
+    def truncate(
+        self, topic: TopicSpec, partition: int, begin: int, next_timestamp_us: int
+    ) -> None:
+        """Notes that the records before ``begin`` are gone."""
+        self._commit({state.BEGIN + partition_prefix(topic.key, partition): INT64.pack(begin)})
+
+    def put_topic(self, topic: TopicSpec) -> None:
+        """Adds an empty topic. Its entry comes first, so that a crash leaves no unknown topic."""
+        for known in self._state.topics():
+            if known.key == topic.key and known.name != topic.name:
+                raise AlderError(
+                    Reason.CONFLICT,
+                    f"the topic {self._url.topic(known).topic} has records of another collection "
+                    f"named {known.name}, and can't be renamed; delete it, then try again",
+                )
+        self._commit(self._state.without(topic) | {state.TOPIC + topic.key: topic.to_json()})
+        config = {
+            "cleanup.policy": "delete",
+            "retention.ms": str(topic.retention_ms or -1),
+            "retention.bytes": "-1",
+        }
+        self._writer.create(self._url.topic(topic), topic.partitions, config)
+
+    def delete_topic(self, topic: TopicSpec, next_timestamp_us: int) -> None:
+        """Removes a topic and its records."""
+        self._check_is_writer()
+        self._writer.delete(self._url.topic(topic))
+        self._commit(self._state.without(topic))
+
+    def close(self) -> None:
+        """Closes the connections. Nothing may be running."""
+        self._cursors.close()
+        self._writer.close()
+
+    def _check_is_writer(self) -> None:
+        self._commit({state.FORMAT: INT64.pack(state.STATE_FORMAT)})
+
+    def _commit(self, changes: Changes, blocks: Sequence[Outgoing] = ()) -> None:
+        name = self._url.state.topic
+        self._writer.commit([*blocks, *(Outgoing(name, 0, *one) for one in changes.items())])
+        self._state.update(changes)
+
+    def _partition(self, topic: TopicSpec, number: int) -> KafkaPartition:
+        return KafkaPartition(self._url.topic(topic), topic, number)
+
+    def _ends_of_losses(
+        self, histories: Mapping[bytes, History]
+    ) -> Iterator[tuple[KafkaPartition, Block, int]]:
+        """An empty block after offsets that were just skipped, by which readers see the gap."""
+        for topic in self._state.topics() if histories else ():
+            for number in range(topic.partitions):
+                if history := histories.get(partition_prefix(topic.key, number)):
+                    block = Block(history.lost[-1].end, 0, self._state.number(state.TIMESTAMP), b"")
+                    yield self._partition(topic, number), block, history.last_generation

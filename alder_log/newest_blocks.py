@@ -1,0 +1,78 @@
+"""The small blocks that were written last, kept in memory for readers that keep up.
+
+Such a reader asks for records a moment after they were written. To find them in the store, check
+and decompress them on another thread would cost more than it did to write them.
+"""
+
+from collections import OrderedDict
+from typing import Final, NamedTuple
+
+import pyarrow as pa
+
+from alder.contract.log_records import FIXED_BYTES
+from alder_log.place import PlacedBlock
+from alder_log.records import as_answer, with_timestamps
+from alder_log.topics import TopicSpec
+
+KEPT_BYTES_MAX: Final = 8 << 20
+ANSWER_BYTES_MAX: Final = 1 << 20
+"""To copy more would hold up the event loop."""
+_BLOCK_BYTES: Final = 4 << 10
+"""What a block takes in memory besides its records."""
+
+
+class _Kept(NamedTuple):
+    table: pa.Table
+    first_timestamp_us: int
+    size_bytes: int
+
+
+class NewestBlocks:
+    """Blocks of all partitions; the oldest go first. For one event loop."""
+
+    def __init__(self) -> None:
+        self._blocks: OrderedDict[tuple[bytes, int, int], _Kept] = OrderedDict()
+        self._size_bytes = 0
+
+    def add(self, block: PlacedBlock) -> None:
+        """Keeps a block that is on disk, unless it is large."""
+        size_bytes = block.table.get_total_buffer_size() + FIXED_BYTES * block.records
+        # A table may refer to the whole message that it came in.
+        size_bytes = max(size_bytes, sum(one.size_bytes for one in block.payloads)) + _BLOCK_BYTES
+        if size_bytes > ANSWER_BYTES_MAX:
+            return
+        key = block.topic.key, block.partition, block.first_offset
+        self._blocks[key] = _Kept(block.table, block.first_timestamp_us, size_bytes)
+        self._size_bytes += size_bytes
+        while self._size_bytes > KEPT_BYTES_MAX:
+            self._size_bytes -= self._blocks.popitem(last=False)[1].size_bytes
+
+    def read(
+        self,
+        topic: TopicSpec,
+        partition: int,
+        offset: int,
+        end: int,
+        size_bytes_max: int,
+        types: bool,
+    ) -> memoryview | None:
+        """The same as ``LogStorage.read``; None unless whole blocks here have all, and it fits.
+
+        The first record of a block alone is given too: its time tells the lag of a shard.
+        """
+        first = self._blocks.get((topic.key, partition, offset))
+        if first is not None and size_bytes_max <= FIXED_BYTES:
+            record = first.table.slice(0, 1)
+            return as_answer([with_timestamps(record, first.first_timestamp_us, types)])
+        room = min(size_bytes_max, ANSWER_BYTES_MAX)
+        found: list[_Kept] = []
+        while offset < end:
+            kept = self._blocks.get((topic.key, partition, offset))
+            if kept is None or kept.size_bytes > room:
+                return None
+            found.append(kept)
+            room -= kept.size_bytes
+            offset += kept.table.num_rows
+        return as_answer(
+            [with_timestamps(one.table, one.first_timestamp_us, types) for one in found]
+        )

@@ -1,0 +1,62 @@
+"""Cuts the end off a log, for a restore to a position."""
+
+import shutil
+from collections.abc import Mapping
+from contextlib import closing
+from pathlib import Path
+
+from alder.errors import AlderError, Reason
+from alder.runtime.store.rocksdb import Store
+from alder_log.block import partition_prefix
+from alder_log.producers import Producer
+from alder_log.storage import FAMILIES, LogStorage
+
+
+def cut(log_directory: Path, topic: str, ends: Mapping[int, int]) -> None:
+    """Removes the records of a topic from these offsets on, which are given by partition.
+
+    Raises AlderError(OUT_OF_RANGE) for an offset that the log does not have.
+    """
+    with closing(LogStorage(log_directory)) as storage:
+        topics = {one.spec.name: one for one in storage.recover().topics}
+        known = dict(enumerate(topics[topic].bounds if topic in topics else ()))
+        for number, end in ends.items():
+            if number not in known or not known[number].begin <= end <= known[number].end:
+                raise AlderError(
+                    Reason.OUT_OF_RANGE,
+                    f"the log of {topic} has no offset {end} in partition {number}",
+                )
+        for number, end in ends.items():
+            spec, _, histories = topics[topic]
+            storage.cut(spec, number, end)
+            history = {partition_prefix(spec.key, number): histories[number].before(end)}
+            storage.write((), history, {})
+        forget_producers_ahead(storage)
+    _rewrite(log_directory)
+
+
+def _rewrite(path: Path) -> None:
+    """Deleted blocks stay in blob files, where a later repair would find them again."""
+    new = path.with_name(f"{path.name}.new")
+    with closing(Store(path, FAMILIES)) as source, closing(Store(new, FAMILIES)) as target:
+        for family in FAMILIES:
+            for key, value in source.scan(family):
+                batch = target.batch()
+                batch.put(family, key, value)
+                target.write_unlogged(batch)
+    shutil.rmtree(path)
+    new.rename(path)
+
+
+def forget_producers_ahead(storage: LogStorage) -> None:
+    """Forgets the producers whose last records are gone: sent again, these would be left out."""
+    recovered = storage.recover()
+    bounds = {one.spec.key: one.bounds for one in recovered.topics}
+
+    def is_ahead(topic_id: bytes, producer: Producer) -> bool:
+        ends = producer.ends.items()
+        return topic_id not in bounds or any(end > bounds[topic_id][n].end for n, end in ends)
+
+    entries = recovered.producers.items()
+    ahead = [key for key, entry in entries if is_ahead(key[:16], Producer.decode(entry))]
+    storage.write((), {}, dict.fromkeys(ahead))

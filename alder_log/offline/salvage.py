@@ -1,0 +1,136 @@
+"""Makes a sound log of all that can be read of a damaged one, which is left as it is.
+
+Each block has a checksum over its topic, partition, offset and records. So whatever RocksDB gives
+up can be trusted block by block, and large blocks are found even without RocksDB. Offsets
+between the blocks that are found are noted as lost.
+"""
+
+import mmap
+import struct
+from collections import defaultdict, deque
+from collections.abc import Callable, Mapping, Sequence
+from contextlib import closing, suppress
+from pathlib import Path
+from typing import Final, NamedTuple
+
+from alder.errors import AlderError
+from alder.runtime.store.rocksdb import Store
+from alder.runtime.store.salvage import readable_copies, unless_damaged
+from alder_log.block import Block, block_key, decode, encode, partition_prefix
+from alder_log.history import Bounds, History
+from alder_log.offline.rewriting import forget_producers_ahead
+from alder_log.storage import BLOCKS, FAMILIES, LogStorage, producers_in, topics_in
+from alder_log.topics import TopicSpec
+
+_OFFSET_MAX: Final = 1 << 48
+_KEY_BYTES: Final = len(block_key(b"", 0, 0))
+_BLOB_HEADER: Final = struct.Struct("<QQ16x")
+"""What RocksDB writes before each key of a blob file: the sizes of key and value, and more."""
+
+
+class Salvaged(NamedTuple):
+    """What a partition has now."""
+
+    topic: str
+    partition: int
+    end: int
+    lost: Sequence[Bounds]
+
+
+class _Blob(NamedTuple):
+    key: bytes
+    file: Path
+    at: int
+    size_bytes: int
+
+    def read(self) -> tuple[bytes, bytes]:
+        with self.file.open("rb") as file:
+            file.seek(self.at)
+            return self.key, file.read(self.size_bytes)
+
+
+def salvage(
+    damaged: Path, target: Path, topics: Sequence[TopicSpec], tell: Callable[[Salvaged], None]
+) -> None:
+    """Writes a new log, and tells of each partition. Raises AlderError(UNAVAILABLE), OSError."""
+    blobs = _blobs(damaged)
+    with readable_copies(damaged, FAMILIES) as stores, closing(LogStorage(target)) as log:
+        by_name = {spec.name: spec for spec in topics}
+        for store in stores:
+            with unless_damaged():
+                # The catalog may be an older one.
+                by_name = {spec.name: spec for spec in topics_in(store)} | by_name
+        for spec in by_name.values():
+            log.put_topic(spec)
+            for number in range(spec.partitions):
+                large = deque(sorted(blobs.get(partition_prefix(spec.key, number), ())))
+                tell(_Remains(spec, number, stores, large).copy_to(log))
+        for store in stores:
+            with suppress(AlderError):
+                log.write((), {}, producers_in(store))
+        forget_producers_ahead(log)
+
+
+class _Remains(NamedTuple):
+    """Where blocks of one partition may be."""
+
+    spec: TopicSpec
+    number: int
+    stores: Sequence[Store]
+    blobs: deque[_Blob]
+
+    def copy_to(self, log: LogStorage) -> Salvaged:
+        end, history = 0, History()
+        while block := self._next(end):
+            if block.first_offset > end:
+                history = history.with_lost(Bounds(end, block.first_offset))
+            key = self._key(block.first_offset)
+            log.put_block(key, encode(key, block))
+            end = block.end_offset
+        log.write((), {partition_prefix(self.spec.key, self.number): history}, {})
+        return Salvaged(self.spec.name, self.number, end, history.lost)
+
+    def _next(self, offset: int) -> Block | None:
+        """The first sound block from an offset on."""
+        found = self._in_blobs(offset)
+        for store in self.stores:
+            before = _OFFSET_MAX if found is None else found.first_offset
+            found = self._in_store(store, offset, before) or found
+        return found
+
+    def _in_blobs(self, offset: int) -> Block | None:
+        while self.blobs:
+            if self.blobs[0].key >= self._key(offset):
+                with unless_damaged():
+                    return decode(self.spec.name, *self.blobs[0].read())
+            self.blobs.popleft()
+        return None
+
+    def _in_store(self, store: Store, offset: int, before: int) -> Block | None:
+        """A scan ends at damage, so it is begun again further on, in growing steps."""
+        begin = offset
+        while begin < before:
+            scan = store.scan(BLOCKS, self._key(begin), self._key(before))
+            with unless_damaged(), closing(scan):
+                return next((decode(self.spec.name, *entry) for entry in scan), None)
+            begin += 1 + (begin - offset) // 64
+        return None
+
+    def _key(self, offset: int) -> bytes:
+        return block_key(self.spec.key, self.number, offset)
+
+
+def _blobs(directory: Path) -> Mapping[bytes, list[_Blob]]:
+    """What looks like a block in the blob files, by partition."""
+    found = defaultdict(list)
+    sign = _KEY_BYTES.to_bytes(8, "little")
+    for path in (one for one in directory.glob("*.blob") if one.stat().st_size):
+        with path.open("rb") as file, mmap.mmap(file.fileno(), 0, prot=mmap.PROT_READ) as data:
+            at = -1
+            while 0 <= (at := data.find(sign, at + 1)) < len(data) - _BLOB_HEADER.size:
+                _, size_bytes = _BLOB_HEADER.unpack_from(data, at)
+                begin = at + _BLOB_HEADER.size + _KEY_BYTES
+                if begin + size_bytes <= len(data):
+                    key = data[begin - _KEY_BYTES : begin]
+                    found[key[:-8]].append(_Blob(key, path, begin, size_bytes))
+    return found

@@ -1,0 +1,114 @@
+"""How far each producer has come, so that records which it sends again are stored once.
+
+A producer numbers its records from 0 in each topic. Its entry is written in one batch with its
+records, so after any crash the two agree.
+"""
+
+import struct
+from collections import OrderedDict
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+from typing import Final
+
+from alder.errors import AlderError, Reason
+from alder_log.history import META_FORMAT, check_format
+
+PRODUCERS_MAX: Final = 100_000
+IDLE_US_MAX: Final = 7 * 24 * 3_600 * 1_000_000
+NAME_CHARACTERS_MAX: Final = 128
+_HEADER: Final = struct.Struct(">BQqqI")
+"""The time comes right after the version, so that stored entries sort by it."""
+_END: Final = struct.Struct(">Iq")
+
+
+@dataclass(frozen=True, slots=True)
+class Producer:
+    """``ends``: by partition, the offset after its last record there.
+
+    Its last payload began with ``last_sequence``, and went to ``last_partition`` at ``used_us``.
+    """
+
+    used_us: int = 0
+    next_sequence: int = 0
+    last_sequence: int = 0
+    last_partition: int = 0
+    ends: Mapping[int, int] = field(default_factory=dict)
+
+    def stored(self, sequence: int, records: int) -> int:
+        """How many of these records the log has. Raises AlderError(CONFLICT) after a gap."""
+        if sequence > self.next_sequence:
+            raise AlderError(
+                Reason.CONFLICT,
+                f"the log has {self.next_sequence} records of this producer, and was sent those "
+                f"from number {sequence} on; go on from there, or begin at 0 under another name",
+                next_sequence=str(self.next_sequence),
+            )
+        return min(self.next_sequence - sequence, records)
+
+    def ends_since(self, sequence: int) -> Mapping[int, int]:
+        """Offsets before which all its records from this number on are."""
+        if sequence < self.last_sequence:
+            return self.ends
+        return {self.last_partition: self.ends[self.last_partition]}
+
+    def advanced(self, records: int, partition: int, end: int, now_us: int) -> "Producer":
+        """After further records, which end at this offset."""
+        ends = {**self.ends, partition: end}
+        return Producer(now_us, self.next_sequence + records, self.next_sequence, partition, ends)
+
+    def encode(self) -> bytes:
+        """As it is stored."""
+        header = _HEADER.pack(
+            META_FORMAT, self.used_us, self.next_sequence, self.last_sequence, self.last_partition
+        )
+        return header + b"".join(_END.pack(*one) for one in self.ends.items())
+
+    @classmethod
+    def decode(cls, data: bytes) -> "Producer":
+        """The inverse of :meth:`encode`. Raises AlderError(UNSUPPORTED)."""
+        check_format(data)
+        _, used_us, following, last, partition = _HEADER.unpack_from(data)
+        ends = dict(_END.iter_unpack(data[_HEADER.size :]))
+        return cls(used_us, following, last, partition, ends)
+
+
+def producer_key(topic_id: bytes, name: str) -> bytes:
+    """What stands for a producer in a topic. Raises AlderError(LIMIT) for too long a name."""
+    if len(name) > NAME_CHARACTERS_MAX:
+        raise AlderError(
+            Reason.LIMIT, f"a producer's name has at most {NAME_CHARACTERS_MAX} characters"
+        )
+    return topic_id + name.encode()
+
+
+class Producers:
+    """The entries of all topics as they are on disk, the one that was idle longest first."""
+
+    def __init__(self) -> None:
+        self._entries: OrderedDict[bytes, bytes] = OrderedDict()
+
+    def load(self, entries: Mapping[bytes, bytes]) -> None:
+        """Replaces all entries."""
+        self._entries = OrderedDict(sorted(entries.items(), key=lambda entry: entry[1]))
+
+    def get(self, key: bytes) -> Producer:
+        """A producer; one that is not known has sent nothing."""
+        entry = self._entries.get(key)
+        return Producer() if entry is None else Producer.decode(entry)
+
+    def update(self, entries: Mapping[bytes, bytes | None]) -> None:
+        """Notes what was written; None for an entry that was removed."""
+        for key, entry in entries.items():
+            self._entries.pop(key, None)
+            if entry is not None:
+                self._entries[key] = entry
+
+    def expired(self, now_us: int) -> list[bytes]:
+        """Those that were idle for too long, or are too many."""
+        found: list[bytes] = []
+        for key in self._entries:
+            is_surplus = len(self._entries) - len(found) > PRODUCERS_MAX
+            if not is_surplus and self.get(key).used_us >= now_us - IDLE_US_MAX:
+                break
+            found.append(key)
+        return found

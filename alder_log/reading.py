@@ -1,0 +1,138 @@
+"""Reads of the log: checks where a reader stands, waits for records, and finds them."""
+
+import asyncio
+import time
+from typing import Final
+
+from alder.contract.log_read import Read
+from alder.errors import AlderError, Reason
+from alder.v1 import log_pb2
+from alder_log.disk import LogDisk
+from alder_log.history import UNKNOWN, Bounds
+from alder_log.newest_blocks import NewestBlocks
+from alder_log.registry import Topics
+from alder_log.topics import Partition
+
+READ_BYTES_MAX: Final = 32 << 20
+"""Largest answer to one read, whatever is asked for: it has to fit into one message."""
+WAIT_S_MAX: Final = 60.0
+"""Longest time that a read waits for a new record."""
+_ANSWER_MARGIN_S: Final = 0.05
+"""A wait ends this long before the deadline, or the answer "nothing yet" would come too late."""
+
+
+class Reads:
+    """For one event loop."""
+
+    def __init__(self, topics: Topics, disk: LogDisk, newest: NewestBlocks) -> None:
+        self._topics = topics
+        self._disk = disk
+        self._newest = newest
+
+    async def read(self, request: log_pb2.ReadRequest, timeout_s: float | None = None) -> Read:
+        """Consecutive records from an offset; waits if there is none yet.
+
+        Raises AlderError: UNKNOWN_COLLECTION, IDENTITY_CHANGED (a new topic has the same name, or
+        the log went back), OUT_OF_RANGE (the offset was truncated or is lost; ``begin_offset`` in
+        the metadata is where to go on), CORRUPT, UNAVAILABLE.
+        """
+        if request.offset < 0 or request.size_bytes_max < 0 or request.wait_ms < 0:
+            raise AlderError(
+                Reason.INVALID_ARGUMENT, "offset, size_bytes_max and wait_ms are not negative"
+            )
+        partition = self._topics.get(request.topic).partition(request.partition)
+        self._check(partition, request)
+        wait_s = min(request.wait_ms / 1000, WAIT_S_MAX)
+        if timeout_s is not None:
+            wait_s = min(wait_s, timeout_s - _ANSWER_MARGIN_S)
+        waited_us = 0
+        if wait_s > 0 and partition.bounds.end <= request.offset:
+            begun_ns = time.monotonic_ns()
+            await self._wait_for(partition, request.offset, wait_s)
+            waited_us = (time.monotonic_ns() - begun_ns) // 1_000
+            self._check(partition, request)
+        offset, end, generation = request.offset, partition.bounds.end, UNKNOWN
+        if end <= offset:
+            return Read(offset, b"", end, waited_us)
+        if request.generation:
+            generation, end = partition.history.generation_at(offset, end)
+        records = await self._records(partition, request, end)
+        return Read(offset, records, partition.bounds.end, waited_us, max(generation, 0))
+
+    async def first_after(self, partition: Partition, moment_us: int) -> int:
+        """The first offset of a record later than a moment; the end if there is none.
+
+        Raises AlderError: OUT_OF_RANGE if it may be that of a truncated or lost record, CORRUPT.
+        """
+        spec, number, bounds = partition.topic.spec, partition.number, partition.bounds
+
+        async def first_in(part: Bounds) -> int:
+            return await self._disk.read(
+                lambda storage: storage.first_after(spec, number, part, moment_us)
+            )
+
+        for stretch in partition.history.stretches(bounds):
+            if (found := await first_in(stretch)) < stretch.end:
+                break
+        if found == stretch.begin > 0:
+            begins = "begins" if found == bounds.begin else "goes on after lost records"
+            raise AlderError(
+                Reason.OUT_OF_RANGE,
+                f"the log of {spec.name} {begins} at offset {found} of partition {number}, which "
+                "is later than the time asked for; ask for a later one",
+            )
+        return found
+
+    async def _records(
+        self, partition: Partition, request: log_pb2.ReadRequest, end: int
+    ) -> memoryview:
+        spec, size_bytes_max = partition.topic.spec, min(request.size_bytes_max, READ_BYTES_MAX)
+        asked = spec, partition.number, request.offset, end, size_bytes_max, request.types
+        if newest := self._newest.read(*asked):
+            return newest
+        try:
+            return await self._disk.read(lambda storage: storage.read(*asked))
+        except AlderError as error:
+            # What was deleted meanwhile is not damaged.
+            self._check(partition, request)
+            if error.reason is Reason.CORRUPT:
+                partition.topic.damage = error
+            raise
+
+    def _check(self, partition: Partition, request: log_pb2.ReadRequest) -> None:
+        topic = self._topics.get(request.topic)
+        topic_id = str(topic.spec.topic_id)
+        if topic is not partition.topic or request.topic_id not in ("", topic_id):
+            self._topics.check_not_gone_back(request.topic)
+            raise AlderError(
+                Reason.IDENTITY_CHANGED,
+                f"topic {request.topic} is not the one that was read before: it was deleted and "
+                "created again; start over with a new collection",
+                topic_id=topic_id,
+            )
+        if request.generation > 0:
+            self._topics.compare(partition, request.offset, request.generation)
+        if request.offset < partition.bounds.begin:
+            raise AlderError(
+                Reason.OUT_OF_RANGE,
+                f"topic {request.topic}, partition {partition.number} begins at offset "
+                f"{partition.bounds.begin} now, {request.offset} was truncated by its retention",
+                begin_offset=str(partition.bounds.begin),
+            )
+        if lost := partition.history.lost_at(request.offset):
+            raise AlderError(
+                Reason.OUT_OF_RANGE,
+                f"the log of {request.topic} has lost offsets {lost.begin} to {lost.end - 1} of "
+                f"partition {partition.number}",
+                begin_offset=str(lost.end),
+                lost="true",
+            )
+
+    async def _wait_for(self, partition: Partition, offset: int, wait_s: float) -> None:
+        topics, topic = self._topics, partition.topic
+        try:
+            async with asyncio.timeout(wait_s):
+                while partition.bounds.end <= offset and topics.is_open and not topic.deleted:
+                    await partition.changed()
+        except TimeoutError:
+            return

@@ -1,0 +1,91 @@
+"""Turns stored blocks into the answer to a read."""
+
+from collections.abc import Iterable, Sequence
+
+import numpy as np
+import pyarrow as pa
+
+from alder.contract import arrow_ipc, log_records
+from alder.errors import AlderError
+from alder_log import block as blocks
+from alder_log.block import corrupt
+
+
+def read_blocks(
+    topic: str,
+    partition: int,
+    following: Iterable[tuple[bytes, bytes]],
+    offset: int,
+    size_bytes_max: int,
+    types: bool,
+) -> memoryview:
+    """The records of blocks from ``offset`` on, as the Arrow stream of a ``ReadResponse``.
+
+    With ``types`` there is a column of types if any of these blocks has one.
+
+    They have at most ``size_bytes_max`` bytes, but there is at least one record. If a block is
+    damaged or missing, returns the records before it; raises AlderError(CORRUPT) if there are none.
+    """
+    found: list[pa.Table] = []
+    next_offset = offset
+    room = size_bytes_max
+    for key, value in following:
+        try:
+            table = _records(topic, partition, key, value, next_offset, types)
+        except AlderError:
+            if found:
+                break
+            raise
+        ends = np.cumsum(log_records.stored_bytes(table))
+        count = int(np.searchsorted(ends, room, side="right"))
+        if not found:
+            count = max(count, 1)
+        if count:
+            found.append(table.slice(0, count))
+            room -= int(ends[count - 1])
+            next_offset += count
+        # Another block of this size would not fit, and to load it only to see that costs
+        # as much as to serve it.
+        if count < table.num_rows or room < int(ends[-1]):
+            break
+    if not found:
+        raise corrupt(topic, partition, offset, "it is missing")
+    return as_answer(found)
+
+
+def _records(
+    topic: str, partition: int, key: bytes, value: bytes, offset: int, types: bool
+) -> pa.Table:
+    """The records of a stored block from ``offset`` on, with their timestamps, then ``types``."""
+    block = blocks.decode(topic, key, value)
+    if not block.first_offset <= offset < block.end_offset:
+        raise corrupt(topic, partition, offset, "it is missing")
+    try:
+        table = arrow_ipc.from_bytes(block.payload)
+    except AlderError as error:
+        raise corrupt(topic, partition, block.first_offset, error.message) from error
+    schema = log_records.SCHEMA.append(log_records.TYPES) if block.has_types else log_records.SCHEMA
+    if table.num_rows != block.records or table.schema != schema:
+        raise corrupt(topic, partition, block.first_offset, "its records don't add up")
+    skipped = offset - block.first_offset
+    return with_timestamps(table.slice(skipped), block.first_timestamp_us + skipped, types)
+
+
+def with_timestamps(table: pa.Table, first_us: int, types: bool) -> pa.Table:
+    """Records of a block as they are read: with timestamps, and their types if ``types``."""
+    times = pa.array(np.arange(first_us, first_us + table.num_rows, dtype=np.int64))
+    wanted = table if types else table.select(log_records.SCHEMA.names)
+    return wanted.add_column(len(log_records.SCHEMA), log_records.TIMESTAMP, times)
+
+
+def as_answer(tables: Sequence[pa.Table]) -> memoryview:
+    """Consecutive records with timestamps as the Arrow stream of a ``ReadResponse``."""
+    return arrow_ipc.to_memory(joined(tables))
+
+
+def joined(tables: Sequence[pa.Table]) -> pa.Table:
+    """Consecutive records as one table."""
+    if len(tables) == 1:
+        return tables[0]
+    # Records without types lack their column.
+    return pa.concat_tables(tables, promote_options="default").combine_chunks()

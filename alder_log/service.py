@@ -1,0 +1,345 @@
+"""The log as a service: implements ``alder.contract.interfaces.LogClient`` with its own store.
+
+Topics, their bounds and waiting readers are used on the event loop only. The store is used on
+worker threads only: one writes, some read.
+"""
+
+import asyncio
+import logging
+import time
+import uuid
+from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
+from pathlib import Path
+from typing import Final, TypeVar, TypeVarTuple
+
+from alder.contract.health import LOG_PART, problem_of
+from alder.contract.log_read import message_of
+from alder.errors import AlderError, Reason
+from alder.runtime import metrics
+from alder.runtime.latency import LATENCIES, Timed
+from alder.runtime.store.rocksdb import directory_bytes
+from alder.v1 import common_pb2, log_pb2
+from alder_log.appending import ANY_PARTITION, AppendCall, Submission, payloads, token_of
+from alder_log.budget import ByteBudget
+from alder_log.committer import GroupCommitter
+from alder_log.disk import LogDisk
+from alder_log.history import Bounds
+from alder_log.newest_blocks import NewestBlocks
+from alder_log.place import Place
+from alder_log.producers import producer_key
+from alder_log.reading import Reads
+from alder_log.registry import Topics
+from alder_log.settings import LogSettings
+from alder_log.storage import LogDirectory
+from alder_log.topics import Topic, TopicSpec
+from alder_log.writing import Writes
+
+logger = logging.getLogger(__name__)
+RETENTION_CHECK_S: Final = 60.0
+"""Time between two checks for records that are older than the retention of their topic."""
+_NAME_CHARACTERS_MAX: Final = 255
+_Arguments = TypeVarTuple("_Arguments")
+_Result = TypeVar("_Result")
+
+
+class EmbeddedLog:
+    """A controller's log. Use between :meth:`start` and :meth:`close`, on one event loop."""
+
+    def __init__(
+        self,
+        place: Path | Place,
+        clock_us: Callable[[], int],
+        settings: LogSettings | None = None,
+        new_id: Callable[[], uuid.UUID] = uuid.uuid4,
+    ) -> None:
+        """``clock_us`` gives microseconds since 1970 UTC; a path is the store's directory."""
+        self.topics = Topics()
+        self.is_copy = False
+        """True if the files are not those that were last compared with the shards."""
+        self._settings = settings or LogSettings()
+        self._new_id = new_id
+        self._place = LogDirectory(place) if isinstance(place, Path) else place
+        self._directory = place if isinstance(place, Path) else None
+        self._disk = LogDisk(self._place, self._settings)
+        newest = NewestBlocks()
+        self.reads = Reads(self.topics, self._disk, newest)
+        self._writes = Writes(self.topics, self._disk, newest, clock_us)
+        self._exclusive = asyncio.Lock()
+        self._pending = ByteBudget(self._settings.pending_bytes_max)
+        self._changes: set[asyncio.Task[object]] = set()
+
+    async def start(self) -> None:
+        """Opens the store and reads its topics. Raises AlderError(UNAVAILABLE, CORRUPT)."""
+        recovered = await self._disk.open()
+        self._writes.load(recovered)
+        self.is_copy = recovered.is_copy
+        await self._disk.measure_room()
+        self._committer = GroupCommitter(
+            self._writes.new_group,
+            self._writes.write_group,
+            self._exclusive,
+            self._settings.group_bytes_max,
+            self._pending.give_back,
+        )
+        self.topics.is_open = True
+        self._committing = asyncio.create_task(self._committer.run())
+        self._tending = asyncio.create_task(self._tend())
+
+    async def close(self) -> None:
+        """Refuses new calls, commits what is queued, and closes the store."""
+        if not self.topics.is_open:
+            return
+        self.topics.close()
+        self._tending.cancel()
+        self._committer.close()
+        running = self._tending, self._committing, *self._changes
+        await asyncio.gather(*running, return_exceptions=True)
+        await self._disk.close()
+
+    @property
+    def has_topics(self) -> bool:
+        """True if the log has a topic."""
+        return bool(self.topics.by_name)
+
+    def problems(self) -> list[common_pb2.Problem]:
+        """What is wrong, for each topic of which something is."""
+        names = sorted({*self.topics.by_name, *self.topics.gone_back})
+        return [problem for name in names if (problem := self._problem(name))]
+
+    async def samples(self) -> list[metrics.Sample]:
+        """The topics for Prometheus."""
+        names = {*self.topics.by_name, *self.topics.gone_back}
+        found = [metrics.LOG_WRITABLE.of(self._refusal(name) is None, name) for name in names]
+        if self._directory:
+            size_bytes = await asyncio.to_thread(directory_bytes, self._directory)
+            found.append(metrics.LOG_BYTES.of(size_bytes))
+        return found + [
+            metrics.LOG_RECORDS.of(one.bounds.end - one.bounds.begin, name)
+            for name, topic in self.topics.by_name.items()
+            for one in topic.partitions
+        ]
+
+    async def create_topic(
+        self, request: log_pb2.CreateTopicRequest, timeout_s: float | None = None
+    ) -> log_pb2.CreateTopicResponse:
+        """Creates a topic. If the name exists, returns that topic, even if its settings differ.
+
+        Raises AlderError(INVALID_ARGUMENT, LIMIT).
+        """
+        self.topics.check_open()
+        if not 0 < len(request.topic) <= _NAME_CHARACTERS_MAX:
+            raise AlderError(
+                Reason.INVALID_ARGUMENT,
+                f"a topic's name has 1 to {_NAME_CHARACTERS_MAX} characters; choose another",
+            )
+        if not 1 <= request.partitions <= self._settings.partitions_max:
+            raise AlderError(
+                Reason.INVALID_ARGUMENT,
+                f"a topic has 1 to {self._settings.partitions_max} partitions, "
+                f"not {request.partitions}",
+            )
+        if request.retention_ms < 0:
+            raise AlderError(
+                Reason.INVALID_ARGUMENT, "a retention is not negative; 0 keeps records for ever"
+            )
+        spec = TopicSpec(request.topic, self._new_id(), request.partitions, request.retention_ms)
+        topic = await self._change(self._writes.create, spec)
+        return log_pb2.CreateTopicResponse(
+            topic_id=str(topic.spec.topic_id), partitions=topic.spec.partitions
+        )
+
+    async def delete_topic(
+        self, request: log_pb2.DeleteTopicRequest, timeout_s: float | None = None
+    ) -> log_pb2.DeleteTopicResponse:
+        """Removes a topic and its records, if it exists, and wakes the readers that wait for it."""
+        self.topics.check_open()
+        await self._change(self._writes.delete, request.topic)
+        return log_pb2.DeleteTopicResponse()
+
+    async def append(
+        self, requests: AsyncIterator[log_pb2.AppendRequest], timeout_s: float | None = None
+    ) -> log_pb2.AppendResponse:
+        """Appends a stream of messages; answers when all of their records are on disk.
+
+        If a call fails or is cancelled, some of its records may be in the log, and stay there.
+        Raises AlderError(UNKNOWN_COLLECTION, INVALID_ARGUMENT, LIMIT, UNAVAILABLE, DEADLINE,
+        CONFLICT, IDENTITY_CHANGED, CORRUPT).
+        """
+        try:
+            async with asyncio.timeout(timeout_s) as deadline:
+                with LATENCIES.timing(Timed.APPEND_TOTAL):
+                    return await self._append(requests)
+        except AlderError as error:
+            metrics.APPEND_ERRORS.add(1, error.reason)
+            raise
+        except TimeoutError as error:
+            if not deadline.expired():
+                raise
+            metrics.APPEND_ERRORS.add(1, Reason.DEADLINE)
+            raise AlderError(
+                Reason.DEADLINE,
+                "the deadline passed before the records were on disk; some may be in the log",
+            ) from error
+
+    async def read(
+        self, request: log_pb2.ReadRequest, timeout_s: float | None = None
+    ) -> log_pb2.ReadResponse:
+        """Consecutive records from an offset, as a message for another process."""
+        return message_of(await self.reads.read(request, timeout_s))
+
+    async def offsets(
+        self, request: log_pb2.OffsetsRequest, timeout_s: float | None = None
+    ) -> log_pb2.OffsetsResponse:
+        """The bounds of each partition and, if the request names a time, its end at that time.
+
+        Raises AlderError: UNKNOWN_COLLECTION, OUT_OF_RANGE (records of that time were truncated),
+        CORRUPT, UNAVAILABLE.
+        """
+        topic = self.topics.get(request.topic)
+        response = log_pb2.OffsetsResponse(
+            topic_id=str(topic.spec.topic_id), problem=self._problem(request.topic)
+        )
+        moment_us = request.at_timestamp_us if request.HasField("at_timestamp_us") else None
+        if moment_us is not None:
+            # Records that have a timestamp but are not on disk yet must be visible to the search.
+            async with self._exclusive:
+                response.ahead_us = self._writes.pass_by(moment_us)
+        if self._place.is_shared and self._disk.failure is not None:
+            # Readers may have the records of the failed write, or of another controller.
+            raise self._disk.failure.with_traceback(None)
+        for partition in topic.partitions:
+            bounds, history = partition.bounds, partition.history
+            entry = response.partitions.add(
+                partition=partition.number,
+                begin_offset=bounds.begin,
+                end_offset=bounds.end,
+                generation=max(history.last_generation, 0),
+            )
+            for lost in history.lost:
+                entry.lost.add(begin=lost.begin, end=lost.end)
+            if moment_us is not None and not response.ahead_us:
+                entry.at_offset = await self.reads.first_after(partition, moment_us)
+        return response
+
+    async def producer(
+        self, request: log_pb2.ProducerRequest, timeout_s: float | None = None
+    ) -> log_pb2.ProducerResponse:
+        """How far a producer has come. Raises AlderError(UNKNOWN_COLLECTION, LIMIT)."""
+        spec = self.topics.get(request.topic).spec
+        key = producer_key(spec.key, request.producer)
+        found = self._writes.producers.get(key)
+        if request.forget and found.next_sequence:
+            await self._change(self._writes.forget, [key])
+        return log_pb2.ProducerResponse(
+            next_sequence=found.next_sequence,
+            token=token_of(found.ends),
+            topic_id=str(spec.topic_id),
+        )
+
+    async def checkpoint(self, target: Path) -> dict[str, list[Bounds]]:
+        """Makes a new directory a copy of the log; returns the bounds that its topics have."""
+        return await self._change(self._writes.checkpoint, target)
+
+    async def skip_to(self, spec: TopicSpec, ends: Mapping[int, int]) -> None:
+        """Lets partitions go on at these offsets or later; the offsets that they skip are lost."""
+        await self._change(self._writes.skip_to, spec, ends)
+
+    async def confirm(self) -> None:
+        """Notes that no shard is ahead of these files."""
+        if self.is_copy:
+            await self._change(lambda: self._disk.write(lambda store: store.confirm()))
+            self.is_copy = False
+
+    async def truncate_expired(self) -> None:
+        """Removes records that are older than the retention of their topic, and idle producers."""
+        await self._change(self._writes.forget_idle)
+        for topic in list(self.topics.by_name.values()):
+            may_expire = topic.spec.retention_ms or self._place.is_shared
+            for partition in topic.partitions if may_expire else ():
+                until = await self._writes.expired_until(partition)
+                await self._change(self._writes.truncate, partition, until)
+
+    async def _append(
+        self, requests: AsyncIterator[log_pb2.AppendRequest]
+    ) -> log_pb2.AppendResponse:
+        self.topics.check_open()
+        call = AppendCall(self._settings.call_bytes_max)
+        topic: Topic | None = None
+        async for request in requests:
+            self.topics.check_open()
+            if topic is None:
+                topic = self.topics.get(request.topic)
+            elif request.topic not in ("", topic.spec.name):
+                raise AlderError(
+                    Reason.INVALID_ARGUMENT,
+                    f"one append call writes to one topic, not to {topic.spec.name} and "
+                    f"{request.topic}; use a call for each",
+                )
+            await self._submit(call, topic, request)
+        await call.budget.emptied()
+        call.check()
+        return call.response()
+
+    async def _submit(self, call: AppendCall, topic: Topic, request: log_pb2.AppendRequest) -> None:
+        if refusal := self._refusal(topic.spec.name):
+            raise refusal.with_traceback(None)
+        if request.partition == ANY_PARTITION:
+            partition = topic.partition_for(len(request.records))
+        else:
+            partition = topic.partition(request.partition)
+        producer = producer_key(topic.spec.key, request.producer) if request.producer else b""
+        if (sequence := request.sequence) < 0:
+            raise AlderError(Reason.INVALID_ARGUMENT, "a sequence is not negative")
+        for payload in payloads(request, self._settings):
+            await call.budget.take(payload.size_bytes)
+            call.check()
+            await self._pending.take(payload.size_bytes)
+            self._committer.submit(Submission(call, partition, payload, producer, sequence))
+            sequence += payload.records
+
+    def _refusal(self, name: str) -> AlderError | None:
+        return self.topics.refusal(name) or self._disk.shortage or self._disk.failure
+
+    def _problem(self, name: str) -> common_pb2.Problem | None:
+        error = (
+            self._refusal(name) or self.topics.by_name[name].damage or self._writes.clock_problem()
+        )
+        return None if error is None else problem_of(name, LOG_PART, error)
+
+    async def _change(
+        self, work: Callable[[*_Arguments], Awaitable[_Result]], *given: *_Arguments
+    ) -> _Result:
+        """Does ``work`` alone, also if the caller is cancelled: memory and disk must agree."""
+
+        async def alone() -> _Result:
+            async with self._exclusive:
+                self.topics.check_open()
+                return await work(*given)
+
+        task = asyncio.create_task(alone())
+        self._changes.add(task)
+        task.add_done_callback(self._changes.discard)
+        return await asyncio.shield(task)
+
+    async def _tend(self) -> None:
+        truncated_s = time.monotonic()
+        while True:
+            await asyncio.sleep(self._settings.retry_s)
+            await self._disk.measure_room()
+            if self._disk.failure is not None:
+                # Opening needs room, and a store that stays open can still be read.
+                if self._disk.shortage is None:
+                    await self._change(self._writes.recover)
+            elif time.monotonic() - truncated_s >= RETENTION_CHECK_S:
+                truncated_s = time.monotonic()
+                try:
+                    await self.truncate_expired()
+                except AlderError as error:
+                    logger.error("expired records could not be removed: %s", error)
+
+
+class InProcessLogReader:
+    """Implements :class:`alder.contract.interfaces.LogReader` without copying records."""
+
+    def __init__(self, log: EmbeddedLog) -> None:
+        self.read = log.reads.read

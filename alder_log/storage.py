@@ -1,0 +1,279 @@
+"""The log's store on a disk. Its calls block, so they belong on worker threads.
+
+Only one thread writes; any may read. A write returns once it is on disk. Blocks, and the entries
+that describe topics, change in one batch where they belong together.
+"""
+
+import os
+import shutil
+import struct
+from collections.abc import Callable, Generator, Mapping, Sequence
+from contextlib import closing
+from dataclasses import replace
+from pathlib import Path
+from typing import Final
+
+from alder.contract import arrow_ipc
+from alder.runtime.store.failures import FIRST_FILE, gone
+from alder.runtime.store.options import FamilyOptions
+from alder.runtime.store.rocksdb import Store, prefix_end
+from alder_log import block as blocks
+from alder_log.block import block_key, corrupt, partition_prefix
+from alder_log.history import Bounds, History
+from alder_log.place import PlacedBlock, Recovered, Storage, StoredTopic
+from alder_log.records import read_blocks
+from alder_log.topics import TopicSpec
+
+_META: Final = "meta"
+BLOCKS: Final = "blocks"
+FAMILIES: Final = {
+    _META: FamilyOptions(),
+    BLOCKS: FamilyOptions(blobs=True, write_buffer_bytes=32 << 20),
+}
+_TOPIC: Final = b"topic/"
+_BEGIN: Final = b"begin/"
+_HISTORY: Final = b"history/"
+_PRODUCER: Final = b"producer/"
+_CONFIRMED: Final = b"confirmed"
+_TIMESTAMP: Final = b"timestamp"
+_INT64: Final = struct.Struct(">q")
+
+
+class LogStorage:
+    """The store of one log."""
+
+    def __init__(self, path: Path) -> None:
+        """Raises AlderError: UNAVAILABLE if the store is open elsewhere, CORRUPT if it is damaged.
+
+        A damaged write-ahead log is an error, because it may hold acknowledged records.
+        """
+        self._store = Store(path, FAMILIES, strict_wal=True)
+        self.check_in_place = self._store.check_in_place
+
+    def checkpoint(self, target: Path) -> None:
+        """Makes a new directory a copy of the store."""
+        self._store.checkpoint(target)
+
+    def recover(self) -> Recovered:
+        """Reads the topics, and the bounds of each partition from its last block.
+
+        Raises AlderError(CORRUPT) if such a block is damaged, because the next offset of its
+        partition is not known then.
+        """
+        stored = self._store.get(_META, _TIMESTAMP)
+        next_timestamp_us = _INT64.unpack(stored)[0] if stored is not None else 0
+        topics = []
+        known = _entries(self._store, _HISTORY)
+        for spec in topics_in(self._store):
+            bounds, histories = [], []
+            for partition in range(spec.partitions):
+                stored = known.get(partition_prefix(spec.key, partition))
+                histories.append(History() if stored is None else History.decode(stored))
+                begin = self._begin(spec, partition)
+                end = max([begin, *(lost.end for lost in histories[-1].lost)])
+                last = self._store.last(BLOCKS, partition_prefix(spec.key, partition))
+                if last is not None:
+                    block = blocks.decode(spec.name, *last)
+                    end = max(end, block.end_offset)
+                    next_timestamp_us = max(next_timestamp_us, block.end_timestamp_us)
+                bounds.append(Bounds(begin, end))
+            topics.append(StoredTopic(spec, bounds, histories))
+        is_copy = self._store.get(_META, _CONFIRMED) != self._store.fingerprint()
+        return Recovered(topics, producers_in(self._store), next_timestamp_us, is_copy)
+
+    def confirm(self) -> None:
+        """Notes that these very files are known to be the newest of this log."""
+        batch = self._store.batch()
+        batch.put(_META, _CONFIRMED, self._store.fingerprint())
+        self._store.write(batch, sync=True)
+
+    def write(
+        self,
+        group: Sequence[PlacedBlock],
+        histories: Mapping[bytes, History],
+        producers: Mapping[bytes, bytes | None],
+    ) -> None:
+        """Writes all together; None removes a producer. It is on disk when this returns."""
+        batch = self._store.batch()
+        for key, history in histories.items():
+            batch.put(_META, _HISTORY + key, history.encode())
+        for key, entry in producers.items():
+            if entry is None:
+                batch.delete(_META, _PRODUCER + key)
+            else:
+                batch.put(_META, _PRODUCER + key, entry)
+        for placed in group:
+            key = block_key(placed.topic.key, placed.partition, placed.first_offset)
+            batch.put(BLOCKS, key, blocks.encode(key, placed.block()))
+        self._store.write(batch, sync=True)
+
+    def read(
+        self,
+        topic: TopicSpec,
+        partition: int,
+        offset: int,
+        end: int,
+        size_bytes_max: int,
+        types: bool = False,
+    ) -> memoryview:
+        """Records from ``offset`` on, before ``end``, as :func:`read_blocks` gives them."""
+        with closing(self._blocks(topic, partition, offset, end)) as following:
+            return read_blocks(topic.name, partition, following, offset, size_bytes_max, types)
+
+    def first_after(self, topic: TopicSpec, partition: int, bounds: Bounds, moment_us: int) -> int:
+        """The first offset of a record later than a moment; ``bounds.end`` if there is none.
+
+        Raises AlderError(CORRUPT) if a block that the search reads is damaged or missing.
+        """
+        prefix = partition_prefix(topic.key, partition)
+        begin, end = bounds.begin, bounds.end
+        while begin < end:
+            middle = (begin + end) // 2
+            found = self._store.floor(BLOCKS, block_key(topic.key, partition, middle), prefix)
+            block = None if found is None else blocks.decode(topic.name, *found)
+            if block is None or block.end_offset <= middle:
+                raise corrupt(topic.name, partition, middle, "it is missing")
+            if block.first_timestamp_us > moment_us:
+                end = block.first_offset
+            elif block.end_timestamp_us <= moment_us + 1:
+                begin = block.end_offset
+            else:
+                return block.first_offset + moment_us + 1 - block.first_timestamp_us
+        return begin
+
+    def expired_until(
+        self, topic: TopicSpec, partition: int, bounds: Bounds, horizon_us: int
+    ) -> int:
+        """The offset before which every record is older than ``horizon_us``; it cuts no block."""
+        until = bounds.begin
+        with closing(self._blocks(topic, partition, bounds.begin, bounds.end)) as following:
+            for key, value in following:
+                block = blocks.decode(topic.name, key, value)
+                if block.end_timestamp_us > horizon_us:
+                    break
+                until = block.end_offset
+        return until
+
+    def truncate(
+        self, topic: TopicSpec, partition: int, begin: int, next_timestamp_us: int
+    ) -> None:
+        """Removes the records before ``begin``, which must not cut a block."""
+        batch = self._store.batch()
+        prefix = partition_prefix(topic.key, partition)
+        batch.put(_META, _BEGIN + prefix, _INT64.pack(begin))
+        batch.put(_META, _TIMESTAMP, _INT64.pack(next_timestamp_us))
+        batch.delete_range(BLOCKS, prefix, block_key(topic.key, partition, begin))
+        self._store.write(batch, sync=True)
+
+    def cut(self, topic: TopicSpec, partition: int, end: int) -> None:
+        """Removes the records from ``end`` on."""
+        batch = self._store.batch()
+        first = block_key(topic.key, partition, end)
+        batch.delete_range(BLOCKS, first, partition_prefix(topic.key, partition + 1))
+        if found := self._store.floor(BLOCKS, first, partition_prefix(topic.key, partition)):
+            block = blocks.decode(topic.name, *found)
+            if block.first_offset < end < block.end_offset:
+                kept = arrow_ipc.from_bytes(block.payload).slice(0, end - block.first_offset)
+                payload = arrow_ipc.to_bytes(kept, blocks.COMPRESSION)
+                block = replace(block, records=kept.num_rows, payload=payload)
+                batch.put(BLOCKS, found[0], blocks.encode(found[0], block))
+        self._store.write(batch, sync=True)
+
+    def put_block(self, key: bytes, value: bytes) -> None:
+        """Copies a block of another store. It is on disk after the next write."""
+        batch = self._store.batch()
+        batch.put(BLOCKS, key, value)
+        self._store.write(batch)
+
+    def put_topic(self, topic: TopicSpec) -> None:
+        """Adds a topic."""
+        batch = self._store.batch()
+        batch.put(_META, _TOPIC + topic.key, topic.to_json())
+        self._store.write(batch, sync=True)
+
+    def delete_topic(self, topic: TopicSpec, next_timestamp_us: int) -> None:
+        """Removes a topic and its records."""
+        batch = self._store.batch()
+        batch.put(_META, _TIMESTAMP, _INT64.pack(next_timestamp_us))
+        batch.delete(_META, _TOPIC + topic.key)
+        # Names are UTF-8, which never has this byte.
+        batch.delete_range(_META, _PRODUCER + topic.key, _PRODUCER + topic.key + b"\xff")
+        for partition in range(topic.partitions):
+            prefix = partition_prefix(topic.key, partition)
+            batch.delete(_META, _BEGIN + prefix)
+            batch.delete(_META, _HISTORY + prefix)
+            batch.delete_range(BLOCKS, prefix, partition_prefix(topic.key, partition + 1))
+        self._store.write(batch, sync=True)
+
+    def close(self) -> None:
+        """Closes the store. Nothing may be running on it."""
+        self._store.close()
+
+    def _begin(self, topic: TopicSpec, partition: int) -> int:
+        stored = self._store.get(_META, _BEGIN + partition_prefix(topic.key, partition))
+        begin: int = _INT64.unpack(stored)[0] if stored is not None else 0
+        return begin
+
+    def _blocks(
+        self, topic: TopicSpec, partition: int, offset: int, end: int
+    ) -> Generator[tuple[bytes, bytes], None, None]:
+        """The blocks that hold ``[offset, end)``, as stored."""
+        prefix = partition_prefix(topic.key, partition)
+        begin = block_key(topic.key, partition, offset)
+        first = self._store.floor(BLOCKS, begin, prefix)
+        if first is not None:
+            yield first
+            begin = first[0] + b"\0"
+        yield from self._store.scan(BLOCKS, begin, block_key(topic.key, partition, end))
+
+
+class LogDirectory:
+    """The :class:`alder_log.place.Place` of a log on this machine."""
+
+    readers = 2
+    is_shared = False
+
+    def __init__(self, path: Path, open_storage: Callable[[Path], LogStorage] = LogStorage) -> None:
+        self._path = path
+        self._open_storage = open_storage
+
+    def open(self) -> LogStorage:
+        """Opens the store, or creates it."""
+        return self._open_storage(self._path)
+
+    def check_reopening(self, failed: Storage | None) -> None:
+        """Raises AlderError(UNAVAILABLE) where opening would give another log, or an empty one."""
+        if isinstance(failed, LogStorage):
+            failed.check_in_place()
+        if not os.path.exists(self._path / FIRST_FILE):
+            raise gone(self._path)
+
+    def shortage(self, free_bytes_min: int) -> str:
+        """Tells if the disk has less room. Raises OSError."""
+        if shutil.disk_usage(self._path).free >= free_bytes_min:
+            return ""
+        return (
+            f"less than {free_bytes_min >> 20} MiB are free on the disk of {self._path}; make room"
+        )
+
+    def cure(self) -> str:
+        """What to do about damage."""
+        return (
+            f"the log in {self._path} is damaged; with the server stopped, `alder log repair "
+            f"--data {self._path.parent}` saves what can be read"
+        )
+
+
+def topics_in(store: Store) -> list[TopicSpec]:
+    """The topics in the store of a log."""
+    return list(map(TopicSpec.from_json, _entries(store, _TOPIC).values()))
+
+
+def producers_in(store: Store) -> dict[bytes, bytes]:
+    """The entries of the producers in the store of a log."""
+    return _entries(store, _PRODUCER)
+
+
+def _entries(store: Store, prefix: bytes) -> dict[bytes, bytes]:
+    found = store.scan(_META, prefix, prefix_end(prefix))
+    return {key.removeprefix(prefix): value for key, value in found}

@@ -1,0 +1,179 @@
+"""The changes of a log, each on disk and in memory. Its user runs one at a time, to its end."""
+
+import logging
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import replace
+from pathlib import Path
+from typing import Final
+
+from alder.contract.health import State
+from alder.errors import AlderError, Reason
+from alder.runtime.latency import LATENCIES, Timed
+from alder.runtime.metrics import APPENDED_BYTES, APPENDED_RECORDS
+from alder_log.committer import Timestamps
+from alder_log.disk import LogDisk
+from alder_log.group import Group
+from alder_log.history import Bounds, next_generation
+from alder_log.newest_blocks import NewestBlocks
+from alder_log.place import Recovered
+from alder_log.producers import Producers
+from alder_log.registry import Topics
+from alder_log.topics import Partition, Topic, TopicSpec
+
+logger = logging.getLogger(__name__)
+TOPICS_MAX: Final = 10_000
+
+
+class Writes:
+    """For one event loop. Methods raise AlderError(UNAVAILABLE, CORRUPT) if the disk fails."""
+
+    def __init__(
+        self, topics: Topics, disk: LogDisk, newest: NewestBlocks, clock_us: Callable[[], int]
+    ) -> None:
+        self.producers = Producers()
+        self._topics = topics
+        self._disk = disk
+        self._newest = newest
+        self._clock_us = clock_us
+        self._timestamps = Timestamps(clock_us, 0)
+        self._generation = 0
+
+    def load(self, recovered: Recovered) -> None:
+        """Begins a generation with what a store has that was just opened."""
+        self._topics.load(recovered.topics)
+        self.producers.load(recovered.producers)
+        self._timestamps.next_us = max(self._timestamps.next_us, recovered.next_timestamp_us)
+        written = [one.last_generation for topic in recovered.topics for one in topic.histories]
+        self._generation = next_generation(max([self._generation, *written]), self._clock_us())
+
+    async def recover(self) -> None:
+        """Tries to go on after a failed write, whose records may turn out to be on disk."""
+        if recovered := await self._disk.reopen():
+            self.load(recovered)
+
+    def pass_by(self, moment_us: int) -> int:
+        """As :meth:`Timestamps.pass_by`."""
+        return self._timestamps.pass_by(moment_us)
+
+    def clock_problem(self) -> AlderError | None:
+        """Tells if the time of the log, which never goes back, is far ahead of the clock."""
+        ahead_minutes = (self._timestamps.next_us - self._clock_us()) // 60_000_000
+        if ahead_minutes < 1:
+            return None
+        return AlderError(
+            Reason.OUT_OF_RANGE,
+            f"the time of the log is {ahead_minutes:,} minutes ahead of this machine's clock, "
+            "which is or was wrong; see 'Wrong clock' in the manual",
+            state=State.AHEAD_OF_CLOCK,
+        )
+
+    def new_group(self) -> Group:
+        """An empty group."""
+        return Group(self.producers, self._generation, self._clock_us())
+
+    async def write_group(self, group: Group) -> None:
+        """Brings a group to disk."""
+        blocks = group.blocks(self._timestamps.take)
+        if not blocks:
+            return
+        histories = {partition.key: history for partition, history in group.histories.items()}
+        for partition, end in group.ends.items():
+            partition.sent_end = max(partition.sent_end, end)
+        with LATENCIES.timing(Timed.APPEND_WRITE):
+            await self._disk.write(lambda store: store.write(blocks, histories, group.producers))
+        for block in blocks:
+            self._newest.add(block)
+            APPENDED_RECORDS.add(block.records)
+            APPENDED_BYTES.add(sum([payload.size_bytes for payload in block.payloads]))
+
+    async def create(self, spec: TopicSpec) -> Topic:
+        """The topic of this name, which is created unless it exists. Raises AlderError(LIMIT)."""
+        topics = self._topics.by_name
+        if spec.name not in topics:
+            if len(topics) >= TOPICS_MAX:
+                raise AlderError(
+                    Reason.LIMIT, f"the log has {len(topics)} topics, the limit; drop some first"
+                )
+            await self._disk.write(lambda store: store.put_topic(spec))
+            topics[spec.name] = Topic(spec)
+        return topics[spec.name]
+
+    async def delete(self, name: str) -> None:
+        """Removes a topic, if there is one of this name."""
+        if topic := self._topics.by_name.pop(name, None):
+            topic.deleted = True
+            topic.ring()
+            next_us = self._timestamps.next_us
+            try:
+                await self._disk.write(lambda store: store.delete_topic(topic.spec, next_us))
+            except AlderError:
+                topic.deleted = False
+                self._topics.by_name[name] = topic
+                raise
+        self._topics.release(name)
+
+    async def skip_to(self, spec: TopicSpec, ends: Mapping[int, int]) -> None:
+        """Notes the offsets up to these as lost; creates the topic if all of it is."""
+        other = self._topics.by_name.get(spec.name)
+        if other is not None and other.spec.topic_id != spec.topic_id:
+            await self._set_aside(other)
+        topic = await self.create(spec)
+        skipping = {
+            one: one.history.with_lost(Bounds(one.bounds.end, ends[one.number]))
+            for one in topic.partitions
+            if ends.get(one.number, 0) > one.bounds.end
+        }
+        histories = {partition.key: history for partition, history in skipping.items()}
+        await self._disk.write(lambda store: store.write((), histories, {}))
+        for partition, history in skipping.items():
+            begin, end = history.lost[-1]
+            place = f"{spec.name}/log/{partition.number}"
+            logger.warning("%s goes on at offset %d; those from %d on are lost", place, end, begin)
+            partition.history = history
+            partition.move(Bounds(partition.bounds.begin, end))
+
+    async def checkpoint(self, target: Path) -> dict[str, list[Bounds]]:
+        """Makes a new directory a copy of the log; returns the bounds that its topics have."""
+        if self._disk.failure is not None:
+            raise self._disk.failure.with_traceback(None)
+        # As a read, so that a copy that fails does not stop appends.
+        await self._disk.read(lambda store: store.checkpoint(target))
+        topics = self._topics.by_name.items()
+        return {name: [one.bounds for one in topic.partitions] for name, topic in topics}
+
+    async def forget(self, producers: Sequence[bytes]) -> None:
+        """Removes the entries of producers."""
+        removed = dict.fromkeys(producers)
+        await self._disk.write(lambda store: store.write((), {}, removed))
+        self.producers.update(removed)
+
+    async def forget_idle(self) -> None:
+        """Removes the entries of producers that have expired."""
+        if expired := self.producers.expired(self._clock_us()):
+            await self.forget(expired)
+
+    async def expired_until(self, partition: Partition) -> int:
+        """The offset before which all is older than the retention. May run beside changes."""
+        spec = partition.topic.spec
+        horizon_us = self._clock_us() - spec.retention_ms * 1_000
+        asked = spec, partition.number, partition.bounds, horizon_us
+        return await self._disk.read(lambda store: store.expired_until(*asked))
+
+    async def truncate(self, partition: Partition, until: int) -> None:
+        """Removes the records before an offset."""
+        if until > partition.bounds.begin and not partition.topic.deleted:
+            asked = partition.topic.spec, partition.number, until, self._timestamps.next_us
+            partition.move(Bounds(until, partition.bounds.end))
+            await self._disk.write(lambda store: store.truncate(*asked))
+
+    async def _set_aside(self, topic: Topic) -> None:
+        """Keeps the records of another collection of the same name, under a name that is free."""
+        spec = replace(topic.spec, name=f"aside_{topic.spec.topic_id.hex}")
+        await self._disk.write(lambda store: store.put_topic(spec))
+        logger.warning(
+            "the log has records of another collection named %s; to see them, create one named %s",
+            topic.spec.name,
+            spec.name,
+        )
+        self._topics.by_name[spec.name] = self._topics.by_name.pop(topic.spec.name)
+        topic.spec = spec

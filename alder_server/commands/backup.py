@@ -1,0 +1,233 @@
+"""``alder backup``: copies a running server to a directory or a bucket, and back."""
+
+import asyncio
+import time
+from collections.abc import Mapping
+from datetime import UTC, datetime
+from pathlib import Path
+from typing import Any, Final
+
+import click
+
+from alder.backup.create import Backup
+from alder.backup.manifest import CATALOG, LOG, chunks_of, owner, size_bytes
+from alder.backup.plan import Plan, log_ends
+from alder.backup.store import BackupStore
+from alder.catalog.model import Snapshot
+from alder.catalog.positions import PositionVector, vectors_of_text, vectors_text
+from alder.cli.connecting import wait_until_heard
+from alder.cli.errors import CommandError
+from alder.cli.options import format_option, plain, print_json, print_table, server_option
+from alder.client.credentials import credentials_for
+from alder.errors import AlderError, Reason
+from alder.rpc.clients import catalog_client, checkpoint_client
+from alder.v1 import catalog_pb2
+from alder.v1.backup_pb2 import BackupManifest
+
+ASK_S_MAX: Final = 60.0
+PROGRESS_S: Final = 2.0
+
+
+@click.group()
+def backup() -> None:
+    """Create, list and restore backups.
+
+    STORE is a directory or s3://BUCKET/PREFIX. This command reads and writes it, with the AWS_
+    variables of its own environment.
+    """
+
+
+@backup.command()
+@click.argument("store")
+@format_option
+@server_option
+def create(store: str, form: str, server: str | None) -> None:
+    """Back up a running server: log, catalog and all shards.
+
+    The backup has every record that was acknowledged before. Only what STORE lacks is copied.
+    """
+    opened = BackupStore(store)
+    address = wait_until_heard(server)
+    progress = _Progress()
+    made = asyncio.run(_create(address, opened, progress))
+    if form == "json":
+        print_json(_described(made) | {"elapsed_s": progress.elapsed_s})
+    else:
+        click.echo(
+            f"backup {made.backup_id} is in {store}: {_mb(size_bytes(made.parts))} MB, "
+            f"{_mb(made.added_bytes)} MB of them new, in {progress.elapsed_s:.1f} s"
+        )
+
+
+@backup.command("list")
+@click.argument("store")
+@format_option
+def list_backups(store: str, form: str) -> None:
+    """Show the backups in STORE, the oldest first. Fails after that if one is not whole."""
+    whole, problems = _read_all(BackupStore(store))
+    if form == "json":
+        print_json([_described(one) for one in whole])
+    elif whole:
+        print_table(
+            ("id", "created", "MB", "new MB", "log up to"),
+            (
+                (
+                    one.backup_id,
+                    _created(one),
+                    _mb(size_bytes(one.parts)),
+                    _mb(one.added_bytes),
+                    vectors_text(log_ends(one)),
+                )
+                for one in whole
+            ),
+            right=("MB", "new MB"),
+        )
+    elif not problems:
+        click.echo(f"{store} has no backups")
+    if problems:
+        raise CommandError("; ".join(problems))
+
+
+@backup.command()
+@click.argument("store")
+@click.option(
+    "--data",
+    required=True,
+    type=click.Path(file_okay=False, path_type=Path),
+    help="Directory that gets the log, the catalog, and a folder for each leaf.",
+)
+@click.option("--id", "backup_id", metavar="ID", help="Which backup [default: the newest].")
+@click.option(
+    "--only", metavar="log|catalog|LEAF_ID", multiple=True, help="This part only; repeatable."
+)
+@click.option(
+    "--to",
+    metavar="POSITIONS",
+    help="Leave out the records from these offsets on, such as 'events=log/0:120000'.",
+)
+@click.option(
+    "--as-of-backup",
+    is_flag=True,
+    help="With --only: a leaf answers once it is as far as the backup, not as its sources.",
+)
+@format_option
+def restore(
+    store: str,
+    data: Path,
+    backup_id: str | None,
+    only: tuple[str, ...],
+    to: str | None,
+    as_of_backup: bool,
+    form: str,
+) -> None:
+    """Make a data directory of a backup. Needs no server, and replaces nothing."""
+    # Imported here, because it loads the code of the server, which the other commands don't need.
+    from alder_server import restoring
+
+    cuts = {} if to is None else vectors_of_text(to)
+    progress = _Progress()
+    plan = restoring.restore(
+        BackupStore(store), backup_id, data, only, cuts, as_of_backup, progress.tell
+    )
+    if form == "json":
+        print_json(
+            {
+                "id": plan.backup.backup_id,
+                "created": _created(plan.backup),
+                "size_bytes": size_bytes(plan.parts),
+                "parts": plan.owners,
+                "positions": _plain_positions(plan.ends),
+                "shards_left_out": [part.directory for part in plan.left_out],
+                "elapsed_s": progress.elapsed_s,
+            }
+        )
+    else:
+        _print_restored(plan, data, progress.elapsed_s)
+
+
+class _Progress:
+    """Prints the newest message to stderr every few seconds."""
+
+    def __init__(self) -> None:
+        self._begun_s = self._told_s = time.monotonic()
+
+    @property
+    def elapsed_s(self) -> float:
+        return time.monotonic() - self._begun_s
+
+    def tell(self, what: str) -> None:
+        if time.monotonic() - self._told_s >= PROGRESS_S:
+            self._told_s = time.monotonic()
+            click.echo(f"alder: {what}", err=True)
+
+
+async def _create(address: str, store: BackupStore, progress: _Progress) -> BackupManifest:
+    async with credentials_for(address).open_channel(address) as channel:
+
+        async def snapshot() -> Snapshot:
+            async for one in catalog_client(channel).watch(catalog_pb2.WatchRequest(), ASK_S_MAX):
+                return Snapshot.from_proto(one)
+            raise AlderError(Reason.UNAVAILABLE, "the server is stopping; take the backup later")
+
+        return await Backup(snapshot, checkpoint_client(channel), store, progress.tell).create()
+
+
+def _read_all(store: BackupStore) -> tuple[list[BackupManifest], list[str]]:
+    """The backups that have all their chunks, and what is wrong with the others."""
+    whole, problems, progress = [], [], _Progress()
+    ids, sizes = store.ids(), store.chunk_sizes()
+    for number, backup_id in enumerate(ids, 1):
+        progress.tell(f"reading manifest {number} of {len(ids)}")
+        try:
+            one = store.manifest(backup_id)
+        except AlderError as error:
+            if error.reason is Reason.UNAVAILABLE:
+                raise
+            problems.append(error.message)
+            continue
+        lacking = sum(sizes.get(chunk.sha256) != chunk.size_bytes for chunk in chunks_of(one.parts))
+        if lacking:
+            problems.append(f"backup {backup_id} is not whole: it lacks {lacking} of its chunks")
+        else:
+            whole.append(one)
+    return whole, problems
+
+
+def _print_restored(plan: Plan, data: Path, elapsed_s: float) -> None:
+    click.echo(
+        f"restored {', '.join(plan.owners)} of backup {plan.backup.backup_id} "
+        f"({_created(plan.backup)}) into {data}: {_mb(size_bytes(plan.parts))} MB in "
+        f"{elapsed_s:.1f} s"
+    )
+    if LOG in plan.owners and plan.ends:
+        click.echo(f"the log goes up to {vectors_text(plan.ends)}")
+    if CATALOG in plan.owners and LOG not in map(owner, plan.backup.parts):
+        click.echo("the log stays in Kafka: stop all old nodes before a controller starts on this")
+    for topic in sorted({part.topic for part in plan.left_out}):
+        click.echo(f"shards of {topic} will be filled again from its sources at the start")
+    leaves = {*plan.owners} - {LOG, CATALOG}
+    if plan.whole and len(leaves) > 1:
+        click.echo(f"start all {len(leaves)} leaves; alder serve needs --leaves as it was before")
+
+
+def _described(one: BackupManifest) -> dict[str, Any]:
+    return {
+        "id": one.backup_id,
+        "created": _created(one),
+        "size_bytes": size_bytes(one.parts),
+        "added_bytes": one.added_bytes,
+        "parts": sorted({owner(part) for part in one.parts}),
+        "positions": _plain_positions(log_ends(one)),
+    }
+
+
+def _plain_positions(ends: Mapping[str, PositionVector]) -> object:
+    return {name: plain(ends[name]) for name in sorted(ends)}
+
+
+def _created(one: BackupManifest) -> str:
+    return f"{datetime.fromtimestamp(one.created_us / 1e6, UTC):%Y-%m-%dT%H:%M:%SZ}"
+
+
+def _mb(size: int) -> str:
+    return f"{size / 1e6:,.1f}"

@@ -1,0 +1,102 @@
+"""``alder dev``: from files to a prompt and a web page, on a server of their own."""
+
+import os
+import re
+import shlex
+import unicodedata
+from collections.abc import Sequence
+from itertools import count
+from pathlib import Path
+from typing import Final
+
+import click
+
+from alder.catalog.read_options import ReadOptions
+from alder.cli.commands.sql import script_of
+from alder.cli.errors import CommandError, one_line
+from alder.cli.prompt.catalog import spelled
+from alder.cli.prompt.loop import exiting_on_signals, run_prompt
+from alder.cli.results.choices import Choices
+from alder.cli.results.running import run_script
+from alder.client import connect
+from alder_server.commands.ingest import WAIT_S, send_files
+from alder_server.ingest.document_input import DocumentInput
+from alder_server.ingest.file_options import file_options
+from alder_server.serve.temporary_server import temporary_server
+
+_STEM_LENGTH_MAX: Final = 55
+
+
+@click.command()
+@click.argument("files", nargs=-1, metavar="FILE...", type=click.Path(exists=True, dir_okay=False))
+@click.option("--into", metavar="NAME", help="Put all FILEs into one collection.")
+@click.option(
+    "--keep",
+    metavar="DIR",
+    type=click.Path(file_okay=False, path_type=Path),
+    help="Keep the data in this new directory, for `alder serve --data DIR`.",
+)
+@file_options
+def dev(files: tuple[str, ...], into: str | None, keep: Path | None, options: ReadOptions) -> None:
+    """Load each FILE into a collection named after it, and open the prompt and a web page.
+
+    Files are read as by `alder ingest`. The server listens on free ports of this machine only, and
+    is gone afterwards with all its data. Statements in a pipe are run in place of the prompt.
+    """
+    again = f"`alder serve --data {shlex.quote(str(keep))}`"
+    if keep is not None and keep.exists() and any(keep.iterdir()):
+        raise CommandError(f"{keep} is not empty; name a new directory, or open it with {again}")
+    script = script_of()
+    inputs = [DocumentInput(file, options) for file in files]
+    names = zip(collection_names(files), inputs, strict=True)
+    collections = {into: inputs} if into else {name: [one] for name, one in names}
+    _forget_other_servers()
+    _say("starting a server ...")
+    with exiting_on_signals(), temporary_server(keep) as server:
+        _load(server.address, collections, go_on=script is None)
+        if script is not None:
+            run_script(server.address, script, Choices())
+            return
+        fate = f"kept for {again}" if keep else "removed when you leave"
+        _say(f"server: {server.address}, data {fate}")
+        _say(f"web page: {server.page_url}")
+        if collections:
+            _say(f"try: SELECT * FROM {spelled(next(iter(collections)))} LIMIT 10;")
+        run_prompt(server.address, Choices(), server.directory / "history")
+
+
+def collection_names(files: Sequence[str]) -> list[str]:
+    """A valid name for each file, all different."""
+    names: dict[str, None] = {}
+    for file in files:
+        stem = Path(re.sub(r"\.(gz|zst|zstd)$", "", file.casefold())).stem
+        plain = unicodedata.normalize("NFKD", stem).encode("ascii", "ignore").decode().lower()
+        name = "_".join(re.findall("[a-z0-9]+", plain))[:_STEM_LENGTH_MAX] or "data"
+        name = "t_" * name[0].isdigit() + name
+        numbered = (f"{name}_{number}" if number > 1 else name for number in count(1))
+        names[next(one for one in numbered if one not in names)] = None
+    return list(names)
+
+
+def _forget_other_servers() -> None:
+    """The user's token and certificates are not meant for this server."""
+    for name in list(os.environ):
+        if name.startswith(("ALDER_TOKEN", "ALDER_TLS_")):
+            del os.environ[name]
+
+
+def _load(address: str, collections: dict[str, list[DocumentInput]], go_on: bool) -> None:
+    """``go_on``: a damaged file is only named, since a person can judge what the rest is worth."""
+    with connect(address) as connection:
+        for name, inputs in collections.items():
+            connection.create_collection(name)
+            try:
+                send_files(connection, name, inputs, WAIT_S, resumable=False)
+            except CommandError as error:
+                if not go_on:
+                    raise
+                error.show()
+
+
+def _say(line: str) -> None:
+    click.echo(one_line(line), err=True)

@@ -1,0 +1,286 @@
+"""``alder ingest``: appends documents from files or stdin to a collection.
+
+Each batch is acknowledged before the next one is sent. So all documents that the summary counts are
+on the server's disk, and the log has them in the order of the file. A run that did not come to its
+end is continued by the next one (:mod:`alder_server.ingest.resuming`).
+"""
+
+import difflib
+import signal
+import sys
+import threading
+import time
+from collections.abc import Iterator, Sequence
+from contextlib import closing, contextmanager, nullcontext
+from types import TracebackType
+from typing import Final
+
+import click
+from rich.console import Console
+from rich.progress import BarColumn, Progress, TextColumn, TimeElapsedColumn
+
+from alder.catalog.field_types import quote
+from alder.catalog.read_options import ReadOptions
+from alder.cli.connecting import connect
+from alder.cli.errors import CommandError, one_line
+from alder.cli.options import server_option
+from alder.client import Connection, Token
+from alder.client.producers import InDoubt
+from alder.errors import AlderError, Reason
+from alder_server.ingest import preview
+from alder_server.ingest.document_input import DamagedInputError, DocumentInput
+from alder_server.ingest.file_options import file_options
+from alder_server.ingest.resuming import Uploads
+from alder_server.ingest.sent_records import Before, SentFile, count_refused
+
+WAIT_S: Final = 600
+WAIT_STEP_S: Final = 1.0
+
+
+@click.command()
+@click.argument("name")
+@click.argument("files", nargs=-1, required=True, metavar="FILE...")
+@click.option("--wait", is_flag=True, help="Wait until queries see every event.")
+@click.option("--create", is_flag=True, help="Create the collection if there is none.")
+@click.option(
+    "--timeout",
+    "timeout_s",
+    metavar="SECONDS",
+    type=click.FloatRange(min=0, min_open=True),
+    default=WAIT_S,
+    show_default=True,
+    help="How long --wait waits.",
+)
+@click.option("--dry-run", is_flag=True, help="Show how each FILE is read, and send nothing.")
+@click.option(
+    "--start-over", is_flag=True, help="Send everything, also what an interrupted run has stored."
+)
+@file_options
+@server_option
+def ingest(
+    name: str,
+    files: tuple[str, ...],
+    wait: bool,
+    create: bool,
+    timeout_s: float,
+    dry_run: bool,
+    start_over: bool,
+    options: ReadOptions,
+    server: str | None,
+) -> None:
+    """Append the documents of each FILE to the collection NAME; - is stdin.
+
+    A file holds JSON documents, or is a table whose rows become documents: CSV, a spreadsheet,
+    Parquet, Arrow, ORC or Avro. It may be compressed (gzip, zstd). Documents that can't be decoded
+    go to quarantine, the others are kept.
+
+    If a run is interrupted, run it again: it goes on where it ended, in each FILE that has not
+    changed. After a run that came to its end, the next one appends everything again.
+
+    The exit code is 1 if a FILE can't be read to its end, or if all that it holds went to
+    quarantine: what is no JSON object is noticed at once, any other reason with --wait. An empty
+    FILE is no failure.
+    """
+    inputs = [DocumentInput(file, options) for file in files]
+    if dry_run:
+        for source in inputs:
+            preview.show(source)
+            _print_notes(source)
+        return
+    with connect(server) as connection:
+        _ensure_collection(connection, name, create)
+        send_files(connection, name, inputs, timeout_s if wait else 0, start_over=start_over)
+
+
+def send_files(
+    connection: Connection,
+    name: str,
+    inputs: Sequence[DocumentInput],
+    wait_s: float,
+    *,
+    start_over: bool = False,
+    resumable: bool = True,
+) -> None:
+    """Appends files, with progress and a summary on stderr. Raises CommandError if one failed.
+
+    ``wait_s``: how long to wait until queries see everything; 0 for not at all.
+    """
+    before = Before.of(connection, name) if wait_s else None
+    with closing(Uploads(connection, name, resumable)) as uploads:
+        if start_over:
+            uploads.start_over(inputs)
+        display = _Display(sum(source.size_bytes for source in inputs))
+        with _saying_how_far(uploads) if resumable else nullcontext(), display:
+            token, sent, failures = _append_all(uploads, name, inputs, display)
+            if before is not None:
+                _wait_until_visible(connection, name, token, wait_s, display)
+                count_refused(connection, name, before, sent)
+        click.echo(display.summary(name, sum(file.refused for file in sent)), err=True)
+        uploads.finish()
+    for source in inputs:
+        _print_notes(source)
+    for file in sent:
+        if file.failed:
+            failures.append(file.report(name))
+        elif file.refused:
+            click.echo(file.report(name), err=True)
+    if failures:
+        raise CommandError("; ".join(failures))
+
+
+def _ensure_collection(connection: Connection, name: str, create: bool) -> None:
+    known = [collection.name for collection in connection.collections()]
+    if name in known:
+        return
+    if create:
+        try:
+            connection.create_collection(name)
+        except AlderError as error:
+            if error.reason is not Reason.ALREADY_EXISTS:
+                raise
+        return
+    near = difflib.get_close_matches(name, known, n=1)
+    meant = f" (is it {near[0]}?)" if near else ""
+    raise CommandError(f"there is no collection {name}{meant}; create it first, or add --create")
+
+
+def _append_all(
+    uploads: Uploads, name: str, inputs: Sequence[DocumentInput], display: "_Display"
+) -> tuple[Token, list[SentFile], list[str]]:
+    """Sends all files. Returns the token, the counts for each file, and messages about damage."""
+    token = Token()
+    sent, damages = [], []
+    before_bytes = 0
+    for source in inputs:
+        upload = uploads.begin(source)
+        if upload.notice:
+            display.say(f"{source.name}: {upload.notice}")
+        token |= upload.earlier
+        sent.append(SentFile(source.name, earlier=upload.stored))
+        try:
+            for batch in source.batches():
+                if documents := upload.missing(batch.documents):
+                    appended = upload.append(documents)
+                    sent[-1].add(documents, appended.positions[name])
+                    token |= appended
+                display.advance(len(documents), before_bytes + batch.position_bytes)
+        except DamagedInputError as error:
+            damages.append(one_line(error.message))
+        sent[-1].reason = source.refused
+        before_bytes += source.size_bytes
+    return token, sent, damages
+
+
+def _print_notes(source: DocumentInput) -> None:
+    for note in source.notes:
+        click.echo(f"{source.name}: {one_line(note)}", err=True)
+
+
+@contextmanager
+def _saying_how_far(uploads: Uploads) -> Iterator[None]:
+    """After an error, Ctrl-C or SIGTERM, says what is stored and how to go on."""
+    gets_signals = threading.current_thread() is threading.main_thread()
+    if gets_signals:
+        handler = signal.signal(signal.SIGTERM, lambda number, _: sys.exit(128 + number))
+    try:
+        yield
+    except (KeyboardInterrupt, SystemExit):
+        click.echo(f"alder: interrupted ({uploads.how_far()})", err=True)
+        raise
+    except (AlderError, OSError) as error:
+        if not uploads.stored and not isinstance(error, InDoubt):
+            raise
+        raise CommandError(f"{error} ({uploads.how_far()})") from error
+    finally:
+        if gets_signals:
+            signal.signal(signal.SIGTERM, handler)
+
+
+def _wait_until_visible(
+    connection: Connection, name: str, token: Token, timeout_s: float, display: "_Display"
+) -> None:
+    """Waits until queries see everything. Raises CommandError when the time is over."""
+    deadline = time.monotonic() + timeout_s
+    step_s = WAIT_STEP_S
+    while (left_s := deadline - time.monotonic()) > 0:
+        try:
+            connection.execute(
+                f"SELECT count(*) FROM {quote(name)}",
+                min_positions=token,
+                timeout_s=min(step_s, left_s),
+            ).fetchall()
+        except AlderError as error:
+            if error.reason is not Reason.DEADLINE:
+                raise
+            # A busy server may need more time than this only to answer.
+            step_s *= 2
+        else:
+            display.lag(0)
+            return
+        display.lag(connection.status().lag_records(name))
+    lag = connection.status().lag_records(name)
+    raise CommandError(
+        f"the events are stored, but after {timeout_s:g} s {lag:,} are not visible yet; see "
+        "`alder status`, or wait longer with --timeout"
+    )
+
+
+class _Display:
+    """The progress bar, if stderr is a terminal, and the numbers for the summary."""
+
+    def __init__(self, total_bytes: int) -> None:
+        self.events = 0
+        self._visible_s: float | None = None
+        self._progress = Progress(
+            TextColumn("{task.fields[stage]}"),
+            BarColumn(),
+            TextColumn("{task.fields[events]:,} events"),
+            TextColumn("{task.fields[rate]:,.0f}/s"),
+            TextColumn("{task.fields[lag]}"),
+            TimeElapsedColumn(),
+            console=Console(file=sys.stderr),
+            disable=not sys.stderr.isatty(),
+            transient=True,
+        )
+        self._task = self._progress.add_task(
+            "", total=total_bytes or None, stage="appending", events=0, rate=0.0, lag=""
+        )
+        self._started = time.monotonic()
+        self._appended_s = 0.0
+
+    def __enter__(self) -> "_Display":
+        self._progress.start()
+        return self
+
+    def __exit__(
+        self,
+        kind: type[BaseException] | None,
+        error: BaseException | None,
+        trace: TracebackType | None,
+    ) -> None:
+        self._progress.stop()
+
+    def say(self, line: str) -> None:
+        """Prints a line above the bar."""
+        self._progress.console.out(one_line(line), highlight=False)
+
+    def advance(self, events: int, position_bytes: int) -> None:
+        """Counts acknowledged documents; ``position_bytes``: how far the files have been read."""
+        self.events += events
+        self._appended_s = time.monotonic() - self._started
+        rate = self.events / max(self._appended_s, 1e-9)
+        self._progress.update(self._task, completed=position_bytes, events=self.events, rate=rate)
+
+    def lag(self, records: int) -> None:
+        """Shows how many records queries don't see yet."""
+        self._visible_s = time.monotonic() - self._started
+        self._progress.update(self._task, stage="waiting", lag=f"lag {records:,}")
+
+    def summary(self, name: str, refused: int) -> str:
+        """The summary in one line; ``refused`` records are not counted as events."""
+        events = self.events - refused
+        rate = events / max(self._appended_s, 1e-9)
+        line = f"{events:,} events into {name} in {self._appended_s:.2f} s ({rate:,.0f}/s)"
+        if self._visible_s is not None:
+            line += f", visible after {self._visible_s:.2f} s"
+        return line

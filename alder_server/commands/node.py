@@ -1,0 +1,58 @@
+"""`alder controller|leaf|tailer|aggregator`: one node of a cluster, from a file and options.
+
+A node imports its own tier only, since every import costs a process time and memory.
+"""
+
+from collections.abc import Awaitable, Callable
+from contextlib import AsyncExitStack
+from pathlib import Path
+
+import click
+
+from alder.cli.options import gateway_options, log_options, metrics_port_option, security_options
+from alder.config import NodeConfig, load_node
+from alder.rpc.ports import check_ports
+from alder.runtime.machine import THIS_HOST
+from alder.runtime.quick_import import quick_import
+from alder_server.nodes.process import run_until_signal, server_process
+from alder_server.nodes.security import auth_of, warnings_of
+
+Start = Callable[[AsyncExitStack, NodeConfig], Awaitable[str]]
+
+
+def _command(name: str, summary: str) -> click.Command:
+    @click.command(name, help=f"{summary}\n\nPrints one line when it is ready; SIGTERM drains it.")
+    @click.option(
+        "--config",
+        type=click.Path(exists=True, dir_okay=False, path_type=Path),
+        help="TOML file: node_id and the like, and a table settings. Options take precedence.",
+    )
+    @click.option("--node-id", metavar="NAME", help="A name that no other node has.")
+    @click.option("--listen", metavar="HOST:PORT", help="Default: a free port on 127.0.0.1.")
+    @click.option("--advertise", metavar="HOST", help="How others reach it, if not as it listens.")
+    @click.option(
+        "--controller", metavar="HOST:PORT", help="The controller, or several with commas."
+    )
+    @click.option("--data", metavar="DIR", help="Directory for its data.")
+    @click.option("--zone", metavar="ZONE", help="Nodes of one zone may fail together.")
+    @security_options
+    @metrics_port_option
+    @log_options
+    def command(config: Path | None, log_format: str, log_level: str, **options: object) -> None:
+        if config is None and not options["node_id"]:
+            raise click.UsageError("give --config, or --node-id and what else the node needs")
+        node = load_node(config, **options)
+        with server_process(log_format, log_level, node.node_id):
+            check_ports(node.listen, node.metrics_port)
+            THIS_HOST.use(node.node_id, node.data, node.tls.cert, node.tls.ca)
+            start: Start = getattr(quick_import(f"alder_server.nodes.{name}"), f"{name}_node")
+            warnings = warnings_of(node.listen, auth_of(node), node.tls)
+            run_until_signal(lambda stack: start(stack, node), warnings)
+
+    return command
+
+
+controller = _command("controller", "Run a controller of a cluster.")
+leaf = _command("leaf", "Run a leaf of a cluster.")
+tailer = _command("tailer", "Run a tailer of a cluster.")
+aggregator = gateway_options(_command("aggregator", "Run an aggregator of a cluster."))

@@ -1,0 +1,87 @@
+"""`alder serve`: every tier on one machine, with embedded defaults."""
+
+from dataclasses import replace
+from functools import partial
+from pathlib import Path
+
+import click
+
+from alder.cli.options import gateway_options, log_options, metrics_port_option, security_options
+from alder.config import DEFAULT_ADDRESS, check_listen, load_with_options, settings_from
+from alder.rpc.ports import check_ports
+from alder.runtime.latency import PROCESSES_MAX
+from alder.runtime.machine import THIS_HOST
+from alder_server.nodes.gateways import listening
+from alder_server.nodes.process import run_until_signal, server_process
+from alder_server.serve.separated import run_separated
+from alder_server.serve.shares import query_processes_for, usable_cores
+from alder_server.serve.standalone import Standalone, StandaloneSettings, standalone
+
+
+@click.command()
+@click.option(
+    "--data",
+    type=click.Path(file_okay=False, path_type=Path),
+    default=Path("alder-data"),
+    show_default=True,
+    help="Directory for the log, the catalog and the shards.",
+)
+@click.option("--listen", default=DEFAULT_ADDRESS, show_default=True, help="host:port to serve on.")
+@click.option(
+    "--leaves", type=click.IntRange(1, 64), default=1, show_default=True, help="Leaves to run."
+)
+@click.option(
+    "--shards", type=click.IntRange(1, 4096), help="Shards of a new collection, unless it says."
+)
+@click.option(
+    "--config",
+    type=click.Path(exists=True, dir_okay=False, path_type=Path),
+    help="TOML file with tables leaf, tailer, aggregator, controller, log, auth and tls.",
+)
+@click.option(
+    "--query-processes",
+    type=click.IntRange(0, PROCESSES_MAX - 1),
+    help="Processes that answer queries, beside one that takes rows in; with 0, one process does "
+    "both.  [default: 0 below four cores, then more with the cores, up to 4]",
+)
+@gateway_options
+@security_options
+@metrics_port_option
+@log_options
+def serve(
+    data: Path,
+    listen: str,
+    leaves: int,
+    shards: int | None,
+    config: Path | None,
+    query_processes: int | None,
+    pg_port: str,
+    http_port: str,
+    metrics_port: int | None,
+    log_format: str,
+    log_level: str,
+    **security: object,
+) -> None:
+    """Run everything on this machine.
+
+    Prints one line when it is ready. SIGTERM drains it; what it has acknowledged is on disk, and
+    the next start goes on from there.
+    """
+    with server_process(log_format, log_level, "serve"):
+        check_listen(listen)
+        table = load_with_options(config, security)
+        settings = settings_from(StandaloneSettings, table, str(config))
+        if shards is not None:
+            settings = replace(
+                settings, controller=replace(settings.controller, shards_default=shards)
+            )
+        check_ports(listen, metrics_port or 0)
+        THIS_HOST.use("serve", str(data), settings.tls.cert, settings.tls.ca)
+        if query_processes is None:
+            query_processes = query_processes_for(usable_cores())
+        with listening(listen, pg_port, http_port, metrics_port or 0) as listeners:
+            server = Standalone(data, listen, leaves, settings, metrics_port or 0, listeners)
+            if query_processes:
+                run_separated(server, query_processes)
+            else:
+                run_until_signal(partial(standalone, server), server.warnings)

@@ -1,0 +1,150 @@
+"""What all requests share: the checks of origin and login, errors, the end when a client leaves."""
+
+import asyncio
+import logging
+from typing import Final
+
+from starlette.datastructures import MutableHeaders
+from starlette.exceptions import HTTPException
+from starlette.requests import Request
+from starlette.responses import Response
+from starlette.routing import Route, Router
+from starlette.types import Message, Receive, Scope, Send
+
+from alder.auth.model import UNRESTRICTED, Credentials, Identity
+from alder.errors import AlderError, Reason
+from alder.rpc.caller import CALLER, CREDENTIALS
+from alder.runtime.logs.queries import QUERY_ID
+from alder_server.gateways.backend import Backend
+from alder_server.gateways.http.call import Body, Call
+from alder_server.gateways.http.connections import HEAD_BYTES_MAX, Connection
+from alder_server.gateways.http.errors import error_response, invalid
+from alder_server.gateways.http.origins import check_host, check_origin
+from alder_server.gateways.http.routes import API, Endpoint, public_routes
+
+logger = logging.getLogger(__name__)
+SEND_S: Final = 60.0
+"""A client that reads nothing for so long is cut off, which frees its result."""
+_HEADERS: Final = {
+    "content-security-policy": (
+        "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; "
+        "connect-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'; "
+        "require-trusted-types-for 'script'"
+    ),
+    "cross-origin-resource-policy": "same-origin",
+    "referrer-policy": "same-origin",
+    "x-content-type-options": "nosniff",
+    "cache-control": "no-store",
+}
+
+
+class App:
+    """The ASGI application."""
+
+    def __init__(self, backend: Backend) -> None:
+        self._backend = backend
+        api = [Route(one.path, _Guarded(backend, one), methods=[one.method]) for one in API]
+        self._router = Router([*api, *public_routes()], redirect_slashes=False)
+
+    async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
+        connection: Connection = scope["state"]["connection"]
+        has_begun = False
+
+        async def sending(message: Message) -> None:
+            nonlocal has_begun
+            if not has_begun:
+                has_begun = True
+                headers = MutableHeaders(scope=message)
+                for name, value in _HEADERS.items():
+                    headers.setdefault(name, value)
+            timer = asyncio.get_running_loop().call_later(SEND_S, connection.task.cancel)
+            try:
+                await send(message)
+            finally:
+                timer.cancel()
+
+        scope["app"] = self  # makes the router raise its errors, instead of sending plain text
+        try:
+            self._check(Request(scope))
+            await self._router(scope, receive, sending)
+        except (AlderError, HTTPException) as error:
+            if has_begun:
+                await connection.abort()
+            else:
+                await _response_of(error)(scope, receive, sending)
+
+    def _check(self, request: Request) -> None:
+        headers = request.headers
+        # The parser limits only a head that comes in pieces.
+        if sum(len(name) + len(value) for name, value in headers.raw) > HEAD_BYTES_MAX:
+            raise invalid(f"send headers of at most {HEAD_BYTES_MAX >> 10} KiB")
+        host = headers.get("host", "")
+        if self._backend.login is None:
+            check_host(host)
+        # A browser shows its certificate for any page; only a token proves who made the request.
+        if self._backend.login is None or not _token(request):
+            check_origin(headers.get("origin"), host)
+
+
+class _Guarded:
+    """Runs an endpoint for a caller who has logged in, for as long as the caller is there."""
+
+    def __init__(self, backend: Backend, endpoint: Endpoint) -> None:
+        self._backend = backend
+        self._endpoint = endpoint
+        self._action = f"{endpoint.method} {endpoint.path}"
+
+    async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
+        request = Request(scope)
+        connection: Connection = request.state.connection
+        identity = await self._log_in(request, connection)
+        if not set(request.query_params) <= set(self._endpoint.parameters):
+            # What was sent is not repeated: it may be a token.
+            known = ", ".join(self._endpoint.parameters) or "no parameters"
+            raise invalid(f"this URL takes {known}; a token belongs in the header Authorization")
+        call = Call(self._backend, identity, request, Body(), send)
+        with connection.owner.working(connection.task):
+            answering = asyncio.create_task(self._answer(call))
+            reading = asyncio.create_task(call.body.fill(receive))
+            try:
+                ends = answering, reading, connection.task
+                await asyncio.wait(ends, return_when=asyncio.FIRST_COMPLETED)
+            finally:
+                reading.cancel()
+                answering.cancel()
+                await asyncio.wait([answering, reading])
+            if not answering.cancelled():
+                answering.result()
+
+    async def _answer(self, call: Call) -> None:
+        try:
+            await self._endpoint.answer(call)
+        except AlderError:
+            raise
+        except Exception as error:
+            logger.exception("%s failed", self._action)
+            details = {"query_id": query_id} if (query_id := QUERY_ID.get()) else {}
+            message = f"{self._action} failed inside the server"
+            raise AlderError(Reason.INTERNAL, message, None, **details) from error
+
+    async def _log_in(self, request: Request, connection: Connection) -> Identity:
+        host, port = request.client or ("", 0)
+        CALLER.set(f"ipv6:[{host}]:{port}" if ":" in host else f"ipv4:{host}:{port}")
+        if self._backend.login is None:
+            return UNRESTRICTED
+        CREDENTIALS.set(Credentials(_token(request), connection.certificate))
+        return await self._backend.login.authenticate(self._action)
+
+
+def _token(request: Request) -> str:
+    scheme, _, token = request.headers.get("authorization", "").partition(" ")
+    return token.strip() if scheme.lower() == "bearer" else ""
+
+
+def _response_of(error: AlderError | HTTPException) -> Response:
+    if isinstance(error, AlderError):
+        return error_response(error)
+    response = error_response(invalid(f"{error.detail.lower()}; see /v1/openapi.json"))
+    response.status_code = error.status_code
+    response.headers.update(error.headers or {})
+    return response

@@ -1,0 +1,209 @@
+"""Accepts connections, and ends those that do nothing.
+
+uvicorn speaks HTTP on them. Its own server is not used, because that keeps its first certificate,
+hides those of clients, waits for a request for ever, and wakes ten times a second.
+"""
+
+import asyncio
+import logging
+import socket
+import ssl
+import struct
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
+from dataclasses import dataclass
+from typing import Any, Final
+
+import uvicorn
+from starlette.types import ASGIApp
+from uvicorn.protocols.http.h11_impl import H11Protocol
+from uvicorn.server import ServerState
+
+from alder.errors import AlderError, Reason
+from alder_server.gateways.http.errors import raw_response
+
+logger = logging.getLogger(__name__)
+IDLE_S: Final = 30
+IDLE_MAX: Final = 256
+"""Beyond so many the oldest idle connection is closed, so silent ones can't lock anybody out."""
+WORKING_MAX: Final = 256
+HEAD_BYTES_MAX: Final = 32 << 10
+LARGE_BYTES: Final = 1 << 20
+HELD_BYTES_MAX: Final = 256 << 20
+"""Of all large bodies and lines that are in memory whole. Small ones always have room."""
+GRACE_S: Final = 2.0
+_ACCEPT_RETRY_S: Final = 0.5
+_TLS_HANDSHAKE: Final = b"\x16"
+
+
+class Connections:
+    """A task for each connection; cancelling it closes the connection.
+
+    A connection counts as idle unless it carries a request that has passed the login.
+    """
+
+    def __init__(
+        self, app: ASGIApp, tls: Callable[[], ssl.SSLContext] | None, listener: socket.socket
+    ) -> None:
+        self._tls = tls
+        self._config = uvicorn.Config(
+            app,
+            interface="asgi3",
+            http="h11",
+            ws="none",
+            lifespan="off",
+            log_config=None,
+            log_level="error",
+            access_log=False,
+            proxy_headers=False,
+            reset_contextvars=True,
+            timeout_keep_alive=IDLE_S,
+            h11_max_incomplete_event_size=HEAD_BYTES_MAX,
+        )
+        self._state = ServerState()
+        self._open: set[asyncio.Task[None]] = set()
+        self._idle: dict[asyncio.Task[None], asyncio.TimerHandle] = {}
+        self._working: list[asyncio.Task[None]] = []
+        self._held: dict[asyncio.Task[None], int] = {}
+        listener.setblocking(False)
+        self._accepting = asyncio.create_task(self._accept(listener), name="http-accept")
+
+    async def close(self) -> None:
+        """Gives requests a moment to end, then closes all connections."""
+        self._accepting.cancel()
+        if self._state.tasks:
+            await asyncio.wait(self._state.tasks, timeout=GRACE_S)
+        for task in self._open:
+            task.cancel()
+        await asyncio.wait({self._accepting, *self._open, *self._state.tasks})
+
+    @contextmanager
+    def working(self, task: asyncio.Task[None]) -> Iterator[None]:
+        """Keeps a connection open meanwhile. Raises AlderError(OVERLOADED)."""
+        if len(self._working) >= WORKING_MAX:
+            raise AlderError(Reason.OVERLOADED, f"{WORKING_MAX} requests are under way", 1.0)
+        self._end_idle(task)
+        self._working.append(task)
+        try:
+            yield
+        finally:
+            self._working.remove(task)
+            self.hold(task, 0)
+            # With pipelining, the next request may have begun.
+            if task in self._open and task not in self._working:
+                self._begin_idle(task)
+
+    def hold(self, task: asyncio.Task[None], size_bytes: int) -> None:
+        """Notes how much of its body a request keeps now. Raises AlderError(OVERLOADED)."""
+        self._held.pop(task, None)
+        if size_bytes > LARGE_BYTES:
+            if size_bytes + sum(self._held.values()) > HELD_BYTES_MAX:
+                raise AlderError(Reason.OVERLOADED, "too many large bodies are under way", 1.0)
+            self._held[task] = size_bytes
+
+    def _begin_idle(self, task: asyncio.Task[None]) -> None:
+        self._idle[task] = task.get_loop().call_later(IDLE_S, task.cancel)
+        if len(self._idle) > IDLE_MAX:
+            oldest = next(iter(self._idle))
+            self._end_idle(oldest)
+            oldest.cancel()
+
+    def _end_idle(self, task: asyncio.Task[None]) -> None:
+        if timer := self._idle.pop(task, None):
+            timer.cancel()
+
+    async def _accept(self, listener: socket.socket) -> None:
+        while True:
+            await _readable(listener)
+            try:
+                self._add(listener.accept()[0])
+            except (BlockingIOError, ConnectionError):
+                continue  # another process has taken it, or the client has left
+            except OSError as error:
+                logger.warning("the HTTP port can't accept a connection: %s", error)
+                await asyncio.sleep(_ACCEPT_RETRY_S)
+
+    def _add(self, client: socket.socket) -> None:
+        async def run() -> None:
+            with suppress(OSError):
+                await self._converse(client, Connection(self, task))
+
+        def ended(_: object) -> None:
+            self._open.remove(task)
+            self._end_idle(task)
+            client.close()
+
+        task = asyncio.create_task(run(), name="http-connection")
+        task.add_done_callback(ended)
+        self._open.add(task)
+        self._begin_idle(task)
+
+    async def _converse(self, client: socket.socket, connection: "Connection") -> None:
+        client.setblocking(False)
+        client.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        client.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
+        await _readable(client)
+        if self._tls and client.recv(1, socket.MSG_PEEK) != _TLS_HANDSHAKE:
+            client.recv(HEAD_BYTES_MAX)  # closing with unread data would discard the answer
+            client.send(raw_response("this port speaks TLS; use https://"))
+            return
+        protocol = _Protocol(self._config, self._state, connection)
+        transport, _ = await asyncio.get_running_loop().connect_accepted_socket(
+            lambda: protocol, client, ssl=self._tls() if self._tls else None
+        )
+        try:
+            await protocol.lost.wait()
+        except asyncio.CancelledError:
+            if (cycle := protocol.cycle) and cycle.response_started and not cycle.response_complete:
+                # A reset, because in HTTP/1.0 an ordinary close says that the answer is whole.
+                with suppress(OSError):
+                    client.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
+            transport.abort()
+            await protocol.lost.wait()
+            raise
+
+
+@dataclass(slots=True)
+class Connection:
+    """What a request knows of its connection. ``certificate``: the client's verified name."""
+
+    owner: Connections
+    task: asyncio.Task[None]
+    certificate: str = ""
+
+    async def abort(self) -> None:
+        """Closes at once, so that the client sees that the answer is not whole."""
+        self.task.cancel()
+        await asyncio.wait([self.task])
+
+
+class _Protocol(H11Protocol):
+    def __init__(self, config: uvicorn.Config, state: ServerState, connection: Connection) -> None:
+        super().__init__(config, state, {"connection": connection})
+        self._connection = connection
+        self.lost = asyncio.Event()
+
+    def connection_made(self, transport: Any) -> None:
+        subject = (transport.get_extra_info("peercert") or {}).get("subject", ())
+        names = (value for part in subject for key, value in part if key == "commonName")
+        self._connection.certificate = next(names, "")
+        super().connection_made(transport)
+
+    def connection_lost(self, exc: Exception | None) -> None:
+        self.lost.set()
+        super().connection_lost(exc)
+
+    def send_400_response(self, msg: str) -> None:
+        if self.cycle is None or not self.cycle.response_started:
+            limit = f"{HEAD_BYTES_MAX >> 10} KiB"
+            self.transport.write(raw_response(f"send HTTP/1.1, with headers of at most {limit}"))
+        self.transport.close()
+
+
+async def _readable(source: socket.socket) -> None:
+    loop, ready, number = asyncio.get_running_loop(), asyncio.Event(), source.fileno()
+    loop.add_reader(number, ready.set)
+    try:
+        await ready.wait()
+    finally:
+        loop.remove_reader(number)

@@ -1,0 +1,161 @@
+"""Appends the documents of a request while it arrives."""
+
+import asyncio
+import codecs
+import hashlib
+import json
+import re
+from collections.abc import AsyncIterator
+from typing import Final
+
+from alder.auth.model import Right
+from alder.catalog.positions import PositionVector
+from alder.client.documents import (
+    DOCUMENT_BYTES_MAX,
+    PREFIX_BYTES,
+    Document,
+    Target,
+    TruncatedDocument,
+    batches,
+    message,
+)
+from alder.client.token import Token
+from alder.contract.arrow_ipc import SMALL_BYTES
+from alder.errors import AlderError, Reason
+from alder.v1 import log_pb2
+from alder_server.gateways.http.call import TIMEOUT_S, Call
+from alder_server.gateways.http.errors import JSON, invalid
+
+KEY_CHARACTERS_MAX: Final = 255
+_LINES: Final = re.compile(r"|text/plain|application/(.*json.*|octet-stream|x-www-form-urlencoded)")
+"""With the types that curl and libraries send if they are told none."""
+_BLANKS: Final = re.compile(r"[ \t\r\n]*")
+_BETWEEN_ELEMENTS: Final = re.compile(r"[ \t\r\n,]*")
+_Messages = list[tuple[log_pb2.AppendRequest, int]]
+
+
+class Lines:
+    """Splits pieces of bytes into lines. Of a line that is too long it keeps the beginning."""
+
+    def __init__(self) -> None:
+        self._open = bytearray()
+        self._open_bytes = 0
+
+    @property
+    def held_bytes(self) -> int:
+        """How much is kept of the line that has not ended."""
+        return len(self._open)
+
+    def feed(self, piece: bytes) -> list[Document]:
+        """The lines that end in this piece, without blank ones."""
+        first, *others = piece.split(b"\n")
+        self._open_bytes += len(first)
+        self._open += first
+        is_cut = self._open_bytes > DOCUMENT_BYTES_MAX
+        if is_cut:
+            del self._open[PREFIX_BYTES:]
+        if not others:
+            return []
+        ended, rest = bytes(self._open), others.pop()
+        cut = [TruncatedDocument(ended, self._open_bytes)] if is_cut else []
+        whole = others if is_cut else [ended, *others]
+        self._open, self._open_bytes = bytearray(rest), len(rest)
+        return [*cut, *filter(None, (one.removeprefix(codecs.BOM_UTF8).strip() for one in whole))]
+
+
+def json_documents(text: str) -> list[Document]:
+    """The texts of the JSON values that follow each other; of an array, those of its elements."""
+    decoder = json.JSONDecoder(parse_constant=_refuse_constant)
+
+    def values(part: str, between: re.Pattern[str]) -> list[str]:
+        found, end = [], 0
+        while (gap := between.match(part, end)) and gap.end() < len(part):
+            end = decoder.raw_decode(part, gap.end())[1]
+            found.append(part[gap.end() : end])
+        return found
+
+    documents: list[Document] = []
+    try:
+        for value in values(text, _BLANKS):
+            documents += values(value[1:-1], _BETWEEN_ELEMENTS) if value[0] == "[" else [value]
+    except (ValueError, RecursionError) as error:
+        raise invalid(f"the body is not valid JSON: {error}") from None
+    return documents
+
+
+def _refuse_constant(name: str) -> None:
+    raise ValueError(f"{name} is no JSON value")
+
+
+async def append(call: Call) -> None:
+    """Each message is a call of its own, so a revoked token ends an endless upload too."""
+    log, producer = call.backend.log, _producer(call)
+    before = count = 0
+    # Who may not append is refused by this call, before a body is waited for.
+    if producer or not call.identity.may(Right.APPEND, call.name):
+        asked = log_pb2.ProducerRequest(topic=call.name, producer=producer)
+        before = (await log.producer(asked, TIMEOUT_S)).next_sequence
+    ends = PositionVector()
+    try:
+        async for messages in _messages(call):
+            for request, documents in messages:
+                request.producer, request.sequence = producer, count
+                response = await log.append(_only(request), TIMEOUT_S)
+                ends = ends.merged(PositionVector.from_proto(response.token))
+                count += documents
+    except AlderError as error:
+        details = {**error.metadata, "documents": str(count)}
+        raise AlderError(error.reason, error.message, error.retry_s, **details) from error
+    if count == 0:
+        raise invalid("the body has no documents; send a JSON object on each line")
+    if count < before:
+        raise AlderError(
+            Reason.CONFLICT,
+            "this Idempotency-Key was used for a longer body, so nothing was stored; use a new key",
+        )
+    positions = str(Token({call.name: ends}))
+    await call.reply({"documents": count, "repeated": before, "positions": positions})
+
+
+def _producer(call: Call) -> str:
+    """The log stores each numbered record of a producer once, so a key becomes a producer."""
+    key = call.request.headers.get("idempotency-key")
+    if key is None:
+        return ""
+    if not 0 < len(key) <= KEY_CHARACTERS_MAX:
+        raise invalid(f"an Idempotency-Key has 1 to {KEY_CHARACTERS_MAX} characters")
+    return "http-" + hashlib.sha256(f"{call.identity.user}\n{key}".encode()).hexdigest()
+
+
+async def _messages(call: Call) -> AsyncIterator[_Messages]:
+    """Messages for the log, each with the number of its documents."""
+    partition = call.request.query_params.get("partition")
+    if partition is not None and not re.fullmatch(r"[0-9]{1,9}", partition):
+        raise invalid("partition is a number from 0")
+    target = Target(call.name, None if partition is None else int(partition))
+    lines = Lines()
+
+    def packed(documents: list[Document]) -> _Messages:
+        return [(message(target, batch), len(batch.values)) for batch in batches(documents)]
+
+    def of_piece(piece: bytes) -> _Messages:
+        return packed(lines.feed(piece))
+
+    if call.content_type() == JSON:
+        text = await call.text(DOCUMENT_BYTES_MAX)
+        yield await asyncio.to_thread(lambda: packed(json_documents(text)))
+    elif _LINES.fullmatch(call.content_type()):
+        async for piece in call.body:
+            is_small = len(piece) <= SMALL_BYTES
+            yield of_piece(piece) if is_small else await asyncio.to_thread(of_piece, piece)
+            call.hold(lines.held_bytes)
+        yield of_piece(b"\n")
+    else:
+        raise AlderError(
+            Reason.UNSUPPORTED,
+            "send application/x-ndjson or application/json; `alder ingest` reads other formats",
+        )
+
+
+async def _only(request: log_pb2.AppendRequest) -> AsyncIterator[log_pb2.AppendRequest]:
+    yield request

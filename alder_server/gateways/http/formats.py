@@ -1,0 +1,105 @@
+"""Writes a result as text, piece by piece, with values spelt as `alder sql` spells them."""
+
+from functools import cache
+from typing import Final
+
+import duckdb
+import orjson
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from alder.client.conversion.json_rows import column_names, csv_header, csv_row, json_object
+from alder.client.results import ResultInfo, marked
+from alder.client.values import unique_names
+from alder.contract.arrow_ipc import SQL_TYPE_KEY
+from alder.errors import AlderError, Reason
+from alder.runtime import duckdb_engine
+from alder.v1 import query_pb2
+from alder_server.gateways.http.errors import JSON
+from alder_server.gateways.pieces import Pieces
+
+MEDIA_TYPES: Final = {
+    "json": JSON,
+    "jsonl": "application/x-ndjson",
+    "csv": "text/csv; charset=utf-8",
+    "arrow": "application/vnd.apache.arrow.stream",
+}
+
+
+class TextWriter:
+    """One result as ``json``, ``jsonl`` or ``csv``; with ``rows_max`` only its first rows."""
+
+    def __init__(self, form: str, rows_max: int | None) -> None:
+        self._form = form
+        self._rows_max = rows_max
+        self._pieces = Pieces()
+        self._schema: pa.Schema | None = None
+        self._rows = 0
+
+    def write(self, response: query_pb2.ExecuteResponse) -> bytes:
+        """The text for the next message. Raises AlderError(UNSUPPORTED)."""
+        table = self._pieces.add(response.arrow, response.HasField("trailer"))
+        if table is None:
+            return b""
+        parts = []
+        if self._schema is None:
+            self._schema = pa.schema(map(marked, table.schema))
+            parts.append(self._head(self._schema))
+        wanted = table if self._rows_max is None else table[: self._rows_max - self._rows]
+        if wanted.num_rows:
+            parts.append(self._text(wanted.cast(self._schema)))
+            self._rows += wanted.num_rows
+        if self._form == "json" and response.HasField("trailer"):
+            parts.append(b'\n],"info":%s}\n' % orjson.dumps(_info(response.trailer)))
+        return b"".join(parts)
+
+    def _head(self, schema: pa.Schema) -> bytes:
+        if self._form == "json":
+            columns = [
+                {"name": name, "type": field.metadata[SQL_TYPE_KEY].decode()}
+                for name, field in zip(unique_names(schema.names), schema, strict=True)
+            ]
+            return b'{"columns":%s,"rows":[' % orjson.dumps(columns)
+        return f"{csv_header(schema.names)}\n".encode() if self._form == "csv" else b""
+
+    def _text(self, batch: pa.Table) -> bytes:
+        row_of = csv_row if self._form == "csv" else json_object
+        row = row_of(batch.schema, column_names(batch.schema))
+        if self._form == "json":
+            return (b",\n" if self._rows else b"\n") + _joined(batch, row, b",\n")
+        return _joined(batch, row, b"\n") + b"\n"
+
+
+@cache
+def _engine() -> duckdb.DuckDBPyConnection:
+    return duckdb_engine.connect()
+
+
+def _joined(batch: pa.Table, row: str, between: bytes) -> bytes:
+    table = pa.table(batch.columns, names=column_names(batch.schema))
+    try:
+        with _engine().cursor() as cursor:
+            cursor.register("batch", table)
+            [lines] = cursor.sql(f"SELECT {row} FROM batch").to_arrow_table().columns
+    except duckdb.Error as error:
+        message = f"a value can't be written as text ({error}); ask for format=arrow"
+        raise AlderError(Reason.UNSUPPORTED, message) from error
+    one_list = pa.ListArray.from_arrays([0, len(lines)], lines.combine_chunks().cast(pa.binary()))
+    return bytes(pc.binary_join(one_list, between)[0].as_py())
+
+
+def _info(trailer: query_pb2.ExecuteTrailer) -> dict[str, object]:
+    info = ResultInfo.from_proto(trailer)
+    return {
+        "query_id": info.query_id,
+        "rows": info.rows,
+        "rows_scanned": sum(read.rows_scanned for read in info.collections),
+        "elapsed_s": round(info.plan_s + info.scatter_s + info.finish_s, 6),
+        "positions": str(info.token),
+        "stale_s": info.stale_s,
+        "shards_missing": [
+            {"collection": read.collection, "shard": one.shard, "reason": one.reason}
+            for read in info.collections
+            for one in read.shards_missing
+        ],
+    }

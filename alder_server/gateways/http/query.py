@@ -1,0 +1,104 @@
+"""Runs a statement and streams its result."""
+
+import asyncio
+import re
+from collections.abc import AsyncGenerator, Mapping
+from contextlib import aclosing
+from typing import Any, Final, cast
+
+from google.protobuf.message import DecodeError
+
+from alder.client.cursor import request_of
+from alder.client.settings import DEFAULTS, TIMEOUT_S_MAX, leading
+from alder.client.token import Token
+from alder.errors import AlderError, Reason
+from alder.v1 import query_pb2
+from alder_server.gateways.http.call import Call, members
+from alder_server.gateways.http.errors import JSON, invalid
+from alder_server.gateways.http.formats import MEDIA_TYPES, TextWriter
+
+MEMBERS: Final = {
+    "sql": "string",
+    "parameters": "array or object",
+    "min_positions": "string",
+    "as_of": "string",
+    "timeout_s": "number",
+    "query_id": "string",
+    "rows_max": "integer",
+}
+_FORMATS: Final = {kind.partition(";")[0]: form for form, kind in MEDIA_TYPES.items()}
+_QUALITY: Final = re.compile(r";\s*q=([01](?:\.[0-9]{0,3})?)")
+_SHORT_CHARACTERS: Final = 4 << 10
+"""A longer request is read on a thread."""
+_Responses = AsyncGenerator[query_pb2.ExecuteResponse, None]
+
+
+async def answer(call: Call) -> None:
+    """The body is a JSON object, or the statement alone."""
+    form = format_of(call.request.query_params.get("format"), call.request.headers.get("accept"))
+    is_json, text = call.content_type() == JSON, await call.text()
+
+    def read() -> tuple[query_pb2.ExecuteRequest, float | None, int | None]:
+        # No statement begins with a brace, and curl's -d does not say that it sends JSON.
+        is_object = is_json or text.lstrip().startswith("{")
+        given: Mapping[str, Any] = members(text, MEMBERS) if is_object else {"sql": text}
+        return *_request(given), given.get("rows_max")
+
+    is_short = len(text) <= _SHORT_CHARACTERS
+    request, timeout_s, rows_max = read() if is_short else await asyncio.to_thread(read)
+    if form != "json" and (rows_max is not None or request.policy.HasField("coverage_min")):
+        raise invalid(
+            "only format=json can say that an answer is partial, "
+            "so use it with rows_max and with a policy that lets shards be missing"
+        )
+    request.traceparent = call.request.headers.get("traceparent", "")
+    writer = None if form == "arrow" else TextWriter(form, rows_max)
+    responses = cast("_Responses", call.backend.query.execute(request, timeout_s))
+    async with aclosing(responses), aclosing(_pieces(responses, writer)) as pieces:
+        await call.stream(pieces, MEDIA_TYPES[form])
+
+
+def format_of(named: str | None, accept: str | None) -> str:
+    """The format that the URL names; else the best that Accept names; else JSON."""
+    if named is not None:
+        if named not in MEDIA_TYPES:
+            raise invalid(f"format is one of {', '.join(MEDIA_TYPES)}")
+        return named
+    best, best_quality = "json", 0.0
+    for entry in (accept or "").lower().split(","):
+        form = _FORMATS.get(entry.partition(";")[0].strip())
+        quality = float(found[1]) if (found := _QUALITY.search(entry)) else 1.0
+        if form and quality > best_quality:
+            best, best_quality = form, quality
+    return best
+
+
+def _request(given: Mapping[str, Any]) -> tuple[query_pb2.ExecuteRequest, float | None]:
+    script = leading(given.get("sql", ""))
+    if not script.rest.strip():
+        raise invalid("send a statement; SET holds only for the one that follows it in a request")
+    settings = script.changed(DEFAULTS)
+    timeout_s = given.get("timeout_s", settings.timeout_s)
+    if timeout_s is not None and not 0 < timeout_s <= TIMEOUT_S_MAX:
+        raise invalid(f"timeout_s is above 0, up to {TIMEOUT_S_MAX:.0f}")
+    if not 0 <= given.get("rows_max", 0) < 1 << 63:
+        raise invalid("rows_max is a number from 0")
+    try:
+        request = request_of(settings, given.get("parameters"), as_of=given.get("as_of"))
+    except (RecursionError, DecodeError):
+        raise invalid("the parameters are nested too deeply") from None
+    request.sql, request.query_id = script.rest, given.get("query_id", "")
+    if positions := given.get("min_positions"):
+        request.min_positions.extend(Token.from_text(positions).to_proto())
+    return request, timeout_s
+
+
+async def _pieces(responses: _Responses, writer: TextWriter | None) -> AsyncGenerator[bytes, None]:
+    is_whole = False
+    async for response in responses:
+        is_whole = response.HasField("trailer")
+        piece = await asyncio.to_thread(writer.write, response) if writer else response.arrow
+        if piece:
+            yield piece
+    if not is_whole:
+        raise AlderError(Reason.INTERNAL, "the answer ended before it was complete; ask again")

@@ -1,0 +1,71 @@
+"""All paths of the port. ``openapi.json`` describes them, and a test compares the two."""
+
+from collections.abc import Callable, Coroutine
+from pathlib import Path
+from typing import Final, NamedTuple
+
+import xxhash
+from starlette.requests import Request
+from starlette.responses import Response
+from starlette.routing import Route
+
+from alder_server.gateways.http import documents, query, resources
+from alder_server.gateways.http.call import Call
+from alder_server.gateways.http.errors import JSON
+
+
+class Endpoint(NamedTuple):
+    """A route behind the login. ``parameters``: those that its URL may have."""
+
+    method: str
+    path: str
+    answer: Callable[[Call], Coroutine[None, None, None]]
+    parameters: tuple[str, ...] = ()
+
+
+_COLLECTION: Final = "/v1/collections/{name}"
+API: Final = (
+    Endpoint("POST", "/v1/query", query.answer, ("format",)),
+    Endpoint("PUT", _COLLECTION, resources.create_collection),
+    Endpoint("POST", f"{_COLLECTION}/documents", documents.append, ("partition",)),
+    Endpoint("GET", f"{_COLLECTION}/quarantine", resources.quarantine, ("after", "only")),
+    Endpoint("POST", f"{_COLLECTION}/quarantine/redrive", resources.redrive, ("after", "only")),
+    Endpoint("GET", "/v1/session", resources.session),
+    Endpoint("GET", "/v1/catalog", resources.catalog),
+    Endpoint("GET", "/v1/functions", resources.functions),
+    Endpoint("GET", "/v1/status", resources.status),
+    Endpoint("GET", "/v1/cluster", resources.cluster),
+    Endpoint("GET", "/v1/jobs", resources.jobs),
+    Endpoint("GET", "/v1/queries", resources.queries),
+    Endpoint("DELETE", "/v1/queries/{query_id}", resources.cancel),
+)
+_HERE: Final = Path(__file__).parent
+_MEDIA_TYPES: Final = {
+    ".html": "text/html",
+    ".css": "text/css",
+    ".js": "text/javascript",
+    ".json": JSON,
+    ".svg": "image/svg+xml",
+    ".txt": "text/plain",
+}
+
+
+def public_routes() -> list[Route]:
+    """Files that hold no data, and need no login. No path of a request reaches the file system."""
+    console = (one for one in (_HERE / "console").rglob("*") if one.suffix in _MEDIA_TYPES)
+    return [
+        _file("/", _HERE / "console/index.html"),
+        _file("/v1/openapi.json", _HERE / "openapi.json"),
+        *(_file(f"/{one.relative_to(_HERE).as_posix()}", one) for one in console),
+    ]
+
+
+def _file(path: str, file: Path) -> Route:
+    def answer(request: Request) -> Response:
+        data = file.read_bytes()
+        headers = {"etag": f'"{xxhash.xxh3_64_hexdigest(data)}"', "cache-control": "no-cache"}
+        if request.headers.get("if-none-match") == headers["etag"]:
+            return Response(status_code=304, headers=headers)
+        return Response(data, headers=headers, media_type=_MEDIA_TYPES[file.suffix])
+
+    return Route(path, answer)

@@ -1,0 +1,16 @@
+"""Starts the HTTP gateway."""
+
+import socket
+from contextlib import AsyncExitStack
+
+from alder_server.gateways.backend import Backend
+
+
+async def serve(stack: AsyncExitStack, backend: Backend, listener: socket.socket) -> None:
+    """Answers on a listening socket, which other processes may share, until the stack closes."""
+    # Imported late: a server without an HTTP port does not pay for the libraries.
+    from alder_server.gateways.http.app import App
+    from alder_server.gateways.http.connections import Connections
+
+    connections = Connections(App(backend), backend.tls, listener)
+    stack.push_async_callback(connections.close)

@@ -1,0 +1,204 @@
+"""PostgreSQL's own functions, in Python: most need the caller's session or relations.
+
+Arguments and results travel as text, and DuckDB casts the result.
+"""
+
+import re
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass
+from typing import Final
+
+import orjson
+
+from alder import __version__
+from alder.errors import AlderError, Reason
+from alder.sql.tokens import name_of, tokens
+from alder_server.gateways.postgres.catalog.model import Relation, SessionInfo, oids_of
+from alder_server.gateways.postgres.catalog.tables import INPUTS
+from alder_server.gateways.postgres.catalog.type_names import TYPE_OIDS, format_type
+
+_NAMESPACES: Final = {"pg_catalog": 11, "public": 2200, "information_schema": 13000}
+_SYSTEM_OIDS: Final = oids_of(INPUTS)
+_SETTINGS: Final = {
+    "default_table_access_method": "heap",
+    "jit": "off",
+    "max_index_keys": "32",
+    "search_path": "public",
+}
+"""Drivers fail without these."""
+
+
+class Context:
+    """What functions know during one query. ``keywords`` need quotes as names."""
+
+    def __init__(
+        self, session: SessionInfo, relations: Sequence[Relation], keywords: frozenset[str]
+    ) -> None:
+        self.session = session
+        self.settings = _SETTINGS | {key.lower(): text for key, text in session.settings.items()}
+        self._keywords = keywords
+        self._oids = _SYSTEM_OIDS | {one.name: one.oid for one in relations}
+        self._names = {oid: name for name, oid in self._oids.items()}
+        self._unreadable = {one.oid for one in relations if not one.readable}
+        self._definitions = {one.oid: one.definition for one in relations}
+
+    def call(self, name: str, arguments: Sequence[str | None]) -> str | None:
+        """The result of a function. Raises AlderError."""
+        function = FUNCTIONS[name]
+        if None in arguments[:1]:
+            return None
+        try:
+            result = function.compute(self, *arguments)
+        except (TypeError, ValueError, IndexError) as error:
+            raise AlderError(
+                Reason.INVALID_ARGUMENT, f"{name} does not take the arguments {list(arguments)}"
+            ) from error
+        return result if result is None or isinstance(result, str) else _json(result)
+
+    def current_setting(self, name: str, missing_ok: str = "false") -> str | None:
+        if name.lower() not in self.settings and missing_ok != "true":
+            raise AlderError(Reason.INVALID_ARGUMENT, f"there is no setting {name!r}")
+        return self.settings.get(name.lower())
+
+    def version(self) -> str:
+        return f"PostgreSQL {self.settings['server_version']} (Alder {__version__})"
+
+    def quote_ident(self, name: str) -> str:
+        plain = re.fullmatch(r"[a-z_][a-z0-9_]*", name) and name not in self._keywords
+        return name if plain else _quoted(name, '"')
+
+    def format(self, template: str, *values: str | None) -> str:
+        waiting = list(values)
+
+        def filled(found: re.Match[str]) -> str:
+            match found[1]:
+                case "%":
+                    return "%"
+                case "s":
+                    return waiting.pop(0) or ""
+                case "I":
+                    return self.quote_ident(waiting.pop(0) or "")
+                case "L":
+                    return "NULL" if (text := waiting.pop(0)) is None else _quoted(text, "'")
+            raise ValueError(found[0])
+
+        return re.sub("%(.?)", filled, template)
+
+    def to_regclass(self, text: str) -> int | None:
+        if text.isdecimal():
+            return int(text)
+        *qualifier, name = _parse_ident(text)
+        return self._oids.get(name) if set(qualifier[-1:]) <= _NAMESPACES.keys() else None
+
+    def regclass(self, text: str) -> int:
+        if (oid := self.to_regclass(text)) is None:
+            raise AlderError(Reason.UNKNOWN_COLLECTION, f"there is no collection or view {text}")
+        return oid
+
+    def regclassout(self, oid: str) -> str:
+        return self.quote_ident(self._names[int(oid)]) if int(oid) in self._names else oid
+
+    def has_table_privilege(self, *arguments: str) -> bool:
+        *_user, table, privilege = arguments
+        return _is_reading(self, privilege) and self.regclass(table) not in self._unreadable
+
+    def pg_get_viewdef(self, view: str, _pretty: str = "") -> str | None:
+        return self._definitions.get(self.regclass(view))
+
+
+def _json(value: object) -> str:
+    return orjson.dumps(value).decode()
+
+
+def _quoted(text: str, sign: str) -> str:
+    return sign + text.replace(sign, sign * 2) + sign
+
+
+def _parse_ident(text: str) -> list[str]:
+    parts = (one for one in tokens(text) if one.text != ".")
+    return [one.text.lower() if one.word else name_of(one) or one.text for one in parts]
+
+
+def _oid_in(oids: Mapping[str, int]) -> Callable[[Context, str], int | None]:
+    return lambda _, text: (
+        int(text) if text.isdecimal() else oids.get(text.removeprefix("pg_catalog.").lower())
+    )
+
+
+def _namespace_name(_: Context, oid: str) -> str:
+    return next((name for name, one in _NAMESPACES.items() if one == int(oid)), oid)
+
+
+def _is_reading(_: Context, *arguments: str) -> bool:
+    return re.search("select|usage|connect", arguments[-1], re.IGNORECASE) is not None
+
+
+@dataclass(frozen=True, slots=True)
+class Function:
+    """``compute`` takes the context and the arguments; ``result`` is a type of DuckDB."""
+
+    compute: Callable[..., object]
+    result: str = "text"
+    reads_relations: bool = False
+
+
+def _each(names: str, function: Function) -> dict[str, Function]:
+    return dict.fromkeys(names.split(), function)
+
+
+FUNCTIONS: Final[Mapping[str, Function]] = {
+    "version": Function(Context.version),
+    "current_setting": Function(Context.current_setting),
+    "set_config": Function(lambda _, name, value, local: value),
+    "current_schema": Function(lambda _: "public"),
+    "current_schemas": Function(
+        lambda _, implicit: ["pg_catalog", "public"] if implicit == "true" else ["public"], "text[]"
+    ),
+    "pg_backend_pid": Function(lambda context: context.session.pid, "int"),
+    "pg_get_viewdef": Function(Context.pg_get_viewdef, reads_relations=True),
+    "format_type": Function(lambda _, oid, modifier: format_type(int(oid), int(modifier or -1))),
+    "format": Function(Context.format),
+    "quote_ident": Function(Context.quote_ident),
+    "quote_literal": Function(lambda _, text: _quoted(text, "'")),
+    "parse_ident": Function(lambda _, text: _parse_ident(text), "text[]"),
+    "regclass": Function(Context.regclass, "uint32", reads_relations=True),
+    "to_regclass": Function(Context.to_regclass, "uint32", reads_relations=True),
+    "regclassout": Function(Context.regclassout, reads_relations=True),
+    "regtypeout": Function(lambda _, oid: format_type(int(oid))),
+    "regnamespaceout": Function(_namespace_name),
+    "regproc": Function(lambda _, name: name.removeprefix("pg_catalog.")),
+    **_each("regtype to_regtype", Function(_oid_in(TYPE_OIDS), "uint32")),
+    **_each("regnamespace to_regnamespace", Function(_oid_in(_NAMESPACES), "uint32")),
+    **_each("current_database current_catalog", Function(lambda one: one.session.database)),
+    **_each(
+        "user current_user current_role session_user pg_get_userbyid",
+        Function(lambda context, *_: context.session.user),
+    ),
+    **_each(
+        "pg_encoding_to_char pg_client_encoding getdatabaseencoding", Function(lambda *_: "UTF8")
+    ),
+    **_each(
+        "has_table_privilege has_any_column_privilege",
+        Function(Context.has_table_privilege, "bool", reads_relations=True),
+    ),
+    **_each("has_schema_privilege has_database_privilege", Function(_is_reading, "bool")),
+    **_each(
+        "pg_table_is_visible pg_type_is_visible pg_function_is_visible pg_collation_is_visible",
+        Function(lambda *_: True, "bool"),
+    ),
+    **_each("pg_is_in_recovery pg_relation_is_publishable", Function(lambda *_: False, "bool")),
+    **_each(
+        "pg_table_size pg_relation_size pg_total_relation_size pg_indexes_size pg_database_size",
+        Function(lambda *_: None, "int8"),
+    ),
+    **_each(
+        "obj_description col_description shobj_description pg_get_expr pg_get_constraintdef "
+        "pg_get_indexdef pg_get_serial_sequence pg_get_partkeydef pg_get_statisticsobjdef_columns "
+        "pg_get_function_result pg_get_function_arguments pg_advisory_unlock_all",
+        Function(lambda *_: None),
+    ),
+}
+BARE: Final = frozenset(
+    {"user", "current_user", "current_role", "session_user", "current_schema", "current_catalog"}
+)
+"""Functions that are called without parentheses."""

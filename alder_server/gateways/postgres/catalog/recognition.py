@@ -1,0 +1,41 @@
+"""Tells queries of the system catalog from queries of collections."""
+
+import re
+from itertools import islice
+from typing import Final
+
+from alder.sql.tokens import name_of, tokens
+from alder_server.gateways.postgres.catalog.functions import BARE, FUNCTIONS
+from alder_server.gateways.postgres.catalog.tables import INPUTS
+
+_TOKENS_MAX: Final = 5_000
+"""The longest queries of tools have a fifth of this."""
+_CALLED: Final = FUNCTIONS.keys() - {"format", "user"} | {"pg_get_keywords"}
+_HINT: Final = re.compile(
+    r"pg_|information_schema|current_[cdrsu]|session_user|select\s+user\b|version\s*\(|"
+    r"reg(class|type|namespace)|_privilege|_description|_ident|quote_literal|set_config|format_type"
+)
+
+
+def is_catalog_query(sql: str) -> bool:
+    """True for a SELECT that names a system table or one of PostgreSQL's own functions."""
+    lowered = sql.lower()
+    if _HINT.search(lowered) is None:
+        return False
+    words = [name_of(one) or one.text for one in islice(tokens(lowered), _TOKENS_MAX)]
+    if not words or words[0] not in {"select", "with", "table", "("}:
+        return False
+    if "from" not in words and not BARE.isdisjoint(words):
+        return True
+    return any(map(_is_system_name, ["", *words], words, [*words[1:], ""]))
+
+
+def _is_system_name(before: str, word: str, after: str) -> bool:
+    """A field may be called ``version`` or ``pg_type``, so the place of a word counts."""
+    if word in {"pg_catalog", "information_schema"}:
+        return after == "."
+    if word in {"regclass", "regtype", "regnamespace"}:
+        return before in {":", "as"}
+    if word in INPUTS and before in {"from", "join", "table"}:
+        return True
+    return word in _CALLED and after == "("

@@ -1,0 +1,125 @@
+"""Answers queries of the system catalog with what the guarded services show to the caller."""
+
+from collections.abc import Callable, Sequence
+from dataclasses import replace
+from typing import Final
+
+import pyarrow as pa
+
+from alder.auth.model import UNRESTRICTED, Identity, Right
+from alder.catalog.field_types import quote
+from alder.contract.arrow_ipc import from_bytes, join_chunks
+from alder.errors import AlderError, Reason
+from alder.v1.query_pb2 import DescribeStatementRequest, ExecuteRequest
+from alder_server.gateways.backend import Backend
+from alder_server.gateways.postgres.catalog.model import Column, Relation, SessionInfo, oids_of
+from alder_server.gateways.postgres.catalog.process import EngineProcess
+from alder_server.gateways.postgres.types import modifier_of, oid_of_field
+
+__all__ = ["SessionInfo", "SystemCatalog"]
+
+SQL_CHARACTERS_MAX: Final = 1 << 18
+_UNREADABLE: Final = frozenset(
+    {Reason.FORBIDDEN, Reason.UNKNOWN_COLLECTION, Reason.UNKNOWN_COLUMN, Reason.WRONG_TYPE}
+)
+"""It was just dropped, or it is a view that has lost its rights or no longer fits its data."""
+_NOT_OF_A_RELATION: Final = frozenset({Reason.UNAUTHENTICATED, Reason.OVERLOADED, Reason.CANCELLED})
+
+
+class SystemCatalog:
+    """One for all connections of a process. Methods raise AlderError."""
+
+    def __init__(self, backend: Backend) -> None:
+        self._backend = backend
+        self._engine = EngineProcess()
+
+    async def describe(self, sql: str) -> tuple[list[int], pa.Schema]:
+        """The OIDs of the parameters, 0 if unknown, and the columns of the result."""
+        await self._admit(sql)
+        oids, schema = await self._engine.call("describe", sql)
+        return oids, schema
+
+    async def run(
+        self,
+        sql: str,
+        parameters: Sequence[object],
+        session: SessionInfo,
+        warn: Callable[[str], None],
+    ) -> pa.Table:
+        """The result of a query.
+
+        It fails if it would show columns that can't be read now, since a tool would take them for
+        dropped ones. Other queries about columns get a warning.
+        """
+        caller = await self._admit(sql)
+        inputs = await self._engine.call("inputs", sql)
+        relations = await self._relations(caller) if inputs & {"relations", "columns"} else []
+        failures: dict[str, AlderError] = {}
+        if "columns" in inputs:
+            relations, failures = await self._described(relations)
+        session = replace(session, settings=dict(session.settings))
+        arguments = sql, parameters, session, relations
+        if failures:
+            if needed := await self._engine.call("first_shown", *arguments, list(failures)):
+                raise failures[needed]
+            (name, error), *others = failures.items()
+            more = f" and of {len(others):,} more" if others else ""
+            warn(f"the columns of {name}{more} are left out: {error.message}")
+        return await self._engine.call("run", *arguments)
+
+    def close(self) -> None:
+        """Ends the engine's process."""
+        self._engine.close()
+
+    async def _admit(self, sql: str) -> Identity:
+        if len(sql) > SQL_CHARACTERS_MAX:
+            raise AlderError(
+                Reason.LIMIT,
+                f"a query of the system catalog has at most {SQL_CHARACTERS_MAX} characters; "
+                "pass long lists as parameters",
+            )
+        login = self._backend.login
+        return UNRESTRICTED if login is None else await login.authenticate("postgres.catalog")
+
+    async def _relations(self, caller: Identity) -> list[Relation]:
+        tables = await self._ask("SHOW TABLES")
+        views = await self._ask("SHOW VIEWS")
+        definitions = {one["name"]: one["sql"] or "" for one in views.to_pylist()}
+        oids = oids_of([*tables["name"].to_pylist(), *definitions])
+        return [
+            Relation(oid, name, definitions.get(name), readable=caller.may(Right.QUERY, name))
+            for name, oid in oids.items()
+        ]
+
+    async def _described(
+        self, relations: Sequence[Relation]
+    ) -> tuple[list[Relation], dict[str, AlderError]]:
+        """All with their columns, and by name why some have none."""
+        described, failures = [], {}
+        for one in relations:
+            try:
+                described.append(replace(one, columns=await self._columns(one)))
+            except AlderError as error:
+                if error.reason in _NOT_OF_A_RELATION:
+                    raise
+                described.append(one)
+                failures[one.name] = error
+        return described, failures
+
+    async def _columns(self, relation: Relation) -> list[Column]:
+        if not relation.readable:
+            return []  # Asking would put a denial into the audit log.
+        items = "*, _id, _time" if relation.definition is None else "*"
+        sql = f"SELECT {items} FROM {quote(relation.name)}"
+        try:
+            answer = await self._backend.query.describe_statement(DescribeStatementRequest(sql=sql))
+        except AlderError as error:
+            if error.reason in _UNREADABLE:
+                return []
+            raise
+        schema = from_bytes(answer.arrow).schema
+        return [Column(one.name, oid_of_field(one), modifier_of(one.type)) for one in schema]
+
+    async def _ask(self, sql: str) -> pa.Table:
+        request = ExecuteRequest(sql=sql)
+        return join_chunks([one.arrow async for one in self._backend.query.execute(request)])

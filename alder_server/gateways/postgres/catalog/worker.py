@@ -1,0 +1,52 @@
+"""The process that runs the engine: it reads calls from stdin and writes answers to stdout.
+
+DuckDB can't be interrupted while it plans, and its memory limit leaves out single values. In a
+process of its own, the operating system enforces both limits.
+"""
+
+import pickle
+import resource
+import signal
+import sys
+from contextlib import suppress
+from pathlib import Path
+from typing import Final
+
+from alder.errors import AlderError
+from alder.runtime.import_blocker import leave_out_pandas
+from alder.runtime.memory_allocator import share_memory
+from alder_server.gateways.postgres.catalog.engine import MEMORY_BYTES_MAX, Engine
+
+_GROWTH_BYTES_MAX: Final = 3 * MEMORY_BYTES_MAX
+
+
+def main() -> None:
+    """Answers until stdin ends. Each answer is its length in 4 bytes and a pickle."""
+    leave_out_pandas()
+    share_memory()
+    engine = Engine()
+    _limit_memory()
+    with suppress(EOFError, BrokenPipeError):
+        while True:
+            cpu_s_max, method, arguments = pickle.load(sys.stdin.buffer)
+            # The timer's signal has no handler, so it ends the process.
+            signal.setitimer(signal.ITIMER_PROF, cpu_s_max)
+            try:
+                answer = pickle.dumps(getattr(engine, method)(*arguments))
+            except AlderError as error:
+                answer = pickle.dumps(error)
+            signal.setitimer(signal.ITIMER_PROF, 0)
+            sys.stdout.buffer.writelines([len(answer).to_bytes(4), answer])
+            sys.stdout.buffer.flush()
+
+
+def _limit_memory() -> None:
+    """Does nothing but on Linux, and keeps a lower limit."""
+    with suppress(OSError, ValueError):
+        pages = int(Path("/proc/self/statm").read_text().split()[5])
+        limit = pages * resource.getpagesize() + _GROWTH_BYTES_MAX
+        resource.setrlimit(resource.RLIMIT_DATA, (limit, limit))
+
+
+if __name__ == "__main__":
+    main()

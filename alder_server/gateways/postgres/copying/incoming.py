@@ -1,0 +1,154 @@
+"""Makes documents of the rows of COPY FROM STDIN.
+
+A value gets the type that its field has in the collection. COPY itself has no types, so a new field
+gets its type from the values that come first.
+"""
+
+from collections.abc import Iterable, Iterator, Sequence
+from contextlib import suppress
+from typing import Final
+
+import orjson
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from alder.catalog import field_types, paths
+from alder.client import documents
+from alder.v1 import query_pb2
+from alder_server.gateways.postgres.copying.options import Options
+from alder_server.gateways.postgres.copying.splitting import Splitter
+from alder_server.gateways.postgres.errors import PgError, State
+from alder_server.gateways.postgres.types import Oid, oid_of
+from alder_server.gateways.postgres.values.reading import read
+
+WHOLE_DOCUMENT: Final = "_doc"
+_KEYS_BYTES_MAX: Final = 4 << 20
+_JSON: Final = pa.json_()
+_NUMBER: Final = r"^-?(0|[1-9]\d*)(\.\d+)?([eE][+-]?\d+)?$"
+_TRUTH: Final = r"^(?i:t|f|true|false)$"
+_MIXED: Final = {
+    "DOUBLE": pa.float64(),
+    "DOUBLE[]": pa.list_(pa.float64()),
+    "DECIMAL(38,0)": pa.decimal128(38, 0),
+}
+
+
+class Reader:
+    """Reads the data of one COPY."""
+
+    def __init__(
+        self, options: Options, names: Sequence[str], columns: Iterable[query_pb2.Column]
+    ) -> None:
+        """``names``: the columns that the statement lists. ``columns``: those of the collection."""
+        self._rows = 0
+        self.binary = options.format == "binary"
+        self._types = _top_level(columns)
+        self.names = list(names or (() if options.header else self._types))
+        self._splitter = Splitter(options, self.names)
+        if not self.names and not options.header:
+            raise PgError(
+                State.INVALID_VALUE,
+                "the collection has no fields yet, or you may not query it; name the columns, as "
+                "in COPY t (a, b), or send them in a HEADER",
+            )
+        untyped = [name for name in self.names if self._types.get(name) is None]
+        if self.binary and untyped and self.names != [WHOLE_DOCUMENT]:
+            raise PgError(
+                State.NOT_SUPPORTED,
+                f"the field {untyped[0]!r} has no known type, which the binary format needs; "
+                "use text or csv",
+            )
+
+    def batches(self, data: bytes, last: bool) -> Iterator[documents.Batch]:
+        """The documents of the rows that are complete with this data; all are checked first."""
+        columns = self._splitter.columns(data, last)
+        if not columns:
+            return
+        names = self._splitter.names
+        if names == [WHOLE_DOCUMENT]:
+            rows = (one.as_py() for one in columns[0].drop_null())
+        else:
+            table = pa.table(list(map(self._typed, names, columns)), names=names)
+            # Each document repeats the names, so it may be far longer than its row.
+            rows = table.to_reader(_KEYS_BYTES_MAX // sum(len(name) + 8 for name in names) + 1)
+        self._rows += len(columns[0])
+        yield from documents.batches(rows)
+
+    def _typed(self, name: str, column: pa.Array) -> pa.Array:
+        if column.null_count == len(column):
+            return pa.nulls(len(column), pa.string())
+        kind = self._types.get(name)
+        if kind is None:
+            kind = self._types[name] = _inferred(column)
+        # A field that had only whole numbers so far may get others.
+        if kind == _JSON or (kind == pa.int64() and not self.binary and _inferred(column) == _JSON):
+            return _as_json(self._converted(name, column, pa.string()))
+        values = self._converted(name, column, kind)
+        if pa.types.is_floating(kind) and pc.is_finite(values).false_count:
+            raise PgError(
+                State.INVALID_TEXT, f"column {name!r} has NaN or an infinity, which JSON lacks"
+            )
+        return values
+
+    def _converted(self, name: str, column: pa.Array, kind: pa.DataType) -> pa.Array:
+        oid = oid_of(kind)
+        if oid == Oid.TEXT or (not self.binary and oid != Oid.BYTEA):
+            with suppress(pa.ArrowInvalid, pa.ArrowNotImplementedError):
+                return column.cast(pa.string()).cast(kind)
+        # Arrow does not know this spelling, or a value is wrong: each distinct one is read alone.
+        encoded = column.dictionary_encode()
+        values = []
+        for data in encoded.dictionary.to_pylist():
+            try:
+                values.append(pa.scalar(read(data, oid, self.binary), kind))
+            except (PgError, ValueError, TypeError, OverflowError) as error:
+                row = self._rows + column.index(data).as_py() + 1
+                raise PgError(
+                    State.INVALID_BINARY if self.binary else State.INVALID_TEXT,
+                    f"row {row}, column {name!r}: {data[:80].decode(errors='replace')!r} is no "
+                    f"valid {kind}",
+                ) from error
+        return pa.array(values, kind).take(encoded.indices)
+
+
+def _top_level(columns: Iterable[query_pb2.Column]) -> dict[str, pa.DataType | None]:
+    """The fields of ``SELECT *`` with their types; None for one that was always null."""
+    types: dict[str, pa.DataType | None] = {}
+    for column in columns:
+        if column.path.partition(".")[0] in paths.RECORD_FIELDS:
+            continue
+        key, *inner = paths.split(column.path)
+        tags = [tag for tag in column.types if tag != field_types.EMPTY_LIST]
+        if inner or key in types or column.sql_type in ("JSON", "VARIANT"):
+            types[key] = _JSON
+        elif len(tags) > 1:
+            types[key] = _MIXED.get(column.sql_type, _JSON)
+        elif column.types:
+            types[key] = field_types.arrow_type(tags[0] if tags else "list<string>")
+        else:
+            types[key] = None
+    return types
+
+
+def _inferred(column: pa.Array) -> pa.DataType:
+    """Numbers go into documents as they are spelt, so they keep all digits."""
+    if not pc.match_substring_regex(column, _NUMBER).false_count:
+        return _JSON
+    return pa.string() if pc.match_substring_regex(column, _TRUTH).false_count else pa.bool_()
+
+
+def _as_json(texts: pa.Array) -> pa.Array:
+    """What is JSON stays as it is; any other text becomes a string."""
+    others = pc.invert(pc.match_substring_regex(texts, _NUMBER)).fill_null(False)
+    if others.true_count:
+        values = [_json_text(text) for text in texts.filter(others).to_pylist()]
+        texts = pc.replace_with_mask(texts, others, pa.array(values))
+    return pa.ExtensionArray.from_storage(_JSON, texts)
+
+
+def _json_text(text: str) -> str:
+    try:
+        orjson.loads(text)
+    except orjson.JSONDecodeError:
+        return orjson.dumps(text).decode()
+    return text

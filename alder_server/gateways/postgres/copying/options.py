@@ -1,0 +1,67 @@
+"""The options of COPY, in parentheses or in the older form without them."""
+
+from dataclasses import dataclass
+from typing import Final
+
+from alder_server.gateways.postgres.errors import PgError, State
+from alder_server.gateways.postgres.words import Words
+
+BINARY_HEADER: Final = b"PGCOPY\n\xff\r\n\0" + bytes(8)
+BINARY_TRAILER: Final = b"\xff\xff"
+_WITH_VALUES: Final = ("FORMAT", "DELIMITER", "NULL", "QUOTE", "ESCAPE", "ENCODING")
+
+
+@dataclass(frozen=True, slots=True)
+class Options:
+    """How rows are written. ``format``: text, csv or binary."""
+
+    format: str = "text"
+    delimiter: str = "\t"
+    null: str = "\\N"
+    header: bool = False
+    quote: str = '"'
+
+
+def parse_options(words: Words) -> Options:
+    """Reads the rest of a statement. Raises PgError."""
+    given: dict[str, str] = {}
+    words.accept("WITH")
+    enclosed = words.accept("(")
+    while words.next is not None and words.next.text != ")":
+        name = words.expect(*_WITH_VALUES, "HEADER", "CSV", "BINARY")
+        if name in _WITH_VALUES:
+            words.accept("AS")
+            given[name] = words.value()
+        elif name != "HEADER":
+            given["FORMAT"] = name
+        elif not words.accept("FALSE", "OFF", "0", "'FALSE'"):
+            given[name] = words.accept("TRUE", "ON", "1", "'TRUE'")
+        words.accept(",")
+    if enclosed:
+        words.expect(")")
+    words.end()
+    return _checked(given)
+
+
+def _checked(given: dict[str, str]) -> Options:
+    kind = given.get("FORMAT", "text").lower()
+    delimiter = given.get("DELIMITER", "," if kind == "csv" else "\t")
+    null = given.get("NULL", "" if kind == "csv" else "\\N")
+    quote = given.get("QUOTE", '"')
+    signs = all(
+        len(one.encode()) == 1 and not one.isalnum() and one not in "\r\n\\\0."
+        for one in (delimiter, quote)
+    )
+    rules = {
+        "FORMAT is text, csv or binary": kind in ("text", "csv", "binary"),
+        "DELIMITER and QUOTE are two different signs of one byte": signs and delimiter != quote,
+        "NULL has at most 100 characters, and no delimiter or line end": len(null) <= 100
+        and not set(null) & {delimiter, "\r", "\n"},
+        "ESCAPE can only be the same as QUOTE": given.get("ESCAPE", quote) == quote,
+        "ENCODING can only be UTF8": given.get("ENCODING", "utf8").lower() in ("utf8", "utf-8"),
+        "the binary format has no HEADER": kind != "binary" or "HEADER" not in given,
+    }
+    for rule, holds in rules.items():
+        if not holds:
+            raise PgError(State.INVALID_VALUE, f"COPY: {rule}")
+    return Options(kind, delimiter, null, "HEADER" in given, quote)

@@ -1,0 +1,74 @@
+"""The messages of COPY TO STDOUT: one for each row, those of a whole batch made at once."""
+
+from typing import Final
+
+import pyarrow as pa
+import pyarrow.compute as pc
+from pygwire import messages
+
+from alder_server.gateways.postgres.copying.options import BINARY_HEADER, BINARY_TRAILER, Options
+from alder_server.gateways.postgres.types import oid_of_field
+from alder_server.gateways.postgres.values import arrays
+from alder_server.gateways.postgres.values.rows import BINARY, data_rows
+from alder_server.gateways.postgres.values.text import concatenated, texts
+
+_ESCAPES: Final = {"\\": "\\", "\b": "b", "\f": "f", "\n": "n", "\r": "r", "\t": "t", "\v": "v"}
+
+
+class Writer:
+    """Makes the messages of one COPY."""
+
+    def __init__(self, options: Options) -> None:
+        self._options = options
+        self._binary = options.format == "binary"
+        self._unsent_header = BINARY_HEADER
+
+    def begin(self, names: list[str]) -> bytes:
+        """What comes before the rows."""
+        begin = messages.CopyOutResponse(self._binary, [self._binary] * len(names)).to_wire()
+        if self._options.header:
+            return begin + self.rows(pa.record_batch([[name] for name in names], names=names))
+        return begin
+
+    def rows(self, batch: pa.RecordBatch) -> bytes | memoryview:
+        """The messages of one or more rows."""
+        if self._binary:
+            data = data_rows([BINARY], batch, b"d")
+            header, self._unsent_header = self._unsent_header, b""
+            # Clients expect the header in one message with the first row.
+            length = int.from_bytes(data[1:5]) + len(header)
+            return b"d" + length.to_bytes(4) + header + data[5:]
+        protect = _quoted if self._options.format == "csv" else _escaped
+        columns = [
+            protect(texts(column, oid_of_field(field)), self._options).fill_null(self._options.null)
+            for field, column in zip(batch.schema, batch.columns, strict=True)
+        ]
+        lines = pc.binary_join_element_wise(*columns, self._options.delimiter).view(pa.binary())
+        lengths = arrays.packed((arrays.lengths(lines) + 5).astype(">i4"))
+        return arrays.content(arrays.joined(b"d", lengths, lines, b"\n"))
+
+    def end(self) -> bytes:
+        """What comes after the rows."""
+        trailer = messages.CopyData(self._unsent_header + BINARY_TRAILER).to_wire()
+        return (trailer if self._binary else b"") + messages.CopyDone().to_wire()
+
+
+def _escaped(values: pa.Array, options: Options) -> pa.Array:
+    data = bytes(arrays.content(values))
+    for character in dict.fromkeys([*_ESCAPES, options.delimiter]):
+        if character.encode() in data:
+            escape = "\\" + _ESCAPES.get(character, character)
+            values = pc.replace_substring(values, character, escape)
+    return values
+
+
+def _quoted(values: pa.Array, options: Options) -> pa.Array:
+    quote, data = options.quote, bytes(arrays.content(values))
+    unclear = pc.is_in(values, pa.array([options.null, "\\."]))
+    for character in (quote, options.delimiter, "\r", "\n"):
+        if character.encode() in data:
+            unclear = pc.or_(unclear, pc.match_substring(values, character))
+    if not unclear.true_count:
+        return values
+    doubled = pc.replace_substring(values, quote, quote * 2)
+    return pc.if_else(unclear, concatenated(quote, doubled, quote), values)

@@ -1,0 +1,147 @@
+"""Accepts connections, limits their number, and passes on requests to cancel."""
+
+import asyncio
+import hashlib
+import importlib
+import logging
+import secrets
+import socket
+from contextlib import AsyncExitStack, suppress
+from typing import TYPE_CHECKING, Final
+
+from pygwire import messages
+
+from alder.auth.model import NO_CREDENTIALS
+from alder.errors import AlderError
+from alder.rpc.caller import CALLER, CREDENTIALS
+from alder.v1 import query_pb2
+from alder_server.gateways.backend import Backend
+from alder_server.gateways.postgres import startup
+from alder_server.gateways.postgres.errors import Fatal, PgError, State, translated
+from alder_server.gateways.postgres.wire import Wire
+
+if TYPE_CHECKING:
+    from alder_server.gateways.postgres.catalog.service import SystemCatalog
+    from alder_server.gateways.postgres.session.protocol import Session
+
+SESSIONS_MAX: Final = 500
+LOGINS_MAX: Final = 256
+"""Connections that have not logged in. One more ends the oldest: silent ones lock nobody out."""
+LOGIN_S_MAX: Final = 10.0
+_BACKLOG: Final = 1_024
+_KEEPALIVE: Final = {"TCP_KEEPIDLE": 60, "TCP_KEEPINTVL": 10, "TCP_KEEPCNT": 6}
+logger = logging.getLogger(__name__)
+
+
+async def serve(stack: AsyncExitStack, backend: Backend, listener: socket.socket) -> None:
+    """Answers on a listening socket, which other processes may share, until the stack is closed."""
+    # Connections inherit this. It ends the sessions of machines that are gone without a word.
+    listener.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
+    for name, value in _KEEPALIVE.items():
+        if hasattr(socket, name):
+            listener.setsockopt(socket.IPPROTO_TCP, getattr(socket, name), value)
+    gateway = _Gateway(backend)
+    stack.push_async_callback(gateway.close)
+    loop = asyncio.get_running_loop()
+    server = await loop.create_server(lambda: Wire(gateway.serve), sock=listener, backlog=_BACKLOG)
+    stack.callback(server.close)
+
+
+class _Gateway:
+    """The connections of one process."""
+
+    def __init__(self, backend: Backend) -> None:
+        self._backend = backend
+        self._wires: set[Wire] = set()
+        self._logins: dict[Wire, None] = {}
+        self._sessions: dict[str, Session] = {}
+        self._catalog: SystemCatalog | None = None
+
+    async def close(self) -> None:
+        for wire in self._wires:
+            wire.send(Fatal(State.SHUTDOWN, "the server is being stopped").to_message())
+            wire.task.cancel()
+        await asyncio.gather(*(wire.task for wire in self._wires), return_exceptions=True)
+        if self._catalog is not None:
+            self._catalog.close()
+
+    async def serve(self, wire: Wire) -> None:
+        self._wires.add(wire)
+        try:
+            host, port, *_ = wire.transport.get_extra_info("peername") or ("", 0)
+            CALLER.set(f"ipv6:[{host}]:{port}" if ":" in host else f"ipv4:{host}:{port}")
+            CREDENTIALS.set(NO_CREDENTIALS)
+            if (parameters := await self._admit(wire)) is not None:
+                await self._run_session(wire, parameters)
+        except (PgError, AlderError) as error:
+            wire.send(Fatal(translated(error).fields["C"], str(error)).to_message())
+        except OSError as error:
+            logger.debug("the PostgreSQL client %s did not log in: %r", CALLER.get(), error)
+        except Exception:
+            logger.exception("the connection of the PostgreSQL client %s failed", CALLER.get())
+        finally:
+            self._wires.remove(wire)
+            wire.close()
+
+    async def _admit(self, wire: Wire) -> dict[str, str] | None:
+        """The parameters of a client that has logged in; None if it only came to cancel."""
+        if len(self._logins) >= LOGINS_MAX:
+            oldest = next(iter(self._logins))
+            del self._logins[oldest]
+            oldest.task.cancel()
+        self._logins[wire] = None
+        try:
+            async with asyncio.timeout(LOGIN_S_MAX):
+                request = await startup.opening(wire, self._backend)
+                if isinstance(request, messages.CancelRequest):
+                    # Some clients hang up as soon as they have asked.
+                    wire.ends_with_client = False
+                    await self._cancel(_session_id(request))
+                    return None
+                user = request.params.get("user", "")
+                if self._backend.login is not None:
+                    user = await startup.log_in(wire, self._backend.login, user)
+                return request.params | {"user": user}
+        finally:
+            self._logins.pop(wire, None)
+
+    async def _run_session(self, wire: Wire, parameters: dict[str, str]) -> None:
+        # Most servers never have a session, so its code is loaded by the first one.
+        if self._catalog is None:
+            await asyncio.to_thread(importlib.import_module, f"{__package__}.session.protocol")
+        from alder_server.gateways.postgres.catalog.service import SystemCatalog
+        from alder_server.gateways.postgres.session.protocol import Session
+        from alder_server.gateways.postgres.session.queries import Queries
+
+        if len(self._sessions) >= SESSIONS_MAX:
+            raise Fatal(
+                State.TOO_MANY_CONNECTIONS,
+                f"there are {SESSIONS_MAX} connections already; close some, or use a smaller pool",
+            )
+        self._catalog = self._catalog or SystemCatalog(self._backend)
+        key = messages.BackendKeyData(secrets.randbits(31), secrets.token_bytes(4))
+        session_id = _session_id(key)
+        queries = Queries(self._backend, self._catalog, parameters, key.process_id, session_id)
+        session = self._sessions[session_id] = Session(wire, self._backend.login, queries)
+        try:
+            wire.send(messages.AuthenticationOk())
+            wire.send(key)
+            await session.run()
+        finally:
+            del self._sessions[session_id]
+
+    async def _cancel(self, session_id: str) -> None:
+        """Cancels the statement of a session here, or its newest query in another query process."""
+        if session_id in self._sessions:
+            self._sessions[session_id].cancel()
+            return
+        service = self._backend.unguarded_query or self._backend.query
+        with suppress(AlderError):
+            running = (await service.list_queries(query_pb2.ListQueriesRequest())).queries
+            if ids := [one.query_id for one in running if one.query_id.startswith(session_id)]:
+                await service.cancel_query(query_pb2.CancelQueryRequest(query_id=ids[-1]))
+
+
+def _session_id(key: messages.BackendKeyData | messages.CancelRequest) -> str:
+    """How the ids of a session's queries begin. Others see those, so it must not show the key."""
+    return "pg-" + hashlib.sha256(key.process_id.to_bytes(4) + key.secret_key).hexdigest()[:20]

@@ -1,0 +1,253 @@
+"""Carries out the statements of a session, whichever protocol has brought them."""
+
+import asyncio
+from collections.abc import Callable, Iterable
+from functools import partial
+from typing import Final
+
+import pyarrow as pa
+from pygwire import messages
+
+from alder.client.documents import Target
+from alder.contract.arrow_ipc import SMALL_BYTES, exceeds
+from alder_server.gateways.postgres.copying.incoming import Reader
+from alder_server.gateways.postgres.copying.outgoing import Writer
+from alder_server.gateways.postgres.errors import Fatal, PgError, State, warning
+from alder_server.gateways.postgres.session.portals import (
+    PORTALS_MAX,
+    STATEMENTS_MAX,
+    Named,
+    Portal,
+    Prepared,
+)
+from alder_server.gateways.postgres.session.queries import Queries
+from alder_server.gateways.postgres.session.results import Result
+from alder_server.gateways.postgres.session.statements import (
+    Control,
+    CopyIn,
+    CopyOut,
+    Declare,
+    Fetch,
+    Query,
+    Set,
+    Show,
+    Statement,
+)
+from alder_server.gateways.postgres.values.rows import data_rows
+from alder_server.gateways.postgres.wire import Wire, decoded
+
+COPY_BLOCK_BYTES: Final = 8 << 20
+"""So much of a COPY is checked before any of it is stored."""
+Encode = Callable[[pa.RecordBatch], bytes | memoryview]
+
+
+class Executor:
+    """The state of a session. A transaction only limits the life of cursors and of SET LOCAL."""
+
+    def __init__(self, wire: Wire, queries: Queries) -> None:
+        self.in_transaction = False
+        self.statements: Named[Prepared] = Named(
+            "prepared statement", STATEMENTS_MAX, State.UNKNOWN_STATEMENT, State.DUPLICATE_STATEMENT
+        )
+        self.portals: Named[Portal] = Named(
+            "cursor", PORTALS_MAX, State.UNKNOWN_CURSOR, State.DUPLICATE_CURSOR
+        )
+        self._wire = wire
+        self._queries = queries
+        self._settings = queries.settings
+        self._rows_stored = 0
+        self._has_changed = False
+
+    async def start(self, portal: Portal) -> pa.Schema | None:
+        """Starts a query that has not begun. Returns the columns; None if there will be no rows."""
+        statement = portal.prepared.statement
+        if portal.result is None and isinstance(statement, Query):
+            portal.result = await self._queries.run(statement, portal.values)
+            self._has_changed |= self.in_transaction and statement.is_change
+        elif portal.result is None and isinstance(statement, Show):
+            portal.result = Result(self._shown(statement.name))
+        return self.columns(statement) if portal.result is None else portal.result.schema
+
+    def columns(self, statement: Statement | None) -> pa.Schema | None:
+        """The columns of a statement that is no query."""
+        match statement:
+            case Show(name):
+                return self._shown(name).schema
+            case Fetch("FETCH", name):
+                return self._cursor(name).schema
+        return None
+
+    async def execute(self, portal: Portal, rows_max: int | None = None) -> None:
+        """Sends the answer of a portal that was started, or so many rows of it."""
+        statement = portal.prepared.statement
+        end: messages.PGMessage
+        if portal.result is not None:
+            count = await self._send(portal.result, rows_max, partial(data_rows, portal.formats))
+            tag = "SHOW" if isinstance(statement, Show) else f"SELECT {count}"
+            end = messages.PortalSuspended() if count == rows_max else messages.CommandComplete(tag)
+        elif tag := await self._command(portal):
+            end = messages.CommandComplete(tag)
+        else:
+            end = messages.EmptyQueryResponse()
+        while self._queries.warnings:
+            self._wire.send(warning(self._queries.warnings.pop(0)))
+        self._wire.send(end)
+
+    async def close_portals(self, names: Iterable[str] | None = None) -> None:
+        """Closes those of the names that are open; without names, all."""
+        for name in list(self.portals.items if names is None else names):
+            portal = self.portals.remove(name)
+            if portal is not None and portal.result is not None:
+                await portal.result.close()
+
+    async def end_transaction(self) -> None:
+        """Also ends the one that statements outside of BEGIN and COMMIT are in."""
+        self.in_transaction, self._rows_stored, self._has_changed = False, 0, False
+        self._settings.end_transaction()
+        await self.close_portals(name for name, one in self.portals.items.items() if not one.hold)
+
+    async def _command(self, portal: Portal) -> str:
+        """Carries out what is no query; returns the tag of its answer."""
+        match statement := portal.prepared.statement:
+            case Control():
+                return await self._control(statement)
+            case Set(name, value, local, tag):
+                if not self._settings.change(name, value, local):
+                    self._wire.send(warning(f"{name} stays {self._settings.show(name)}"))
+                return tag
+            case Declare():
+                await self._declare(statement, portal)
+                return "DECLARE CURSOR"
+            case Fetch(tag, name, count):
+                encode = partial(data_rows, portal.formats) if tag == "FETCH" else None
+                return f"{tag} {await self._send(self._cursor(name), count, encode)}"
+            case CopyOut():
+                return f"COPY {await self._copy_out(statement, portal)}"
+            case CopyIn():
+                return f"COPY {await self._copy_in(statement)}"
+        return ""
+
+    async def _control(self, statement: Control) -> str:
+        if statement.tag == "ROLLBACK" and self._rows_stored:
+            self._wire.send(warning(f"the {self._rows_stored} rows of COPY stay stored"))
+        if statement.tag == "ROLLBACK" and self._has_changed:
+            self._wire.send(warning("ROLLBACK does not undo CREATE, ALTER or DROP"))
+        match statement:
+            case Control("BEGIN"):
+                self.in_transaction = True
+            case Control("COMMIT" | "ROLLBACK", None):
+                await self.end_transaction()
+            case Control("CLOSE CURSOR", str(name)):
+                self.portals.get(name)
+                await self.close_portals([name])
+            case Control("CLOSE CURSOR"):
+                await self.close_portals()
+            case Control("DEALLOCATE", str(name)):
+                self.statements.get(name)
+                self.statements.remove(name)
+            case Control("DEALLOCATE"):
+                for name in list(self.statements.items):
+                    self.statements.remove(name)
+                return "DEALLOCATE ALL"
+            case Control("DISCARD ALL"):
+                await self._control(Control("DEALLOCATE"))
+                await self.close_portals()
+                self._settings.change("all", None)
+        return statement.tag
+
+    def _shown(self, name: str) -> pa.Table:
+        if name != "all":
+            return pa.table({name: [self._settings.show(name)]})
+        names, values = zip(*sorted(self._settings.values.items()), strict=True)
+        return pa.table({"name": names, "setting": values, "description": [""] * len(names)})
+
+    async def _declare(self, statement: Declare, portal: Portal) -> None:
+        cursor = Portal(
+            Prepared(statement.query), portal.values, (), portal.size_bytes, statement.hold
+        )
+        self.portals.add(statement.name, cursor)
+        try:
+            await self.start(cursor)
+        except BaseException:
+            self.portals.remove(statement.name)
+            raise
+
+    def _cursor(self, name: str) -> Result:
+        result = self.portals.get(name).result
+        if result is None:
+            raise PgError(State.UNKNOWN_CURSOR, f'cursor "{name}" is not open')
+        return result
+
+    async def _send(self, result: Result, rows_max: int | None, encode: Encode | None) -> int:
+        """Sends rows, or skips them without ``encode``; returns their number."""
+        count = 0
+        try:
+            while count != rows_max:
+                batch = await result.take(None if rows_max is None else rows_max - count)
+                if batch is None:
+                    break
+                count += batch.num_rows
+                if encode is not None:
+                    data = (
+                        await asyncio.to_thread(encode, batch) if _is_slow(batch) else encode(batch)
+                    )
+                    await self._wire.send_encoded(data)
+        except BaseException:
+            # Rows are lost, so the rest must not pass for the whole.
+            portals = self.portals.items.items()
+            await self.close_portals(name for name, one in portals if one.result is result)
+            raise
+        return count
+
+    async def _copy_out(self, statement: CopyOut, portal: Portal) -> int:
+        writer = Writer(statement.options)
+        result = await self._queries.run(statement.query, portal.values)
+        try:
+            await self._wire.send_encoded(writer.begin(result.schema.names))
+            count = await self._send(result, None, writer.rows)
+        finally:
+            await result.close()
+        await self._wire.send_encoded(writer.end())
+        return count
+
+    async def _copy_in(self, statement: CopyIn) -> int:
+        columns = await self._queries.columns_to_append(statement.collection)
+        reader = Reader(statement.options, statement.columns, columns)
+        self._wire.send(messages.CopyInResponse(reader.binary, [reader.binary] * len(reader.names)))
+        await self._wire.flush()
+        target, stored, last = Target(statement.collection, None), 0, False
+        try:
+            while not last:
+                data, last = await self._copy_block()
+                batches = reader.batches(data, last)
+                while batch := await asyncio.to_thread(next, batches, None):
+                    target = await self._queries.append(target, batch)
+                    stored += len(batch.values)
+        except BaseException:
+            if stored:
+                self._wire.send(warning(f"COPY fails, but its first {stored} rows stay stored"))
+            raise
+        finally:
+            self._rows_stored += stored
+        return stored
+
+    async def _copy_block(self) -> tuple[bytes, bool]:
+        """The next data of a COPY, and whether it is the last."""
+        data = bytearray()
+        while len(data) < COPY_BLOCK_BYTES:
+            kind, payload = await self._wire.message()
+            if kind == b"d":
+                data += payload
+            elif kind == b"c":
+                return bytes(data), True
+            elif kind == b"f":
+                reason = decoded(messages.CopyFail, payload).error_message
+                raise PgError(State.CANCELLED, f"the client has given up the COPY: {reason}")
+            elif kind not in (b"H", b"S"):
+                raise Fatal(State.PROTOCOL_VIOLATION, f"a message {kind!r} came during a COPY")
+        return bytes(data), False
+
+
+def _is_slow(batch: pa.RecordBatch) -> bool:
+    """True if encoding would hold up the event loop: there is much, or nested values."""
+    return exceeds(batch, SMALL_BYTES) or any(kind.num_fields for kind in batch.schema.types)

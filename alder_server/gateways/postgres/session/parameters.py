@@ -1,0 +1,105 @@
+"""The parameters of a prepared statement: how many it has, their types, and their values."""
+
+import datetime
+import re
+from collections.abc import Iterator, Mapping, Sequence
+from decimal import Decimal
+from itertools import pairwise
+from typing import Final
+
+from pygwire import messages
+
+from alder.client.parameters import Value
+from alder.sql.tokens import tokens
+from alder_server.gateways.postgres.errors import PgError, State
+from alder_server.gateways.postgres.types import ELEMENTS, Oid
+from alder_server.gateways.postgres.values.reading import read
+from alder_server.gateways.postgres.values.rows import each_format
+
+PARAMETERS_MAX: Final = 65_535
+UNTYPED: Final = 0
+_UNKNOWN: Final = 705
+"""Some clients say by this OID that they leave the type to the server."""
+_UNLIKE_SQL: Final = re.compile(rb"\{|(\d{4}-\d\d-\d\d |\d\d:\d\d:[\d.]+)[+-]\d\d")
+"""What may be an array, or a date or time of day with a zone, as the JDBC driver sends them."""
+_CASTS: Final[Mapping[int, str]] = {
+    Oid.INTERVAL: "INTERVAL",
+    Oid.TIMESTAMPTZ: "TIMESTAMPTZ",
+    Oid.UUID: "UUID",
+    Oid.JSON: "JSON",
+    Oid.JSONB: "JSON",
+}
+"""Values of these types reach the aggregator as text, or as a time without a zone."""
+_AT_ZONE: Final = re.compile(r"\s+AT\s+TIME\b", re.IGNORECASE)
+"""A time is cast only before this: in a condition, the cast would keep indexes from being used."""
+_EXAMPLES: Final[Mapping[int, Value]] = {
+    **dict.fromkeys((Oid.INT2, Oid.INT4), 1),
+    **dict.fromkeys((Oid.INT8, Oid.OID), 1 << 31),
+    **dict.fromkeys((Oid.FLOAT4, Oid.FLOAT8), 1.0),
+    **dict.fromkeys((Oid.TIMESTAMP, Oid.TIMESTAMPTZ), datetime.datetime(2000, 1, 1)),
+    Oid.BOOL: True,
+    Oid.NUMERIC: Decimal("1.0"),
+    Oid.BYTEA: b"",
+    Oid.DATE: datetime.date(2000, 1, 1),
+    Oid.TIME: datetime.time(),
+}
+
+
+def count_in(sql: str) -> int:
+    """The highest number of a parameter."""
+    return max((number for number, _ in _places(sql)), default=0)
+
+
+def types_of(count: int, declared: Sequence[int]) -> list[int]:
+    """An OID for each parameter; :data:`UNTYPED` where the client has declared none."""
+    if count > PARAMETERS_MAX:
+        raise PgError(State.LIMIT, f"a statement has at most {PARAMETERS_MAX} parameters")
+    oids = [UNTYPED if oid == _UNKNOWN else oid for oid in declared]
+    return oids + [UNTYPED] * (count - len(oids))
+
+
+def with_casts(sql: str, oids: Sequence[int]) -> str:
+    """The statement with a cast for each parameter whose value does not show its type."""
+    casts = {number: _CASTS[oid] for number, oid in enumerate(oids, 1) if oid in _CASTS}
+    parts, done = [], 0
+    for number, end in _places(sql) if casts else ():
+        if number in casts and (casts[number] != "TIMESTAMPTZ" or _AT_ZONE.match(sql, end)):
+            parts.append(f"{sql[done:end]}::{casts[number]} ")
+            done = end
+    return "".join(parts) + sql[done:]
+
+
+def examples(oids: Sequence[int]) -> dict[str, Value]:
+    """Values of the declared types, by which a statement is described before it has real ones."""
+    found: dict[str, Value] = {}
+    for number, oid in enumerate(oids, 1):
+        if (value := _EXAMPLES.get(ELEMENTS.get(oid, oid))) is not None:
+            found[str(number)] = [value] if oid in ELEMENTS else value
+    return found
+
+
+def needs_types(bind: messages.Bind, oids: Sequence[int]) -> bool:
+    """True if a value without a type is spelt in such a way that it can't pass as text."""
+    formats = each_format(bind.param_formats, len(bind.param_values))
+    return any(
+        oid == UNTYPED and data is not None and (code or _UNLIKE_SQL.match(data))
+        for data, oid, code in zip(bind.param_values, oids, formats, strict=False)
+    )
+
+
+def values_of(bind: messages.Bind, oids: Sequence[int]) -> list[Value]:
+    """The values in a message. One without a type is text, which is read as its place asks."""
+    if len(bind.param_values) != len(oids):
+        raise PgError(
+            State.PROTOCOL_VIOLATION,
+            f"the statement has {len(oids)} parameters, but {len(bind.param_values)} values came",
+        )
+    sent = zip(bind.param_values, oids, each_format(bind.param_formats, len(oids)), strict=True)
+    return [read(data, oid or Oid.TEXT, bool(code)) for data, oid, code in sent]
+
+
+def _places(sql: str) -> Iterator[tuple[int, int]]:
+    """The number of each ``$1``, ``$2``, ..., and where it ends."""
+    for sign, digits in pairwise(tokens(sql) if "$" in sql else ()):
+        if sign.text == "$" and sign.end == digits.begin and digits.text.isdecimal():
+            yield int(digits.text[:9]), digits.end

@@ -1,0 +1,82 @@
+"""What a session holds by name: prepared statements, and portals, which SQL calls cursors."""
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+from typing import Final, Generic, TypeVar
+
+import pyarrow as pa
+
+from alder.client.parameters import Value
+from alder_server.gateways.postgres.errors import PgError, State
+from alder_server.gateways.postgres.session.results import Result
+from alder_server.gateways.postgres.session.statements import Statement
+
+STATEMENTS_MAX: Final = 1_000
+PORTALS_MAX: Final = 16
+HELD_BYTES_MAX: Final = 8 << 20
+"""Of the texts of all statements of a session, and again of the parameters of all its portals."""
+
+
+@dataclass(slots=True)
+class Prepared:
+    """A statement, None for an empty one. ``told``: the columns that the client knows it by."""
+
+    statement: Statement | None
+    oids: Sequence[int] = ()
+    size_bytes: int = 0
+    told: pa.Schema | None = None
+
+
+@dataclass(slots=True)
+class Portal:
+    """A statement with its values and, once it runs, its result."""
+
+    prepared: Prepared
+    values: Sequence[Value] = ()
+    formats: Sequence[int] = ()
+    size_bytes: int = 0
+    hold: bool = False
+    result: Result | None = None
+
+
+Item = TypeVar("Item", Prepared, Portal)
+
+
+class Named(Generic[Item]):
+    """Statements or portals, up to a number and a size."""
+
+    def __init__(self, what: str, count_max: int, unknown: State, duplicate: State) -> None:
+        self.items: dict[str, Item] = {}
+        self._what = what
+        self._count_max = count_max
+        self._unknown = unknown
+        self._duplicate = duplicate
+        self._size_bytes = 0
+
+    def get(self, name: str) -> Item:
+        """Raises PgError if there is none of this name."""
+        if name not in self.items:
+            raise PgError(self._unknown, f'{self._what} "{name}" does not exist')
+        return self.items[name]
+
+    def add(self, name: str, item: Item) -> None:
+        """Raises PgError if the name is taken or there is no room."""
+        if name in self.items:
+            raise PgError(self._duplicate, f'{self._what} "{name}" already exists')
+        size_bytes = self._size_bytes + len(name) + item.size_bytes
+        count = len(self.items) - ("" in self.items)
+        # The one without a name always has room: a client needs it to close others.
+        if name and (count >= self._count_max or size_bytes > HELD_BYTES_MAX):
+            raise PgError(
+                State.LIMIT,
+                f"a session has at most {self._count_max} {self._what}s, of "
+                f"{HELD_BYTES_MAX >> 20} MiB in all; close some",
+            )
+        self.items[name], self._size_bytes = item, size_bytes
+
+    def remove(self, name: str) -> Item | None:
+        """Takes one away, if it is there."""
+        item = self.items.pop(name, None)
+        if item is not None:
+            self._size_bytes -= len(name) + item.size_bytes
+        return item

@@ -1,0 +1,252 @@
+"""The messages of a client that has logged in: the simple and the extended query protocol."""
+
+import asyncio
+import logging
+from collections.abc import Awaitable, Callable, Mapping, Sequence
+from functools import lru_cache
+from typing import Final
+
+import pyarrow as pa
+from pygwire import messages
+from pygwire.constants import TransactionStatus
+
+from alder.errors import AlderError, Reason
+from alder.runtime.logs.queries import QUERY_ID
+from alder_server.gateways.backend import Login
+from alder_server.gateways.postgres.errors import ColumnsChanged, Fatal, PgError, State, translated
+from alder_server.gateways.postgres.session import parameters
+from alder_server.gateways.postgres.session.execution import Executor
+from alder_server.gateways.postgres.session.portals import Portal, Prepared
+from alder_server.gateways.postgres.session.queries import Queries
+from alder_server.gateways.postgres.session.statements import (
+    CopyOut,
+    Declare,
+    Query,
+    Statement,
+    parse,
+)
+from alder_server.gateways.postgres.types import Oid
+from alder_server.gateways.postgres.values.rows import description
+from alder_server.gateways.postgres.wire import Wire, decoded
+
+REQUEST_BYTES_MAX: Final = 2 << 20
+"""The longest message with a statement or with parameters."""
+_SHORT_BYTES: Final = 4 << 10
+"""Longer statements and parameters are read on a thread."""
+_COPY_KINDS: Final = (b"d", b"c", b"f")
+"""A client goes on sending these until it learns that its COPY has failed."""
+logger = logging.getLogger(__name__)
+
+
+class Session:
+    """Answers the messages of one client, one after the other."""
+
+    def __init__(self, wire: Wire, login: Login | None, queries: Queries) -> None:
+        self._wire = wire
+        self._login = login
+        self._queries = queries
+        self._executor = Executor(wire, queries)
+        self._running: asyncio.Timeout | None = None
+
+    async def run(self) -> None:
+        """Returns when the client says goodbye. Raises Fatal."""
+        skipping = False
+        try:
+            await self._ready()
+            while (message := await self._wire.message())[0] != b"X":
+                kind, payload = message
+                if kind == b"S":
+                    skipping = False
+                    await self._ready()
+                elif kind == b"H":
+                    await self._wire.flush()
+                elif kind in REQUESTS and not skipping:
+                    succeeded = await self._answer(kind, payload)
+                    if kind in (b"Q", b"F"):
+                        await self._ready()
+                    else:
+                        skipping = not succeeded
+                elif kind not in REQUESTS and kind not in _COPY_KINDS:
+                    raise Fatal(State.PROTOCOL_VIOLATION, f"there is no message of kind {kind!r}")
+        finally:
+            await self._executor.close_portals()
+
+    def cancel(self) -> None:
+        """Ends the statement that runs, if any, and with it the work of the leaves."""
+        if self._running is not None and not self._running.expired():
+            self._running.reschedule(0)
+
+    async def _answer(self, kind: bytes, payload: bytes) -> bool:
+        """Answers a request; False if the answer is an error."""
+        name, handle = REQUESTS[kind]
+        QUERY_ID.set("")
+        try:
+            async with asyncio.timeout(None) as self._running:
+                await self._authenticate(name)
+                if len(payload) > REQUEST_BYTES_MAX:
+                    raise PgError(
+                        State.LIMIT, f"a {name} message has at most {REQUEST_BYTES_MAX >> 20} MiB"
+                    )
+                await handle(self, payload)
+            return True
+        except TimeoutError:
+            failure = PgError(
+                State.CANCELLED, "the statement was cancelled at the client's request"
+            )
+        except (PgError, AlderError) as error:
+            failure = translated(error)
+        except Exception:
+            logger.exception("a %s message of a PostgreSQL client failed", name)
+            text = "the statement failed; the server's log says why"
+            failure = translated(AlderError(Reason.INTERNAL, text, query_id=QUERY_ID.get()))
+        finally:
+            self._running = None
+        if isinstance(failure, Fatal):
+            raise failure
+        self._wire.send(failure.to_message())
+        await self._wire.flush()
+        return False
+
+    async def _authenticate(self, request: str) -> None:
+        if self._login is None:
+            return
+        before = self._queries.identity
+        self._queries.identity = await self._login.authenticate(f"postgres {request}")
+        if not before.grants <= self._queries.identity.grants:
+            # They may hold rows that the user may no longer read.
+            await self._executor.close_portals()
+
+    async def _ready(self) -> None:
+        status = TransactionStatus.IN_TRANSACTION
+        if not self._executor.in_transaction:
+            status = TransactionStatus.IDLE
+            await self._executor.end_transaction()
+        for name, value in self._queries.settings.unreported():
+            self._wire.send(messages.ParameterStatus(name, value.replace("\0", "")))
+        self._wire.send(messages.ReadyForQuery(status))
+        await self._wire.flush()
+
+    async def _query(self, payload: bytes) -> None:
+        statements, _ = await _analysed(decoded(messages.Query, payload).query_string, ())
+        for statement in statements or (None,):
+            portal = Portal(Prepared(statement))
+            await self._open("", portal)
+            if (columns := await self._executor.start(portal)) is not None:
+                self._wire.send(description(columns, ()))
+            await self._executor.execute(portal)
+            await self._wire.take_turns()
+
+    async def _parse(self, payload: bytes) -> None:
+        message = decoded(messages.Parse, payload)
+        if not message.statement:
+            self._executor.statements.remove("")
+        statements, oids = await _analysed(message.query, tuple(message.param_types))
+        if len(statements) > 1:
+            raise PgError(State.SYNTAX, "a prepared statement can't hold several statements")
+        prepared = Prepared(
+            statements[0] if statements else None, oids, len(payload) + 8 * len(oids)
+        )
+        self._executor.statements.add(message.statement, prepared)
+        self._wire.send(messages.ParseComplete())
+
+    async def _bind(self, payload: bytes) -> None:
+        message = decoded(messages.Bind, payload)
+        prepared = self._executor.statements.get(message.statement)
+        if parameters.needs_types(message, prepared.oids):
+            await self._infer(prepared)
+        if len(payload) > _SHORT_BYTES:
+            values = await asyncio.to_thread(parameters.values_of, message, prepared.oids)
+        else:
+            values = parameters.values_of(message, prepared.oids)
+        await self._open(
+            message.portal, Portal(prepared, values, message.result_formats, len(payload))
+        )
+        self._wire.send(messages.BindComplete())
+
+    async def _open(self, name: str, portal: Portal) -> None:
+        if not name:
+            await self._executor.close_portals([name])
+        self._executor.portals.add(name, portal)
+
+    async def _describe(self, payload: bytes) -> None:
+        message = decoded(messages.Describe, payload)
+        formats: Sequence[int] = ()
+        if message.kind == "S":
+            prepared = self._executor.statements.get(message.name)
+            columns = await self._infer(prepared)
+            self._wire.send(messages.ParameterDescription(list(prepared.oids)))
+        else:
+            portal = self._executor.portals.get(message.name)
+            prepared, formats = portal.prepared, portal.formats
+            # If Execute follows, as it usually does, the result itself tells its columns.
+            runs = portal.result is not None or self._wire.next_kind == b"E"
+            if isinstance(prepared.statement, Query) and not runs:
+                _, columns = await self._queries.describe(prepared.statement, portal.values)
+            else:
+                columns = await self._executor.start(portal)
+        prepared.told = columns
+        self._wire.send(messages.NoData() if columns is None else description(columns, formats))
+
+    async def _infer(self, prepared: Prepared) -> pa.Schema | None:
+        """Gives a type to each parameter that has none; returns the columns."""
+        statement, declared = prepared.statement, prepared.oids
+        query = statement.query if isinstance(statement, Declare | CopyOut) else statement
+        if not isinstance(query, Query):
+            return self._executor.columns(statement)
+        found, columns = await self._queries.describe(query, parameters.examples(declared))
+        prepared.oids = [
+            oid or found.get(str(number)) or Oid.TEXT for number, oid in enumerate(declared, 1)
+        ]
+        return columns if query is statement else None
+
+    async def _execute(self, payload: bytes) -> None:
+        message = decoded(messages.Execute, payload)
+        portal = self._executor.portals.get(message.portal)
+        begun, told = portal.result is not None, portal.prepared.told
+        await self._executor.start(portal)
+        if not begun and told is not None and portal.result is not None:
+            try:
+                portal.result.conform(told, may_cast=bool(portal.values))
+            except ColumnsChanged:
+                await self._executor.close_portals([message.portal])
+                raise
+        await self._executor.execute(portal, message.max_rows or None)
+
+    async def _close(self, payload: bytes) -> None:
+        message = decoded(messages.Close, payload)
+        if message.kind == "S":
+            self._executor.statements.remove(message.name)
+        else:
+            await self._executor.close_portals([message.name])
+        self._wire.send(messages.CloseComplete())
+
+    async def _function_call(self, payload: bytes) -> None:
+        raise PgError(State.NOT_SUPPORTED, "call functions in a SELECT")
+
+
+REQUESTS: Final[Mapping[bytes, tuple[str, Callable[[Session, bytes], Awaitable[None]]]]] = {
+    b"Q": ("Query", Session._query),
+    b"P": ("Parse", Session._parse),
+    b"B": ("Bind", Session._bind),
+    b"D": ("Describe", Session._describe),
+    b"E": ("Execute", Session._execute),
+    b"C": ("Close", Session._close),
+    b"F": ("FunctionCall", Session._function_call),
+}
+"""The messages that ask for something, by their first byte. Credentials are checked for each."""
+
+
+async def _analysed(
+    sql: str, declared: tuple[int, ...]
+) -> tuple[Sequence[Statement], Sequence[int]]:
+    """The statements of a text, and the OIDs of its parameters."""
+    if len(sql) + len(declared) > _SHORT_BYTES:
+        statements, count = await asyncio.to_thread(_analysis.__wrapped__, sql, declared)
+    else:
+        statements, count = _analysis(sql, declared)
+    return statements, parameters.types_of(count, declared)
+
+
+@lru_cache(maxsize=512)
+def _analysis(sql: str, declared: tuple[int, ...]) -> tuple[Sequence[Statement], int]:
+    return parse(parameters.with_casts(sql, declared)), parameters.count_in(sql)

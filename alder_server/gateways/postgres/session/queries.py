@@ -1,0 +1,164 @@
+"""What a session asks of the server: queries, descriptions and appends."""
+
+import itertools
+from collections.abc import AsyncGenerator, AsyncIterator, Mapping, Sequence
+from contextlib import suppress
+from typing import Final
+
+import pyarrow as pa
+
+from alder.auth.model import UNRESTRICTED, Right
+from alder.catalog.field_types import quote
+from alder.catalog.positions import PositionVector
+from alder.client import documents
+from alder.client.parameters import Parameters, Value, to_proto
+from alder.client.token import Token
+from alder.contract.arrow_ipc import from_bytes
+from alder.errors import AlderError, Reason
+from alder.v1 import log_pb2, query_pb2
+from alder_server.gateways.backend import Backend
+from alder_server.gateways.pieces import Pieces
+from alder_server.gateways.postgres.catalog.service import SessionInfo, SystemCatalog
+from alder_server.gateways.postgres.session.results import Result
+from alder_server.gateways.postgres.session.settings import Settings
+from alder_server.gateways.postgres.session.statements import Query
+from alder_server.gateways.postgres.types import oid_of_sql_type
+
+_LOG_S_MAX: Final = 10.0
+_FIELDS_S_MAX: Final = 30.0
+
+
+class Queries:
+    """Calls the backend for one session. ``warnings``: what its client has yet to be told."""
+
+    def __init__(
+        self,
+        backend: Backend,
+        catalog: SystemCatalog,
+        parameters: Mapping[str, str],
+        pid: int,
+        session_id: str,
+    ) -> None:
+        """``parameters``: those of the start-up message."""
+        self.settings = Settings(parameters)
+        self.identity = UNRESTRICTED
+        self.warnings: list[str] = []
+        self._backend = backend
+        self._catalog = catalog
+        self._who = parameters["user"], parameters.get("database") or "alder", pid
+        self._query_ids = (f"{session_id}-{number}" for number in itertools.count(1))
+        self._unread: dict[str, PositionVector] = {}
+        """What the session has appended, until an answer includes it."""
+        self._topic_ids: dict[str, str] = {}
+
+    async def run(self, query: Query, values: Sequence[Value]) -> Result:
+        """Returns once the first rows are there."""
+        if query.of_catalog:
+            await self._await_own_fields()
+            return Result(
+                await self._catalog.run(query.sql, values, self._info(), self.warnings.append)
+            )
+        request = query_pb2.ExecuteRequest(sql=query.sql, query_id=next(self._query_ids))
+        request.MergeFrom(self.settings.request)
+        if values:
+            request.parameters.extend(to_proto(values))
+        if self._unread:
+            request.min_positions.extend((await self._own_writes()).to_proto())
+        tables = self._tables(request, self.settings.timeout_s)
+        return Result(await anext(tables), tables)
+
+    async def describe(self, query: Query, values: Parameters) -> tuple[dict[str, int], pa.Schema]:
+        """The OIDs of parameters by their numbers, and the columns, without running anything."""
+        await self._await_own_fields()
+        if query.of_catalog:
+            oids, schema = await self._catalog.describe(query.sql)
+            return {str(number): oid for number, oid in enumerate(oids, 1)}, schema
+        request = query_pb2.DescribeStatementRequest(sql=query.sql, parameters=to_proto(values))
+        answer = await self._backend.query.describe_statement(request, self.settings.timeout_s)
+        types = {one.name: oid_of_sql_type(one.sql_type) for one in answer.parameters}
+        return types, from_bytes(answer.arrow).schema
+
+    async def columns_to_append(self, collection: str) -> Sequence[query_pb2.Column]:
+        """The fields of a collection. Raises AlderError if the user may not append to it."""
+        if not self.identity.may(Right.APPEND, collection):
+            # The log refuses it, so that the refusal is in the audit log.
+            await self._backend.log.append(_alone(log_pb2.AppendRequest(topic=collection)))
+        await self._await_own_fields()
+        request = query_pb2.DescribeCollectionRequest(name=collection)
+        described = await self._backend.query.describe_collection(request)
+        self._topic_ids[collection] = await self._topic_id(collection)
+        return described.columns
+
+    async def append(self, target: documents.Target, batch: documents.Batch) -> documents.Target:
+        """Stores documents; returns where the next ones must go to stay in order."""
+        answer = await self._backend.log.append(_alone(documents.message(target, batch)))
+        name, token = target.collection, PositionVector.from_proto(answer.token)
+        self._unread[name] = self._unread.get(name, token).merged(token)
+        return documents.Target(name, answer.token.positions[0].partition)
+
+    async def _own_writes(self) -> Token:
+        """What is unread, without collections that were dropped: their positions never come."""
+        for name in list(self._unread):
+            try:
+                same = await self._topic_id(name) == self._topic_ids[name]
+            except AlderError as error:
+                same = error.reason not in (Reason.UNKNOWN_COLLECTION, Reason.FORBIDDEN)
+            if not same or not self.identity.may(Right.QUERY, name):
+                del self._unread[name]
+        return Token(dict(self._unread))
+
+    async def _topic_id(self, collection: str) -> str:
+        request = log_pb2.OffsetsRequest(topic=collection)
+        return (await self._backend.log.offsets(request, _LOG_S_MAX)).topic_id
+
+    async def _await_own_fields(self) -> None:
+        """Descriptions take no positions, so a query waits for what was appended, for a while."""
+        for written in (await self._own_writes()).to_proto():
+            sql = f"SELECT 1 FROM {quote(written.collection)} LIMIT 0"
+            request = query_pb2.ExecuteRequest(sql=sql, min_positions=[written])
+            with suppress(AlderError):
+                async for _ in self._tables(request, _FIELDS_S_MAX):
+                    pass
+
+    async def _tables(
+        self, request: query_pb2.ExecuteRequest, timeout_s: float | None
+    ) -> AsyncGenerator[pa.Table, None]:
+        pieces, last = Pieces(), False
+        responses = self._backend.query.execute(request, timeout_s)
+        try:
+            async for response in responses:
+                last = response.HasField("trailer")
+                table = pieces.add(response.arrow, last)
+                if last:
+                    self._note(response.trailer)
+                elif table is not None:
+                    yield table
+        finally:
+            if isinstance(responses, AsyncGenerator):
+                await responses.aclose()
+        if not last:
+            raise AlderError(Reason.INTERNAL, "the answer ended before it was complete; ask again")
+        # Only now, so that a query has ended even if its client never asks for more.
+        yield table
+
+    def _note(self, trailer: query_pb2.ExecuteTrailer) -> None:
+        if trailer.stale_us:
+            self.warnings.append(f"rows of the last {trailer.stale_us / 1e6:.1f} s may be missing")
+        for read in trailer.collections:
+            if read.shards_missing:
+                shards = ", ".join(str(one.shard) for one in read.shards_missing)
+                self.warnings.append(
+                    f"the answer covers {read.coverage:.0%} of {read.collection}; "
+                    f"missing shards: {shards}"
+                )
+            elif read.collection in self._unread:
+                cut = PositionVector.from_proto(read.positions)
+                if cut.merged(self._unread[read.collection]) == cut:
+                    del self._unread[read.collection]
+
+    def _info(self) -> SessionInfo:
+        return SessionInfo(*self._who, self.settings.values)
+
+
+async def _alone(request: log_pb2.AppendRequest) -> AsyncIterator[log_pb2.AppendRequest]:
+    yield request

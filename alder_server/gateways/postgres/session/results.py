@@ -1,0 +1,69 @@
+"""The rows of a statement, taken from the aggregator only as fast as the client asks for them."""
+
+from collections import deque
+from collections.abc import AsyncGenerator
+
+import pyarrow as pa
+
+from alder_server.gateways.postgres.errors import ColumnsChanged
+from alder_server.gateways.postgres.types import Oid, oid_of_field
+
+
+class Result:
+    """``schema``: the columns as the client knows them."""
+
+    def __init__(self, first: pa.Table, rest: AsyncGenerator[pa.Table, None] | None = None) -> None:
+        self.schema = first.schema
+        self._batches = deque(first.to_batches())
+        self._rest = rest
+        self._cast = False
+
+    def conform(self, told: pa.Schema, may_cast: bool) -> None:
+        """Keeps to the columns that the client was told. Raises ColumnsChanged if it can't.
+
+        ``may_cast``: there are parameters, on whose values names and types may depend.
+        """
+        if told.equals(self.schema, check_metadata=True):
+            return
+        if len(told) != len(self.schema) or (told.names != self.schema.names and not may_cast):
+            raise ColumnsChanged
+        fields = []
+        for old, new in zip(told, self.schema, strict=True):
+            oids = {oid_of_field(old), oid_of_field(new)}
+            if len(oids) > 1 and (not may_cast or Oid.JSON in oids):
+                raise ColumnsChanged
+            fields.append(old if len(oids) > 1 else new)
+        self.schema, self._cast = pa.schema(fields), True
+
+    async def take(self, rows_max: int | None) -> pa.RecordBatch | None:
+        """The next rows, at least one; None at the end."""
+        while not self._batches or not self._batches[0].num_rows:
+            if self._batches:
+                self._batches.popleft()
+            elif self._rest is None or (table := await anext(self._rest, None)) is None:
+                return None
+            else:
+                self._batches.extend(table.to_batches())
+        batch = self._batches.popleft()
+        if rows_max is not None and batch.num_rows > rows_max:
+            self._batches.appendleft(batch.slice(rows_max))
+            batch = batch.slice(0, rows_max)
+        if self._cast:
+            columns = list(map(_cast, batch.columns, self.schema.types))
+            return pa.record_batch(columns, schema=self.schema)
+        return batch
+
+    async def close(self) -> None:
+        """Ends the query, and frees its rows."""
+        self._batches.clear()
+        if self._rest is not None:
+            await self._rest.aclose()
+
+
+def _cast(column: pa.Array, kind: pa.DataType) -> pa.Array:
+    if column.null_count == len(column):
+        return pa.nulls(len(column), kind)
+    try:
+        return column.cast(kind)
+    except pa.ArrowException as error:
+        raise ColumnsChanged from error

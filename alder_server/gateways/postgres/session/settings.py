@@ -1,0 +1,142 @@
+"""The settings of a session: Alder's own, and those of PostgreSQL that clients set or ask for."""
+
+import dataclasses
+import difflib
+import re
+from collections.abc import Mapping
+from typing import Final
+
+from alder.client import settings as own
+from alder.client.cursor import request_of
+from alder_server.gateways.postgres.errors import PgError, State
+
+SETTINGS_MAX: Final = 100
+SETTING_CHARACTERS_MAX: Final = 16_000
+_FIXED: Final = {
+    "client_encoding": "UTF8", "datestyle": "ISO, MDY", "integer_datetimes": "on",
+    "intervalstyle": "postgres", "is_superuser": "off", "server_encoding": "UTF8",
+    "server_version": "15.0", "server_version_num": "150000", "standard_conforming_strings": "on",
+    "timezone": "UTC", "bytea_output": "hex", "max_identifier_length": "63", "max_index_keys": "32",
+    "transaction_isolation": "read committed", "default_transaction_isolation": "read committed",
+    "transaction_read_only": "off", "default_transaction_read_only": "off", "in_hot_standby": "off",
+    "lc_collate": "C", "lc_ctype": "C", "role": "none", "session_authorization": "",
+}  # fmt: skip
+_FREE: Final = {
+    "application_name": "", "statement_timeout": "0", "search_path": '"$user", public',
+    "extra_float_digits": "1", "client_min_messages": "notice", "lock_timeout": "0",
+    "idle_in_transaction_session_timeout": "0", "idle_session_timeout": "0", "jit": "off",
+    "transaction_timeout": "0", "row_security": "on", "synchronous_commit": "on", "work_mem": "4MB",
+    "lc_messages": "C", "lc_monetary": "C", "lc_numeric": "C", "lc_time": "C",
+}  # fmt: skip
+"""They can be set, but only ``statement_timeout`` has an effect."""
+_OWN: Final = frozenset(field.name for field in dataclasses.fields(own.Settings))
+_REPORTED: Final = (
+    "application_name", "client_encoding", "DateStyle", "default_transaction_read_only",
+    "in_hot_standby", "integer_datetimes", "IntervalStyle", "is_superuser", "server_encoding",
+    "server_version", "session_authorization", "standard_conforming_strings", "TimeZone",
+)  # fmt: skip
+_SAME: Final = {
+    "utf-8": "utf8",
+    "unicode": "utf8",
+    "iso": "iso, mdy",
+    "etc/utc": "utc",
+    "gmt": "utc",
+}
+_UNITS_S: Final = {"us": 1e-6, "ms": 1e-3, "": 1e-3, "s": 1, "min": 60, "h": 3_600, "d": 86_400}
+_OPTION: Final = re.compile(r"(?:^|\s)(?:-c\s*|--)([\w.-]+)=((?:\\.|\S)*)")
+_CUSTOM: Final = re.compile(r"\w+(\.\w+)+")
+
+
+def _is_setting(name: str) -> bool:
+    """True for the name of a setting, in lower case. Programs may make up names with a dot."""
+    return name in _FIXED or name in _FREE or name in _OWN or bool(_CUSTOM.fullmatch(name))
+
+
+class Settings:
+    """``values``: what SHOW answers. ``request`` and ``timeout_s``: what they mean for queries."""
+
+    def __init__(self, parameters: Mapping[str, str]) -> None:
+        """``parameters``: those of the start-up message; unknown ones are ignored."""
+        given = {name.lower(): value for name, value in parameters.items()}
+        for name, value in _OPTION.findall(given.get("options", "")):
+            given[name.lower().replace("-", "_")] = re.sub(r"\\(.)", r"\1", value)
+        self._user = parameters["user"]
+        self._initial = {name: value for name, value in given.items() if _is_setting(name)}
+        self._reported: dict[str, str] = {}
+        self._apply({}, {})
+
+    def show(self, name: str) -> str:
+        """The value of a setting. Raises PgError if it has none."""
+        if name not in self.values:
+            raise self._unknown(name)
+        return self.values[name]
+
+    def change(self, name: str, value: str | None, local: bool = False) -> bool:
+        """Sets a value, or the default for None. False if the setting has to keep another one."""
+        if name == "all" and value is None:
+            self._apply({}, {})
+        elif not _is_setting(name):
+            raise self._unknown(name)
+        elif name in _FIXED:
+            return value is None or _SAME.get(value.lower(), value.lower()) == _FIXED[name].lower()
+        elif local:
+            self._apply(self._session, self._local | {name: value})
+        else:
+            others = {key: text for key, text in self._local.items() if key != name}
+            self._apply(self._session | {name: value}, others)
+        return True
+
+    def end_transaction(self) -> None:
+        """Forgets what SET LOCAL has set."""
+        if self._local:
+            self._apply(self._session, {})
+
+    def unreported(self) -> list[tuple[str, str]]:
+        """What changed since the last call, of the settings that clients keep track of."""
+        before, self._reported = self._reported, self.values
+        if before is self.values:
+            return []
+        pairs = ((name, self.values[name.lower()]) for name in _REPORTED)
+        return [(name, value) for name, value in pairs if before.get(name.lower()) != value]
+
+    def _apply(self, session: dict[str, str | None], local: dict[str, str | None]) -> None:
+        """Changes nothing if a value is wrong."""
+        changed = session | local
+        if len(changed) > SETTINGS_MAX or any(
+            len(name) + len(value or "") > SETTING_CHARACTERS_MAX for name, value in changed.items()
+        ):
+            raise PgError(
+                State.LIMIT,
+                f"the limit is {SETTINGS_MAX} settings of {SETTING_CHARACTERS_MAX} characters",
+            )
+        given = self._initial | {name: text for name, text in changed.items() if text is not None}
+        settings = own.DEFAULTS
+        for name in given.keys() & _OWN:
+            literal = given[name].replace("'", "''")
+            settings = own.leading(f"SET {name} = '{literal}'").changed(settings)
+        self.timeout_s = _seconds(given.get("statement_timeout", "0")) or settings.timeout_s
+        self.request = request_of(settings, None)
+        shown = {name: _shown(getattr(settings, name)) for name in _OWN}
+        self.values: dict[str, str] = _FREE | given | shown | _FIXED
+        self.values["session_authorization"] = self._user
+        self._session, self._local = session, local
+
+    def _unknown(self, name: str) -> PgError:
+        close = difflib.get_close_matches(name[:80], self.values, n=1)
+        hint = f"did you mean {close[0]}?" if close else "SHOW ALL lists them"
+        return PgError(State.UNKNOWN_SETTING, f"there is no setting {name[:80]}; {hint}")
+
+
+def _shown(value: object) -> str:
+    if isinstance(value, bool):
+        return "on" if value else "off"
+    return ", ".join(value) if isinstance(value, tuple) else str(value or "")
+
+
+def _seconds(text: str) -> float:
+    match = re.fullmatch(r"(\d+(?:\.\d*)?) *(us|ms|s|min|h|d|)", text.strip())
+    if match is None:
+        raise PgError(
+            State.INVALID_VALUE, "statement_timeout is a number of milliseconds, or like '30s'"
+        )
+    return min(float(match[1]) * _UNITS_S[match[2]], own.TIMEOUT_S_MAX)

@@ -1,0 +1,114 @@
+"""The start of a connection: TLS, the version of the protocol, and the login."""
+
+import secrets
+from typing import Final
+
+from pygwire import messages
+from pygwire.constants import StartupRequestCode as Code
+
+from alder.auth.model import NO_CREDENTIALS, Credentials
+from alder.errors import AlderError, Reason
+from alder.rpc.caller import CREDENTIALS
+from alder_server.gateways.backend import Backend, Login
+from alder_server.gateways.postgres import scram
+from alder_server.gateways.postgres.errors import Fatal, State
+from alder_server.gateways.postgres.wire import LOGIN_BYTES_MAX, Message, Wire, decoded
+
+JWT_USER: Final = "jwt"
+"""Who logs in by this name is asked for the password itself: a JWT can't be proved by SCRAM."""
+
+
+async def opening(wire: Wire, backend: Backend) -> messages.StartupMessage | messages.CancelRequest:
+    """Settles encryption and version; returns what the client has come for."""
+    offers: set[int] = {Code.SSL_REQUEST, Code.GSSENC_REQUEST}
+    while (code := int.from_bytes((payload := await wire.first_message())[:4])) in offers:
+        offers.remove(code)
+        if code == Code.SSL_REQUEST and backend.tls is not None:
+            await wire.start_tls(backend.tls())
+        else:
+            wire.transport.write(b"N")
+    if code == Code.CANCEL_REQUEST:
+        # Many clients send it without TLS, whatever their session uses.
+        return decoded(messages.CancelRequest, payload)
+    if code >> 16 != Code.V3_0 >> 16:
+        raise Fatal(State.NOT_SUPPORTED, "this port speaks version 3 of PostgreSQL's protocol")
+    if backend.tls is not None and not _is_encrypted(wire):
+        raise Fatal(State.NOT_AUTHORIZED, "this server needs TLS; connect with sslmode=verify-full")
+    startup = decoded(messages.StartupMessage, payload)
+    extensions = [name for name in startup.params if name.startswith("_pq_.")]
+    if extensions or code != Code.V3_0:
+        wire.send(messages.NegotiateProtocolVersion(Code.V3_0, extensions))
+    return startup
+
+
+async def log_in(wire: Wire, login: Login, user: str) -> str:
+    """Sets ``CREDENTIALS`` and returns the name of the user. All failures look the same."""
+    if user and user == _common_name(wire) and await _user_of(login, Credentials(certificate=user)):
+        return user
+    if user == JWT_USER:
+        credentials, proof = await _by_password(wire), None
+    else:
+        credentials, proof = await _by_scram(wire, login, user)
+    name = await _user_of(login, credentials)
+    if name is None:
+        raise Fatal(
+            State.WRONG_PASSWORD,
+            "password authentication failed; the password is a valid token of this user, or a JWT "
+            f"with the user name {JWT_USER}",
+        )
+    if proof is not None:
+        wire.send(messages.AuthenticationSASLFinal(proof))
+    return name
+
+
+async def _user_of(login: Login, credentials: Credentials) -> str | None:
+    """None if the credentials are wrong, or those of a node."""
+    CREDENTIALS.set(credentials)
+    try:
+        identity = await login.authenticate("postgres login")
+    except AlderError as error:
+        if error.reason is not Reason.UNAUTHENTICATED:
+            raise
+        return None
+    return None if identity.node else identity.user
+
+
+async def _by_password(wire: Wire) -> Credentials:
+    if not _is_encrypted(wire):
+        raise Fatal(State.NOT_AUTHORIZED, "a JWT is taken only over TLS, which this server lacks")
+    answer = await _ask(wire, messages.AuthenticationCleartextPassword(), messages.PasswordMessage)
+    return Credentials(answer.password) if isinstance(answer.password, str) else NO_CREDENTIALS
+
+
+async def _by_scram(wire: Wire, login: Login, user: str) -> tuple[Credentials, bytes | None]:
+    offer = messages.AuthenticationSASL([scram.MECHANISM])
+    first = await _ask(wire, offer, messages.SASLInitialResponse)
+    if first.mechanism != scram.MECHANISM:
+        raise Fatal(State.PROTOCOL_VIOLATION, f"log in by {scram.MECHANISM}")
+    nonce = secrets.token_urlsafe(18).encode()
+    exchange = scram.Exchange(login.scram_verifier(user), first.data, nonce)
+    challenge = messages.AuthenticationSASLContinue(exchange.challenge)
+    proven = exchange.verify((await _ask(wire, challenge, messages.SASLResponse)).data)
+    if proven is None:
+        return NO_CREDENTIALS, None
+    token_id, proof = proven
+    return Credentials(proven_token_id=token_id), proof
+
+
+async def _ask(wire: Wire, question: messages.PGMessage, answer: type[Message]) -> Message:
+    wire.send(question)
+    await wire.flush()
+    kind, payload = await wire.message(LOGIN_BYTES_MAX)
+    if kind != b"p":
+        raise Fatal(State.NOT_AUTHORIZED, "log in first; the password is a token")
+    return decoded(answer, payload)
+
+
+def _is_encrypted(wire: Wire) -> bool:
+    return wire.transport.get_extra_info("ssl_object") is not None
+
+
+def _common_name(wire: Wire) -> str:
+    """The name in a client certificate that TLS has verified; empty without one."""
+    subject = (wire.transport.get_extra_info("peercert") or {}).get("subject", ())
+    return next((value for part in subject for key, value in part if key == "commonName"), "")

@@ -1,0 +1,178 @@
+"""Reads single values that clients send, in the text or the binary format.
+
+Intervals, UUIDs and JSON become text, and so do times that Python lacks: the engine reads them.
+"""
+
+import datetime
+import re
+import struct
+import uuid
+from collections.abc import Callable, Mapping
+from decimal import Decimal
+from functools import partial
+from typing import Any, Final
+
+from alder.client.parameters import Value
+from alder_server.gateways.postgres.errors import PgError, State
+from alder_server.gateways.postgres.types import ELEMENTS, Oid
+from alder_server.gateways.postgres.values.binary import NEGATIVE
+
+_EPOCH: Final = datetime.datetime(2000, 1, 1)
+_TRUTHS: Final = dict.fromkeys(("t", "true", "y", "yes", "on", "1"), True) | dict.fromkeys(
+    ("f", "false", "n", "no", "off", "0"), False
+)
+_NOT_FINITE: Final = {0xC000: "nan", 0xD000: "inf", 0xF000: "-inf"}
+_ELEMENT: Final = re.compile(r'\s*+(?:"((?:[^"\\]|\\.)*+)"\s*+|((?:[^{}",\\]|\\.)++)),', re.DOTALL)
+_ESCAPED: Final = re.compile(r"\\(.)", re.DOTALL)
+_OCTAL: Final = re.compile(rb"\\([0-3][0-7]{2}|\\)")
+_ZONE_OF_DATE: Final = re.compile(r"(?<=^\d{4}-\d\d-\d\d) [+-][\d:]+$")
+_NAMES: Final[Mapping[int, str]] = {oid: oid.name.lower() for oid in Oid}
+
+
+def read(data: bytes | None, oid: int, binary: bool) -> Value:
+    """A value of this type. Raises PgError if it is none."""
+    if data is None:
+        return None
+    try:
+        return _from_binary(data, oid) if binary else _from_text(data.decode(), oid)
+    except (ValueError, LookupError, ArithmeticError, struct.error) as error:
+        name = "array of one dimension" if oid in ELEMENTS else _NAMES.get(oid, f"type {oid}")
+        if binary:
+            raise PgError(State.INVALID_BINARY, f"a binary value is no valid {name}") from error
+        shown = data[:80].decode(errors="replace")
+        raise PgError(State.INVALID_TEXT, f"{shown!r} is no valid {name}") from error
+
+
+def _from_text(text: str, oid: int) -> Value:
+    if oid in ELEMENTS:
+        return _text_array(text.strip(), ELEMENTS[oid])
+    return _TEXT_READERS.get(oid, str)(text)
+
+
+def _text_array(text: str, oid: int) -> list[Value]:
+    if text[0] != "{" or text[-1] != "}":
+        raise ValueError(text)
+    inside = text[1:-1] + "," if text[1:-1].strip() else ""
+    values: list[Value] = []
+    place = 0
+    while place < len(inside):
+        match = _ELEMENT.match(inside, place)
+        if match is None:
+            raise ValueError(text)
+        element = match[1] if match[2] is None else match[2].rstrip(" \t\r\n")
+        null = match[2] is not None and element.upper() == "NULL"
+        values.append(None if null else _from_text(_ESCAPED.sub(r"\1", element), oid))
+        place = match.end()
+    return values
+
+
+def _text_bytes(text: str) -> bytes:
+    if text.startswith("\\x"):
+        return bytes.fromhex(text[2:])
+    return _OCTAL.sub(lambda m: m[1] if m[1] == b"\\" else bytes([int(m[1], 8)]), text.encode())
+
+
+def _text_decimal(text: str) -> Decimal | float:
+    value = Decimal(text)
+    return value if value.is_finite() else float(value)
+
+
+def _text_moment(part: Callable[[datetime.datetime], Value], text: str) -> Value:
+    try:
+        return part(datetime.datetime.fromisoformat(_ZONE_OF_DATE.sub("", text)))
+    except ValueError:
+        return text
+
+
+def _in_utc(moment: datetime.datetime) -> datetime.datetime:
+    return moment.astimezone(datetime.UTC).replace(tzinfo=None) if moment.tzinfo else moment
+
+
+def _from_binary(data: bytes, oid: int) -> Value:
+    if oid not in ELEMENTS:
+        return _BINARY_READERS[oid](data)
+    dimensions = _number("!i", data[:4])
+    if dimensions not in (0, 1):
+        raise ValueError(dimensions)
+    elements, end = sized_values(data, 20, _number("!i", data[12:16])) if dimensions else ([], 12)
+    if end != len(data):
+        raise ValueError(end)
+    return [None if one is None else _from_binary(one, ELEMENTS[oid]) for one in elements]
+
+
+def sized_values(data: bytes, place: int, count: int) -> tuple[list[bytes | None], int]:
+    """Values that follow their lengths, and their end. Raises struct.error if data is missing."""
+    values: list[bytes | None] = []
+    for _ in range(count):
+        (length,) = struct.unpack_from("!i", data, place)
+        begin, place = place + 4, place + 4 + max(length, 0)
+        values.append(None if length < 0 else data[begin:place])
+    if place > len(data):
+        raise struct.error("the last value is not complete")
+    return values, place
+
+
+def _number(layout: str, data: bytes) -> Any:
+    return struct.unpack(layout, data)[0]
+
+
+def _binary_decimal(data: bytes) -> Decimal | float:
+    count, weight, sign, scale = struct.unpack_from("!HhHH", data)
+    if sign in _NOT_FINITE:
+        return float(_NOT_FINITE[sign])
+    digits = "".join(f"{group:04}" for group in struct.unpack(f"!{count}H", data[8:]))
+    length = max(4 * (weight + 1) + scale, 0)
+    if length > len(digits) + 100:
+        raise OverflowError(length)
+    return Decimal(f"{'-' * (sign == NEGATIVE)}0{digits.ljust(length, '0')[:length]}e-{scale}")
+
+
+def _binary_date(data: bytes) -> Value:
+    days: int = _number("!i", data)
+    return _infinity(days, 31) or _EPOCH.date() + datetime.timedelta(days)
+
+
+def _binary_timestamp(data: bytes) -> Value:
+    us: int = _number("!q", data)
+    return _infinity(us, 63) or _EPOCH + datetime.timedelta(microseconds=us)
+
+
+def _infinity(value: int, bits: int) -> str | None:
+    return {(1 << bits) - 1: "infinity", -(1 << bits): "-infinity"}.get(value)
+
+
+def _binary_interval(data: bytes) -> str:
+    us, days, months = struct.unpack("!qii", data)
+    return f"{months} months {days} days {us} microseconds"
+
+
+_TEXT_READERS: Final[Mapping[int, Callable[[str], Value]]] = {
+    **dict.fromkeys((Oid.INT2, Oid.INT4, Oid.INT8, Oid.OID), int),
+    **dict.fromkeys((Oid.FLOAT4, Oid.FLOAT8), float),
+    **dict.fromkeys((Oid.TIMESTAMP, Oid.TIMESTAMPTZ), partial(_text_moment, _in_utc)),
+    Oid.BOOL: lambda text: _TRUTHS[text.strip().lower()],
+    Oid.NUMERIC: _text_decimal,
+    Oid.BYTEA: _text_bytes,
+    Oid.DATE: partial(_text_moment, datetime.datetime.date),
+    Oid.TIME: lambda text: datetime.time.fromisoformat(text).replace(tzinfo=None),
+}
+_BINARY_READERS: Final[Mapping[int, Callable[[bytes], Value]]] = {
+    **dict.fromkeys(
+        (Oid.TEXT, Oid.VARCHAR, Oid.BPCHAR, Oid.NAME, Oid.CHAR, Oid.JSON), bytes.decode
+    ),
+    **dict.fromkeys((Oid.TIMESTAMP, Oid.TIMESTAMPTZ), _binary_timestamp),
+    Oid.BOOL: partial(_number, "!?"),
+    Oid.INT2: partial(_number, "!h"),
+    Oid.INT4: partial(_number, "!i"),
+    Oid.INT8: partial(_number, "!q"),
+    Oid.OID: partial(_number, "!I"),
+    Oid.FLOAT4: partial(_number, "!f"),
+    Oid.FLOAT8: partial(_number, "!d"),
+    Oid.NUMERIC: _binary_decimal,
+    Oid.BYTEA: bytes,
+    Oid.DATE: _binary_date,
+    Oid.TIME: lambda data: (_EPOCH + datetime.timedelta(microseconds=_number("!q", data))).time(),
+    Oid.INTERVAL: _binary_interval,
+    Oid.UUID: lambda data: str(uuid.UUID(bytes=data)),
+    Oid.JSONB: lambda data: data[1:].decode(),
+}

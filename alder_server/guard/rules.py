@@ -1,0 +1,166 @@
+"""What each rpc asks of a user. Nodes may call all; an rpc without a rule is for nodes only."""
+
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass
+from typing import Any, Final
+
+from alder.auth.model import ADMIN, Identity, Right
+from alder.catalog.definitions import unpinned
+from alder.errors import AlderError, Reason
+from alder.v1 import catalog_pb2, cluster_pb2
+from alder_server.guard import visible
+
+Check = Callable[[Identity, str, Any], None]
+"""Gets the caller, the name that a request is about, and the request. Raises FORBIDDEN."""
+QUERY, APPEND, DEFINE, OPERATE = Right.QUERY, Right.APPEND, Right.DEFINE, Right.OPERATE
+
+
+@dataclass(frozen=True, slots=True)
+class Rule:
+    """How the guard treats one rpc.
+
+    - ``field``: where a request has the name that it is about; without one it is about all.
+    - ``is_change``: each call gets a line of its own in the audit log.
+    - ``trim``: takes out of an answer what the caller may not see.
+    """
+
+    check: Check
+    field: str = ""
+    is_change: bool = False
+    trim: Callable[[Any, Identity], None] | None = None
+
+
+def _needs(*rights: Right) -> Check:
+    def check(caller: Identity, name: str, _: object) -> None:
+        for right in rights:
+            caller.require(right, name)
+
+    return check
+
+
+def _any_right(caller: Identity, name: str, _: object) -> None:
+    if not caller.sees(name):
+        caller.require(QUERY, name)
+
+
+def _node(*_: object) -> None:
+    raise AlderError(
+        Reason.FORBIDDEN,
+        "only nodes may make this call; if this is one, check secret_file or node_certificate in "
+        "[auth] of both sides",
+    )
+
+
+def _require_admin(caller: Identity, what: str) -> None:
+    if not caller.is_admin:
+        raise AlderError(Reason.FORBIDDEN, f"{caller.user} needs the role {ADMIN} to {what}")
+
+
+def _manage(caller: Identity, *_: object) -> None:
+    _require_admin(caller, "manage tokens, roles and users")
+
+
+def _check_sources(caller: Identity, urls: Sequence[str]) -> None:
+    """Who can make the server read a file can read its data and its secret, so no less will do."""
+    if urls:
+        _require_admin(caller, "name a source, since the server reads it with its own access")
+
+
+def _create(caller: Identity, name: str, request: catalog_pb2.CreateCollectionRequest) -> None:
+    caller.require(DEFINE, name)
+    _check_sources(caller, request.source_urls)
+
+
+def _change_sources(caller: Identity, name: str, request: catalog_pb2.ChangeSourcesRequest) -> None:
+    caller.require(OPERATE, name)
+    _check_sources(caller, request.add_urls)
+    if request.HasField("listed"):
+        _node()
+
+
+def _define(caller: Identity, name: str, request: catalog_pb2.DefineRequest) -> None:
+    caller.require(DEFINE, name)
+    for read in request.definition.reads:
+        caller.require(QUERY, unpinned(read)[0])
+
+
+def _rebuild(caller: Identity, name: str, request: catalog_pb2.RebuildRequest) -> None:
+    if request.HasField("transform_sql") or not caller.may(OPERATE, name):
+        caller.require(DEFINE, name)
+
+
+def _describe_cluster(
+    caller: Identity, name: str, request: cluster_pb2.DescribeClusterRequest
+) -> None:
+    if not request.only_problems:
+        caller.require(OPERATE)
+
+
+NODES_ONLY: Final = Rule(_node)
+ANY_USER: Final = Rule(_needs())
+_RECORDS: Final = _needs(QUERY, OPERATE)
+"""For records as they came, which have what a transformation drops and what was deleted."""
+
+RULES: Final[Mapping[str, Rule]] = {
+    # The aggregator checks these, since it alone knows what a statement reads and whose it is.
+    "Query.Execute": ANY_USER,
+    "Query.DescribeStatement": ANY_USER,
+    "Query.DescribeCollection": Rule(_needs(), "name", trim=visible.collection),
+    "Query.ListQueries": ANY_USER,
+    "Query.CancelQuery": ANY_USER,
+    "Query.Status": Rule(_needs(), trim=visible.status),
+    "Query.ListQuarantine": Rule(_RECORDS, "collection"),
+    "Query.RedriveQuarantine": Rule(_RECORDS, "collection", is_change=True),
+    "Query.DropQuarantined": Rule(_needs(OPERATE), "collection", is_change=True),
+    "Log.Append": Rule(_needs(APPEND), "topic"),
+    "Log.Producer": Rule(_needs(APPEND), "topic"),
+    "Log.Offsets": Rule(_any_right, "topic"),
+    "Log.Read": Rule(_RECORDS, "topic"),
+    "Log.CreateTopic": NODES_ONLY,
+    "Log.DeleteTopic": NODES_ONLY,
+    "Catalog.Watch": Rule(_needs(), trim=visible.snapshot),
+    "Catalog.CreateCollection": Rule(_create, "name", is_change=True),
+    "Catalog.DropCollection": Rule(_needs(DEFINE), "name", is_change=True),
+    "Catalog.Define": Rule(_define, "name", is_change=True),
+    "Catalog.Undefine": Rule(_needs(DEFINE), "name", is_change=True),
+    "Catalog.Accelerate": Rule(_needs(DEFINE), "name", is_change=True),
+    "Catalog.Rebuild": Rule(_rebuild, "name", is_change=True, trim=visible.collection),
+    "Catalog.NewGeneration": Rule(_needs(OPERATE), "collection", is_change=True),
+    "Catalog.ChangeSources": Rule(
+        _change_sources, "collection", is_change=True, trim=visible.collection
+    ),
+    "Catalog.RegisterPartitions": NODES_ONLY,
+    "Catalog.Heartbeat": NODES_ONLY,
+    "Cluster.DescribeCluster": Rule(_describe_cluster, trim=visible.cluster),
+    "Cluster.PlanJob": Rule(_needs(OPERATE)),
+    "Cluster.ListJobs": Rule(_needs(OPERATE)),
+    "Cluster.SubmitJob": Rule(_needs(OPERATE), is_change=True),
+    "Cluster.ChangeJob": Rule(_needs(OPERATE), is_change=True),
+    "Cluster.ChangeNode": Rule(_needs(OPERATE), is_change=True),
+    "Cluster.SetAutoBalance": Rule(_needs(OPERATE), is_change=True),
+    "Cluster.SetReplicas": Rule(_needs(OPERATE), "collection", is_change=True),
+    "Proof.Digest": Rule(_RECORDS, "collection"),
+    "Proof.Probe": Rule(_RECORDS, "collection"),
+    "Proof.CheckStored": Rule(_RECORDS, "collection"),
+    "Checkpoints.Hold": Rule(_RECORDS),
+    "Checkpoints.ReadChunk": Rule(_RECORDS),
+    "Access.WhoAmI": ANY_USER,
+    "Access.DescribeAccess": Rule(_manage),
+    "Access.CreateToken": Rule(_manage, is_change=True),
+    "Access.RevokeToken": Rule(_manage, is_change=True),
+    "Access.ChangeRole": Rule(_manage, is_change=True),
+    "Access.ChangeUser": Rule(_manage, is_change=True),
+    "Leaf.Apply": NODES_ONLY,
+    "Leaf.Positions": NODES_ONLY,
+    "Leaf.Execute": NODES_ONLY,
+    "Leaf.ListQuarantine": NODES_ONLY,
+    "Leaf.Redrive": NODES_ONLY,
+    "Leaf.DropQuarantined": NODES_ONLY,
+    "Leaf.Describe": NODES_ONLY,
+    "Leaf.CheckIndex": NODES_ONLY,
+    "Leaf.KeepPartials": NODES_ONLY,
+    "Leaf.Replicas": NODES_ONLY,
+    "Tailer.Describe": NODES_ONLY,
+    "Tailer.Redrive": NODES_ONLY,
+    "Tailer.Reach": NODES_ONLY,
+}

@@ -1,0 +1,1 @@
+"""The parts of `alder ingest`: reading files, previews, and resuming an interrupted load."""

@@ -1,0 +1,249 @@
+"""Reads documents from a file or stdin in batches, by the readers that sources of files have.
+
+JSON texts are passed on unchanged, rows of tables become JSON documents. If a part of a file can't
+be read, everything else is returned before the error is raised.
+"""
+
+import io
+import os
+import shutil
+import sys
+import tempfile
+from collections.abc import Iterator
+from dataclasses import astuple, dataclass, replace
+from pathlib import Path
+from typing import Final, cast
+
+import pyarrow as pa
+import xxhash
+
+from alder.catalog.read_options import ReadOptions
+from alder.cli.errors import CommandError
+from alder.client.documents import (
+    DOCUMENT_BYTES_MAX,
+    PREFIX_BYTES,
+    Document,
+    TruncatedDocument,
+    TypedDocument,
+)
+from alder.contract.sent_types import types_of
+from alder.runtime.file_identity import identity_of
+from tailer.decode.typed.tables import TableDecoder
+from tailer.sources.files.damage import BEFORE_IS_KEPT
+from tailer.sources.files.formats import NO_OPTIONS, FileFormat, choose_format, is_plain_lines
+from tailer.sources.files.json.json_lines import JsonLines
+from tailer.sources.model import Quarantined, RawBatch, ReadLimits
+
+STDIN: Final = "-"
+_LIMITS: Final = ReadLimits(
+    size_bytes_max=4 << 20,
+    rows_max=10_000,
+    record_size_bytes_max=DOCUMENT_BYTES_MAX,
+    prefix_bytes_max=PREFIX_BYTES,
+)
+_FIRST_BYTES: Final = 1 << 20
+_DAMAGES_NAMED: Final = 3
+_SAMPLES: Final = 64
+_SAMPLE_BYTES: Final = 1 << 20
+
+
+class DamagedInputError(CommandError):
+    """Parts of a file can't be read; all others were returned."""
+
+
+@dataclass(frozen=True, slots=True)
+class Batch:
+    """Documents, and how many bytes of the file have been read so far."""
+
+    documents: list[Document]
+    position_bytes: int
+
+
+class DocumentInput:
+    """The documents of a file, or of stdin (``-``).
+
+    ``size_bytes`` is 0 for stdin. ``refused`` says why the first record that is no document was
+    given up; empty if there is none.
+    """
+
+    def __init__(self, name: str, options: ReadOptions = NO_OPTIONS) -> None:
+        """Raises CommandError and OSError if there is no such file."""
+        if Path(name).is_dir():
+            raise CommandError(f"{name} is a directory; name its files")
+        self.size_bytes = 0 if name == STDIN else Path(name).stat().st_size
+        self.name = "stdin" if name == STDIN else name
+        self.refused = ""
+        self._path = name
+        self._options = options
+        self._format: FileFormat | None = None
+        self._damages: list[str] = []
+
+    @property
+    def notes(self) -> tuple[str, ...]:
+        """What was read by a default and may be meant otherwise, a line each."""
+        return () if self._format is None else self._format.notes
+
+    def fingerprint(self) -> str | None:
+        """Differs if the file or the way to read it does; None for what can't be read again.
+
+        Size and time can stay the same when a file is replaced, so content counts too: all of it up
+        to 64 MiB, evenly spread samples of a larger file.
+        """
+        path = Path(self._path).resolve()
+        if self._path == STDIN or not path.is_file():
+            return None
+        options = replace(self._options, types=dict(sorted(self._options.types.items())))
+        try:
+            with path.open("rb") as file:
+                status = os.fstat(file.fileno())
+                # The name as given counts, because its suffix may decide the format.
+                known = (str(path), Path(self._path).name, identity_of(status), astuple(options))
+                digest = xxhash.xxh3_128(ascii(known).encode())
+                step = max(_SAMPLE_BYTES, status.st_size // _SAMPLES)
+                for position in range(0, status.st_size, step):
+                    digest.update(os.pread(file.fileno(), _SAMPLE_BYTES, position))
+        except OSError:
+            return None  # the reader says what is wrong
+        return digest.hexdigest()
+
+    def batches(self) -> Iterator[Batch]:
+        """All documents. Raises DamagedInputError after the last batch that could be read."""
+        decoder = TableDecoder()
+        taken = "nothing of it was taken"
+        for batch, position_bytes in self.records():
+            if documents := self._documents(batch, decoder):
+                yield Batch(documents, position_bytes)
+                taken = "all before was ingested"
+        if self._damages:
+            more = len(self._damages) - _DAMAGES_NAMED
+            named = "; ".join(self._damages[:_DAMAGES_NAMED])
+            named += f"; and {more:,} more" if more > 0 else ""
+            raise DamagedInputError(f"{named} ({taken})")
+
+    def records(self) -> Iterator[tuple[RawBatch, int]]:
+        """What the reader of the file returns, and how many bytes have been read so far."""
+        if self._path != STDIN:
+            yield from self._read(_LocalFile(self._path, self._path))
+            return
+        pipe = cast("io.BufferedReader", sys.stdin.buffer)
+        first = b""
+        while b"\n" not in first and len(first) < _FIRST_BYTES:
+            block = pipe.read1(_FIRST_BYTES)
+            first += block
+            if not block:
+                break
+        if self._options.format in {None, "jsonl"} and is_plain_lines(first):
+            self._format = JsonLines(
+                _Pipe(self.name, first, pipe), 0, _LIMITS, self._options.encoding
+            )
+            yield from ((batch, 0) for batch in self._format.batches(0))
+            return
+        # Other formats are read more than once, or not from their beginning.
+        with tempfile.NamedTemporaryFile() as copy:
+            copy.write(first)
+            shutil.copyfileobj(pipe, copy)
+            copy.flush()
+            yield from self._read(_LocalFile(self.name, copy.name))
+
+    def _read(self, file: "_LocalFile") -> Iterator[tuple[RawBatch, int]]:
+        self._format = choose_format(file, 0, _LIMITS, self._options)
+        for batch in self._format.batches(0):
+            yield batch, file.position_bytes
+
+    def _documents(self, batch: RawBatch, decoder: TableDecoder) -> list[Document]:
+        """The records in their order, with those that the server has to put into quarantine."""
+        records = batch.records
+        documents: list[Document] = (
+            _rows(records, decoder) if isinstance(records, pa.Table) else records.to_pylist()
+        )
+        if not batch.quarantined:
+            return documents
+        numbered = list(zip(batch.offsets.tolist(), documents, strict=True))
+        for entry in batch.quarantined:
+            self._report(entry)
+            if entry.value:
+                is_whole = entry.size_bytes <= len(entry.value)
+                value = (
+                    entry.value if is_whole else TruncatedDocument(entry.value, entry.size_bytes)
+                )
+                numbered.append((entry.offset, value))
+        return [document for _, document in sorted(numbered, key=lambda pair: pair[0])]
+
+    def _report(self, entry: Quarantined) -> None:
+        reason, is_rest, _ = entry.reason.partition(BEFORE_IS_KEPT)
+        if is_rest or not entry.value:
+            self._damages.append(reason)
+        elif not self.refused:
+            is_placed = self.name in reason
+            self.refused = reason if is_placed else f"record {entry.offset}: {reason}"
+
+
+def _rows(table: pa.Table, decoder: TableDecoder) -> list[Document]:
+    """The rows of a table as documents, with the types that JSON lacks."""
+    documents: list[Document] = []
+    for batch in table.to_batches():
+        texts = decoder.documents(pa.Table.from_batches([batch])).to_pylist()
+        types = types_of(batch.schema.names, batch.columns, "binary")
+        documents += texts if types is None else [TypedDocument(text, types) for text in texts]
+    return documents
+
+
+class _LocalFile:
+    """A file under the name that messages call it by. Implements StoredFile."""
+
+    def __init__(self, name: str, path: str) -> None:
+        self.name = name
+        self._path = path
+        self._opened: pa.NativeFile | None = None
+
+    @property
+    def position_bytes(self) -> int:
+        """How far the file has been read."""
+        if self._opened is None or self._opened.closed:
+            return os.stat(self._path).st_size
+        position: int = self._opened.tell()
+        return position
+
+    def identity(self) -> str:
+        """``size:mtime_ns``."""
+        return identity_of(os.stat(self._path))
+
+    def open(self) -> pa.NativeFile:
+        """Opens the file for reading. Raises OSError."""
+        self._opened = pa.OSFile(self._path)
+        return self._opened
+
+
+class _Pipe:
+    """A pipe as a file that can be opened once. Implements StoredFile.
+
+    A read returns what is there, because the next data may take a long time.
+    """
+
+    def __init__(self, name: str, first: bytes, pipe: io.BufferedReader) -> None:
+        self.name = name
+        self._first = first
+        self._pipe = pipe
+        self._position = 0
+
+    def identity(self) -> str:
+        """Always the same."""
+        return self.name
+
+    def open(self) -> "_Pipe":
+        """The pipe itself."""
+        return self
+
+    def read(self, size: int) -> bytes:
+        """At most ``size`` bytes; none at the end."""
+        data = self._first[self._position : self._position + size]
+        data = data or self._pipe.read1(size)
+        self._position += len(data)
+        return data
+
+    def seek(self, position: int) -> None:
+        """Goes back within what was read before the pipe was opened."""
+        self._position = position
+
+    def close(self) -> None:
+        """Leaves the pipe as it is."""

@@ -1,0 +1,178 @@
+"""Lets ``alder ingest`` go on where an interrupted run ended.
+
+Each file is sent by a producer whose name follows from the file and from how it is read. So the log
+itself knows how far a file has come, and nothing is stored on this machine. A run that comes to its
+end makes the log forget its producers; the next run then appends the files again.
+"""
+
+import fcntl
+import os
+import tempfile
+from collections import Counter
+from collections.abc import Sequence
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import Final
+
+import click
+import xxhash
+
+from alder import __version__
+from alder.cli.errors import one_line
+from alder.client import Connection, Error, NotSupportedError, Token
+from alder.client.documents import Document
+from alder.client.producers import Producer
+from alder_server.ingest.document_input import DocumentInput
+
+_FORGETTING_THREADS: Final = 16
+
+
+@dataclass(slots=True)
+class Upload:
+    """One file on its way into the log.
+
+    ``stored``: how many of its records are known to be there. ``earlier``: the token of those from
+    earlier runs. ``notice``: what the user has to know before it is sent.
+    """
+
+    name: str
+    producer: Producer
+    can_resume: bool = False
+    stored: int = 0
+    earlier: Token = field(default_factory=Token)
+    notice: str = ""
+    is_sending: bool = False
+    _read: int = 0
+
+    def missing(self, documents: list[Document]) -> list[Document]:
+        """Takes the next documents of the file, and returns those that are not stored yet."""
+        skipped = self.stored - self._read
+        self._read += len(documents)
+        return documents[skipped:]
+
+    def append(self, documents: list[Document]) -> Token:
+        """Stores what :meth:`missing` has returned."""
+        self.is_sending = True
+        token = self.producer.append(documents, self.stored)
+        self.stored += len(documents)
+        self.is_sending = False
+        return token
+
+
+class Uploads:
+    """The files of one run."""
+
+    def __init__(self, connection: Connection, collection: str, resumable: bool = True) -> None:
+        self._connection = connection
+        self._collection = collection
+        self._begun: list[Upload] = []
+        self._seen: Counter[str] = Counter()
+        self._claims = _Claims() if resumable else None
+
+    @property
+    def stored(self) -> int:
+        """How many records are known to be in the log, with those of earlier runs."""
+        return sum(upload.stored for upload in self._begun)
+
+    def begin(self, source: DocumentInput) -> Upload:
+        """The next file, with what the log has of it."""
+        self._begun.append(self._find(source))
+        return self._begun[-1]
+
+    def start_over(self, sources: Sequence[DocumentInput]) -> None:
+        """Forgets how far earlier runs have come."""
+        _forget([self._find(source) for source in sources])
+        self._seen.clear()
+
+    def finish(self) -> None:
+        """Ends the run. A failure is no error, because all documents are stored."""
+        try:
+            _forget(self._begun)
+        except Error as error:
+            click.echo(
+                f"all is stored, but the run still counts as interrupted "
+                f"({one_line(error.message)}); to append its files again, add --start-over",
+                err=True,
+            )
+
+    def how_far(self) -> str:
+        """What is stored, and what running the command again would do."""
+        told = f"{self.stored:,} events were stored before"
+        if self._begun and self._begun[-1].is_sending:
+            told += f", and perhaps the next batch of {self._begun[-1].name}"
+        again = [upload.name for upload in self._begun if not upload.can_resume]
+        if not again:
+            return f"{told}; run the same command again to go on from there"
+        names = again[0] + (f" and {len(again) - 1:,} more" if again[1:] else "")
+        return f"{told}; another run sends all of {names} again"
+
+    def close(self) -> None:
+        """Lets other runs go on with the files."""
+        if self._claims is not None:
+            self._claims.close()
+
+    def _find(self, source: DocumentInput) -> Upload:
+        unnamed = Upload(source.name, self._connection.producer(self._collection))
+        if self._claims is None or (fingerprint := source.fingerprint()) is None:
+            return unnamed
+        # A file that is named twice is sent twice. Another version may find other records in it.
+        self._seen[fingerprint] += 1
+        name = f"ingest-{__version__}-{fingerprint}-{self._seen[fingerprint]}"
+        producer = self._connection.producer(self._collection, name)
+        try:
+            progress = producer.progress()
+        except NotSupportedError:
+            return unnamed
+        if not self._claims.take(f"{progress.topic_id}/{name}"):
+            unnamed.notice = "another run is sending this file too; both append all of it"
+            return unnamed
+        if progress.documents:
+            # The count may be that of a run which came to its end just before the claim.
+            progress = producer.progress()
+        upload = Upload(source.name, producer, can_resume=True)
+        if progress.documents:
+            upload.stored, upload.earlier = progress.documents, progress.token
+            upload.notice = (
+                f"resuming after {upload.stored:,} events that an interrupted run has stored "
+                "(--start-over sends them again)"
+            )
+        return upload
+
+
+def _forget(uploads: Sequence[Upload]) -> None:
+    """Many at a time, to keep the moment short in which only some files are forgotten."""
+    producers = [upload.producer for upload in uploads if upload.can_resume and upload.stored]
+    with ThreadPoolExecutor(_FORGETTING_THREADS) as threads:
+        list(threads.map(Producer.forget, producers))
+
+
+class _Claims:
+    """Tells a run that is under way on this machine from one that was interrupted.
+
+    A claim is a lock on one byte of an empty file: any number of them need one descriptor, and they
+    end with the process. Where the file can't be had, every claim succeeds.
+    """
+
+    def __init__(self) -> None:
+        self._file: int | None = None
+        with suppress(OSError):
+            path = Path(tempfile.gettempdir(), f"alder-ingest-{os.getuid()}.lock")
+            self._file = os.open(path, os.O_RDWR | os.O_CREAT | os.O_NOFOLLOW, 0o600)
+
+    def take(self, name: str) -> bool:
+        """False if another process has the name."""
+        if self._file is None:
+            return True
+        position = xxhash.xxh3_64_intdigest(name.encode()) >> 2
+        try:
+            fcntl.lockf(self._file, fcntl.LOCK_EX | fcntl.LOCK_NB, 1, position)
+        except OSError as error:
+            return not isinstance(error, BlockingIOError | PermissionError)
+        return True
+
+    def close(self) -> None:
+        """Ends all claims."""
+        if self._file is not None:
+            os.close(self._file)

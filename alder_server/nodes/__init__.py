@@ -1,0 +1,1 @@
+"""Starts the nodes of a cluster, and holds what every server process needs."""

@@ -1,0 +1,79 @@
+"""Starts an aggregator of a cluster."""
+
+from contextlib import AsyncExitStack
+from pathlib import Path
+from typing import Final
+
+from aggregator.service import Aggregator, AggregatorSettings
+from alder.backup.checkpoints import CheckpointRouter
+from alder.config import NodeConfig, settings_from
+from alder.contract.checkpoints import CONTROLLER
+from alder.rpc.clients import access_client, checkpoint_client, cluster_client
+from alder.v1 import catalog_pb2
+from alder_server.nodes.gateways import WithWarnings, listening, serve_users
+from alder_server.nodes.kafka_log import with_kafka
+from alder_server.nodes.parts import (
+    ACCESS,
+    CATALOG,
+    CHECKPOINTS,
+    CLUSTER,
+    LOG,
+    PROOF,
+    QUERY,
+    announce,
+    controller_clients,
+    controllers_of,
+    join,
+    metrics,
+    start,
+)
+from alder_server.nodes.security import auth_of, secure_node, warnings_of
+
+SPILL: Final = "spill"
+"""The directory for data that does not fit into an aggregator's memory. Emptied at each start."""
+
+
+async def aggregator_node(stack: AsyncExitStack, config: NodeConfig) -> str:
+    """Starts an aggregator; users reach the log and the catalog through it."""
+    ports = config.pg_port, config.http_port, config.metrics_port
+    listeners = stack.enter_context(listening(config.listen, *ports))
+    security = await secure_node(stack, config)
+    controllers = controllers_of(stack, config, security)
+    catalog, log = controller_clients(controllers)
+    cluster = controllers.client(CLUSTER, cluster_client)
+    settings = settings_from(AggregatorSettings, config.settings, "settings")
+    follower, directory = await join(stack, catalog, security)
+    aggregator = Aggregator(
+        follower,
+        directory,
+        with_kafka(stack, config.log, log, follower),
+        settings,
+        catalog=security.service(CATALOG, catalog),
+        cluster=security.service(CLUSTER, cluster),
+        spill=Path(config.data) / SPILL if config.data else None,
+    )
+    await start(stack, aggregator.start, aggregator.close)
+    await metrics(stack, config)
+    directory.add_checkpoints(
+        CONTROLLER, controllers.client(CHECKPOINTS, checkpoint_client, bulk=True)
+    )
+    warnings = warnings_of(config.listen, auth_of(config), config.tls)
+    services = {
+        QUERY: WithWarnings(aggregator, warnings, follower, config.node_id),
+        PROOF: aggregator.prover,
+        LOG: log,
+        CATALOG: catalog,
+        ACCESS: controllers.client(ACCESS, access_client),
+        CLUSTER: cluster,
+        CHECKPOINTS: CheckpointRouter(directory.checkpoints),
+    }
+    address = await serve_users(stack, config.listen, listeners, services, security)
+    await announce(
+        stack,
+        catalog,
+        config,
+        catalog_pb2.NODE_ROLE_AGGREGATOR,
+        address,
+        revision_in_use=aggregator.revision_in_use,
+    )
+    return f"alder aggregator {config.node_id} ready on {address}{listeners.described(config.tls)}"

@@ -1,0 +1,159 @@
+"""Starts a controller of a cluster, with its log."""
+
+import asyncio
+import time
+from contextlib import AsyncExitStack
+from pathlib import Path
+
+from alder.backup import manifest
+from alder.backup.checkpoints import CheckpointRouter, Checkpoints
+from alder.catalog.model import LOG_SOURCE
+from alder.cluster.source_reach import TailersReach
+from alder.config import NodeConfig, settings_from
+from alder.contract.checkpoints import CONTROLLER
+from alder.errors import AlderError, Reason
+from alder.v1 import backup_pb2
+from alder_log import EmbeddedLog, LogSettings
+from alder_log.guard import hold_copy
+from alder_server.nodes.elected import ElectedController, Leading
+from alder_server.nodes.kafka_log import check_kind, log_of
+from alder_server.nodes.parts import (
+    ACCESS,
+    CATALOG,
+    CHECKPOINTS,
+    CLUSTER,
+    LOG,
+    data_of,
+    join,
+    metrics,
+    serve,
+    start,
+    without_table,
+)
+from alder_server.nodes.security import Security, secure_node
+from controller.catalog import Store
+from controller.election.shared_catalog import SharedCatalog
+from controller.election.term import Term
+from controller.service import Controller
+from controller.settings import ControllerSettings
+
+
+async def controller_node(stack: AsyncExitStack, config: NodeConfig) -> str:
+    """Starts a controller: the only one, or one of several that share a ``catalog``."""
+    own, log_table = without_table("log", config)
+    settings = settings_from(ControllerSettings, own, "settings")
+    log_settings = settings_from(LogSettings, log_table, "settings.log")
+    data = data_of(config)
+    security = await secure_node(stack, config)
+
+    async def lead_for(stack: AsyncExitStack, term: Term) -> Leading:
+        log = log_of(data, config.log, log_settings, term.holds)
+        await start(stack, log.start, log.close)
+        controller = await _controller(stack, SharedCatalog(term), log, settings, config.log)
+        return await _lead(stack, data, controller, log, security)
+
+    if config.catalog:
+        await _prepare_directory(data)
+        elected = ElectedController(config, settings.leader_lease_s, lead_for, security.server())
+        address = await elected.start(stack)
+    else:
+        controller, log = await control_plane(stack, data, settings, log_settings, config.log)
+        leading = await _lead(stack, data, controller, log, security)
+        await metrics(stack, config, keepers=leading.keepers)
+        address = await serve(stack, config.listen, leading.services, security.server())
+        stack.push_async_callback(controller.drain)
+    return f"alder controller {config.node_id} ready on {address}"
+
+
+async def _lead(
+    stack: AsyncExitStack, data: Path, controller: Controller, log: EmbeddedLog, security: Security
+) -> Leading:
+    follower, directory = await join(stack, controller, security, controller.aggregators_have)
+    reach = TailersReach(follower, directory)
+    controller.ask_about_sources(reach)
+    await controller.guard_log(log, directory)
+    cluster = controller.cluster(directory, reach)
+    await start(stack, cluster.start, cluster.close)
+    directory.add_checkpoints(CONTROLLER, await control_checkpoints(stack, data, controller, log))
+    checkpoints = CheckpointRouter(directory.checkpoints)
+    services = {
+        LOG: log,
+        CATALOG: controller,
+        ACCESS: controller.access,
+        CLUSTER: cluster,
+        CHECKPOINTS: checkpoints,
+    }
+    controller.renew_leases()
+    return Leading(security.services(services), [log, cluster])
+
+
+async def control_plane(
+    stack: AsyncExitStack,
+    data: Path,
+    settings: ControllerSettings,
+    log_settings: LogSettings,
+    log_url: str = "",
+) -> tuple[Controller, EmbeddedLog]:
+    """Starts the log and the catalog over a directory."""
+    await _prepare_directory(data)
+    log = log_of(data, log_url, log_settings)
+    await start(stack, log.start, log.close)
+    catalog = data / manifest.CATALOG_FILE
+    if not log_url and log.has_topics and not catalog.exists():
+        raise AlderError(
+            Reason.UNAVAILABLE,
+            f"{catalog} is missing, without which nothing of {data / 'log'} can be used; put it "
+            f"back, or run `alder backup restore STORE --data {data} --only catalog`; without a "
+            "backup, make an empty file of that name, delete the data of the leaves, and create "
+            "the collections again, which then take up their records in the log",
+        )
+    return await _controller(stack, catalog, log, settings, log_url), log
+
+
+async def _prepare_directory(data: Path) -> None:
+    await asyncio.to_thread(data.mkdir, parents=True, exist_ok=True)
+    if (data / manifest.RESTORING).exists():
+        raise AlderError(
+            Reason.UNAVAILABLE,
+            f"a restore into {data} has not ended; wait for it or run it again, or delete "
+            f"{data / manifest.RESTORING} to start without it",
+        )
+
+
+async def _controller(
+    stack: AsyncExitStack,
+    catalog: Path | Store,
+    log: EmbeddedLog,
+    settings: ControllerSettings,
+    log_url: str,
+) -> Controller:
+    controller = Controller(catalog, log, time.monotonic, settings)
+    await start(stack, controller.start, controller.close)
+    check_kind(controller.snapshot, log_url)
+    hold_copy(log, controller.snapshot)
+    return controller
+
+
+async def control_checkpoints(
+    stack: AsyncExitStack, data: Path, controller: Controller, log: EmbeddedLog
+) -> Checkpoints:
+    """Starts what hands out copies of the catalog and the log."""
+
+    async def take(_: backup_pb2.HoldCheckpointRequest, target: Path) -> backup_pb2.Checkpoint:
+        snapshot = await controller.checkpoint(target / manifest.CATALOG_FILE)
+        topics = await log.checkpoint(target / manifest.LOG)
+        checkpoint = backup_pb2.Checkpoint(catalog=snapshot.to_proto())
+        checkpoint.parts.add(directory="")
+        if (target / manifest.LOG).exists():
+            checkpoint.parts.add(directory=manifest.LOG)
+        for name in topics.keys() & snapshot.collections.keys():
+            topic = checkpoint.topics[name]
+            topic.paused = snapshot.collections[name].source(LOG_SOURCE).paused
+            for number, bounds in enumerate(topics[name]):
+                for vector, offset in ((topic.begin, bounds.begin), (topic.end, bounds.end)):
+                    vector.positions.add(source=LOG_SOURCE, partition=number, next_offset=offset)
+        return checkpoint
+
+    checkpoints = Checkpoints(data, take)
+    await start(stack, checkpoints.start, checkpoints.close)
+    return checkpoints

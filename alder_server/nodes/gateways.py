@@ -1,0 +1,130 @@
+"""Serves the users of a process with an aggregator: by gRPC, PostgreSQL's protocol and HTTP."""
+
+import logging
+import os
+import socket
+from collections.abc import Iterator, Sequence
+from contextlib import AsyncExitStack, ExitStack, contextmanager
+from dataclasses import dataclass
+from importlib import import_module
+from typing import Any, Final, cast
+
+from alder.cluster.membership import CatalogFollower
+from alder.config import TlsSettings, is_address
+from alder.contract.interfaces import QueryService
+from alder.errors import AlderError, Reason
+from alder.rpc.ports import listening_socket
+from alder.v1 import query_pb2
+from alder_server.gateways.backend import Backend
+from alder_server.nodes.parts import CATALOG, CLUSTER, LOG, QUERY, serve
+from alder_server.nodes.security import UNPROTECTED, Security, Services
+
+logger = logging.getLogger(__name__)
+PG_PORT_DEFAULT: Final = 5433
+PG_PORT_VARIABLE: Final = "ALDER_PG_PORT"
+
+
+@dataclass(frozen=True, slots=True)
+class Listeners:
+    """The sockets of the gateways that are on. Query processes inherit them."""
+
+    postgres: socket.socket | None = None
+    http: socket.socket | None = None
+
+    def described(self, tls: TlsSettings) -> str:
+        """The end of the ready line."""
+        scheme = "https" if tls.cert else "http"
+        words = {"PostgreSQL on ": self.postgres, f"HTTP on {scheme}://": self.http}
+        named = [text + _address(one) for text, one in words.items() if one]
+        return f" ({', '.join(named)})" if named else ""
+
+
+@contextmanager
+def listening(
+    listen: str, pg_port: int | str, http_port: int | str, metrics_port: int = 0
+) -> Iterator[Listeners]:
+    """Opens ports on the host of ``listen``. Each is a number, "off", or empty for the default."""
+    host, _, grpc_port = listen.rpartition(":")
+    promised = {int(grpc_port), metrics_port} - {0}
+
+    def opened(host: str, port: str) -> socket.socket | None:
+        if port == "off":
+            return None
+        if not is_address(f"host:{port}", port_min=0):
+            message = f"{port!r} is no port; give a number up to 65535, 0 for any free one, or off"
+            raise AlderError(Reason.INVALID_ARGUMENT, message)
+        if int(port) in promised:
+            message = f"port {port} is named twice; each protocol needs its own"
+            raise AlderError(Reason.INVALID_ARGUMENT, message)
+        return sockets.enter_context(listening_socket(host, int(port)))
+
+    with ExitStack() as sockets:
+        http = opened(host, str(http_port) or "off")
+        if named := str(pg_port) or os.environ.get(PG_PORT_VARIABLE):
+            postgres = opened(host, named)
+        else:
+            try:
+                postgres = opened("127.0.0.1", str(PG_PORT_DEFAULT))
+            except AlderError as error:
+                postgres = None
+                logger.info("PostgreSQL's protocol is off until --pg-port names a port: %s", error)
+        yield Listeners(postgres, http)
+
+
+async def serve_users(
+    stack: AsyncExitStack,
+    listen: str,
+    listeners: Listeners,
+    services: Services,
+    security: Security,
+    shared_port: bool = False,
+) -> str:
+    """Puts the guard before the services, and answers on all ports. Returns gRPC's address."""
+    guarded: Any = security.services(services)
+    tls = security.channels.tls
+    backend = Backend(
+        query=guarded[QUERY],
+        log=guarded[LOG],
+        catalog=guarded[CATALOG],
+        cluster=guarded[CLUSTER],
+        unguarded_query=cast(QueryService, services[QUERY]),
+        login=security.guard,
+        tls=tls.server_context if tls else None,
+    )
+    for name, listener in (("postgres", listeners.postgres), ("http", listeners.http)):
+        if listener:  # Only then, since every import costs a process time and memory.
+            await import_module(f"alder_server.gateways.{name}.server").serve(
+                stack, backend, listener
+            )
+    return await serve(stack, listen, guarded, security.server(shared_port))
+
+
+@dataclass(frozen=True, slots=True)
+class WithWarnings:
+    """An aggregator whose status says what is unsafe: about itself, and about the other nodes."""
+
+    aggregator: Any
+    own: Sequence[str]
+    follower: CatalogFollower
+    node_id: str = ""
+
+    def __getattr__(self, method: str) -> Any:
+        return getattr(self.aggregator, method)
+
+    async def status(
+        self, request: query_pb2.StatusRequest, timeout_s: float | None = None
+    ) -> query_pb2.StatusResponse:
+        """As :meth:`Aggregator.status`."""
+        response: query_pb2.StatusResponse = await self.aggregator.status(request, timeout_s)
+        response.warnings.extend(self.own)
+        nodes = self.follower.snapshot.nodes.values()
+        if others := {one.node_id for one in nodes if one.live and one.unprotected} - {
+            self.node_id
+        }:
+            response.warnings.append(UNPROTECTED.format(" or ".join(sorted(others))))
+        return response
+
+
+def _address(listener: socket.socket) -> str:
+    host, port, *_ = listener.getsockname()
+    return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"

@@ -1,0 +1,56 @@
+"""Composes the log that the ``log`` of a node's file names: in Kafka, or else the controller's."""
+
+import time
+from collections.abc import Callable
+from contextlib import AsyncExitStack
+from pathlib import Path
+
+from alder.backup import manifest
+from alder.catalog.model import Snapshot
+from alder.cluster.membership import CatalogFollower
+from alder.contract.interfaces import LogClient
+from alder.errors import AlderError, Reason
+from alder_log import EmbeddedLog, LogSettings
+from alder_log.guard import topic_of
+from alder_log.kafka.client import KafkaLogClient
+from alder_log.kafka.storage import KafkaPlace
+from alder_log.kafka.url import LogUrl, is_in_kafka, new_topic_id
+
+
+def log_of(
+    data: Path, url: str, settings: LogSettings, leads: Callable[[], bool] = lambda: True
+) -> EmbeddedLog:
+    """The log of a controller. To start one in Kafka ends the writes of all other controllers."""
+    if not url:
+        return EmbeddedLog(data / manifest.LOG, _now_us, settings)
+    place = KafkaPlace(LogUrl.parse(url), settings, leads)
+    return EmbeddedLog(place, _now_us, settings, new_topic_id)
+
+
+def with_kafka(
+    stack: AsyncExitStack, url: str, controller: LogClient, follower: CatalogFollower
+) -> LogClient:
+    """The log for a tailer or an aggregator."""
+    if not url:
+        return controller
+    client = KafkaLogClient(LogUrl.parse(url), controller, lambda: follower.snapshot)
+    stack.push_async_callback(client.close)
+    return client
+
+
+def check_kind(snapshot: Snapshot, url: str) -> None:
+    """Raises AlderError(INVALID_ARGUMENT) if a collection has the other kind of log."""
+    for name, collection in sorted(snapshot.collections.items()):
+        if is_in_kafka(topic_of(collection)) != bool(url):
+            where = "on the controller's disk" if url else "in Kafka"
+            back = "leave log out of" if url else "set log as it was in"
+            raise AlderError(
+                Reason.INVALID_ARGUMENT,
+                f"the collection {name} has its log {where}, so {back} the controller's file. To "
+                "change the kind of log, start a new cluster and copy the documents to it, or "
+                "drop all collections first: see 'The log in Kafka' in the manual",
+            )
+
+
+def _now_us() -> int:
+    return time.time_ns() // 1_000

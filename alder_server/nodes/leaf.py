@@ -1,0 +1,57 @@
+"""Starts a leaf of a cluster."""
+
+from contextlib import AsyncExitStack
+
+from alder.cluster.source_history import SourceHistory
+from alder.cluster.source_reach import TailersReach
+from alder.config import NodeConfig, settings_from
+from alder.v1 import catalog_pb2
+from alder_server.nodes.parts import (
+    CHECKPOINTS,
+    LEAF,
+    PROOF,
+    announce,
+    controller_clients,
+    controllers_of,
+    data_of,
+    join,
+    metrics,
+    serve,
+    start,
+    without_table,
+)
+from alder_server.nodes.readiness import Readiness
+from alder_server.nodes.security import secure_node
+from leaf.service import Leaf
+from leaf.settings import LeafSettings
+from tailer.decode import DecodeLimits
+from tailer.rows.patched_documents import merged_documents
+
+
+async def leaf_node(stack: AsyncExitStack, config: NodeConfig) -> str:
+    """Starts a leaf."""
+    security = await secure_node(stack, config)
+    catalog, log = controller_clients(controllers_of(stack, config, security))
+    own, decode = without_table("decode", config)
+    settings = settings_from(LeafSettings, own, "settings")
+    limits = settings_from(DecodeLimits, decode, "settings.decode")
+    follower, directory = await join(stack, catalog, security)
+    leaf = Leaf(
+        config.node_id,
+        data_of(config),
+        follower,
+        settings,
+        history=SourceHistory(log, TailersReach(follower, directory)),
+        documents=merged_documents(limits),
+        peers=directory,
+        checkpoints=config.checkpoints,
+    )
+    await start(stack, leaf.start, leaf.close)
+    readiness = Readiness(config.node_id, follower, directory, settings.ready_lag_s)
+    await metrics(stack, config, keepers=[leaf], probes=readiness.probes)
+    services = {LEAF: leaf, PROOF: leaf.prover, CHECKPOINTS: leaf.checkpoints}
+    address = await serve(stack, config.listen, security.services(services), security.server())
+    await announce(
+        stack, catalog, config, catalog_pb2.NODE_ROLE_LEAF, address, generation=leaf.generation
+    )
+    return f"alder leaf {config.node_id} ready on {address}"

@@ -1,0 +1,191 @@
+"""What all nodes are composed of: the catalog that they follow, and the server that they answer by.
+
+Each part starts before the parts that use it and stops after them, so that no data is lost when the
+server stops.
+"""
+
+import time
+from collections.abc import Awaitable, Callable, Mapping, Sequence
+from contextlib import AsyncExitStack
+from pathlib import Path
+from typing import Final
+
+from alder.catalog.model import Node
+from alder.cluster.lease import Lease
+from alder.cluster.membership import CatalogFollower, Directory
+from alder.config import NodeConfig
+from alder.contract.health import Keeper
+from alder.contract.interfaces import CatalogClient, LogClient, TailerClient
+from alder.errors import AlderError, Reason
+from alder.rpc.clients import catalog_client, log_client
+from alder.rpc.leader import Controllers
+from alder.rpc.server import Server
+from alder.v1 import (
+    access_pb2,
+    backup_pb2,
+    catalog_pb2,
+    cluster_pb2,
+    leaf_pb2,
+    log_pb2,
+    proof_pb2,
+    query_pb2,
+    tailer_pb2,
+)
+from alder_server.guard.service import OthersHave
+from alder_server.nodes.metrics import Probes, serve_metrics
+from alder_server.nodes.process import IS_STOPPING
+from alder_server.nodes.security import (
+    Security,
+    Services,
+    auth_of,
+    is_unprotected,
+    metrics_token_file,
+)
+
+GRACE_S: Final = 5.0
+SNAPSHOT_S_MAX: Final = 120.0
+
+QUERY: Final = query_pb2.DESCRIPTOR.services_by_name["Query"]
+LOG: Final = log_pb2.DESCRIPTOR.services_by_name["Log"]
+CATALOG: Final = catalog_pb2.DESCRIPTOR.services_by_name["Catalog"]
+ACCESS: Final = access_pb2.DESCRIPTOR.services_by_name["Access"]
+CLUSTER: Final = cluster_pb2.DESCRIPTOR.services_by_name["Cluster"]
+LEAF: Final = leaf_pb2.DESCRIPTOR.services_by_name["Leaf"]
+TAILER: Final = tailer_pb2.DESCRIPTOR.services_by_name["Tailer"]
+PROOF: Final = proof_pb2.DESCRIPTOR.services_by_name["Proof"]
+CHECKPOINTS: Final = backup_pb2.DESCRIPTOR.services_by_name["Checkpoints"]
+
+
+def controllers_of(stack: AsyncExitStack, config: NodeConfig, security: Security) -> Controllers:
+    """The controllers that the file names."""
+    controllers = Controllers(config.controller, security.channels)
+    stack.push_async_callback(controllers.close)
+    return controllers
+
+
+def controller_clients(controllers: Controllers) -> tuple[CatalogClient, LogClient]:
+    """The catalog and the log of whichever leads."""
+    return controllers.client(CATALOG, catalog_client), controllers.client(LOG, log_client)
+
+
+async def follow(
+    stack: AsyncExitStack,
+    catalog: CatalogClient,
+    node: Node | None = None,
+    lease: Lease | None = None,
+    revision_in_use: Callable[[], int] | None = None,
+) -> CatalogFollower:
+    """A follower that knows the catalog; ``node`` is registered in it."""
+    follower = CatalogFollower(catalog, node, lease, revision_in_use)
+    await start(stack, follower.start, follower.stop)
+    begun_s = time.monotonic()
+    while not await follower.wait_until(lambda snapshot: snapshot.revision > 0, 1):
+        waited_s = time.monotonic() - begun_s
+        if waited_s >= SNAPSHOT_S_MAX or IS_STOPPING.get()():
+            raise AlderError(
+                Reason.UNAVAILABLE,
+                f"the controller did not answer within {waited_s:.0f} s; start it first, or see "
+                "above why it refuses this node",
+            )
+    return follower
+
+
+async def join(
+    stack: AsyncExitStack,
+    catalog: CatalogClient,
+    security: Security,
+    others_have: OthersHave | None = None,
+) -> tuple[CatalogFollower, Directory]:
+    """Follows the catalog, from which a node learns of users and of the other nodes."""
+    follower = await follow(stack, catalog)
+    security.follow(follower, others_have)
+    directory = Directory(follower, security.channels.open_channel)
+    stack.push_async_callback(directory.close)
+    return follower, directory
+
+
+async def announce(
+    stack: AsyncExitStack,
+    catalog: CatalogClient,
+    config: NodeConfig,
+    role: catalog_pb2.NodeRole,
+    address: str,
+    lease: Lease | None = None,
+    generation: int = 0,
+    revision_in_use: Callable[[], int] | None = None,
+) -> None:
+    """Registers this node, which answers at ``address``, in the catalog."""
+    host, _, port = address.rpartition(":")
+    address = f"{config.advertise or host}:{port}"
+    node = Node(
+        config.node_id,
+        role,
+        address,
+        generation=generation,
+        zone=config.zone,
+        unprotected=is_unprotected(config.listen, auth_of(config), config.tls),
+    )
+    await follow(stack, catalog, node, lease, revision_in_use)
+
+
+async def serve(
+    stack: AsyncExitStack, listen: str, services: Services, server: Server | None = None
+) -> str:
+    """Answers calls. Returns the address, with the port that was free where none is named."""
+    server = server or Server()
+    for service, implementation in services.items():
+        server.add(service, implementation)
+    port = await server.start(listen)
+    stack.push_async_callback(server.stop, GRACE_S)
+    await server.ready()
+    return f"{listen.rpartition(':')[0]}:{port}"
+
+
+async def _live() -> list[str]:
+    return []
+
+
+LIVENESS: Final[Probes] = {"/live": _live}
+"""Passes if the event loop runs. Unlike gRPC's health service, it needs no credentials."""
+
+
+async def metrics(
+    stack: AsyncExitStack,
+    config: NodeConfig,
+    *tailers: TailerClient,
+    keepers: Sequence[Keeper] = (),
+    probes: Probes | None = None,
+) -> None:
+    """Serves metrics where the file or the command names a port."""
+    probes = {**LIVENESS, **(probes or {})}
+    host, token_file = config.listen.rpartition(":")[0], metrics_token_file(auth_of(config))
+    await serve_metrics(
+        stack, host, config.metrics_port, tailers, keepers, probes, token_file=token_file
+    )
+
+
+async def start(
+    stack: AsyncExitStack,
+    begin: Callable[[], Awaitable[None]],
+    close: Callable[[], Awaitable[None]],
+) -> None:
+    """Starts a part, which closes with the stack."""
+    await begin()
+    stack.push_async_callback(close)
+
+
+def data_of(config: NodeConfig) -> Path:
+    """The directory that a node needs."""
+    if not config.data:
+        raise AlderError(Reason.INVALID_ARGUMENT, "data must be set to a directory for this node")
+    return Path(config.data)
+
+
+def without_table(
+    name: str, config: NodeConfig
+) -> tuple[Mapping[str, object], Mapping[str, object]]:
+    """The settings without the table of this name, and that table."""
+    table = config.settings.get(name, {})
+    if not isinstance(table, Mapping):
+        raise AlderError(Reason.INVALID_ARGUMENT, f"settings.{name} must be a table")
+    return {key: value for key, value in config.settings.items() if key != name}, table

@@ -1,0 +1,38 @@
+"""Starts a tailer of a cluster."""
+
+from contextlib import AsyncExitStack
+
+from alder.cluster.lease import Lease
+from alder.config import NodeConfig, settings_from
+from alder.v1 import catalog_pb2
+from alder_server.nodes.kafka_log import with_kafka
+from alder_server.nodes.parts import (
+    TAILER,
+    announce,
+    controller_clients,
+    controllers_of,
+    join,
+    metrics,
+    serve,
+    start,
+)
+from alder_server.nodes.security import secure_node
+from tailer.service import Tailer
+from tailer.settings import TailerSettings
+
+
+async def tailer_node(stack: AsyncExitStack, config: NodeConfig, lease: Lease | None = None) -> str:
+    """Starts a tailer. ``lease``: for tests with another clock than the machine's."""
+    security = await secure_node(stack, config)
+    catalog, log = controller_clients(controllers_of(stack, config, security))
+    settings = settings_from(TailerSettings, config.settings, "settings")
+    follower, directory = await join(stack, catalog, security)
+    log = with_kafka(stack, config.log, log, follower)
+    lease = lease or Lease()
+    tailer = Tailer(config.node_id, catalog, follower, directory, log, settings, lease.holds)
+    await start(stack, tailer.start, tailer.close)
+    await metrics(stack, config, tailer)
+    services = security.services({TAILER: tailer})
+    address = await serve(stack, config.listen, services, security.server())
+    await announce(stack, catalog, config, catalog_pb2.NODE_ROLE_TAILER, address, lease)
+    return f"alder tailer {config.node_id} ready on {address}"

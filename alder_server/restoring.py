@@ -1,0 +1,134 @@
+"""Restores a backup: fetches its files, and prepares log, catalog and shards for their start."""
+
+import asyncio
+import secrets
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import closing, suppress
+from dataclasses import replace
+from pathlib import Path
+
+from alder.backup.manifest import CATALOG, CATALOG_FILE, LOG
+from alder.backup.plan import Plan, plan_of
+from alder.backup.staging import staged
+from alder.backup.store import BackupStore
+from alder.backup.transfer import Tell, download
+from alder.catalog.model import LOG_SOURCE, Collection
+from alder.catalog.positions import PositionVector
+from alder.catalog.sources import SkippedRange, SourcePartition
+from alder.cluster.jobs import Job, JobState, Step
+from alder.errors import AlderError
+from alder.v1.backup_pb2 import BackupManifest
+from alder_log.offline import rewriting
+from controller.changes import Change, PutCollection, PutJob, PutNode
+from controller.store import CatalogStore
+from leaf.node import restored
+
+
+def restore(
+    store: BackupStore,
+    wanted: str | None,
+    data: Path,
+    only: Sequence[str],
+    to: Mapping[str, PositionVector],
+    as_of_backup: bool,
+    tell: Tell,
+) -> Plan:
+    """Restores a backup (None: the newest) into ``data``. Raises AlderError and OSError."""
+    backup_id = store.find(wanted)
+    plan = plan_of(store.manifest(backup_id), only, to, _before(store, backup_id))
+    with staged(data, plan) as built:
+        asyncio.run(
+            download(plan.parts, lambda one: asyncio.to_thread(store.chunk, one), built, tell)
+        )
+        if LOG in plan.owners:
+            for topic, ends in plan.cut.items():
+                rewriting.cut(built / LOG, topic, ends)
+        if CATALOG in plan.owners:
+            _prepare_catalog(built / CATALOG_FILE, plan)
+        # A log in Kafka is in no backup, and has gone on since.
+        _prepare_shards(built, plan, (plan.whole and LOG in plan.owners) or as_of_backup, tell)
+    return plan
+
+
+def _before(store: BackupStore, backup_id: str) -> Iterator[BackupManifest]:
+    """The earlier backups that can be read, the newest first."""
+    ids = store.ids()
+    for earlier in reversed(ids[: ids.index(backup_id)]):
+        with suppress(AlderError):
+            yield store.manifest(earlier)
+
+
+def _prepare_shards(built: Path, plan: Plan, as_of_backup: bool, tell: Tell) -> None:
+    shards = [part for part in plan.parts if part.topic]
+    for number, part in enumerate(shards, 1):
+        tell(f"preparing shard {number} of {len(shards)}")
+        path = built / part.directory
+        if part.generation:
+            restored.note_generation(path, part.generation)
+        if not as_of_backup:
+            # The log that it will read may have gone on since the backup.
+            restored.wait_for_sources(path, PositionVector.from_proto(part.positions))
+        elif not plan.backup.topics[part.topic].paused:
+            restored.wait_for_positions(path, plan.ends[part.topic])
+
+
+def _prepare_catalog(path: Path, plan: Plan) -> None:
+    with closing(CatalogStore(path)) as catalog:
+        state = catalog.load()
+        # The nodes of the backup may still run, and a restored copy must not send them its rows.
+        # Nodes tell their addresses again with each heartbeat.
+        changes: list[Change] = [
+            PutNode(replace(node, address="")) for node in state.snapshot.nodes.values()
+        ]
+        changes += [
+            PutCollection(_restored(one, plan)) for one in state.snapshot.collections.values()
+        ]
+        changes += [
+            PutJob(_cancelled(job, plan.backup.created_us))
+            for job in state.jobs.values()
+            if not job.has_ended
+        ]
+        catalog.commit(state, changes)
+
+
+def _restored(collection: Collection, plan: Plan) -> Collection:
+    """Replicas in transit are in no backup. They are not dropped: they may serve by now."""
+    collection = _without_skips_after(collection, plan.cut.get(collection.log_topic, {}))
+    restore_id = secrets.randbits(62) if LOG in plan.owners else collection.restore_id
+    return replace(collection, in_transit=(), restore_id=restore_id)
+
+
+def _cancelled(job: Job, at_us: int) -> Job:
+    """Each operation ends with the replicas that served when the backup was taken."""
+    operations = tuple(
+        replace(one, step=Step.DONE)
+        if one.step in (Step.DRAINING, Step.DROPPING, Step.DONE)
+        else replace(one, step=Step.UNDONE, detail="a backup was restored")
+        for one in job.operations
+    )
+    return replace(job, operations=operations, state=JobState.CANCELLED, ended_us=at_us)
+
+
+def _without_skips_after(collection: Collection, ends: Mapping[int, int]) -> Collection:
+    """New records will get the offsets after a cut, which an earlier seek must not skip."""
+
+    def clipped(partition: SourcePartition) -> SourcePartition:
+        end = ends.get(partition.partition)
+        if end is None:
+            return partition
+        skipped = (
+            SkippedRange(one.begin, min(one.end, end))
+            for one in partition.skipped
+            if one.begin < end
+        )
+        return replace(
+            partition, begin_offset=min(partition.begin_offset, end), skipped=tuple(skipped)
+        )
+
+    sources = (
+        replace(one, partitions=tuple(map(clipped, one.partitions)))
+        if one.url == LOG_SOURCE
+        else one
+        for one in collection.sources
+    )
+    return replace(collection, sources=tuple(sources))

@@ -1,0 +1,1 @@
+"""`alder serve`: all tiers on one machine, in one process or with separate query processes."""

@@ -1,0 +1,192 @@
+"""Starts a query process: an aggregator, and shards that follow those of the applying process."""
+
+import asyncio
+from collections.abc import AsyncIterator, Iterator, Sequence
+from contextlib import AsyncExitStack, aclosing, contextmanager
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any, Final
+
+import grpc.aio
+
+from aggregator.service import Aggregator
+from alder.cluster.membership import CatalogFollower, Directory
+from alder.errors import AlderError, Reason, Unreachable
+from alder.rpc import clients
+from alder.rpc.security import PLAIN, ChannelSecurity
+from alder.rpc.wrapping import wrapped
+from alder.v1 import query_pb2
+from alder_server.nodes.aggregator import SPILL
+from alder_server.nodes.gateways import WithWarnings, serve_users
+from alder_server.nodes.metrics import share_metrics
+from alder_server.nodes.parts import (
+    ACCESS,
+    CATALOG,
+    CHECKPOINTS,
+    CLUSTER,
+    LOG,
+    PROOF,
+    QUERY,
+    follow,
+    serve,
+    start,
+)
+from alder_server.serve.standalone import TAILER_ID, Standalone, remove_leftovers
+from leaf.following.service import FollowingLeaves
+from leaf.following.subscriber import SILENT_S
+from leaf.following.watermark import Watermark
+
+APPLYING: Final = "applying"
+UPDATES: Final = "updates"
+
+
+@dataclass(frozen=True, slots=True)
+class Siblings:
+    """How the processes of a server find each other. ``names``: of those that answer queries."""
+
+    sockets: Path
+    names: Sequence[str]
+    watermark: Watermark
+    revisions: Watermark
+    """With authentication, the revision of the catalog that each of ``names`` has."""
+
+    def address(self, name: str) -> str:
+        """Where a process or a leaf takes calls of the others."""
+        return f"unix:{self.sockets / name}"
+
+    def channel(
+        self, stack: AsyncExitStack, name: str, security: ChannelSecurity = PLAIN
+    ) -> grpc.aio.Channel:
+        """A channel to that address, which closes with the stack."""
+        channel = security.open_channel(self.address(name))
+        stack.push_async_callback(channel.close)
+        return channel
+
+
+async def query_process(
+    server: Standalone, siblings: Siblings, number: int, stack: AsyncExitStack
+) -> str:
+    """Starts the query process of a number, from 1 on. It listens once it has the shards."""
+    name, settings = siblings.names[number - 1], server.settings
+    remove_leftovers(server.data, name)
+    stack.callback(remove_leftovers, server.data, name)
+    security = await server.security(stack)
+    applying, bulk = (
+        siblings.channel(stack, APPLYING, security.without_tls().channels) for _ in range(2)
+    )
+    catalog = wrapped(clients.catalog_client(applying), _passing_on)
+    cluster = wrapped(clients.cluster_client(applying), _passing_on)
+    log = wrapped(clients.log_client(applying), _passing_on)
+    follower = await follow(stack, catalog)
+    security.follow(follower)
+    if security.guard:
+        noting = asyncio.create_task(_note_revisions(follower, siblings.revisions, number - 1))
+        stack.callback(noting.cancel)
+    leaves = FollowingLeaves(name, siblings.sockets / UPDATES, follower, settings.leaf)
+    await start(stack, leaves.start, leaves.close)
+    share_metrics(stack, server.metrics_port, leaves.samples)
+    directory = Directory(follower)
+    directory.add_tailer(TAILER_ID, clients.tailer_client(applying))
+    for leaf in server.leaf_ids:
+        channel = siblings.channel(stack, leaf)
+        following = leaves.leaf(wrapped(clients.leaf_client(channel), _passing_on))
+        directory.add_leaf(leaf, following, clients.proof_client(channel))
+    others = [siblings.channel(stack, other) for other in siblings.names if other != name]
+    aggregator = Aggregator(
+        follower,
+        directory,
+        log,
+        settings.aggregator,
+        catalog=security.service(CATALOG, catalog),
+        cluster=security.service(CLUSTER, cluster),
+        spill=server.data / SPILL / name,
+        siblings=[clients.query_client(channel) for channel in others],
+    )
+    await start(stack, aggregator.start, aggregator.close)
+    await serve(stack, siblings.address(name), {QUERY: aggregator})
+    queries = CaughtUp(aggregator, leaves, follower, siblings.watermark, number)
+    services = {
+        QUERY: WithWarnings(queries, server.warnings, follower),
+        PROOF: aggregator.prover,
+        LOG: log,
+        CATALOG: catalog,
+        ACCESS: wrapped(clients.access_client(applying), _passing_on),
+        CLUSTER: cluster,
+        CHECKPOINTS: clients.checkpoint_client(bulk),
+    }
+    await serve_users(stack, server.listen, server.listeners, services, security, shared_port=True)
+    return name
+
+
+async def _note_revisions(follower: CatalogFollower, revisions: Watermark, place: int) -> None:
+    while True:
+        revisions.raise_to(place, follower.snapshot.revision)
+        await follower.changed()
+
+
+@contextmanager
+def _passing_on() -> Iterator[None]:
+    """Says which process is away. An unreachable leaf would be avoided, with the shards here."""
+    try:
+        yield
+    except Unreachable as error:
+        raise AlderError(
+            Reason.UNAVAILABLE,
+            "the server's applying process is being started again; try again in a moment, and see "
+            "the server's output if this lasts",
+        ) from error
+
+
+@dataclass(frozen=True, slots=True)
+class CaughtUp:
+    """An aggregator that answers from shards as new as the watermark, or says that they aren't."""
+
+    aggregator: Aggregator
+    leaves: FollowingLeaves
+    follower: CatalogFollower
+    watermark: Watermark
+    process: int
+
+    def __getattr__(self, method: str) -> Any:
+        return getattr(self.aggregator, method)
+
+    async def execute(
+        self, request: query_pb2.ExecuteRequest, timeout_s: float | None = None
+    ) -> AsyncIterator[query_pb2.ExecuteResponse]:
+        """As :meth:`Aggregator.execute`; the trailer says if the shards are stale."""
+        await self._catch_up()
+        stale_us = round(self.leaves.subscriber.stale_s * 1e6)
+        async with aclosing(self.aggregator.execute(request, timeout_s)) as responses:
+            async for response in responses:
+                self.watermark.raise_to(self.process, self.leaves.shards.version)
+                if response.HasField("trailer"):
+                    response.trailer.stale_us = stale_us
+                yield response
+
+    async def describe_statement(
+        self, request: query_pb2.DescribeStatementRequest, timeout_s: float | None = None
+    ) -> query_pb2.DescribeStatementResponse:
+        """As :meth:`Aggregator.describe_statement`."""
+        await self._catch_up()
+        return await self.aggregator.describe_statement(request, timeout_s)
+
+    async def describe_collection(
+        self, request: query_pb2.DescribeCollectionRequest, timeout_s: float | None = None
+    ) -> query_pb2.DescribeCollectionResponse:
+        """As :meth:`Aggregator.describe_collection`."""
+        await self._catch_up()
+        return await self.aggregator.describe_collection(request, timeout_s)
+
+    async def status(
+        self, request: query_pb2.StatusRequest, timeout_s: float | None = None
+    ) -> query_pb2.StatusResponse:
+        """As :meth:`Aggregator.status`."""
+        await self._catch_up()
+        return await self.aggregator.status(request, timeout_s)
+
+    async def _catch_up(self) -> None:
+        subscriber = self.leaves.subscriber
+        await subscriber.reach(self.watermark.version)
+        revision = self.leaves.shards.revision
+        if self.follower.snapshot.revision < revision and not subscriber.stale_s:
+            await self.follower.wait_until(lambda known: known.revision >= revision, SILENT_S)

@@ -1,0 +1,115 @@
+"""A server as several processes: one applies, the others answer.
+
+Query processes share the server's port. They pass appends and changes of the catalog on to the
+applying process, which has the log, the catalog, the tailer and the stores.
+"""
+
+import socket
+from collections.abc import Iterator
+from contextlib import AsyncExitStack, closing, contextmanager
+from dataclasses import replace
+from functools import partial
+from pathlib import Path
+from tempfile import TemporaryDirectory
+
+from alder.rpc.server import address_taken
+from alder.rpc.wrapping import wrapped
+from alder_server.nodes.parts import (
+    ACCESS,
+    CATALOG,
+    CHECKPOINTS,
+    CLUSTER,
+    LEAF,
+    LOG,
+    PROOF,
+    TAILER,
+    serve,
+    start,
+)
+from alder_server.nodes.process import say_ready
+from alder_server.serve.query_process import APPLYING, UPDATES, Siblings, query_process
+from alder_server.serve.shares import share_of
+from alder_server.serve.standalone import Standalone, ingest_parts, remove_leftovers
+from alder_server.serve.supervisor import Child, Supervisor
+from leaf.following.publisher import Publisher
+from leaf.following.watermark import Watermark
+
+
+def run_separated(server: Standalone, processes: int) -> None:
+    """Runs a server with so many query processes until SIGTERM or SIGINT."""
+    with (
+        _reserved(server.listen) as listen,
+        TemporaryDirectory(prefix="alder-") as sockets,
+        closing(Supervisor()) as supervisor,
+    ):
+        server = replace(server, listen=listen, settings=share_of(server.settings, processes))
+        names = [f"query-{number}" for number in range(1, processes + 1)]
+        siblings = Siblings(Path(sockets), names, Watermark(processes + 1), Watermark(processes))
+        supervisor.start([Child(0, APPLYING, partial(_applying_process, server, siblings))])
+        remove_leftovers(server.data)
+        supervisor.start(
+            [
+                Child(number, name, partial(query_process, server, siblings, number))
+                for number, name in enumerate(names, 1)
+            ]
+        )
+        say_ready(server.warnings, server.ready_line(listen))
+        supervisor.run_until_signal()
+
+
+async def _applying_process(server: Standalone, siblings: Siblings, stack: AsyncExitStack) -> str:
+    security = (await server.security(stack)).without_tls()
+    parts = await ingest_parts(stack, server)
+    security.follow(parts.follower, siblings.revisions.all_have)
+    publisher = Publisher(
+        siblings.sockets / UPDATES,
+        lambda: (one for leaf in parts.leaves.values() for one in leaf.open_shards().items()),
+        lambda: parts.controller.snapshot.revision,
+    )
+
+    @contextmanager
+    def telling() -> Iterator[None]:
+        """What a call has changed or reports is to hold for the next query."""
+        yield
+        siblings.watermark.raise_to(0, publisher.publish())
+
+    for name, leaf in parts.leaves.items():
+        leaf.watch(publisher.publish)
+        await serve(
+            stack, siblings.address(name), {LEAF: wrapped(leaf, telling), PROOF: leaf.prover}
+        )
+    services = {
+        LOG: parts.log,
+        CHECKPOINTS: parts.checkpoints,
+        CATALOG: wrapped(parts.controller, telling),
+        ACCESS: wrapped(parts.controller.access, telling),
+        CLUSTER: wrapped(parts.cluster, telling),
+        TAILER: wrapped(parts.tailer, telling),
+    }
+    await serve(stack, siblings.address(APPLYING), security.services(services), security.server())
+    stack.push_async_callback(parts.controller.drain)
+    await start(stack, publisher.start, publisher.close)
+    return APPLYING
+
+
+@contextmanager
+def _reserved(listen: str) -> Iterator[str]:
+    """Holds a port for the query processes; gives the address, with a free port for port 0.
+
+    It is taken alone before it is shared, or a second server would get half of the connections.
+    """
+    host, _, port = listen.rpartition(":")
+    try:
+        family, *_, address = socket.getaddrinfo(host.strip("[]"), port, type=socket.SOCK_STREAM)[0]
+        with socket.create_server(address, family=family) as alone:
+            address = alone.getsockname()
+        held = socket.socket(family)
+        held.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEPORT, 1)
+        held.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+        held.bind(address)
+        # Connections that an earlier server left are no obstacle; from here on this socket is one.
+        held.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 0)
+    except OSError as error:
+        raise address_taken(listen) from error
+    with held:
+        yield f"{host}:{address[1]}"

@@ -1,0 +1,209 @@
+"""Starts all parts of a server in one process, and connects them directly.
+
+A node of a cluster uses gRPC clients instead; there is no other difference.
+"""
+
+import shutil
+from collections.abc import Mapping
+from contextlib import AsyncExitStack
+from dataclasses import dataclass, field, replace
+from pathlib import Path
+from typing import Final
+
+from aggregator.service import Aggregator, AggregatorSettings
+from alder.auth.node_secret import SECRET_FILE
+from alder.auth.settings import AuthSettings
+from alder.backup.checkpoints import CheckpointRouter
+from alder.catalog.model import Node
+from alder.cluster.lease import Lease
+from alder.cluster.membership import CatalogFollower, Directory
+from alder.cluster.source_history import SourceHistory
+from alder.cluster.source_reach import TailersReach
+from alder.config import TlsSettings
+from alder.contract.checkpoints import CONTROLLER
+from alder.contract.interfaces import CatalogClient
+from alder.v1 import catalog_pb2
+from alder_log import EmbeddedLog, InProcessLogReader, LogSettings
+from alder_server.nodes.aggregator import SPILL
+from alder_server.nodes.controller import control_checkpoints, control_plane
+from alder_server.nodes.gateways import Listeners, WithWarnings, serve_users
+from alder_server.nodes.metrics import serve_metrics
+from alder_server.nodes.parts import (
+    ACCESS,
+    CATALOG,
+    CHECKPOINTS,
+    CLUSTER,
+    LIVENESS,
+    LOG,
+    PROOF,
+    QUERY,
+    follow,
+    start,
+)
+from alder_server.nodes.security import Security, metrics_token_file, secure, warnings_of
+from controller.jobs.service import Cluster
+from controller.service import Controller
+from controller.settings import ControllerSettings
+from leaf.following.linked_segments import LINKS
+from leaf.service import Leaf
+from leaf.settings import LeafSettings
+from tailer.rows.patched_documents import merged_documents
+from tailer.service import Tailer
+from tailer.settings import TailerSettings
+
+TAILER_ID: Final = "tailer-0"
+
+
+@dataclass(frozen=True, slots=True)
+class StandaloneSettings:
+    """The file of ``alder serve --config``, with one table for each kind of node."""
+
+    leaf: LeafSettings = field(default_factory=LeafSettings)
+    tailer: TailerSettings = field(default_factory=TailerSettings)
+    aggregator: AggregatorSettings = field(default_factory=AggregatorSettings)
+    controller: ControllerSettings = field(default_factory=ControllerSettings)
+    log: LogSettings = field(default_factory=LogSettings)
+    auth: AuthSettings = field(default_factory=AuthSettings)
+    tls: TlsSettings = field(default_factory=TlsSettings)
+
+
+@dataclass(frozen=True, slots=True)
+class Standalone:
+    """The server that ``alder serve`` was asked for."""
+
+    data: Path
+    listen: str
+    leaves: int
+    settings: StandaloneSettings
+    metrics_port: int
+    listeners: Listeners = field(default_factory=Listeners)
+
+    @property
+    def leaf_ids(self) -> list[str]:
+        """The names of its leaves, which are those of their directories."""
+        return [f"leaf-{index}" for index in range(self.leaves)]
+
+    @property
+    def warnings(self) -> list[str]:
+        """What is unsafe about it."""
+        return warnings_of(self.listen, self.settings.auth, self.settings.tls)
+
+    async def security(self, stack: AsyncExitStack) -> Security:
+        """Starts that of one of its processes."""
+        return await secure(stack, self.settings.auth, self.settings.tls, self.data)
+
+    def ready_line(self, address: str) -> str:
+        """What it prints once it answers."""
+        count = "1 leaf" if self.leaves == 1 else f"{self.leaves} leaves"
+        gateways = self.listeners.described(self.settings.tls)
+        line = f"alder ready on {address} (data in {self.data}, {count}){gateways}"
+        if self.settings.auth.required:
+            secret = self.settings.auth.secret_file or self.data / SECRET_FILE
+            line += (
+                f"\nfor a first token: alder token create NAME --role admin --secret-file {secret}"
+            )
+        return line
+
+
+@dataclass(frozen=True, slots=True)
+class IngestParts:
+    """All of a server but the aggregator."""
+
+    controller: Controller
+    log: EmbeddedLog
+    follower: CatalogFollower
+    directory: Directory
+    leaves: Mapping[str, Leaf]
+    tailer: Tailer
+    checkpoints: CheckpointRouter
+    cluster: Cluster
+
+
+async def standalone(server: Standalone, stack: AsyncExitStack) -> str:
+    """Starts all parts in this process. Returns the text of the ready line."""
+    security = await server.security(stack)
+    parts = await ingest_parts(stack, server)
+    security.follow(parts.follower)
+    remove_leftovers(server.data)
+    catalog, log = parts.controller, parts.log
+    aggregator = Aggregator(
+        parts.follower,
+        parts.directory,
+        log,
+        server.settings.aggregator,
+        catalog=security.service(CATALOG, catalog),
+        cluster=security.service(CLUSTER, parts.cluster),
+        spill=server.data / SPILL,
+    )
+    await start(stack, aggregator.start, aggregator.close)
+    services = {
+        QUERY: WithWarnings(aggregator, server.warnings, parts.follower),
+        PROOF: aggregator.prover,
+        LOG: log,
+        CATALOG: catalog,
+        ACCESS: catalog.access,
+        CLUSTER: parts.cluster,
+        CHECKPOINTS: parts.checkpoints,
+    }
+    address = await serve_users(stack, server.listen, server.listeners, services, security)
+    stack.push_async_callback(catalog.drain)
+    return server.ready_line(address)
+
+
+async def ingest_parts(stack: AsyncExitStack, server: Standalone) -> IngestParts:
+    """Starts the log, the catalog, the leaves and the tailer."""
+    data, settings = server.data, server.settings
+    controller, log = await control_plane(stack, data, settings.controller, settings.log)
+    catalog: CatalogClient = controller
+    follower = await follow(stack, catalog)
+    directory = Directory(follower)
+    stack.push_async_callback(directory.close)
+    reach = TailersReach(follower, directory)
+    controller.ask_about_sources(reach)
+    leaves = {}
+    for name in server.leaf_ids:
+        node = Node(name, catalog_pb2.NODE_ROLE_LEAF, "")
+        history = SourceHistory(log, reach)
+        leaf = leaves[name] = Leaf(
+            node.node_id,
+            data / node.node_id,
+            follower,
+            settings.leaf,
+            history=history,
+            documents=merged_documents(settings.tailer.decode),
+            peers=directory,
+        )
+        directory.add_leaf(node.node_id, leaf, leaf.prover)
+        directory.add_checkpoints(node.node_id, leaf.checkpoints)
+        await start(stack, leaf.start, leaf.close)
+        await follow(stack, catalog, replace(node, generation=leaf.generation))
+    await controller.guard_log(log, directory)
+    node = Node(TAILER_ID, catalog_pb2.NODE_ROLE_TAILER, "")
+    lease = Lease()
+    near = InProcessLogReader(log)
+    tailer = Tailer(node.node_id, catalog, follower, directory, near, settings.tailer, lease.holds)
+    directory.add_tailer(node.node_id, tailer)
+    await start(stack, tailer.start, tailer.close)
+    await follow(stack, catalog, node, lease)
+    cluster = controller.cluster(directory, reach)
+    await start(stack, cluster.start, cluster.close)
+    host = server.listen.rpartition(":")[0]
+    await serve_metrics(
+        stack,
+        host,
+        server.metrics_port,
+        [tailer],
+        [log, cluster, *leaves.values()],
+        LIVENESS,
+        token_file=metrics_token_file(settings.auth),
+    )
+    nodes = {name: leaf.checkpoints for name, leaf in leaves.items()}
+    nodes[CONTROLLER] = await control_checkpoints(stack, data, controller, log)
+    checkpoints = CheckpointRouter(nodes.get)
+    return IngestParts(controller, log, follower, directory, leaves, tailer, checkpoints, cluster)
+
+
+def remove_leftovers(data: Path, process: str = "") -> None:
+    """Removes the files of a query process, or of all. Only for a server that has the directory."""
+    for folder in (data / SPILL, *data.glob(f"leaf-*/{LINKS}")):
+        shutil.rmtree(folder / process, ignore_errors=True)

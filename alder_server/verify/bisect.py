@@ -1,0 +1,172 @@
+"""Finds the rows in which two copies of a shard differ, by comparing checksums of ranges.
+
+A range with different checksums is divided into parts, until it is so short that its rows can be
+compared one by one. Only a limited number of ranges is followed; the others are counted. This
+module only decides what to ask next; it does no I/O.
+"""
+
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+from itertools import pairwise
+from typing import Final
+
+from alder.v1 import proof_pb2
+from alder_server.verify.model import Finding, Kind, Range
+
+PARTS: Final = 32
+"""The number of parts into which a range with a difference is divided."""
+OFFSETS_SINGLE_MAX: Final = 64
+"""Ranges with no more offsets than this are compared row by row."""
+RANGES_FOLLOWED_MAX: Final = 32
+"""The most ranges that are followed at the same time, so that one answer has only few rows."""
+
+
+def cut_up(one: Range, parts: int, offsets_min: int = 1) -> list[Range]:
+    """Divides a range into at most ``parts`` parts of about the same size.
+
+    Each has at least ``offsets_min`` offsets.
+    """
+    count = max(1, min(parts, one.offsets // offsets_min))
+    bounds = [one.begin + one.offsets * part // count for part in range(count + 1)]
+    return [Range(one.key, begin, end) for begin, end in pairwise(bounds)]
+
+
+def same(a: proof_pb2.RangeDigest, b: proof_pb2.RangeDigest, deaths: bool) -> bool:
+    """True if two checksums are equal.
+
+    ``deaths``: also compare which rows are replaced or deleted.
+    """
+    if (a.deaths, a.deaths_digest) != (b.deaths, b.deaths_digest) and deaths:
+        return False
+    return (a.rows, a.rows_digest, a.quarantined, a.quarantined_digest) == (
+        b.rows,
+        b.rows_digest,
+        b.quarantined,
+        b.quarantined_digest,
+    )
+
+
+@dataclass(frozen=True, slots=True)
+class Step:
+    """What to ask next: the checksums of ``ranges``, and all rows of ``single``."""
+
+    ranges: tuple[Range, ...] = ()
+    single: tuple[Range, ...] = ()
+    left_over: int = 0
+    """The number of ranges with differences that are not followed."""
+
+
+def next_step(
+    asked: Sequence[Range],
+    log: Sequence[proof_pb2.RangeDigest],
+    serving: Sequence[proof_pb2.RangeDigest],
+    deaths: bool,
+) -> Step:
+    """Decides what to ask next, from the checksums of the ranges asked before."""
+    pairs = zip(asked, log, serving, strict=True)
+    differing = [one for one, a, b in pairs if not same(a, b, deaths)]
+    followed = differing[:RANGES_FOLLOWED_MAX]
+    long = [one for one in followed if one.offsets > OFFSETS_SINGLE_MAX]
+    return Step(
+        ranges=tuple(part for one in long for part in cut_up(one, PARTS, OFFSETS_SINGLE_MAX // 2)),
+        single=tuple(one for one in followed if one.offsets <= OFFSETS_SINGLE_MAX),
+        left_over=len(differing) - len(followed),
+    )
+
+
+def findings_of(
+    shard: int,
+    log: Sequence[proof_pb2.StoredRow],
+    serving: Sequence[proof_pb2.StoredRow],
+    unreadable: Sequence[proof_pb2.DamagedRows],
+    deaths: bool,
+) -> list[Finding]:
+    """The differences between the rows of one shard, sorted by source, partition and offset."""
+    expected, found = _by_place(log), _by_place(serving)
+    made = []
+    for place in sorted({*expected, *found}):
+        a, b = expected.get(place), found.get(place)
+        finding = _finding(shard, a, b, unreadable, deaths)
+        if finding is not None:
+            made.append(finding)
+    return made
+
+
+_Place = tuple[str, int, int, int, bool]
+
+
+def _by_place(rows: Sequence[proof_pb2.StoredRow]) -> Mapping[_Place, proof_pb2.StoredRow]:
+    return {
+        (row.source, row.partition, row.offset, row.ordinal, bool(row.quarantined)): row
+        for row in rows
+    }
+
+
+def _finding(
+    shard: int,
+    log: proof_pb2.StoredRow | None,
+    serving: proof_pb2.StoredRow | None,
+    unreadable: Sequence[proof_pb2.DamagedRows],
+    deaths: bool,
+) -> Finding | None:
+    some = log or serving
+    if some is None:
+        return None
+    if serving is None and _is_unreadable(some, unreadable):
+        return None
+    if log is None or serving is None:
+        kind, detail = _MISSING[bool(some.quarantined), log is None]
+    elif log.digest != serving.digest:
+        kind, detail = _OTHER[bool(some.quarantined)]
+    elif deaths and list(log.killers) != list(serving.killers):
+        kind, detail = Kind.DEATHS, f"by the log {_died(log)}, in what serves {_died(serving)}"
+    else:
+        return None
+    where = f"{some.source}/{some.partition}/{some.offset}"
+    if some.HasField("ordinal"):
+        where += f"/{some.ordinal}"
+    return Finding(
+        kind,
+        shard,
+        detail,
+        where,
+        some.key or where,
+        None if log is None else _document(log),
+        None if serving is None else _document(serving),
+    )
+
+
+_MISSING: Final = {
+    (False, False): (Kind.LOST, "the log has this row, what serves does not"),
+    (False, True): (Kind.EXTRA, "what serves has this row, by the log it has none"),
+    (True, False): (Kind.QUARANTINE, "by the log this record is in quarantine, it is not there"),
+    (True, True): (Kind.QUARANTINE, "this record is in quarantine, by the log it is not"),
+}
+_OTHER: Final = {
+    False: (Kind.ALTERED, "the document that serves is not that of the log"),
+    True: (Kind.QUARANTINE, "the record in quarantine, or its reason, is not that of the log"),
+}
+
+
+def _is_unreadable(row: proof_pb2.StoredRow, unreadable: Sequence[proof_pb2.DamagedRows]) -> bool:
+    """True if a missing row may be one of the unreadable rows, which are reported together.
+
+    If even the offsets of some unreadable rows are unknown, every missing row may be one of them.
+    """
+    if any(not damage.births for damage in unreadable):
+        return True
+    return any(
+        (one.source, one.partition) == (row.source, row.partition)
+        and one.begin_offset <= row.offset < one.end_offset
+        for damage in unreadable
+        for one in damage.births
+    )
+
+
+def _died(row: proof_pb2.StoredRow) -> str:
+    return f"it died at {', '.join(row.killers)}" if row.killers else "it is alive"
+
+
+def _document(row: proof_pb2.StoredRow) -> str:
+    cut_off = row.document_bytes > len(row.document.encode())
+    return f"{row.document}… ({row.document_bytes} bytes)" if cut_off else row.document

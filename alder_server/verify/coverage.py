@@ -1,0 +1,132 @@
+"""Decides which part of a collection is compared: everything, or only a sample.
+
+In a collection without keys, rows don't depend on each other. So a sample can be some ranges of
+offsets. With keys, a row may replace any earlier one. So a sample is some of the shards, each built
+from the whole log.
+
+If the log has lost its beginning, the rows from there can't be checked. With keys, it is then also
+unknown which version of a key should be the last one.
+"""
+
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, replace
+from random import Random
+from typing import Final
+
+from alder.catalog.model import LOG_SOURCE, Collection
+from alder.catalog.positions import PartitionKey, PositionVector
+from alder_server.verify.model import Coverage, Range, Refusal
+
+BLOCK_OFFSETS: Final = 4096
+"""So many consecutive rows without a key are in the same slot, so a block belongs to one shard."""
+BLOCKS_PER_PARTITION_MAX: Final = 1024
+OFFSETS_FULL_MAX: Final = 5_000_000
+"""By default everything is compared up to this number of offsets, and a sample above it."""
+
+
+@dataclass(frozen=True, slots=True)
+class Wanted:
+    """The wishes of the user. Without a ``fraction``, :data:`OFFSETS_FULL_MAX` decides."""
+
+    fraction: float | None = None
+    shards: tuple[int, ...] = ()
+    seed: int = 0
+
+
+def coverage_of(
+    collection: Collection,
+    at: PositionVector,
+    begins: Mapping[PartitionKey, int],
+    unreadable: Mapping[PartitionKey, str],
+    wanted: Wanted,
+) -> Coverage:
+    """Decides what to compare, as of the positions ``at``.
+
+    ``begins``: the first offset that each partition still has. ``unreadable``: the partitions that
+    can't be read at all, with the reasons.
+    """
+    everything = [Range(key, 0, end) for key, end in sorted(at.offsets.items()) if end]
+    left, refusals = _left(everything, begins, unreadable)
+    shards = tuple(wanted.shards or sorted(shard.shard for shard in collection.shards))
+    coverage = Coverage(at, shards, tuple(left), not refusals, True, tuple(refusals))
+    if refusals and collection.keyed:
+        coverage = _without_beginning(coverage, collection)
+    fraction = wanted.fraction
+    if fraction is None:
+        fraction = min(1.0, OFFSETS_FULL_MAX / max(1, coverage.offsets))
+    if fraction < 1 and coverage.ranges:
+        coverage = _sampled(coverage, collection, fraction, Random(wanted.seed))
+    return coverage
+
+
+def _left(
+    everything: Sequence[Range],
+    begins: Mapping[PartitionKey, int],
+    unreadable: Mapping[PartitionKey, str],
+) -> tuple[list[Range], list[Refusal]]:
+    left, refusals = [], []
+    for one in everything:
+        begin = begins.get(one.key, 0)
+        if one.key in unreadable:
+            refusals.append(Refusal(str(one), unreadable[one.key]))
+        elif begin > one.begin:
+            gone = replace(one, end=min(begin, one.end))
+            refusals.append(
+                Refusal(str(gone), f"the log begins at offset {begin}; retention removed the rest")
+            )
+            if begin < one.end:
+                left.append(replace(one, begin=begin))
+        else:
+            left.append(one)
+    return left, refusals
+
+
+def _without_beginning(coverage: Coverage, collection: Collection) -> Coverage:
+    """What can be compared in a collection with keys if the log has lost its beginning.
+
+    It is unknown which rows are replaced or deleted, so only documents can be compared. If the
+    collection removes old rows, not even these.
+    """
+    kept = collection.settings
+    if kept.history_us or kept.retain_us:
+        why = "which rows were dead when they were removed depends on what can't be read any more"
+        refusal = Refusal("all rows", why)
+        return replace(coverage, ranges=(), refusals=(*coverage.refusals, refusal))
+    why = "which version of a key is its last one depends on what can't be read any more"
+    refusal = Refusal("which rows are dead, and answers", why)
+    return replace(coverage, deaths=False, refusals=(*coverage.refusals, refusal))
+
+
+def _sampled(
+    coverage: Coverage, collection: Collection, fraction: float, chance: Random
+) -> Coverage:
+    if collection.keyed:
+        count = max(1, round(fraction * len(coverage.shards)))
+        if count == len(coverage.shards):
+            return coverage
+        shards = tuple(sorted(chance.sample(coverage.shards, count)))
+        told = f"{count} of {len(coverage.shards)} shards"
+        return replace(coverage, shards=shards, sampled=told)
+    ranges = [part for one in coverage.ranges for part in _some(one, fraction, chance)]
+    offsets = sum(one.offsets for one in ranges)
+    told = f"{offsets:,} of {coverage.offsets:,} offsets"
+    return replace(coverage, ranges=tuple(ranges), whole=False, sampled=told)
+
+
+def _some(one: Range, fraction: float, chance: Random) -> list[Range]:
+    """Chooses some blocks of a range by chance, and always the last one. Neighbours are joined.
+
+    A file must be read from its beginning, so it is compared completely or not at all.
+    """
+    if one.key[0] != LOG_SOURCE:
+        return [one] if chance.random() < fraction else []
+    size = BLOCK_OFFSETS * -(-one.offsets // (BLOCK_OFFSETS * BLOCKS_PER_PARTITION_MAX))
+    first, last = one.begin // size, (one.end - 1) // size
+    count = round(fraction * (last - first))
+    found: list[Range] = []
+    for block in [*sorted(chance.sample(range(first, last), min(count, last - first))), last]:
+        begin, end = max(one.begin, block * size), min(one.end, (block + 1) * size)
+        if found and found[-1].end == begin:
+            begin = found.pop().begin
+        found.append(Range(one.key, begin, end))
+    return found

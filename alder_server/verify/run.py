@@ -1,0 +1,269 @@
+"""Runs a verification: chooses positions and a part to compare, builds it again and compares."""
+
+import asyncio
+import time
+from collections.abc import Callable
+from dataclasses import dataclass, replace
+from pathlib import Path
+from typing import Any, Final
+
+from alder.catalog.field_types import quote
+from alder.catalog.kafka_url import TopicUrl
+from alder.catalog.model import LOG_SOURCE, Collection, Shard, Snapshot
+from alder.catalog.positions import PartitionKey, PositionVector
+from alder.catalog.sources import Source
+from alder.client import connect
+from alder.client.credentials import credentials_for
+from alder.contract.health import State
+from alder.contract.interfaces import CatalogClient, LogClient, ProofClient
+from alder.contract.log_reach import unaccepted_losses
+from alder.errors import AlderError, Reason
+from alder.rpc.clients import catalog_client, log_client, proof_client
+from alder.v1 import catalog_pb2, log_pb2, proof_pb2
+from alder_server.verify.compare import Limits, ShardComparison, patiently
+from alder_server.verify.coverage import Wanted, coverage_of
+from alder_server.verify.model import Coverage, Finding, Kind, Refusal, Report, ShardProof
+from alder_server.verify.replay import TAILER_SETTINGS, replayed, scratch_directory
+from tailer.discovery.reach import Reach, reach_of
+from tailer.settings import KafkaSettings
+from tailer.sources.kafka.clients import KafkaClients
+
+ASK_S_MAX: Final = 30.0
+PROGRESS_S: Final = 2.0
+
+
+@dataclass(frozen=True, slots=True)
+class ProofSettings:
+    """The options of a verification. ``at``: the positions to compare; None for the newest."""
+
+    server: str
+    collection: str
+    wanted: Wanted
+    at: PositionVector | None
+    scratch: Path | None
+    scratch_bytes_max: int
+    conditions: int
+    timeout_s: float
+    kafka_config_file: str | None = None
+    """The file with the logins for Kafka brokers, in the same format as for tailers."""
+
+
+Tell = Callable[[str], None]
+"""Called with messages about the progress, for the waiting user."""
+
+
+async def prove(settings: ProofSettings, tell: Tell) -> Report:
+    """Builds a collection again and compares it with the serving one. Raises AlderError."""
+    channel = credentials_for(settings.server).open_channel(settings.server)
+    try:
+        return await _Proof(
+            settings, tell, catalog_client(channel), log_client(channel), proof_client(channel)
+        ).run()
+    finally:
+        await channel.close()
+
+
+class _Proof:
+    def __init__(
+        self,
+        settings: ProofSettings,
+        tell: Tell,
+        catalog: CatalogClient,
+        log: LogClient,
+        serving: ProofClient,
+    ) -> None:
+        self._settings = settings
+        self._tell = tell
+        self._catalog = catalog
+        self._log = log
+        self._serving = serving
+        self._tailer_settings = replace(
+            TAILER_SETTINGS, kafka=KafkaSettings(settings.kafka_config_file)
+        )
+        self._kafka = KafkaClients(self._tailer_settings.kafka)
+        self._begun_s = time.monotonic()
+        self._down: set[str] = set()
+        self._absent: list[Refusal] = []
+
+    async def run(self) -> Report:
+        collection = await self._collection()
+        coverage = await self._coverage(collection)
+        shards = await self._compared(collection, coverage) if coverage.ranges else []
+        damaged = any(shard.damaged for shard in shards)
+        checks, faults = (0, []) if damaged else await self._check_index(coverage)
+        return Report(
+            collection=collection.name,
+            seed=self._settings.wanted.seed,
+            coverage=coverage,
+            shards_total=len(collection.shards),
+            shards=tuple(shards),
+            index_checks=checks,
+            findings=tuple(faults),
+            absent=tuple(self._absent),
+            elapsed_s=round(time.monotonic() - self._begun_s, 3),
+        )
+
+    async def _collection(self) -> Collection:
+        name = self._settings.collection
+        watching = self._catalog.watch(catalog_pb2.WatchRequest(), ASK_S_MAX)
+        async for message in watching:
+            snapshot = Snapshot.from_proto(message)
+            self._down = {node.node_id for node in snapshot.nodes.values() if not node.live}
+            found = snapshot.collections.get(name)
+            if found is not None:
+                return found
+            break
+        raise AlderError(
+            Reason.UNKNOWN_COLLECTION,
+            f"there is no collection {name!r}; `alder collection list` shows those there are",
+        )
+
+    async def _coverage(self, collection: Collection) -> Coverage:
+        known = {shard.shard for shard in collection.shards}
+        unknown = sorted(set(self._settings.wanted.shards) - known)
+        if unknown:
+            raise AlderError(
+                Reason.INVALID_ARGUMENT,
+                f"{collection.name} has no shard {unknown[0]}; `alder shards` shows those it has",
+            )
+        at = self._settings.at or await self._reached(collection)
+        begins, unreadable = await self._sources(collection)
+        return coverage_of(collection, at, begins, unreadable, self._settings.wanted)
+
+    async def _reached(self, collection: Collection) -> PositionVector:
+        """For each partition, the furthest position of any shard; the others soon reach it, too."""
+        reached = PositionVector()
+        for shard in collection.shards:
+            request = proof_pb2.DigestRequest(
+                collection=collection.name,
+                collection_id=collection.collection_id,
+                shard=shard.shard,
+            )
+
+            async def ask(
+                request: proof_pb2.DigestRequest = request,
+            ) -> proof_pb2.DigestResponse:
+                return await self._serving.digest(request, ASK_S_MAX)
+
+            answer = await patiently(ask)
+            reached = reached.merged(PositionVector.from_proto(answer.positions))
+        return reached
+
+    async def _sources(
+        self, collection: Collection
+    ) -> tuple[dict[PartitionKey, int], dict[PartitionKey, str]]:
+        """The first offset of each partition, and why some partitions can't be read."""
+        begins: dict[PartitionKey, int] = {}
+        unreadable: dict[PartitionKey, str] = {}
+        for source in collection.sources:
+            if source.url != LOG_SOURCE:
+                for one in await asyncio.to_thread(self._reach, source):
+                    key = (source.name, one.partition)
+                    begins[key] = one.begin_offset
+                    if one.lost:
+                        unreadable[key] = one.lost
+                continue
+            request = log_pb2.OffsetsRequest(topic=collection.name)
+            bounds = await self._log.offsets(request, ASK_S_MAX)
+            if bounds.problem.state == State.WENT_BACK:
+                raise AlderError(Reason.IDENTITY_CHANGED, bounds.problem.message)
+            for bound in bounds.partitions:
+                key = (source.name, bound.partition)
+                lost = unaccepted_losses(collection, bound)
+                begins[key] = max([bound.begin_offset, *(one.end for one in lost)])
+                if bounds.topic_id != source.topic_id:
+                    unreadable[key] = f"the log of {collection.name} is another one by now"
+        return begins, unreadable
+
+    def _reach(self, source: Source) -> list[Reach]:
+        """The records that a source still has. If the broker does not answer, it counts as lost."""
+        try:
+            if not source.is_topic or not self._kafka.is_compacted(TopicUrl.parse(source.url)):
+                return list(reach_of(source, self._kafka))
+            why = "its topic is compacted: what is not there any more may have been replaced"
+        except AlderError as error:
+            why = error.message
+        return [Reach(source.name, one.partition, lost=why) for one in source.partitions]
+
+    async def _compared(self, collection: Collection, coverage: Coverage) -> list[ShardProof]:
+        settings = self._settings
+        limits = Limits(settings.wanted.seed, settings.conditions, settings.timeout_s)
+        told = _Progress(self._tell, coverage.offsets)
+        async with (
+            scratch_directory(settings.scratch) as directory,
+            replayed(
+                collection,
+                coverage,
+                self._catalog,
+                self._log,
+                self._tailer_settings,
+                directory,
+                settings.scratch_bytes_max,
+                told.built,
+            ) as log,
+        ):
+            proofs = []
+            shards = {shard.shard: shard for shard in collection.shards}
+            for place, shard in enumerate(coverage.shards):
+                self._tell(f"comparing shard {shard} ({place + 1} of {len(coverage.shards)})")
+                for leaf in self._leaves_to_ask(shards[shard]):
+                    comparison = ShardComparison(
+                        collection, shard, coverage, self._serving, log, limits, leaf
+                    )
+                    proofs.append(await self._proof_of(comparison, shard, leaf))
+            return proofs
+
+    def _leaves_to_ask(self, shard: Shard) -> list[str]:
+        """The leaves of its replicas; notes those that are down. An only one is waited for."""
+        if len(shard.leaves) == 1:
+            return [""]
+        for leaf in sorted(self._down.intersection(shard.leaves)):
+            self._absent.append(Refusal(f"shard {shard.shard} on {leaf}", "the leaf is down"))
+        return sorted(set(shard.leaves) - self._down)
+
+    async def _check_index(self, coverage: Coverage) -> tuple[int, list[Finding]]:
+        """Checks the indexes of the serving shards: how many were checked, and the wrong ones."""
+        if not self._settings.conditions:
+            return 0, []
+        self._tell("checking the indexes of what serves")
+        rows = await asyncio.to_thread(self._checked_indexes)
+        mine = [row for row in rows if row[0] in coverage.shards]
+        faults = [
+            Finding(Kind.INDEX, shard, f"CHECK INDEX, {path}: {verdict}: {detail}")
+            for shard, path, _, _, verdict, detail in mine
+            if verdict in {"different", "damaged"}
+        ]
+        return len(mine), faults
+
+    def _checked_indexes(self) -> list[tuple[Any, ...]]:
+        statement = f"CHECK INDEX {quote(self._settings.collection)}"
+        with connect(self._settings.server) as connection:
+            return connection.execute(statement, timeout_s=self._settings.timeout_s).fetchall()
+
+    async def _proof_of(self, comparison: ShardComparison, shard: int, leaf: str) -> ShardProof:
+        try:
+            return await comparison.run()
+        except AlderError as error:
+            if error.reason is not Reason.CORRUPT:
+                raise
+            finding = Finding(Kind.DAMAGED, shard, error.message)
+            return ShardProof(
+                shard, 0, 0, 0, 0, 0, 0, taken_in=False, findings=(finding,), leaf=leaf
+            )
+
+
+class _Progress:
+    """Reports from time to time how much has been built."""
+
+    def __init__(self, tell: Tell, offsets: int) -> None:
+        self._tell = tell
+        self._offsets = offsets
+        self._begun_s = self._told_s = time.monotonic()
+
+    def built(self, offsets: int) -> None:
+        """Takes the number of offsets that have been built."""
+        now_s = time.monotonic()
+        if now_s - self._told_s >= PROGRESS_S or offsets == self._offsets:
+            self._told_s = now_s
+            rate = offsets / max(1e-3, now_s - self._begun_s)
+            self._tell(f"built {offsets:,} of {self._offsets:,} offsets ({rate:,.0f} a second)")

@@ -1,0 +1,115 @@
+"""What a producer sends again is stored once."""
+
+import asyncio
+from pathlib import Path
+
+from hypothesis import given, settings
+from hypothesis import strategies as st
+from log_scenario import Clock, append, create, message, read_all, refused, use
+
+from alder.errors import Reason
+from alder.v1 import log_pb2
+from alder_log import EmbeddedLog
+from alder_log.offline.rewriting import cut
+from alder_log.producers import IDLE_US_MAX, Producer
+
+
+def sent(begin: int, end: int, producer: str = "p", partition: int = 0) -> log_pb2.AppendRequest:
+    request = message(*map(str, range(begin, end)), partition=partition)
+    request.producer, request.sequence = producer, begin
+    return request
+
+
+async def numbers(log: EmbeddedLog, partition: int = 0) -> list[int]:
+    return [int(record.value) for record in await read_all(log, partition)]
+
+
+async def next_of(log: EmbeddedLog, producer: str = "p", forget: bool = False) -> int:
+    request = log_pb2.ProducerRequest(topic="t", producer=producer, forget=forget)
+    return (await log.producer(request)).next_sequence
+
+
+def test_records_are_stored_once_whatever_the_batches_and_after_a_restart(tmp_path: Path) -> None:
+    async def first(log: EmbeddedLog) -> None:
+        await create(log, 2)
+        at_once = await asyncio.gather(append(log, sent(0, 3)), append(log, sent(0, 3)))
+        assert at_once == [{0: 3}, {0: 3}]
+        assert await append(log, sent(3, 5, partition=1)) == {1: 2}
+
+    async def again(log: EmbeddedLog) -> None:
+        assert await append(log, sent(3, 5)) == {1: 2}
+        assert await append(log, sent(1, 4), sent(4, 7)) == {0: 5, 1: 2}
+        assert await append(log, sent(0, 1, "another")) == {0: 6}
+        assert (await numbers(log), await numbers(log, 1)) == ([0, 1, 2, 5, 6, 0], [3, 4])
+
+    use(tmp_path, first)
+    use(tmp_path, again)
+
+
+def test_a_message_of_several_blocks_is_stored_once(tmp_path: Path) -> None:
+    async def scenario(log: EmbeddedLog) -> None:
+        await create(log)
+        await append(log, sent(0, 150))
+        assert await append(log, sent(0, 300)) == {0: 300}
+        assert await numbers(log) == list(range(300))
+
+    use(tmp_path, scenario, block_bytes_max=500)
+
+
+def test_gaps_and_bad_names_are_refused(tmp_path: Path) -> None:
+    async def scenario(log: EmbeddedLog) -> None:
+        await create(log)
+        await append(log, sent(0, 2))
+        error = await refused(append(log, sent(3, 4), sent(2, 3)), Reason.CONFLICT)
+        assert error.metadata == {"next_sequence": "2"}
+        await refused(append(log, sent(-1, 1)), Reason.INVALID_ARGUMENT)
+        await refused(append(log, sent(0, 1, "p" * 129)), Reason.LIMIT)
+        assert await numbers(log) == [0, 1]
+
+    use(tmp_path, scenario)
+
+
+def test_producers_are_forgotten_on_wish_by_number_and_by_age(tmp_path: Path, monkeypatch) -> None:
+    monkeypatch.setattr("alder_log.producers.PRODUCERS_MAX", 2)
+    clock = Clock()
+
+    async def first(log: EmbeddedLog) -> None:
+        await create(log)
+        for name in "dcba":
+            clock.now_us += 1
+            await append(log, sent(0, 1, name))
+        assert await next_of(log, "b", forget=True) == 1
+
+    async def later(log: EmbeddedLog) -> None:
+        await log.truncate_expired()
+        assert [await next_of(log, name) for name in "dcba"] == [0, 1, 0, 1]
+        clock.now_us += IDLE_US_MAX
+        await log.truncate_expired()
+        assert [await next_of(log, name) for name in "dcba"] == [0, 0, 0, 1]
+
+    use(tmp_path, first, clock)
+    use(tmp_path, later, clock)
+
+
+def test_a_log_that_is_cut_forgets_who_wrote_after_the_cut(tmp_path: Path) -> None:
+    async def first(log: EmbeddedLog) -> None:
+        await create(log)
+        await append(log, sent(0, 2, "early"))
+        await append(log, sent(0, 5))
+
+    async def later(log: EmbeddedLog) -> None:
+        assert await numbers(log) == [0, 1, 0, 1]
+        assert (await next_of(log, "early"), await next_of(log)) == (2, 0)
+
+    use(tmp_path, first)
+    cut(tmp_path / "log", "t", {0: 4})
+    use(tmp_path, later)
+
+
+LARGE, SMALL = st.integers(0, 2**63 - 1), st.integers(0, 1023)
+
+
+@settings(derandomize=True)
+@given(st.builds(Producer, LARGE, LARGE, LARGE, SMALL, st.dictionaries(SMALL, LARGE)))
+def test_an_entry_comes_back_as_it_was(producer: Producer) -> None:
+    assert Producer.decode(producer.encode()) == producer

@@ -1,0 +1,80 @@
+"""What the HTTP gateway reads, however it is cut into pieces."""
+
+import json
+import random
+from contextlib import suppress
+from itertools import pairwise
+
+import pytest
+from hypothesis import given, settings
+from hypothesis import strategies as st
+
+from aggregator.functions.allowed import OWN
+from alder.client.documents import DOCUMENT_BYTES_MAX, PREFIX_BYTES, TruncatedDocument
+from alder.errors import AlderError
+from alder.sql.vocabulary import OWN_FUNCTIONS
+from alder_server.gateways.http.documents import Lines, json_documents
+from alder_server.gateways.http.origins import check_host
+from alder_server.gateways.http.query import format_of
+
+SEEDED = settings(derandomize=True, deadline=None, max_examples=60)
+OBJECTS = st.lists(st.dictionaries(st.text('a",]\n'), st.text("é[\\") | st.integers(), max_size=3))
+
+
+def pieces(data: bytes, seed: int) -> list[bytes]:
+    cuts = sorted(random.Random(seed).choices(range(len(data) + 1), k=8))
+    return [data[begin:end] for begin, end in pairwise([0, *cuts, len(data)])]
+
+
+@SEEDED
+@given(OBJECTS, st.sampled_from([b"\n", b"\r\n", b"\n \n"]), st.integers())
+def test_lines_do_not_depend_on_the_pieces(objects, end, seed) -> None:
+    texts = [json.dumps(one, ensure_ascii=False).encode() for one in objects]
+    lines, data = Lines(), b"\xef\xbb\xbf" + end.join(texts) + b"\n"
+    assert [line for piece in pieces(data, seed) for line in lines.feed(piece)] == texts
+
+
+def test_of_a_long_line_only_the_beginning_is_kept() -> None:
+    lines = Lines()
+    assert lines.feed(b"x" * DOCUMENT_BYTES_MAX) == lines.feed(b"y") == []
+    cut = TruncatedDocument(b"x" * PREFIX_BYTES, DOCUMENT_BYTES_MAX + 2)
+    assert lines.feed(b"z\n{}\n") == [cut, b"{}"]
+
+
+@SEEDED
+@given(OBJECTS, st.sampled_from([None, 2]))
+def test_documents_in_json_keep_their_text(objects, indent) -> None:
+    texts = [json.dumps(one, indent=indent) for one in objects]
+    assert json_documents(f" [ {' , '.join(texts)}\n]\n") == texts
+    assert json_documents("\n".join(texts)) == texts
+
+
+@SEEDED
+@given(st.text('[]{},:" 1.;q='))
+def test_any_text_is_read_or_refused(text) -> None:
+    assert format_of(None, f"text/csv;{text}") in ("csv", "json")
+    for read in (json_documents, check_host):
+        with suppress(AlderError):
+            read(text)
+
+
+@pytest.mark.parametrize(
+    ("accept", "form"),
+    [
+        ("*/*", "json"),
+        ("text/html, TEXT/CSV", "csv"),
+        ("text/csv;q=0", "json"),
+        ("text/csv; q=0.5, application/x-ndjson;q=0.9", "jsonl"),
+    ],
+)
+def test_the_best_format_of_accept_is_chosen(accept, form) -> None:
+    assert format_of(None, accept) == form
+
+
+def test_completion_knows_all_functions_of_alder() -> None:
+    assert OWN_FUNCTIONS == OWN
+
+
+def test_nan_is_no_json() -> None:
+    with pytest.raises(AlderError, match="NaN is no JSON value"):
+        json_documents('[{"a": NaN}]')

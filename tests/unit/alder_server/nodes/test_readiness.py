@@ -1,0 +1,66 @@
+"""When a leaf says that it has started, and that it is ready."""
+
+import asyncio
+from types import SimpleNamespace
+
+from alder.catalog.model import Collection, Node, Shard, Snapshot
+from alder.catalog.positions import PositionVector
+from alder.errors import AlderError, Reason
+from alder.v1 import catalog_pb2, leaf_pb2
+from alder_server.nodes.readiness import Readiness
+
+BEHIND = ["c/0: it is behind its other replicas"]
+
+
+class Pair:
+    """Two leaves with a replica each: at an offset, closed for a reason, or silent (None)."""
+
+    def __init__(self) -> None:
+        nodes = {name: Node(name, catalog_pb2.NODE_ROLE_LEAF, "") for name in ("own", "peer")}
+        shards = (Shard(0, 0, 4096, "own", ("peer",)),)
+        self.snapshot = Snapshot(1, {"c": Collection("c", 1, shards=shards)}, nodes)
+        self.readiness = Readiness("own", self, self, 30, lambda: self.now_s)
+
+    def leaf(self, name: str) -> SimpleNamespace:
+        async def replicas(request, timeout_s):
+            if (state := self.states[name]) is None:
+                raise AlderError(Reason.UNAVAILABLE, "silent")
+            answer = leaf_pb2.ReplicasResponse()
+            if isinstance(state, str):
+                answer.replicas.add(collection_id=1, incomplete=state)
+            else:
+                at = PositionVector({("log", 0): state}).to_proto()
+                answer.replicas.add(collection_id=1, open=True, positions=at)
+            return answer
+
+        return SimpleNamespace(replicas=replicas)
+
+    def probe(self, now_s: float, **states) -> tuple[list[str], list[str]]:
+        self.now_s, self.states = now_s, states
+        return asyncio.run(self.readiness.started()), asyncio.run(self.readiness.ready())
+
+
+def test_it_has_to_catch_up_once_and_may_lag_within_the_limit() -> None:
+    pair = Pair()
+    assert pair.probe(0, own=5, peer=100) == (BEHIND, BEHIND)
+    assert pair.probe(5, own=99, peer=None) == (BEHIND, BEHIND)
+    assert pair.probe(10, own=100, peer=200) == ([], [])
+    assert pair.probe(39, own=100, peer=300) == ([], [])
+    assert pair.probe(40, own=100, peer=300) == ([], BEHIND)
+    assert pair.probe(45, own=200, peer=300) == ([], [])
+
+
+def test_it_stays_ready_while_nothing_is_fed_or_it_is_the_last() -> None:
+    pair = Pair()
+    for now_s, peer in enumerate([7, 7, 3, None, "damaged"]):
+        assert pair.probe(now_s * 1_000, own=7, peer=peer) == ([], [])
+
+
+def test_a_closed_replica_makes_it_unready_but_causes_no_restart() -> None:
+    assert Pair().probe(0, own="it is damaged", peer=7) == ([], ["c/0: it is damaged"])
+
+
+def test_it_has_not_started_before_it_is_in_the_catalog() -> None:
+    pair = Pair()
+    del pair.snapshot.nodes["own"]
+    assert all(pair.probe(0, own=7, peer=7))
