@@ -19,13 +19,12 @@ from alder.catalog.model import (
     next_name,
 )
 from alder.cluster.source_history import SourceHistory
-from alder.contract.interfaces import LogClient, NodeDirectory, PushDirectory, SourceReach
+from alder.contract.interfaces import LogClient, NodeDirectory, SourceReach
 from alder.contract.log_reach import missing_in_log
+from alder.contract.log_validator import LogValidator
 from alder.errors import AlderError, Reason
 from alder.sql.transformation import ordinal_bits_of
 from alder.v1 import catalog_pb2, log_pb2
-from alder_log import EmbeddedLog
-from alder_log.guard import LogGuard
 from controller.access.service import Access
 from controller.catalog import Catalog, Decision, Store
 from controller.changes import CatalogState, Change, PutCollection, RemoveCollection
@@ -61,16 +60,16 @@ class Controller:
         self._catalog = Catalog(store, self._settings.snapshot_bytes_max, self._liveness.holds)
         self._defining = asyncio.Lock()
         self._reach: SourceReach | None = None
-        self._guard: LogGuard | None = None
+        self._guard: LogValidator | None = None
         self._monotonic_s = monotonic_s
         self._revisions_in_use: dict[str, int] = {}
         self.checkpoint = self._catalog.checkpoint
         self.access = Access(self._catalog)
 
-    async def guard_log(self, log: EmbeddedLog, directory: PushDirectory) -> None:
-        """Begins to compare the log with the shards. Call it before the log is served."""
-        self._guard = LogGuard(log, lambda: self.snapshot, directory)
-        await self._guard.start()
+    async def guard_log(self, guard: LogValidator) -> None:
+        """Starts the guard, which closes with the controller. Call it before the log is served."""
+        self._guard = guard
+        await guard.start()
 
     def ask_about_sources(self, reach: SourceReach) -> None:
         """Sets whom to ask whether topics and files still have all records that were read.
@@ -234,7 +233,7 @@ class Controller:
     async def new_generation(
         self, request: catalog_pb2.NewGenerationRequest, timeout_s: float | None = None
     ) -> catalog_pb2.NewGenerationResponse:
-        """Lets a log that went back go on. Raises as :meth:`LogGuard.new_generation`."""
+        """Lets a log that went back go on. Raises as :meth:`LogValidator.new_generation`."""
         self._catalog.check_open()
         if self._guard is None:
             raise AlderError(Reason.UNSUPPORTED, "this controller does not keep the log")

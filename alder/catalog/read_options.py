@@ -8,8 +8,8 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Final, TypeVar
 
+from alder.catalog.date_formats import date_pattern
 from alder.errors import AlderError, Reason
-from tailer.sources.files.value_forms import dated
 
 FORMATS: Final = (
     "csv", "json", "jsonl", "xlsx", "parquet", "arrow", "orc", "avro",
@@ -121,7 +121,7 @@ def _dates(text: str | None) -> str | None:
     if text is None or text in {DAY_FIRST, MONTH_FIRST}:
         return text
     try:
-        dated(text)
+        date_pattern(text)
     except ValueError as error:
         right = f"use {DAY_FIRST}, {MONTH_FIRST} or a format like %d.%m.%Y %H:%M"
         raise _wrong(f"dates={text} is wrong: {error}; {right}") from None

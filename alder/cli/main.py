@@ -6,71 +6,30 @@ So ``alder sql`` starts quickly, without loading the code of the server.
 import os
 import sys
 from collections.abc import Mapping
-from dataclasses import dataclass
+from importlib import import_module
 from importlib.util import find_spec
-from pathlib import Path
 from typing import Final
 
 import click
 
+from alder import __version__
+from alder.cli.commands import CLIENT_COMMANDS, LazyCommand
 from alder.cli.errors import EXIT_INTERRUPTED, one_sentence_errors
 from alder.runtime.import_blocker import leave_out_pandas
 from alder.runtime.quick_import import quick_import
 
-
-@dataclass(frozen=True, slots=True)
-class LazyCommand:
-    """The module of a command, and its line in the help."""
-
-    module: str
-    help: str
+SERVER_PACKAGE: Final = "alder_server"
+"""Adds its commands if it is installed. The distribution alder-client does not contain it."""
 
 
-_ACCESS: Final = "alder.cli.commands.access"
-_CLUSTER: Final = "alder.cli.commands.cluster"
-COMMANDS: Final[Mapping[str, LazyCommand]] = {
-    "serve": LazyCommand("alder_server.commands.serve", "Run everything on this machine."),
-    "dev": LazyCommand("alder_server.commands.dev", "Explore files, with a temporary server."),
-    "collection": LazyCommand(
-        "alder.cli.commands.collection", "Create, list, show and drop collections."
-    ),
-    "ingest": LazyCommand("alder_server.commands.ingest", "Append files or stdin to a collection."),
-    "sql": LazyCommand("alder.cli.commands.sql", "Run statements, or open the prompt."),
-    "status": LazyCommand("alder.cli.commands.status", "Show problems, collections and lag."),
-    "doctor": LazyCommand("alder.cli.commands.doctor", "Check disks, clocks, ports and more."),
-    "source": LazyCommand(
-        "alder.cli.commands.source", "Pause, resume or seek what a collection reads."
-    ),
-    "quarantine": LazyCommand(
-        "alder.cli.commands.quarantine", "Show, redrive or drop records that can't be decoded."
-    ),
-    "rebuild": LazyCommand("alder.cli.commands.rebuild", "Build a collection anew from its log."),
-    "verify": LazyCommand(
-        "alder_server.commands.verify", "Prove that a collection is what its log makes."
-    ),
-    "log": LazyCommand(
-        "alder_server.commands.log", "Show the log, or go on after it lost records."
-    ),
-    "backup": LazyCommand("alder_server.commands.backup", "Create, list and restore backups."),
-    "shard": LazyCommand("alder_server.commands.shard", "Look into the files of a shard."),
-    "shards": LazyCommand(f"{_CLUSTER}.placement", "Show where the replicas of shards are."),
-    "nodes": LazyCommand(f"{_CLUSTER}.placement", "Show, undrain or remove nodes."),
-    "move": LazyCommand(f"{_CLUSTER}.planning", "Move a replica to another leaf."),
-    "split": LazyCommand(f"{_CLUSTER}.planning", "Make two shards of one."),
-    "merge": LazyCommand(f"{_CLUSTER}.planning", "Make one shard of two."),
-    "rebalance": LazyCommand(f"{_CLUSTER}.planning", "Move replicas until the leaves are even."),
-    "drain": LazyCommand(f"{_CLUSTER}.planning", "Move all replicas off some leaves."),
-    "jobs": LazyCommand(f"{_CLUSTER}.jobs", "List, pause, resume, cancel and wait for jobs."),
-    "token": LazyCommand(_ACCESS, "Create, list and revoke tokens."),
-    "role": LazyCommand(_ACCESS, "Grant rights to roles, and revoke them."),
-    "user": LazyCommand(_ACCESS, "Give roles to users, and take them away."),
-    "whoami": LazyCommand(_ACCESS, "Show your user, roles and rights."),
-    "certs": LazyCommand("alder_server.commands.certs", "Make certificates for trying TLS out."),
-    "leaf": LazyCommand("alder_server.commands.node", "Run a leaf of a cluster."),
-    "tailer": LazyCommand("alder_server.commands.node", "Run a tailer of a cluster."),
-    "aggregator": LazyCommand("alder_server.commands.node", "Run an aggregator of a cluster."),
-    "controller": LazyCommand("alder_server.commands.node", "Run a controller of a cluster."),
-}
+def _server_commands() -> Mapping[str, LazyCommand]:
+    if find_spec(SERVER_PACKAGE) is None:
+        return {}
+    commands: Mapping[str, LazyCommand] = import_module(f"{SERVER_PACKAGE}.commands").COMMANDS
+    return commands
+
+
+COMMANDS: Final[Mapping[str, LazyCommand]] = {**_server_commands(), **CLIENT_COMMANDS}
 
 
 class LazyGroup(click.Group):
@@ -102,7 +61,7 @@ class LazyGroup(click.Group):
 
 
 @click.group(cls=LazyGroup, context_settings={"help_option_names": ["-h", "--help"]})
-@click.version_option(package_name="alder", prog_name="alder")
+@click.version_option(__version__, prog_name="alder")
 def cli() -> None:
     """Alder: live analytics on event streams.
 
@@ -112,22 +71,8 @@ def cli() -> None:
     """
 
 
-def _prefer_own_tiers() -> None:
-    """Puts Alder's folder first on the path if a module of the user has the name of a tier.
-
-    Worker processes inherit the path. Without such a module the user's order stays as it is.
-    """
-    root = Path(__file__).parents[2]
-    for tier in ("aggregator", "controller", "leaf", "tailer"):
-        found = find_spec(tier)
-        if found is None or found.origin != str(root / tier / "__init__.py"):
-            sys.path.insert(0, str(root))
-            return
-
-
 def main() -> None:
     """Runs the command line; the entry point of the script ``alder``."""
-    _prefer_own_tiers()
     leave_out_pandas()
     # gRPC's core would report a failed handshake by itself, before the sentence that explains it.
     os.environ.setdefault("GRPC_VERBOSITY", "NONE")

@@ -14,7 +14,7 @@ from alder.contract.checkpoints import CONTROLLER
 from alder.errors import AlderError, Reason
 from alder.v1 import backup_pb2
 from alder_log import EmbeddedLog, LogSettings
-from alder_log.guard import hold_copy
+from alder_log.guard import LogGuard, hold_copy
 from alder_server.nodes.elected import ElectedController, Leading
 from alder_server.nodes.kafka_log import check_kind, log_of
 from alder_server.nodes.parts import (
@@ -71,7 +71,7 @@ async def _lead(
     follower, directory = await join(stack, controller, security, controller.aggregators_have)
     reach = TailersReach(follower, directory)
     controller.ask_about_sources(reach)
-    await controller.guard_log(log, directory)
+    await controller.guard_log(LogGuard(log, lambda: controller.snapshot, directory))
     cluster = controller.cluster(directory, reach)
     await start(stack, cluster.start, cluster.close)
     directory.add_checkpoints(CONTROLLER, await control_checkpoints(stack, data, controller, log))

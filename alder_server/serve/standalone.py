@@ -24,6 +24,7 @@ from alder.contract.checkpoints import CONTROLLER
 from alder.contract.interfaces import CatalogClient
 from alder.v1 import catalog_pb2
 from alder_log import EmbeddedLog, InProcessLogReader, LogSettings
+from alder_log.guard import LogGuard
 from alder_server.nodes.aggregator import SPILL
 from alder_server.nodes.controller import control_checkpoints, control_plane
 from alder_server.nodes.gateways import Listeners, WithWarnings, serve_users
@@ -177,7 +178,7 @@ async def ingest_parts(stack: AsyncExitStack, server: Standalone) -> IngestParts
         directory.add_checkpoints(node.node_id, leaf.checkpoints)
         await start(stack, leaf.start, leaf.close)
         await follow(stack, catalog, replace(node, generation=leaf.generation))
-    await controller.guard_log(log, directory)
+    await controller.guard_log(LogGuard(log, lambda: controller.snapshot, directory))
     node = Node(TAILER_ID, catalog_pb2.NODE_ROLE_TAILER, "")
     lease = Lease()
     near = InProcessLogReader(log)

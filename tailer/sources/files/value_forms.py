@@ -5,7 +5,6 @@ when it is read, such as codes with leading zeros, or numbers with more digits t
 Patterns mean the same to Python and to RE2.
 """
 
-import re
 from collections.abc import Callable
 from dataclasses import dataclass, replace
 from typing import Final
@@ -13,6 +12,7 @@ from typing import Final
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from alder.catalog.date_formats import DIRECTIVES, MONTHS, date_pattern
 from tailer.sources.files.value_spellings import SPACES, Texts
 
 POINT: Final = "."
@@ -102,26 +102,9 @@ GROUPED_FLOATS: Final = {
     if thousands != decimal
 }
 
-_MONTHS: Final = "jan feb mar apr may jun jul aug sep oct nov dec".split(" ")  # noqa: SIM905
-_MONTH_NAME: Final = f"(?P<b>(?i:{'|'.join(_MONTHS)}))[a-z]*"
-_DIRECTIVES: Final = {
-    "d": "(?P<d>[0-9]{1,2})",
-    "m": "(?P<m>[0-9]{1,2})",
-    "b": _MONTH_NAME,
-    "B": _MONTH_NAME,
-    "Y": "(?P<Y>[0-9]{4})",
-    "y": "(?P<y>[0-9]{2})",
-    "H": "(?P<H>[0-9]{1,2})",
-    "I": "(?P<H>[0-9]{1,2})",
-    "M": "(?P<M>[0-9]{2})",
-    "S": "(?P<S>[0-9]{2})",
-    "f": "(?P<f>[0-9]{1,6})",
-    "p": "(?P<p>[AaPp])[.]?[Mm][.]?",
-    "%": "%",
-}
 _TIME: Final = (
-    f"(?:,? +|T){_DIRECTIVES['H']}:{_DIRECTIVES['M']}"
-    rf"(?::{_DIRECTIVES['S']}(?:[.,]{_DIRECTIVES['f']})?)?(?:[{SPACES}]?{_DIRECTIVES['p']})?"
+    f"(?:,? +|T){DIRECTIVES['H']}:{DIRECTIVES['M']}"
+    rf"(?::{DIRECTIVES['S']}(?:[.,]{DIRECTIVES['f']})?)?(?:[{SPACES}]?{DIRECTIVES['p']})?"
 )
 
 
@@ -130,16 +113,7 @@ def dated(date_format: str, assumes: str = "", time: str = "", proof: str = "") 
 
     Raises ValueError if the format has a directive that is not supported, or names no day.
     """
-    pattern = ""
-    for text, directive in re.findall(r"([^%]+)|%(.?)", date_format):
-        if directive not in _DIRECTIVES and not text:
-            raise ValueError(f"%{directive} is not supported")
-        pattern += re.escape(text) if text else _DIRECTIVES[directive]
-    if not ("<d>" in pattern and ("<m>" in pattern or "<b>" in pattern)):
-        raise ValueError("it names no day or no month")
-    if "<Y>" not in pattern and "<y>" not in pattern:
-        raise ValueError("it names no year")
-    pattern += time
+    pattern = date_pattern(date_format) + time
     kind = pa.timestamp("us") if "<H>" in pattern else pa.date32()
     return Form(kind, pattern, lambda texts: _moments(texts, pattern, kind), assumes, proof, True)
 
@@ -162,7 +136,7 @@ def _moments(texts: Texts, pattern: str, kind: pa.DataType) -> Texts:
         year = pc.binary_join_element_wise(century, short_year, "")
     month = two_digits("m")
     if month_name is not None:
-        number = pc.add(pc.index_in(pc.ascii_lower(month_name), value_set=pa.array(_MONTHS)), 1)
+        number = pc.add(pc.index_in(pc.ascii_lower(month_name), value_set=pa.array(MONTHS)), 1)
         month = pc.utf8_lpad(number.cast(pa.string()), 2, "0")
     date = pc.binary_join_element_wise(year, month, two_digits("d"), "-")
     if kind == pa.date32():

@@ -1,0 +1,22 @@
+"""What the controller needs from the component that checks the log against the shards."""
+
+from typing import Protocol
+
+from alder.catalog.model import Collection
+
+
+class LogValidator(Protocol):
+    """Detects a log that was replaced by an older copy, and blocks the affected topics."""
+
+    async def start(self) -> None:
+        """Starts to compare the log's offsets with the positions of the shards."""
+
+    async def close(self) -> None:
+        """Stops comparing."""
+
+    async def new_generation(self, collection: Collection) -> None:
+        """Resumes each partition after the last record that any shard has; the gap is lost.
+
+        Raises AlderError: UNAVAILABLE if a shard can't be reached, IDENTITY_CHANGED if the log has
+        already reused offsets that the shards hold.
+        """
