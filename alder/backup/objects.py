@@ -2,7 +2,6 @@
 
 import errno
 import os
-import re
 import secrets
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
@@ -10,12 +9,10 @@ from pathlib import Path
 from typing import Final, NamedTuple, Protocol
 
 import obstore
-from obstore.exceptions import BaseError
-from obstore.store import S3Store
 
 from alder.errors import AlderError, Reason
+from alder.runtime.s3 import as_unavailable, open_s3
 
-_CODE: Final = re.compile(r"<Code>(\w+)</Code>")
 _UNFINISHED: Final = ".unfinished"
 
 
@@ -125,15 +122,10 @@ class S3Objects:
     """Objects below a prefix. Endpoint, region and credentials come from the environment."""
 
     def __init__(self, bucket: str, prefix: str, retries: int) -> None:
-        self._bucket = bucket
+        self._url = f"s3://{bucket}"
         with self._errors():
-            self._store = S3Store(
-                bucket,
-                prefix=prefix or None,
-                # Not all stores take the request for many deletions.
-                disable_bulk_delete=True,
-                retry_config={"max_retries": retries},
-            )
+            # Some stores don't support the bulk delete request.
+            self._store = open_s3(bucket, prefix, retries, disable_bulk_delete=True)
 
     def listing(self, folder: str) -> dict[str, Listed]:
         """As :meth:`Objects.listing`."""
@@ -170,19 +162,10 @@ class S3Objects:
     @contextmanager
     def _errors(self) -> Iterator[None]:
         try:
-            yield
+            with as_unavailable(self._url):
+                yield
         except FileNotFoundError as error:
-            raise FileNotFoundError(errno.ENOENT, "not found", f"s3://{self._bucket}") from error
-        except (BaseError, ValueError) as error:
-            # Of the store's answer only the code is shown: the rest may repeat the credentials.
-            code = _CODE.search(str(error))
-            said = code[1] if code else str(error).partition("\n")[0]
-            raise AlderError(
-                Reason.UNAVAILABLE,
-                f"s3://{self._bucket} can't be used ({said}); check that the bucket is there, and "
-                "AWS_ENDPOINT_URL, AWS_ALLOW_HTTP, AWS_REGION, AWS_ACCESS_KEY_ID and "
-                "AWS_SECRET_ACCESS_KEY in the environment of this process",
-            ) from error
+            raise FileNotFoundError(errno.ENOENT, "not found", self._url) from error
 
 
 def make_directory(path: Path) -> None:
