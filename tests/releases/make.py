@@ -1,10 +1,10 @@
-"""Makes the folder of today's formats, with the data that the server of today stores.
+"""Creates the test data folder for the current storage formats, using the current server.
 
     make release-data
 
-It is run once for each new format, and what it writes is committed with the format. A folder that
-is there is never made anew: it stands for what users have on their disks. Look at the answers
-before you commit them; the tests hold later servers to them.
+Run it once for each new format, and commit its output with the format. An existing folder is never
+regenerated, because it represents what users have on their disks. Review the recorded results
+before you commit them: the tests require later servers to return the same.
 """
 
 import json
@@ -51,12 +51,12 @@ from alder.cluster.jobs import JobState
 from controller.election.encoding import encode_state
 
 CUT_OFF, NO_OBJECT = '{"kind": "cut o', "[1, 2]"
-"""Records of the quarantine: the one is dropped, the other stays."""
+"""Two records that are quarantined. One is then dropped, and the other stays."""
 Step = Callable[[Connection, Path], None]
 
 
 def merged(connection: Connection, root: Path) -> None:
-    """Creates everything; what is stored here is sealed twice and merged."""
+    """Creates all collections. The rows of this step are sealed twice and merged."""
     for name, arguments in COLLECTIONS.items():
         connection.create_collection(name, **arguments)
     file = root / "readings.jsonl"
@@ -75,7 +75,7 @@ def merged(connection: Connection, root: Path) -> None:
 
 
 def sealed(connection: Connection, root: Path) -> None:
-    """Adds segments that stay as they are, and settles what is in quarantine."""
+    """Adds segments that are not merged, and redrives or drops quarantined records."""
     _grow(connection, range(200, 300))
     waiting = {record.value: record.position for record in connection.quarantine("events")}
     (redriven,) = connection.redrive("events", [waiting[deep_event(1000).encode()]])
@@ -97,7 +97,7 @@ def replicated(connection: Connection, root: Path) -> None:
 
 
 def granted(connection: Connection, root: Path) -> None:
-    """Adds a role and a user. The token, which opens nothing but this data, is kept beside it."""
+    """Adds a role and a user. The user's token, valid only for this data, is saved with it."""
     connection.access.grant("analysts", ["query", "define"], on="event*")
     (root / TOKEN).write_text(connection.access.create_token("ana", ["analysts"]).secret)
 
@@ -114,7 +114,7 @@ STAGES: tuple[tuple[Step, str], ...] = (
     (granted, "leaf.merge_factor = 0"),
     (live, "leaf.merge_factor = 0"),
 )
-"""What is done with a server of these settings."""
+"""The steps that create the data, each with the settings of its server."""
 
 
 def _grow(connection: Connection, numbers: Iterable[int]) -> None:
@@ -125,7 +125,7 @@ def _grow(connection: Connection, numbers: Iterable[int]) -> None:
 
 
 def _appended(numbers: Iterable[int]) -> list[tuple[str, int, list[str]]]:
-    """Documents of every collection, by partition of its log."""
+    """Documents for every collection, by log partition."""
     found = []
     for name, arguments in COLLECTIONS.items():
         partitions = arguments.get("log_partitions", 1)
@@ -140,7 +140,7 @@ def _is_accelerated(connection: Connection) -> bool:
 
 
 def every_setting() -> str:
-    """The settings with their defaults, as the tables of the documentation have them."""
+    """All settings with their defaults, as the tables of the documentation list them."""
     text = (ROOT / "docs" / "settings.md").read_text()
     lines = []
     for line in text[text.index("\n### ") :].splitlines():
@@ -153,7 +153,7 @@ def every_setting() -> str:
 
 
 def make(folder: Path, root: Path) -> None:
-    """Makes the folder, with ``root`` for what is written on the way."""
+    """Creates the folder, using ``root`` for temporary files."""
     config = root / "stage.toml"
     for step, settings in STAGES:
         config.write_text(settings)
@@ -177,7 +177,7 @@ def make(folder: Path, root: Path) -> None:
 
 
 def _kept(entry: tarfile.TarInfo) -> tarfile.TarInfo | None:
-    """Leaves out what RocksDB logs, which is most of the bytes and is never read."""
+    """Leaves out RocksDB's info logs, which are most of the bytes and are never read."""
     return None if Path(entry.name).name.startswith("LOG") else entry
 
 

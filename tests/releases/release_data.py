@@ -1,7 +1,7 @@
-"""What the data of a release holds: collections of every kind, their documents, and questions.
+"""The contents of a release's test data: collections of every kind, documents, and queries.
 
-Documents are functions of their numbers. Whoever adds a kind of stored thing to the product adds it
-here, so that the next release's data has it.
+Each document is a function of its number. When the product stores a new kind of thing, add it here,
+so that the next release's data includes it.
 """
 
 import json
@@ -57,9 +57,9 @@ COLLECTIONS = {
     },
 }
 FILES = "readings"
-"""One more collection, of a file instead of the log."""
+"""An additional collection, whose source is a file instead of the log."""
 TYPED = "sales"
-"""One more collection, of rows with types that JSON lacks."""
+"""An additional collection, of rows with types that JSON lacks."""
 
 DEFINITIONS = (
     "CREATE VIEW named AS SELECT user.name AS who, kind, n FROM events WHERE user.name IS NOT NULL",
@@ -155,14 +155,14 @@ def event(n: int) -> dict[str, object]:
 
 
 def deep_event(n: int) -> str:
-    """An event that is too deep for the limit that it meets first."""
+    """An event that is nested deeper than the initial limit allows."""
     return json.dumps(
         {"kind": "deep", "n": n, "made": moment(n), "a": {"b": {"c": {"d": {"e": n}}}}}
     )
 
 
 def user(n: int) -> dict[str, object]:
-    """Versions come in another order than they have; some of them delete."""
+    """A version of a user. Versions arrive out of order, and some of them are deletions."""
     made = {"id": n * 5 % 47, "rev": n ^ 5, "name": NAMES[n % 5]}
     return made | {"gone": True} if n % 23 == 0 else made
 
@@ -178,7 +178,7 @@ def account(n: int) -> dict[str, object]:
 
 
 def recent(n: int) -> dict[str, object]:
-    """Half of them are too old for what is retained, the others will not be in this century."""
+    """A document. Half are older than the retention; the others do not expire in this century."""
     return {"id": n % 97, "made": moment(n, 2099 if n % 2 else 1990), "n": n}
 
 

@@ -1,11 +1,11 @@
-"""The folder of a release: a data directory, what was asked of it, and every setting of its time.
+"""The test folder of a release: a data directory, recorded query results, and all settings.
 
 | File | Holds |
 |---|---|
 | `data.tar.xz` | a data directory of `alder serve` with two leaves |
-| `answers.json` | documents to append, and questions with their answers before and after |
-| `config.toml` | every setting that the release took |
-| `token` | that of the user `ana`, if the release had users |
+| `answers.json` | documents to append, and queries with their results before and after that |
+| `config.toml` | every setting that the release accepted |
+| `token` | the access token of the user `ana`, if the release had users |
 """
 
 import json
@@ -28,17 +28,17 @@ ROOT = Path(__file__).resolve().parents[2]
 FOLDERS = Path(__file__).parent
 DATA, ANSWERS, CONFIG = "data.tar.xz", "answers.json", "config.toml"
 SHARED = "shared-catalog"
-"""The same catalog, as several controllers keep it in S3 or etcd."""
+"""The same catalog, in the form in which several controllers keep it in S3 or etcd."""
 TOKEN = "token"
 SEALS_AT_ONCE = "leaf.seal_age_s = 0\nleaf.seal_rows_min = 1\nleaf.sync_interval_s = 0.1\n"
-"""Settings of a server that has hardly any live tail."""
+"""Settings that make a server seal its rows almost immediately."""
 _FORMAT = re.compile(r'^([A-Z]+)_FORMAT: Final = b?"?(\d+)"?$', re.MULTILINE)
 
 
 def formats_of_today() -> str:
-    """What the folder of today's formats is called.
+    """The name of the folder for the current storage formats.
 
-    They are the constants NAME_FORMAT of the tiers that store something, wherever these are.
+    It is built from the constants named ``*_FORMAT`` in the packages that store data.
     """
     sources = [
         path.read_text() for tier in ("alder_log", "controller", "leaf") for path in _modules(tier)
@@ -78,14 +78,14 @@ def catalog_of(root: Path) -> CatalogState:
 
 
 def append(connection: Connection, appended: Iterable[Sequence[object]]) -> list[Token]:
-    """Appends documents, each entry being those of a collection and a partition of its log."""
+    """Appends documents. Each entry has a collection, a log partition and its documents."""
     return [connection.append(name, docs, partition) for name, partition, docs in appended]
 
 
 def answers(
     connection: Connection, questions: Iterable[str], tokens: Sequence[Token] = ()
 ) -> dict[str, object]:
-    """What the server answers, by question, as it is in a file.
+    """The server's result for each query, in the form of ``answers.json``.
 
     Sums of floats depend on the order of addition, so their last digits are left out.
     """
@@ -95,7 +95,7 @@ def answers(
 
 
 def quarantines(connection: Connection) -> Mapping[str, object]:
-    """The records in quarantine, those that wait and those that were dropped, by collection."""
+    """The quarantined records, both pending and dropped, by collection."""
     return {
         one.name: [
             [str(record.position), record.value.decode(), dropped]
@@ -107,7 +107,7 @@ def quarantines(connection: Connection) -> Mapping[str, object]:
 
 
 def await_sealed(connection: Connection, segments_max: int | None = None) -> None:
-    """Waits until no row is in a live tail, and no shard has more segments than this."""
+    """Waits until all rows are sealed, and no shard has more than ``segments_max`` segments."""
 
     def sealed() -> bool:
         shards = [shard for leaf in connection.status().leaves for shard in leaf.shards]

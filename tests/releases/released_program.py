@@ -1,4 +1,4 @@
-"""The program of the last release, taken from the repository's history, and work for it."""
+"""The last release's program, extracted from the git history, and a workload for it."""
 
 import io
 import os
@@ -11,7 +11,7 @@ from release_folder import FOLDERS, ROOT
 COMMIT = "a2c45ab"
 WIRE = FOLDERS / "wire"
 REPOSITORY = os.environ.get("ALDER_TEST_REPOSITORY", str(ROOT))
-"""Where the history is, if the tests run in a copy without it."""
+"""The repository with the git history. Set the variable if the tests run in a copy without it."""
 _PACKAGES = ("aggregator", "alder", "controller", "leaf", "tailer")
 QUESTIONS = (
     "SELECT count(*), sum(n), min(n), max(n) FROM {}",
@@ -29,7 +29,7 @@ def document(n: int) -> dict[str, object]:
 
 
 def unpack_release(directory: Path) -> bool:
-    """False where the history is not at hand."""
+    """Extracts the last release into ``directory``. Returns False if git history is missing."""
     command = ["git", "-C", REPOSITORY, "archive", COMMIT, *_PACKAGES]
     try:
         packed = subprocess.run(command, capture_output=True, check=True).stdout
@@ -41,6 +41,6 @@ def unpack_release(directory: Path) -> bool:
 
 
 def program_in(directory: Path, before: str = "") -> tuple[str, ...]:
-    """Python's arguments that run the unpacked ``alder``, after some code."""
+    """Python's arguments to run the code ``before`` and then the unpacked ``alder``."""
     path = f"import sys; sys.path.insert(0, {str(directory)!r})"
     return "-c", f"{path}\n{before}\nfrom alder.cli.main import main; main()"

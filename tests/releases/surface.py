@@ -1,16 +1,16 @@
-"""What programs can use of Alder: Python names, commands and messages, a line each.
+"""Alder's public surface: its Python names, commands and messages, one on each line.
 
     make release-surface
 
-writes that of today into `surfaces/`, as the snapshot of the release that `alder.__version__`
-names. Each line is a promise to the users of that release, which `test_surface.py` holds.
+writes the current surface into `surfaces/`, as the snapshot of the release `alder.__version__`.
+Each line is a promise to the users of that release, and `test_surface.py` checks it.
 
 | Line | Stands for |
 |---|---|
 | `alder.connect: (target=..., *, timeout_s=...)` | a function or class with its parameters |
 | `Connection.settings: value` | a property, field or constant |
-| `alder sql --format: arrow csv ...` | an option and what it takes, `any` for all values |
-| `alder sql argument 1: required any` | the same of an argument |
+| `alder sql --format: arrow csv ...` | an option and its values, `any` for all values |
+| `alder sql argument 1: required any` | the same for an argument |
 | `alder.v1.Position.source: 1 string` | a field of a message, with its number |
 """
 
@@ -35,7 +35,7 @@ OTHER_NAMES = (
     ("alder.catalog.model", "CollectionSettings"),
     ("alder.catalog.index_settings", "IndexSetting"),
 )
-"""Programs import them from there, too."""
+"""Names that programs also import from these modules."""
 _TYPES = {
     number: name.removeprefix("TYPE_").lower()
     for name, number in vars(FieldDescriptor).items()
@@ -44,7 +44,7 @@ _TYPES = {
 
 
 def surface() -> dict[str, str]:
-    """What stands for each name today."""
+    """The current public surface: each name with its description."""
     return dict([*_python(), *_commands(cli, "alder"), *_messages()])
 
 
@@ -63,14 +63,14 @@ def _named(module: str, key: str) -> object:
 
 
 def _names(module: str) -> list[str]:
-    """What a module exports; where it does not say, what is made there."""
+    """A module's ``__all__`` or, without it, the public names that the module defines."""
     content = vars(importlib.import_module(module))
     made = [key for key, value in content.items() if getattr(value, "__module__", "") == module]
     return content.get("__all__") or [key for key in made if not key.startswith("_")]
 
 
 def _members(one: type) -> dict[str, object]:
-    """What is public of a class, without what it has of classes that are not ours."""
+    """The public members of a class, except those inherited from classes outside Alder."""
     ours = [base for base in one.__mro__ if base.__module__.startswith("alder.")]
     names = {name for base in ours for name in (*vars(base), *inspect.get_annotations(base))}
     return {
@@ -79,7 +79,7 @@ def _members(one: type) -> dict[str, object]:
 
 
 def _reachable(classes: Iterable[type]) -> list[type]:
-    """These classes, and those of the values that their methods and fields give."""
+    """These classes, and the classes that their methods and fields return."""
     found: dict[str, type] = {}
     waiting = list(classes)
     while waiting:
@@ -96,27 +96,27 @@ def _is_ours(one: type) -> bool:
 
 
 def _given(member: object) -> object:
-    """The type of what a method or property returns."""
+    """The return type of a method or property."""
     function = getattr(member, "fget", None) or getattr(member, "__func__", member)
     return getattr(function, "__annotations__", {}).get("return")
 
 
 def _parts(hint: object) -> Iterator[object]:
-    """A type, and those that it is made of."""
+    """A type hint, and the types that it is composed of."""
     yield hint
     for part in get_args(hint):
         yield from _parts(part)
 
 
 def described(value: object) -> str:
-    """The parameters of what is ours and can be called, with ``...`` for every default."""
+    """The parameters of one of Alder's callables, with ``...`` for every default."""
     function = getattr(value, "__func__", value)
     ours = getattr(function, "__module__", "").startswith("alder")
     if not ours or not callable(function) or isinstance(function, Enum | EnumType):
         return "value"
     try:
         signature = inspect.signature(function)
-    except ValueError:  # an exception that is made as Python's own
+    except ValueError:  # an exception with the built-in constructor
         return "(*args, **kwargs)"
     parameters = [
         one.replace(annotation=one.empty, default=one.empty if one.default is one.empty else _ANY)
@@ -134,7 +134,7 @@ _ANY = _Dots()
 
 
 def _commands(command: click.Command, path: str) -> Iterator[tuple[str, str]]:
-    """A command, its options and arguments, and those below it."""
+    """A command with its options, arguments and subcommands."""
     yield path, "command"
     context = click.Context(command, info_name=path)
     parameters = command.get_params(context)

@@ -1,4 +1,4 @@
-"""Today's leaf gets the bytes that a leaf of a release got, and answers what that one did."""
+"""The current leaf gets the requests recorded from a release, and gives the same responses."""
 
 import asyncio
 import json
@@ -43,7 +43,7 @@ def positions(response: bytes) -> list[object]:
 
 
 @pytest.mark.parametrize("recording", sorted(WIRE.iterdir()), ids=lambda path: path.name)
-def test_a_leaf_answers_as_that_of_a_release_did(recording: Path, tmp_path: Path) -> None:
+def test_a_leaf_responds_like_that_of_a_release(recording: Path, tmp_path: Path) -> None:
     watched = (one for _, sent in calls_of(recording, "Catalog/Watch") for one in sent)
     newest = max(map(catalog_pb2.CatalogSnapshot.FromString, watched), key=lambda one: one.revision)
     snapshot = Snapshot.from_proto(newest)

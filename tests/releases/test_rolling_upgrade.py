@@ -23,7 +23,7 @@ BATCH = 100
 
 
 def ask(connection: Connection, name: str, question: str) -> int:
-    """The offset that the answer stands for; it has to be right for it."""
+    """Runs a query, checks its result against the offset that it read, and returns that offset."""
     cursor = connection.execute(question.format(name))
     rows = cursor.fetchall()
     end = cursor.positions.positions[name]["log", 0]
@@ -48,7 +48,7 @@ def append_and_ask(nodes: Deployment, batch: int) -> None:
 
 @contextmanager
 def asking(nodes: Deployment) -> Iterator[None]:
-    """A question may fail while a node without a second one restarts, but is never wrong."""
+    """Runs queries. None may be wrong, but one may fail while a tier's only node restarts."""
     ended = threading.Event()
 
     def ask_on() -> None:
@@ -66,7 +66,7 @@ def asking(nodes: Deployment) -> Iterator[None]:
         running.result()
 
 
-def test_nodes_of_two_versions_answer_together(tmp_path: Path) -> None:
+def test_nodes_of_two_versions_serve_queries_together(tmp_path: Path) -> None:
     if not unpack_release(tmp_path / "release"):
         pytest.skip(f"set ALDER_TEST_REPOSITORY to a clone that has the commit {COMMIT}")
     released = program_in(tmp_path / "release")

@@ -1,7 +1,7 @@
-"""Data that an earlier release stored opens whole, with the settings of its time.
+"""Data stored by an earlier release opens completely, with that release's settings.
 
-Where an answer of a release was wrong and is right now, correct it in its `answers.json`, and say
-in the commit why.
+If a recorded result was wrong and is now right, correct it in the release's `answers.json`, and say
+why in the commit.
 """
 
 from pathlib import Path
@@ -31,11 +31,11 @@ from controller.election.encoding import decode_state
 
 RELEASES = sorted(path.parent for path in FOLDERS.glob(f"*/{ANSWERS}"))
 MERGED = 3
-"""So many segments of a shard are merged into one here."""
+"""The number of a shard's segments that are merged into one in these tests."""
 
 
 @pytest.mark.parametrize("folder", RELEASES, ids=lambda folder: folder.name)
-def test_stored_data_opens_whole(folder: Path, tmp_path: Path) -> None:
+def test_stored_data_opens_completely(folder: Path, tmp_path: Path) -> None:
     unpack(folder, tmp_path)
     recorded = read_answers(folder)
     with serving(tmp_path, folder / CONFIG) as connection:
@@ -58,7 +58,7 @@ def test_stored_data_can_be_sealed_and_merged(folder: Path, tmp_path: Path) -> N
 
 
 @pytest.mark.parametrize("path", sorted(FOLDERS.glob(f"*/{SHARED}")), ids=lambda p: p.parent.name)
-def test_a_shared_catalog_opens_whole(path: Path, tmp_path: Path) -> None:
+def test_a_shared_catalog_opens_completely(path: Path, tmp_path: Path) -> None:
     unpack(path.parent, tmp_path)
     state = decode_state(path.read_bytes(), "here")
     assert state.jobs
@@ -66,7 +66,7 @@ def test_a_shared_catalog_opens_whole(path: Path, tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("path", sorted(FOLDERS.glob(f"*/{TOKEN}")), ids=lambda p: p.parent.name)
-def test_stored_users_keep_their_tokens_rights_and_views(path: Path, tmp_path: Path) -> None:
+def test_stored_users_keep_their_tokens_privileges_and_views(path: Path, tmp_path: Path) -> None:
     unpack(path.parent, tmp_path)
     snapshot = catalog_of(tmp_path).snapshot
     ana = snapshot.access.rights_of(snapshot.access.principal_of_token(path.read_text()))
@@ -75,14 +75,14 @@ def test_stored_users_keep_their_tokens_rights_and_views(path: Path, tmp_path: P
 
 
 def check_indexes(connection: Connection) -> None:
-    """Every index finds what a scan does."""
+    """Asserts that every index finds the same rows as a scan."""
     for collection in connection.collections():
         rows = connection.execute(f"CHECK INDEX {collection.name}").fetchall()
         assert rows, collection.name
         assert [row for row in rows if row[4] != "equal"] == [], collection.name
 
 
-def test_what_is_stored_today_has_its_data_here() -> None:
+def test_the_current_formats_have_a_data_folder() -> None:
     name = formats_of_today()
     assert (FOLDERS / name / ANSWERS).is_file(), (
         f"data is stored in formats of which no data is kept, {name}: run `make release-data`, and "

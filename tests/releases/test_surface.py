@@ -1,4 +1,4 @@
-"""Programs written against a release keep working: what it had is there, and takes what it took."""
+"""Programs written against a release keep working: its names exist and accept the same input."""
 
 import inspect
 from collections.abc import Iterator, Mapping
@@ -16,14 +16,14 @@ def today() -> Surface:
 
 
 @pytest.mark.parametrize("path", sorted(SNAPSHOTS.glob("*.txt")), ids=lambda path: path.stem)
-def test_what_a_release_had_is_there(path: Path, today: Surface) -> None:
+def test_the_public_names_of_each_release_still_exist(path: Path, today: Surface) -> None:
     lines = path.read_text().splitlines()
     released = {name: what for name, _, what in (line.partition(": ") for line in lines)}
     assert "\n".join(broken(released, today)) == ""
 
 
 def broken(released: Surface, today: Surface) -> Iterator[str]:
-    """The promises of a release that today's program does not keep."""
+    """The promises of a release that the current program does not keep."""
     for name, was in released.items():
         now = today.get(name)
         if now is None:
@@ -53,7 +53,7 @@ def _signature(text: str) -> inspect.Signature:
 
 
 def _accepts_calls(new: inspect.Signature, old: inspect.Signature) -> bool:
-    """Whether arguments get to the same parameters, by place and by name, all or the needed."""
+    """Whether calls of ``old`` bind to the same parameters of ``new``, by position and by name."""
     named = [one for one in old.parameters.values() if one.kind not in _VARIABLE]
     for given in (named, [one for one in named if one.default is one.empty]):
         for by_place in (_BY_PLACE, _BY_PLACE[:1]):
@@ -81,7 +81,7 @@ _VARIABLE = (inspect.Parameter.VAR_POSITIONAL, inspect.Parameter.VAR_KEYWORD)
         ("alder x --y", "required any", "several any"),
     ],
 )
-def test_a_release_may_take_more(name: str, was: str, now: str) -> None:
+def test_a_release_may_accept_more(name: str, was: str, now: str) -> None:
     assert not list(broken({name: was}, {name: now, "alder.new": "(a)"}))
 
 
@@ -105,12 +105,12 @@ def test_a_release_may_take_more(name: str, was: str, now: str) -> None:
         ("alder.v1.M.f", "1 string", "1 repeated string"),
     ],
 )
-def test_what_takes_less_is_named(name: str, was: str, now: str) -> None:
+def test_accepting_less_is_reported(name: str, was: str, now: str) -> None:
     (found,) = broken({name: was}, {name: now})
     assert found == f"{name} was {was!r}, is {now!r}"
 
 
-def test_what_is_gone_or_newly_needed_is_named() -> None:
+def test_removed_names_and_new_required_arguments_are_reported() -> None:
     released = {"alder x": "command", "alder x --y": "any"}
     today = {"alder x": "command", "alder x --z": "required any"}
     assert list(broken(released, today)) == [

@@ -1,4 +1,4 @@
-"""The bench itself: generators keep the published shapes, statistics count every sample."""
+"""The benchmark code: generators keep the published shapes, and statistics count every sample."""
 
 from collections import Counter
 from functools import partial
@@ -25,7 +25,7 @@ def events() -> list[dict]:
     return list(map(orjson.loads, jsonbench.chunk(EVENTS, 1, 0, EVENTS).splitlines()))
 
 
-def test_events_are_a_function_of_seed_and_place() -> None:
+def test_events_are_a_function_of_seed_and_index() -> None:
     assert jsonbench.chunk(1000, 1, 0, 300) == jsonbench.chunk(1000, 1, 0, 300)
     assert jsonbench.chunk(1000, 1, 0, 300) != jsonbench.chunk(1000, 2, 0, 300)
     assert jsonbench.chunk(1000, 1, 300, 300) != jsonbench.chunk(1000, 1, 0, 300)
@@ -75,8 +75,8 @@ def test_events_have_the_published_shape(events: list[dict]) -> None:
 
 
 @pytest.mark.parametrize("events_count", [1_000_000, 10_000_000])
-def test_as_many_people_as_published_take_part(events_count: int) -> None:
-    """Draws the people of a collection as the generator does, in full."""
+def test_the_number_of_distinct_users_is_as_published(events_count: int) -> None:
+    """Draws all users of a collection in the same way as the generator."""
     kind = jsonbench.KINDS["app.bsky.feed.post"]
     assert kind.people is not None
     pool = jsonbench.people_pool(events_count, "app.bsky.feed.post")
@@ -86,7 +86,7 @@ def test_as_many_people_as_published_take_part(events_count: int) -> None:
     assert len(np.unique(drawn)) == pytest.approx(expected, rel=0.02)
 
 
-def test_hashed_words_name_their_number() -> None:
+def test_hashed_words_are_unique_to_their_number() -> None:
     words = strings.hashed_words(np.array([5, 6, 5]), 24, 0).to_pylist()
     assert words[0] == words[2] != words[1]
     many = strings.hashed_words(np.arange(50_000), 11, 3).to_pylist()
@@ -99,7 +99,7 @@ def test_time_words_sort_by_time() -> None:
     assert words == sorted(words)
 
 
-def test_prose_has_the_words_asked_for() -> None:
+def test_prose_has_the_requested_words() -> None:
     texts = strings.Prose(1).texts(np.random.default_rng(2), 500, 2, 9).to_pylist()
     assert {len(text.split(" ")) for text in texts} == set(range(2, 10))
     assert all("" not in text.split(" ") for text in texts)
@@ -119,7 +119,7 @@ def test_geometric_mean() -> None:
     assert figures.geometric_mean([1, 100]) == pytest.approx(10)
 
 
-def test_interleaving_takes_turns_and_lets_no_fast_system_off() -> None:
+def test_interleaving_rotates_systems_and_samples_each_equally() -> None:
     order: list[str] = []
     clock = iter(range(10**6))
 
@@ -148,21 +148,21 @@ def test_verdicts() -> None:
     assert report.at_most("t", 10, 4, 2) == report.Verdict("t", 2.5, False)
 
 
-def test_answers_compare_as_sets_of_plain_rows() -> None:
+def test_results_compare_as_sets_of_plain_rows() -> None:
     from_one = questions.plain([("a", 1.0), ("", 2)])
     from_other = questions.plain([(None, 2), ("a", 1)])
     assert questions.same(from_one, from_other)
     assert not questions.same(from_one, from_other[:1])
 
 
-def test_flags_win_over_the_short_run() -> None:
+def test_flags_override_the_short_run() -> None:
     given = options.parse(["--short", "--only", "b3,B1", "--events", "7"])
     assert given.rows == ("B1", "B3")
     assert given.options.events == 7
     assert given.options.runs == options.SHORT.runs
 
 
-def test_a_row_of_figures_of_another_runs_that_one_and_judges_them() -> None:
+def test_a_derived_row_runs_its_source_row_and_judges_its_figures() -> None:
     assert options.parse(["--only", "L8"]).rows == ("B6", "L8")
     search = report.Row("B6", "terms")
     search.compare("count, 1 terms, p50", "ms", 4.0, {"gRPC echo": 1, "chdb": 8, "opensearch": 5})
@@ -172,7 +172,7 @@ def test_a_row_of_figures_of_another_runs_that_one_and_judges_them() -> None:
     assert len(row.errors) == 4
 
 
-def test_events_go_on_where_the_file_ends(tmp_path: Path) -> None:
+def test_events_continue_where_the_file_ends(tmp_path: Path) -> None:
     more = jsonbench.write_more(tmp_path / "more.jsonl", 500, 100, 50).read_bytes()
     assert more == jsonbench.chunk(500, 1, 600, 50)
     last = orjson.loads(jsonbench.chunk(500, 1, 499, 1))
@@ -257,7 +257,7 @@ def test_a_late_batch_counts_from_when_it_was_due() -> None:
     assert min(latencies) >= 0
 
 
-def test_what_a_send_raises_ends_the_pace() -> None:
+def test_an_error_of_a_send_ends_the_paced_run() -> None:
     def refuse(documents: object) -> None:
         raise OSError("full")
 
@@ -265,7 +265,7 @@ def test_what_a_send_raises_ends_the_pace() -> None:
         pace.paced(refuse, lambda first, count: [], rate=100, seconds=0.02)
 
 
-def test_a_saved_row_comes_back_and_is_a_table_of_the_page(tmp_path: Path) -> None:
+def test_a_saved_row_is_loaded_and_rendered_as_a_table(tmp_path: Path) -> None:
     row = report.Row("B3", "five questions", notes=["hot"], errors=["a peer | was late"])
     verdicts = [report.at_most("<= 0.5 x chdb", 20.0, 50.0, 0.5)]
     row.compare("mean", "ms", 20.0, {"chdb": 50.0, "duckdb": 1234.5}, verdicts)
@@ -282,7 +282,7 @@ def test_a_saved_row_comes_back_and_is_a_table_of_the_page(tmp_path: Path) -> No
     assert "commit c0ffee, 12 s" in text
 
 
-def test_the_page_of_results_is_that_of_their_files() -> None:
+def test_the_results_page_matches_the_result_files() -> None:
     assert (options.RESULTS / page.NAME).read_text() == page.page(page.saved(options.RESULTS))
 
 
@@ -296,7 +296,7 @@ def test_dashboards_are_different_statements_that_the_engine_reads() -> None:
             connection.execute(f"EXPLAIN {sql}").fetchall()
 
 
-def test_clients_tell_answers_refusals_and_failures_apart(tmp_path: Path) -> None:
+def test_clients_distinguish_results_refusals_and_failures(tmp_path: Path) -> None:
     path = clients.write(tmp_path / "statements.jsonl", ["SELECT 1", "SELECT nothing"])
     with server(tmp_path / "data") as target:
         outcome = clients.closed(target, path, 0.5, 2, 30)

@@ -1,4 +1,4 @@
-"""What small appends and idle collections cost from log to leaf, as counted work."""
+"""The cost of small appends and idle collections from log to leaf, counted in function calls."""
 
 import asyncio
 import sys
@@ -47,7 +47,7 @@ def without_threads(monkeypatch: pytest.MonkeyPatch) -> None:
 
 @contextmanager
 def counted() -> Iterator[Counter[str]]:
-    """Calls of our own functions, and of ``on_thread``, by name."""
+    """Counts the calls of Alder's own functions, and of ``on_thread``, by name."""
     calls = Counter[str]()
 
     def note(frame, event: str, _: object) -> None:
@@ -91,7 +91,7 @@ async def collection_in(log: EmbeddedLog, name: str, number: int) -> Collection:
 
 @asynccontextmanager
 async def running(path: Path, idle: int, sync_interval_s: float = 3600) -> AsyncIterator[Tiers]:
-    """The collection ``t``, whose tailer knows the shape of its documents, and idle ones."""
+    """Runs idle collections and ``t``, whose tailer has already seen the shape of its documents."""
     async with AsyncExitStack() as stack:
         log = EmbeddedLog(path / "log", Clock(), LogSettings(retry_s=3600))
         await log.start()
@@ -126,7 +126,7 @@ def cost(path: Path, documents: int, idle: int = 0) -> Counter[str]:
     return asyncio.run(main())
 
 
-def test_a_small_append_costs_little_and_no_more_beside_idle_collections(tmp_path: Path) -> None:
+def test_a_small_append_costs_little_and_no_more_with_idle_collections(tmp_path: Path) -> None:
     calls = cost(tmp_path / "alone", 1)
     assert calls["on_thread"] == 3 * APPENDS, "to write, to decode and to apply"
     assert calls["from_bytes"] == 4 * APPENDS, "log, tailer, leaf and this test, once each"
@@ -154,7 +154,7 @@ def test_a_shard_with_new_rows_is_synced_out_of_turn(tmp_path: Path, monkeypatch
     asyncio.run(main())
 
 
-def test_maintenance_passes_over_idle_shards(tmp_path: Path) -> None:
+def test_maintenance_skips_idle_shards(tmp_path: Path) -> None:
     async def main() -> Counter[str]:
         async with running(tmp_path, idle=1, sync_interval_s=0.001):
             for _ in ("what was appended is synced", "nothing is left to do"):

@@ -1,4 +1,4 @@
-"""Unit tests lie in the folders of what they test, and share helpers, not each other."""
+"""Unit test folders mirror the source folders, and test files do not import each other."""
 
 import re
 from pathlib import Path
@@ -8,14 +8,14 @@ ROOT: Final = Path(__file__).resolve().parents[2]
 UNIT: Final = ROOT / "tests" / "unit"
 
 
-def test_every_folder_of_unit_tests_is_one_of_the_code() -> None:
+def test_every_folder_of_unit_tests_matches_a_source_folder() -> None:
     folders = {test.parent.relative_to(UNIT) for test in UNIT.rglob("test_*.py")}
     assert Path("leaf/verify") in folders
     assert [str(folder) for folder in folders if not (ROOT / folder).is_dir()] == []
 
 
 def test_no_test_file_is_imported() -> None:
-    """What two files need lies in a folder that `pythonpath` in pyproject.toml names."""
+    """Code that two test files share belongs in a folder on `pythonpath` in pyproject.toml."""
     importing = re.compile(r"^\s*(?:from|import) test_\w+", re.MULTILINE)
     files = list((ROOT / "tests").rglob("*.py"))
     assert Path(__file__) in files

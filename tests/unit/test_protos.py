@@ -1,4 +1,4 @@
-"""Everything in the wire contract says what it is: services, methods, messages, fields, enums."""
+"""Every service, method, message, field and enum in the protos has a comment."""
 
 import subprocess
 import sys

@@ -1,4 +1,4 @@
-"""Without chance the simulation of a cluster gives what the formulas say; with it, their shares."""
+"""The cluster simulation matches the formulas: exactly without randomness, else on average."""
 
 from dataclasses import replace
 
@@ -18,7 +18,7 @@ def simulation(assumed: Assumed, costs: Costs = COSTS) -> Simulation:
 
 
 @pytest.mark.parametrize("leaves", [4, 64, 1_000])
-def test_queries_and_moves_without_chance(leaves: int) -> None:
+def test_queries_and_moves_without_randomness(leaves: int) -> None:
     for levels in (leaves,), formulas.fan_outs(leaves):
         expected_s = formulas.query_s(COSTS, EVEN, levels)
         assert simulation(EVEN).queries_s(levels, True, 2) == pytest.approx(expected_s)

@@ -1,4 +1,4 @@
-"""The plain model of how values are read gives the examples of its rule."""
+"""The reference model of type coercion reproduces the examples of the documented rule."""
 
 from datetime import datetime
 
@@ -31,16 +31,16 @@ MS = [12, 12.5, 250, 250.0, "timeout"]
         *[(text, None) for text in ("", " ", ".", "nan", "inf", "1e999", "0x1F", "1_000", "12 ms")],
     ],
 )
-def test_text_that_spells_a_finite_number_is_that_number(text: str, number: object) -> None:
+def test_a_string_that_parses_as_a_finite_number_is_that_number(text: str, number: object) -> None:
     assert as_number(text) == number
 
 
-def test_what_spells_no_number_is_null_where_a_number_is_asked() -> None:
+def test_a_value_that_is_not_a_number_is_null_in_a_numeric_context() -> None:
     assert [as_number(one) for one in (True, None, [1], {"a": 1}, MORNING)] == [None] * 5
     assert as_number(True, frozenset({"boolean"})) == 1
 
 
-def test_text_is_what_a_value_is_written_as() -> None:
+def test_a_value_coerced_to_text_is_its_written_form() -> None:
     values = [12, 12.5, 250.0, "ann", True, [1, "a"], {"a": {"b": 1}}, None]
     texts = ["12", "12.5", "250.0", "ann", "true", '[1,"a"]', '{"a":{"b":1}}', None]
     assert [as_text(value) for value in values] == texts
@@ -53,25 +53,25 @@ def test_text_is_what_a_value_is_written_as() -> None:
         *["2026-03-01T10:00:00+02:00", "2026-03-01T03:00-05", "2026-03-01 13:30:00.000+0530"],
     ],
 )
-def test_every_spelling_of_a_time_is_that_time_in_utc(text: str) -> None:
+def test_every_format_of_a_time_is_that_time_in_utc(text: str) -> None:
     assert as_time(text) == MORNING
     assert compare("=", text, Quoted("2026-03-01 08:00:00")) is True
 
 
-def test_what_spells_no_time_is_null_where_a_time_is_asked() -> None:
+def test_a_value_that_is_not_a_time_is_null_in_a_time_context() -> None:
     others = ["2026", "20260301", "2026-02-30", "2026-03-01T25", "2026-03-01Z", "08:00", "ann", 12]
     assert [as_time(other) for other in others] == [None] * len(others)
     assert as_time("2026-03-01") == datetime(2026, 3, 1)
 
 
-def test_a_number_without_quotes_asks_for_numbers() -> None:
+def test_a_numeric_literal_coerces_values_to_numbers() -> None:
     assert [compare(">", value, 100) for value in MS] == [False, False, True, True, None]
     assert [compare("=", value, 250) for value in MS] == [False, False, True, True, None]
     assert compare(">", "30.45", 1) is True
     assert compare("=", 9007199254740993, 9007199254740992.0) is False
 
 
-def test_a_literal_in_quotes_follows_the_value_that_it_meets() -> None:
+def test_a_string_literal_takes_the_type_of_the_value() -> None:
     assert [compare("=", value, Quoted("timeout")) for value in MS] == [False] * 4 + [True]
     assert [compare("=", value, Quoted("250")) for value in MS] == [False, False, True, True, False]
     assert compare("=", 80010, Quoted("80010")) is True
@@ -95,7 +95,7 @@ def test_numbers_come_first_in_either_direction() -> None:
     assert in_order(["9", "10"], kinds(["9", "10"])) == [(1, "10"), (1, "9")]
 
 
-def test_aggregates_take_what_can_be_read() -> None:
+def test_aggregates_use_the_values_that_can_be_coerced() -> None:
     assert total(MS) == 524.5
     assert total([0.4, 0.4, "0", "30.45"]) == pytest.approx(31.25)
     assert average([1, "2", "ann"]) == 1.5

@@ -1,9 +1,9 @@
-"""Every statement gives the rows of the reference through every access path and both engines.
+"""Statements return the reference rows through every access path and both engines.
 
-One collection, sealed, has an index of each kind. The statements of the differential test, and some
-of each form that narrows, run with all indexes, without those that they take, without any, and with
-each kind that they can take alone, by the engine and by direct lookups; by kernels; and from
-partials in memory.
+One sealed collection has an index of each kind. The statements are those of the differential test,
+plus some for each filter that an index can serve. Each runs with all indexes, without the indexes
+that it uses, without any index, and with each usable kind of index alone. It runs through DuckDB,
+direct lookups, kernels and cached partials.
 """
 
 import json
@@ -38,7 +38,7 @@ INDEXES = (
 )
 LISTS = ("tags", "numbers")
 PLACES = [{"id": f"p{n}", "spot": [n * 1.7 - 179.5, n * 0.8 - 80.25]} for n in range(200)]
-"""Documents with points, from the south-west to the north-east."""
+"""Documents with geographic points, ordered from south-west to north-east."""
 ENGINES = ("duckdb", "kernels", "direct")
 
 
@@ -118,7 +118,7 @@ def _narrowing() -> list[str]:
 
 
 def _by_place() -> list[Statement]:
-    """Each shape holds the places of some numbers in a row."""
+    """Geographic filters. Each shape contains a known range of the numbered points."""
     square = "POLYGON((-179.7 -80.4, -10 -80.4, -10 -40.5, -179.7 -40.5))"
     return [
         Statement(f"SELECT id FROM paths WHERE {condition}", [(f"p{n}",) for n in numbers], False)
@@ -133,7 +133,7 @@ def _by_place() -> list[Statement]:
 
 
 def _by_birth(connection: Connection) -> list[Statement]:
-    """Statements about what Alder itself adds; their answers are of rows listed beforehand."""
+    """Filters on ``_id`` and ``_time``. Their expected rows come from a full scan."""
     rows = connection.execute("SELECT _id, _time::VARCHAR, id FROM paths").fetchall()
     (one, moment, name), (other, _, another) = rows[3], rows[-1]
     later = [(row[2],) for row in rows if str(row[1]) >= str(moment)]
@@ -149,7 +149,7 @@ def _by_birth(connection: Connection) -> list[Statement]:
     ]
 
 
-def test_every_path_gives_the_rows_of_the_reference(
+def test_every_access_path_returns_the_reference_rows(
     connection: Connection, statements: list[Statement]
 ) -> None:
     asked = Asked(connection, LISTS)

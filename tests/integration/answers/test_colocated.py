@@ -1,4 +1,4 @@
-"""Collections that are sharded by the same values are joined on the leaves that have both."""
+"""Collections that are sharded by the same values are joined locally on the leaves."""
 
 import random
 from collections.abc import Iterator
@@ -68,7 +68,7 @@ def told(connection: Connection, sql: str) -> str:
 
 
 @pytest.mark.parametrize("sql", STATEMENTS)
-def test_leaves_join_what_they_have_of_both(loaded: Connection, sql: str) -> None:
+def test_colocated_collections_are_joined_on_the_leaves(loaded: Connection, sql: str) -> None:
     assert answer(loaded, sql, "colocated", "auto") == answer(loaded, sql, "gather", "e")
     assert "colocated: the leaves of " in told(loaded, sql)
     cursor = loaded.execute(sql)
@@ -81,6 +81,8 @@ def test_leaves_join_what_they_have_of_both(loaded: Connection, sql: str) -> Non
 
 
 @pytest.mark.parametrize("sql", APART)
-def test_what_is_not_sharded_alike_is_not_joined_there(loaded: Connection, sql: str) -> None:
+def test_differently_sharded_collections_are_not_joined_on_the_leaves(
+    loaded: Connection, sql: str
+) -> None:
     assert answer(loaded, sql, "colocated", "auto") == answer(loaded, sql, "gather", "e")
     assert "colocated: the leaves of " not in told(loaded, sql)

@@ -1,4 +1,4 @@
-"""``*`` has its columns in the order first seen, over shards, partitions, seals and restarts."""
+"""``*`` lists columns in the order first seen, across shards, partitions, seals and restarts."""
 
 import json
 from pathlib import Path
@@ -24,7 +24,7 @@ def columns(connection: Connection, name: str) -> list[str]:
 def filled(connection: Connection, name: str, shards: int) -> None:
     connection.create_collection(name, shards=shards, log_partitions=3)
     for batch in BATCHES:
-        # Each batch is waited for, so that the log times of its partitions are later ones.
+        # Wait for each batch, so that the next one has later log times in every partition.
         token = connection.append(name, [json.dumps(one) for one in batch])
         connection.execute(f"SELECT count(*) FROM {name}", min_positions=token).fetchall()
 

@@ -1,4 +1,4 @@
-"""The demonstration asks while flights arrive, however late, and fails where a question does."""
+"""The demo runs queries as flights arrive, however late, and fails if a query fails."""
 
 import io
 import json
@@ -27,7 +27,7 @@ def flights(count: int) -> list[str]:
     return [json.dumps({"carrier": "UA", "dep_delay": number}) for number in range(count)]
 
 
-def test_questions_begin_with_the_first_flights(target: str) -> None:
+def test_queries_start_when_the_first_flights_arrive(target: str) -> None:
     with connect(target) as connection:
         connection.create_collection("airlines")
         token = connection.append("airlines", [{"carrier": "UA", "name": "United"}])
@@ -45,6 +45,6 @@ def test_questions_begin_with_the_first_flights(target: str) -> None:
     assert measured.live_queries >= 2
 
 
-def test_a_question_that_fails_ends_the_demonstration(target: str) -> None:
+def test_a_failed_query_ends_the_demo(target: str) -> None:
     with pytest.raises(SystemExit, match=r"question failed while flights arrived: .*airlines"):
         stream(target, iter([flights(5)]), Console(file=io.StringIO()))

@@ -1,10 +1,11 @@
-"""Generated statements give the same rows as DuckDB over the raw documents.
+"""Generated statements return the same rows as DuckDB over the raw documents.
 
-In both deployments, with 1, 2 and 5 shards, with the rows sealed, unsealed and half sealed: each of
-these places gets statements of its own, and runs every one through the class that the planner
-takes, half of them also through class (e), all with ``--long``, and some through one of the other
-ways that there are. The half sealed standalone server has query processes.
-``--statement NUMBER`` runs that one alone in every place.
+The configurations are: standalone and cluster; 1, 2 and 5 shards; sealed, unsealed and half sealed
+rows. Each configuration gets its own statements. All of them run with the plan class that the
+planner chooses, half of them (all with ``--long``) also with the class ``gather``, and some with
+other execution settings. The half sealed standalone server has query processes.
+
+``--statement NUMBER`` runs only that statement, in every configuration.
 """
 
 import json
@@ -31,19 +32,19 @@ STATEMENTS = 5_220
 STATEMENTS_LONG = 52_200
 PARTITIONED = 540
 PARTITIONED_LONG = 5_400
-"""Statements in all places together."""
+"""The number of statements, summed over all configurations."""
 SHARD_COUNTS = (1, 2, 5)
 SHARDS_OF_REFS = {1: 2, 2: 5, 5: 1}
-"""By the number of shards of the collection that is joined: that of the other one."""
+"""Maps the shard count of one collection to that of the collection it is joined with."""
 SEAL_ROWS = {"sealed": 1, "unsealed": 10**6, "half": 500}
 FIRST_ROWS = 600
 KINDS = ("standalone", "cluster")
 SHARES = {"standalone": 3, "cluster": 1}
-"""How many statements a place gets beside those of another kind, whose processes cost more."""
+"""Relative number of statements per configuration. A cluster is slower, so it gets fewer."""
 TURNS = [
     place for place in product(KINDS, SEAL_ROWS, SHARD_COUNTS) for _ in range(SHARES[place[0]])
 ]
-"""Whose turn each statement is, by its number."""
+"""The configurations to which statements are assigned round-robin, by statement number."""
 CHOSEN = ""
 GATHERED = "SET plan_class = e; "
 WAYS = (
@@ -52,12 +53,12 @@ WAYS = (
     "SET memoise_partials = false; SET direct_lookup = false; ",
     "SET memoise_partials = false; SET direct_lookup = false; SET code_kernels = false; ",
 )
-"""Settings under which a statement goes another way: engines, access paths, memory."""
+"""Settings that change how a statement runs: engines, access paths and memory limits."""
 
 
 @dataclass(frozen=True)
 class Loaded:
-    """A deployment that holds the documents, in collections for each number of shards."""
+    """A deployment that holds the test documents, in separate collections for each shard count."""
 
     connections: tuple[Connection, ...]
     tokens: dict[str, Token]
@@ -66,11 +67,11 @@ class Loaded:
 
     @property
     def connection(self) -> Connection:
-        """The first of the connections."""
+        """The first connection to the deployment."""
         return self.connections[0]
 
     def checked(self, check: Callable[[Connection, int], str], numbers: Sequence[int]) -> list[str]:
-        """What a check finds wrong with statements; the connections share them."""
+        """Runs ``check`` on the numbered statements over all connections; returns the failures."""
 
         def every(place: int) -> list[str]:
             own = numbers[place :: len(self.connections)]
@@ -81,7 +82,7 @@ class Loaded:
         return [wrong for part in found for wrong in part if wrong]
 
     def numbers(self, shards: int, count: int, config: pytest.Config) -> Sequence[int]:
-        """The numbers of the statements that run here; ``count`` is that of all places."""
+        """The numbers of this configuration's statements, out of ``count`` in total."""
         one = config.getoption("--statement")
         if one is not None:
             return [int(one)]
@@ -92,9 +93,9 @@ class Loaded:
 def answer_of(
     connection: Connection, template: str, shards: int, way: str = CHOSEN
 ) -> tuple[list[tuple[object, ...]], bool]:
-    """The rows of a statement over the collections with these numbers of shards.
+    """Runs a statement over the collections with these shard counts.
 
-    And whether it ran through class (e) altogether.
+    Returns its rows, and whether all of it ran with the plan class ``gather``.
     """
     sql = for_alder(template, _name(shards), _ref_name(SHARDS_OF_REFS[shards]))
     try:
@@ -110,7 +111,7 @@ def answer_of(
 def rows_of(
     connection: Connection, template: str, shards: int, way: str = CHOSEN
 ) -> list[tuple[object, ...]]:
-    """The rows of a statement over the collections with these numbers of shards."""
+    """The rows of a statement over the collections with these shard counts."""
     return answer_of(connection, template, shards, way)[0]
 
 
@@ -202,7 +203,7 @@ def _load(connection: Connection, shards: int, documents: list[str], state: str)
     for begin in range(0, len(documents), 300):
         token |= connection.append(name, documents[begin : begin + 300])
         if state == "half" and shards == 1 and begin + 300 == FIRST_ROWS:
-            # What comes after the first segment is too little for a second one.
+            # The rows that follow the first segment are too few to fill a second one.
             eventually(
                 lambda: any(shard.segments for shard in connection.status().shards(name)),
                 "sealing the first rows",
@@ -267,7 +268,7 @@ def test_generated_statements_equal_the_reference(
 
 
 @pytest.mark.parametrize("shards", SHARD_COUNTS)
-def test_what_a_condition_parts_makes_the_whole(
+def test_the_partitions_of_a_condition_add_up_to_the_whole_result(
     loaded: Loaded, generator: StatementGenerator, shards: int, pytestconfig: pytest.Config
 ) -> None:
     def check(connection: Connection, number: int) -> str:
@@ -288,7 +289,7 @@ def test_what_a_condition_parts_makes_the_whole(
 
 
 def _merged(merges: Sequence[str], rows: Sequence[tuple[object, ...]]) -> tuple[object, ...]:
-    """Aggregates of parts as those of the whole; each is named by its first letters."""
+    """Combines partial aggregates. ``merges`` has the first three letters of each function."""
     columns = []
     for merge, values in zip(merges, zip(*rows, strict=True), strict=True):
         known = [value for value in values if isinstance(value, int)]
@@ -297,7 +298,7 @@ def _merged(merges: Sequence[str], rows: Sequence[tuple[object, ...]]) -> tuple[
     return tuple(columns)
 
 
-def test_statements_are_distinct_and_of_every_form(generator: StatementGenerator) -> None:
+def test_statements_are_distinct_and_cover_every_form(generator: StatementGenerator) -> None:
     templates = [generator.statement(number).template for number in range(STATEMENTS)]
     assert len(set(templates)) >= 5_000
     words = Counter(word for template in templates for word in set(template.split()))
@@ -306,13 +307,15 @@ def test_statements_are_distinct_and_of_every_form(generator: StatementGenerator
 
 
 @pytest.mark.parametrize("shards", SHARD_COUNTS)
-def test_each_document_comes_back_whole(loaded: Loaded, documents: list[str], shards: int) -> None:
+def test_each_document_is_returned_unchanged(
+    loaded: Loaded, documents: list[str], shards: int
+) -> None:
     rows = loaded.connection.execute(f"SELECT _doc FROM {_name(shards)}").fetchall()
     assert sorted(row[0] for row in rows) == sorted(documents)
     assert all(json.loads(row[0]) for row in rows)
 
 
-def test_the_answer_names_its_cut_and_its_shards(loaded: Loaded) -> None:
+def test_the_result_reports_its_cut_and_its_shards(loaded: Loaded) -> None:
     for shards in SHARD_COUNTS:
         name = _name(shards)
         cursor = loaded.connection.execute(f"SELECT count(*) FROM {name}")

@@ -1,4 +1,4 @@
-"""Records that become several documents: whole or not at all, each once, through kills and late."""
+"""A record that becomes several documents is stored atomically and once, despite kills."""
 
 import json
 import random
@@ -22,11 +22,11 @@ SQL = (
 RECORDS = 90
 SMALL = "[tailer.decode]\ndocument_size_bytes_max = 2000\n"
 NAMES = {"keyed": ("sku", ""), "spread": ("", "sku")}
-"""By name: what the key is, and what shards are chosen by."""
+"""The key path and the sharding path of each collection."""
 
 
 def record(number: int) -> str:
-    """Every seventh has an item without a number, every ninth one that is too large at first."""
+    """A record with items. In every 7th one is not numeric; in every 9th one exceeds a limit."""
     chance = random.Random(number)
     items: list[dict[str, object]] = [
         {"sku": f"s{chance.randrange(12)}", "n": number * 100 + place, "s": "x" * 40}
@@ -49,7 +49,7 @@ def is_large(number: int) -> bool:
 
 
 def expected(numbers: Iterator[int] | list[int]) -> list[tuple[object, ...]]:
-    """What the engine makes of the raw records; ``born`` tells the records, ``place`` the items."""
+    """DuckDB's result of the transformation, ordered by record and then by item."""
     with duckdb.connect() as engine:
         engine.execute("CREATE TABLE _input (_doc JSON, _offset BIGINT)")
         engine.executemany("INSERT INTO _input VALUES (?, ?)", [(record(n), n) for n in numbers])
@@ -65,7 +65,7 @@ def verified(deployment: Deployment, name: str) -> None:
     assert done.returncode == 0, done.stdout + done.stderr
 
 
-def test_records_become_documents_each_once(tmp_path: Path) -> None:
+def test_each_record_becomes_its_documents_exactly_once(tmp_path: Path) -> None:
     deployment = standalone(tmp_path, {"seal_rows": 60, "seal_rows_min": 1, "seal_age_s": 0.2})
     config = tmp_path / "serve.toml"
     usual = config.read_text()
@@ -113,7 +113,7 @@ def test_records_become_documents_each_once(tmp_path: Path) -> None:
 
 
 def redrive_all(deployment: Deployment) -> None:
-    """Half of it before a kill."""
+    """Redrives all quarantined records, with a kill after the first half."""
     outcomes = {}
     with deployment.connect() as connection:
         for name in NAMES:

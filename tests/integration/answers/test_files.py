@@ -1,4 +1,4 @@
-"""Files from a real S3-compatible server: found, read once, and refused when they change."""
+"""Files on a real S3-compatible server are discovered, read once, and refused if they change."""
 
 import asyncio
 import gzip
@@ -55,14 +55,14 @@ def read(source: FileSource, offset: int) -> RawBatch:
 
 
 def read_on(source: FileSource, offset: int) -> list[RawBatch]:
-    """To the end."""
+    """Reads the source from ``offset`` to its end."""
     batches = [read(source, offset)]
     while batches[-1].end > batches[-1].begin:
         batches.append(read(source, batches[-1].end))
     return batches
 
 
-def test_globs_name_objects(store: S3Server, bucket: Bucket) -> None:
+def test_globs_match_objects(store: S3Server, bucket: Bucket) -> None:
     for key in ("a.jsonl", "logs/b.jsonl", "logs/c #1é.jsonl", "logs/deep/d.jsonl", "logs/e.csv"):
         bucket.put(key, b"{}\n")
 
@@ -107,7 +107,7 @@ def test_an_object_that_changes_while_it_is_read_is_refused(
 
 
 @pytest.mark.parametrize("key", ["a.parquet", "a.csv.gz"])
-def test_a_store_that_is_down_is_no_damage(
+def test_an_unreachable_store_is_not_reported_as_damage(
     store: S3Server, bucket: Bucket, executor: ThreadPoolExecutor, key: str
 ) -> None:
     bucket.put(key, contents(key))
@@ -145,7 +145,7 @@ def serving(store: S3Server, tmp_path: Path) -> Iterator[Deployment]:
         deployment.stop()
 
 
-def test_objects_are_found_read_once_and_refused_by_name_when_they_change(
+def test_objects_are_discovered_read_once_and_refused_by_name_when_they_change(
     serving: Deployment, store: S3Server, bucket: Bucket, tmp_path: Path
 ) -> None:
     bucket.put("in/0.parquet", parquet(0, 10_000))

@@ -1,4 +1,4 @@
-"""What Python programs send comes back by SQL, from a real server."""
+"""Values that Python programs append are returned by SQL queries, on a real server."""
 
 import datetime
 import uuid
@@ -46,7 +46,7 @@ def test_values_are_found_by_equal_parameters(connection: Connection) -> None:
         assert connection.execute(sql, [value], min_positions=token).fetchall() == [(1,)], name
 
 
-def test_a_data_frame_is_asked_with_lists(connection: Connection) -> None:
+def test_a_data_frame_is_queried_with_list_parameters(connection: Connection) -> None:
     rows = 100_000
     frame = pandas.DataFrame(
         {
@@ -73,7 +73,7 @@ def test_a_data_frame_is_asked_with_lists(connection: Connection) -> None:
     assert list(connection.quarantine("frame")) == []
 
 
-def test_an_answer_becomes_a_collection(connection: Connection) -> None:
+def test_a_query_result_can_be_appended_to_a_collection(connection: Connection) -> None:
     connection.create_collection("copy")
     answer = connection.execute("SELECT x AS id, {'half': x / 2} AS o FROM range(1000) AS t(x)")
     token = connection.append("copy", answer)
@@ -81,7 +81,9 @@ def test_an_answer_becomes_a_collection(connection: Connection) -> None:
     assert connection.execute(sql, min_positions=token).fetchall() == [(1000, 499_500, 249_750.0)]
 
 
-def test_one_time_beyond_python_does_not_hide_the_others(connection: Connection) -> None:
+def test_one_timestamp_outside_the_python_range_does_not_hide_the_others(
+    connection: Connection,
+) -> None:
     cursor = connection.execute("SELECT unnest([DATE '2026-03-01', DATE '20260-03-01'])")
     assert cursor.fetchall() == [(DAY,), ("20260-03-01",)]
     with pytest.raises(alder.ProgrammingError, match="no collection"):

@@ -1,4 +1,4 @@
-"""The 22 queries of TPC-H over four shards give what DuckDB gives over the same Parquet files."""
+"""The 22 TPC-H queries over four shards match DuckDB over the same Parquet files."""
 
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -108,7 +108,7 @@ def test_all_queries_equal_duckdb_over_tables_that_were_ingested(
 
 
 def check(cursor: Cursor, expected: duckdb.DuckDBPyRelation) -> None:
-    """An answer has the names, types and rows of DuckDB's."""
+    """Asserts that a result has the same column names, types and rows as DuckDB's."""
     schema = cursor.fetch_record_batch().schema
     assert schema.names == expected.columns
     types = [field.metadata[SQL_TYPE_KEY].decode() for field in schema]
@@ -118,7 +118,7 @@ def check(cursor: Cursor, expected: duckdb.DuckDBPyRelation) -> None:
 
 
 @pytest.mark.parametrize("strategy", ["gather", "reduce", "broadcast", "colocated"])
-def test_all_queries_equal_duckdb_however_joins_are_gathered(
+def test_all_queries_equal_duckdb_with_every_join_strategy(
     loaded: Connection, truth: duckdb.DuckDBPyConnection, strategy: str
 ) -> None:
     loaded.execute(f"SET join_strategy = {strategy}")

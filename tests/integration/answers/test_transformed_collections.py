@@ -1,4 +1,4 @@
-"""A collection with a transformation: documents of it are queried, kept by key, and proven."""
+"""The output of a collection's transformation is queried, upserted by key, and verified."""
 
 import json
 from pathlib import Path
@@ -23,7 +23,7 @@ def record(number: int) -> str:
     return json.dumps({"kind": kind, "user": {"id": f"u{number % KEYS}"}, "n": value, "secret": 1})
 
 
-def test_a_collection_has_what_its_transformation_makes(tmp_path: Path) -> None:
+def test_a_collection_holds_the_output_of_its_transformation(tmp_path: Path) -> None:
     deployment = standalone(tmp_path, {"seal_rows": 40, "seal_rows_min": 1, "seal_age_s": 0.2})
     deployment.start()
     good = [n for n in range(ROWS) if n % 5 and n % 31 != 7]

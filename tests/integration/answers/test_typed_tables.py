@@ -1,4 +1,4 @@
-"""A typed table is the same collection whichever way it comes: as a source, ingested, appended."""
+"""A typed table gives the same collection as a source, through ``alder ingest``, or appended."""
 
 import datetime as dt
 from collections.abc import Iterator
@@ -90,7 +90,7 @@ def deployment(is_sealed: bool, tmp_path_factory: pytest.TempPathFactory) -> Ite
 def load(
     deployment: Deployment, connection: Connection, is_sealed: bool, file: Path, table: pa.Table
 ) -> list[str]:
-    """Collections with the rows of a file: as a source, through `alder ingest`, and appended."""
+    """Loads a file into three collections: as a source, by ``alder ingest``, and by append."""
     names = [f"{file.stem}_{way}" for way in ("source", "ingested", "appended")]
     connection.create_collection(names[0], source_urls=[f"file://{file}"])
     ingested = deployment.alder("ingest", names[1], str(file), "--create", "--wait")
@@ -110,13 +110,13 @@ def load(
 
 
 def columns(connection: Connection, name: str) -> list[tuple[str, str, list[str]]]:
-    """The fields of documents with their types."""
+    """The document fields of a collection, with their types."""
     found = connection.execute(f"DESCRIBE {name}").fetchall()
     return [column for column in found if column[2]]
 
 
 def check_equal(connection: Connection, names: list[str], order: str) -> None:
-    """The collections have the same columns, types and values."""
+    """Asserts that the collections have the same columns, types and values."""
     wanted = columns(connection, names[0])
     fields = ", ".join(
         ".".join(map(quote, split(path))) + f" AS {quote(path)}" for path, _, _ in wanted
@@ -132,7 +132,7 @@ def check_equal(connection: Connection, names: list[str], order: str) -> None:
             assert table[path].equals(tables[0][path]), (path, table[path], tables[0][path])
 
 
-def test_parquet_is_the_same_whichever_way_it_comes(
+def test_parquet_gives_the_same_collection_by_every_ingest_path(
     deployment: Deployment, is_sealed: bool, tmp_path: Path
 ) -> None:
     file = tmp_path / "typed.parquet"
@@ -154,7 +154,7 @@ def test_parquet_is_the_same_whichever_way_it_comes(
         assert proof.returncode == 0, proof.stderr
 
 
-def test_csv_is_the_same_whichever_way_it_comes(
+def test_csv_gives_the_same_collection_by_every_ingest_path(
     deployment: Deployment, is_sealed: bool, tmp_path: Path
 ) -> None:
     file = tmp_path / "rows.csv"
@@ -178,7 +178,7 @@ def test_csv_is_the_same_whichever_way_it_comes(
         ]
 
 
-def test_times_have_a_least_and_a_greatest_beside_texts(
+def test_min_and_max_work_on_times_alongside_strings(
     deployment: Deployment, is_sealed: bool, tmp_path: Path
 ) -> None:
     file = tmp_path / "few.parquet"

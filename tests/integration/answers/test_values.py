@@ -1,8 +1,8 @@
-"""Values are read as docs/values.md says, whatever else their paths hold.
+"""Values are coerced as docs/values.md says, whatever other types their paths hold.
 
-Generated statements over generated documents give the rows of the plain model, live and sealed,
-through every access path and engine. ``--seed`` makes other documents and statements, and
-``--statement NUMBER`` asks only this one of each kind.
+Generated statements over generated documents must return the rows of the reference model, live and
+sealed, through every access path and engine. ``--seed`` generates other documents and statements,
+and ``--statement NUMBER`` runs only that statement of each kind.
 """
 
 import random
@@ -26,18 +26,18 @@ DOCUMENTS = 48
 PARTITIONS = 4
 STATEMENTS = 4
 STATEMENTS_LONG = 400
-"""Of each kind."""
+"""The number of statements of each kind."""
 COLLECTIONS = {"sealed": 1, "live": 2}
-"""With how many shards: one seals when it has all documents, two never have as many each."""
+"""Shard counts. A single shard gets enough rows to seal; each of two shards stays below that."""
 NOT_YET_RIGHT = {
     "large": "beside several literals, integers beyond 2^53 among texts are compared as DOUBLE",
 }
-"""Kinds of statements that still differ from the rule, with the reason."""
+"""Kinds of statements that are known to differ from the documented rule, with the reason."""
 
 
 @dataclass(frozen=True)
 class Loaded:
-    """The documents in both collections, and the seed that they come from."""
+    """The documents in both collections, and the seed that generated them."""
 
     connection: Connection
     documents: list[Document]
@@ -85,7 +85,7 @@ def _marked(kind: str) -> object:
 
 
 @pytest.mark.parametrize("kind", [_marked(kind) for kind in KINDS])
-def test_values_are_read_as_the_place_asks(
+def test_values_are_coerced_to_the_type_that_their_context_needs(
     loaded: Loaded, kind: str, pytestconfig: pytest.Config
 ) -> None:
     one = pytestconfig.getoption("--statement")
@@ -106,7 +106,7 @@ def test_values_are_read_as_the_place_asks(
 
 
 def _told(loaded: Loaded, kind: str, differing: list[tuple[int, str]]) -> str:
-    """What differs, and how to ask the first again: by its number, or by hand."""
+    """A failure message: the differences, and how to rerun the first by number or by hand."""
     number, first = differing[0]
     documents = texts(loaded.documents, re.findall(r"\w+", first.splitlines()[0]))
     return "\n".join(

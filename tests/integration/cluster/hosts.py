@@ -1,7 +1,7 @@
-"""Hosts with addresses of their own: network namespaces on a bridge, which can be cut off.
+"""Simulated hosts for network partitions: network namespaces on a bridge, one address each.
 
-All of it is inside namespaces that :data:`ISOLATED` makes. No packet can leave them, they need no
-privileges, and every process in them ends with the first.
+Everything runs inside the namespaces that :data:`ISOLATED` creates. No packet can leave them, they
+need no privileges, and all their processes end when the first process ends.
 """
 
 import ctypes
@@ -11,9 +11,9 @@ from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 
 ISOLATED = ("unshare", "--map-root-user", "--net", "--pid", "--mount-proc", "--kill-child")
-"""Put before a command."""
+"""A command prefix that runs the command in isolated namespaces."""
 HUB = "hub"
-"""The host of the bridge, and of this process."""
+"""The host that has the bridge and runs this process."""
 
 
 class Network:
@@ -27,7 +27,7 @@ class Network:
         for name in hosts:
             _ip(f"netns add {name}")
             _ip(f"link add name {name} up master eth0 type veth peer name eth0 netns {name}")
-        # With fixed neighbours, no failed ARP request tells a sender that its packets are dropped.
+        # Static ARP entries keep a sender from detecting dropped packets by a failed ARP request.
         neighbours = [f"neigh add {self.addresses[to]} lladdr {macs[to]} dev eth0" for to in macs]
         for name, address in self.addresses.items():
             with self.on(name):
@@ -36,7 +36,7 @@ class Network:
 
     @contextmanager
     def on(self, host: str) -> Iterator[None]:
-        """The processes that this thread starts meanwhile run on that host."""
+        """Processes that this thread starts within the context run on ``host``."""
         _enter(host)
         try:
             yield

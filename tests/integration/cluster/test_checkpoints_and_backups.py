@@ -1,4 +1,4 @@
-"""Shards come back from regular checkpoints, and replicated ones from backups."""
+"""Shards are recovered from periodic checkpoints, and replicated shards from backups."""
 
 import asyncio
 import shutil
@@ -71,7 +71,7 @@ async def restore(store: BackupStore, data: Path, **to: PositionVector) -> None:
 
 
 @pytest.mark.parametrize("loss", ["disk", "disk, and the store for a while", "leaf"])
-def test_the_only_replica_comes_back_whole_though_the_log_is_short(
+def test_the_only_replica_is_fully_recovered_although_the_log_is_truncated(
     tmp_path: Path, loss: str
 ) -> None:
     async def main() -> None:
@@ -100,7 +100,7 @@ def test_the_only_replica_comes_back_whole_though_the_log_is_short(
     asyncio.run(main())
 
 
-def test_checkpoints_follow_changes_and_splits_and_a_broken_store_stops_nothing(
+def test_checkpoints_follow_changes_and_splits_and_a_broken_store_blocks_nothing(
     tmp_path: Path,
 ) -> None:
     async def main() -> None:
@@ -143,7 +143,7 @@ def test_records_that_a_restore_cut_off_do_not_return_from_a_checkpoint(tmp_path
     asyncio.run(main())
 
 
-def test_a_backup_with_a_replica_away_and_one_joining_restores_all_that_served(
+def test_a_backup_with_one_replica_down_and_one_joining_restores_all_serving_replicas(
     tmp_path: Path,
 ) -> None:
     async def main() -> None:

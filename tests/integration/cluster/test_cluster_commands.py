@@ -29,7 +29,7 @@ def target(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
 
 @pytest.fixture(autouse=True)
 def connection(target: str, monkeypatch: pytest.MonkeyPatch) -> Iterator[Connection]:
-    """Whatever a test does to the collection, it has the same rows afterwards."""
+    """A connection. After the test, checks that the collection still has the same rows."""
     monkeypatch.setenv(SERVER_VARIABLE, target)
     created = run("collection create events --shards 3 --replicas 2")
     assert created.stdout == "created events with 3 shards of 2 replicas\n"
@@ -57,7 +57,7 @@ def placed() -> dict[int, set[str]]:
     return {one["shard"]: {r["leaf"] for r in one["replicas"]} for one in told("shards events")}
 
 
-def test_a_saved_plan_runs_as_it_was_printed_and_once() -> None:
+def test_a_saved_plan_runs_as_printed_and_only_once() -> None:
     before = placed()
     (old, kept), (new,) = before[0], LEAVES - before[0]
     move = f"move events/0 --from {old} --to {new} --dry-run"
@@ -73,7 +73,7 @@ def test_a_saved_plan_runs_as_it_was_printed_and_once() -> None:
     assert "done" in run(f"jobs show {job['job_id']}").stdout.splitlines()[1]
 
 
-def test_a_job_that_cannot_end_is_paused_resumed_and_cancelled() -> None:
+def test_a_job_that_cannot_finish_is_paused_resumed_and_cancelled() -> None:
     before = placed()
     (new,) = LEAVES - before[0]
     plan = told(f"move events/0 --to {new} --dry-run") | {"min_serving": 3}
@@ -106,7 +106,7 @@ def test_a_drained_leaf_stays_empty_until_it_is_undrained() -> None:
     assert [one["replicas"] for one in told("nodes") if one["role"] == "leaf"] == [2, 2, 2]
 
 
-def test_settings_of_the_cluster(connection: Connection) -> None:
+def test_cluster_settings(connection: Connection) -> None:
     assert told("rebalance --auto --by load")["enabled"]
     assert "automatic balancing is on, by load" in run("nodes").stdout
     assert run("rebalance --no-auto").stdout == "automatic balancing is off\n"
@@ -123,7 +123,7 @@ def test_seek_and_rebuild_with_replicas(connection: Connection) -> None:
     assert list(map(len, placed().values())) == [2, 2, 2]
 
 
-def test_mistakes_are_named_and_change_nothing() -> None:
+def test_invalid_commands_are_explained_and_change_nothing() -> None:
     before = told("jobs list")
     for line, code, word in [
         ("split events", 2, "events/3"),

@@ -1,4 +1,4 @@
-"""The chart and the Compose file, read by their own tools, by Kubernetes' schemas and by Alder."""
+"""Validates the Helm chart and the Compose file with their tools, Kubernetes' schemas and Alder."""
 
 import re
 import shlex
@@ -58,7 +58,7 @@ def helm(values: str, *command: str) -> str:
 
 
 def node_of(arguments: list[str]) -> NodeConfig:
-    """What the command would start a node with."""
+    """The node configuration that these command-line arguments produce."""
     role, start = arguments[0], Mock()
     with (
         patch(f"alder_server.nodes.{role}.{role}_node", start),
@@ -81,7 +81,7 @@ def node_of(arguments: list[str]) -> NodeConfig:
 
 
 def node_in_pod(pod: dict, objects: dict, folder: Path) -> NodeConfig:
-    """Mounts the file and fills in variables, as Kubernetes does."""
+    """A pod's node configuration, with its file mounted and its variables expanded."""
     (container,) = pod["containers"]
     mounts = {one["name"]: one["mountPath"] for one in container["volumeMounts"]}
     (config,) = (one for one in pod["volumes"] if "configMap" in one)
@@ -160,7 +160,7 @@ def test_compose_gives_nodes_that_find_each_other() -> None:
     assert set(published) == {"127.0.0.1"}
 
 
-def test_the_image_gets_all_that_the_package_is_built_from() -> None:
+def test_the_image_gets_all_files_that_the_package_is_built_from() -> None:
     lines = re.findall(r"^COPY (\w.*)", (ROOT / "deploy/Dockerfile").read_text(), re.MULTILINE)
     copied = {name for line in lines for name in shlex.split(line)[:-1]}
     project = tomllib.loads((ROOT / "pyproject.toml").read_text())

@@ -1,6 +1,6 @@
-"""Whoever is killed in whichever step of a job: it ends whole, with right answers all along.
+"""A job completes, and results stay correct, whichever process is killed in whichever step.
 
-``--long`` kills each actor in each step five times; otherwise each actor is killed once.
+``--long`` kills each process five times in each step; otherwise each process is killed once.
 """
 
 import itertools
@@ -18,7 +18,7 @@ from alder.cluster.jobs import JobState, Step
 
 STEPS = (Step.COPYING, Step.CATCHING_UP, Step.VERIFYING, Step.DRAINING, Step.DROPPING, Step.UNDOING)
 ACTORS = ("controller", "source", "target", "tailer-0", "aggregator")
-"""In a split the source is the leaf that builds the halves, the target the one that copies them."""
+"""In a split, the source leaf builds the halves and the target leaf copies them."""
 Kill = tuple[str, str, Step]
 
 
@@ -103,7 +103,9 @@ def kill_under_load(cluster: Replicated, kills: list[Kill], rng: random.Random) 
     cluster.connection.drop_collection("events")
 
 
-def test_a_job_ends_whole(cluster: Replicated, kills: list[Kill], pytestconfig) -> None:
+def test_a_job_completes_despite_kills(
+    cluster: Replicated, kills: list[Kill], pytestconfig
+) -> None:
     rng = random.Random(pytestconfig.getoption("--seed") or 0)
     for _ in range(5 if pytestconfig.getoption("--long") else 1):
         kill_under_load(cluster, kills, rng)

@@ -1,7 +1,7 @@
-"""The replicas of a leaf that stays away are made anew on another, without anybody asking.
+"""The replicas of a leaf that stays down are rebuilt on another leaf automatically.
 
-``--long -s`` takes a million events, and prints the time beside that of a plain copy. Nothing else
-may run on the machine then.
+``--long -s`` uses a million events, and prints the time next to that of a plain file copy. Run it
+on an otherwise idle machine.
 """
 
 import shutil
@@ -21,7 +21,7 @@ QUESTION = "SELECT kind, count(*), sum(length(_doc)) FROM events GROUP BY ALL OR
 
 
 def copy_s(source: Path, target: Path) -> float:
-    """The time of ``cp -r`` until the copy is on disk."""
+    """The seconds that ``cp -r`` takes until the copy is on disk."""
     began_s = time.monotonic()
     subprocess.run(["cp", "-r", "--reflink=never", source, target], check=True)
     subprocess.run(["sync", *target.rglob("*")], check=True)
@@ -31,7 +31,7 @@ def copy_s(source: Path, target: Path) -> float:
 
 
 def wait_for_rest() -> None:
-    """Until merges are over. They would slow down the copies, and change their size."""
+    """Waits for segment merges to finish, since they slow down copies and change their size."""
     eventually(lambda: psutil.cpu_percent(interval=5) < 15, "a machine at rest")
 
 
@@ -50,7 +50,7 @@ def lose(cluster: Replicated, leaf: str) -> Job:
 
 
 def test_a_lost_leaf_is_replaced(tmp_path: Path, pytestconfig: pytest.Config) -> None:
-    """First from the other replica; then, with one replica only, from the log."""
+    """The replica is rebuilt from the other replica and then, with one replica, from the log."""
     long = pytestconfig.getoption("--long")
     settings = {"placement.grace_s": 1, "placement.retry_s": 1}
     with replicated(tmp_path, {}, settings) as cluster:

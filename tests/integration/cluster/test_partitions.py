@@ -1,7 +1,7 @@
-"""Hosts are cut off and healed while events arrive and clients ask: no answer is wrong.
+"""No result is wrong while hosts are cut off and reconnected during appends and queries.
 
-The test runs this file as a script in a network of its own. With ``--long`` each kind of host is
-cut off alone and with each other kind; ``-s`` shows how long the cluster took to get over it.
+The test runs this file as a script in an isolated network. With ``--long`` each kind of host is cut
+off alone and together with each other kind; ``-s`` prints the recovery times.
 """
 
 import itertools
@@ -34,7 +34,7 @@ NODES = (*(f"{role}-{n}" for role, count in COUNTS.items() for n in range(count)
 STRICT, TOLERANT = 0, 1
 
 
-def test_no_wrong_answer_while_hosts_are_cut_off(request, tmp_path, catalog_stores):
+def test_no_wrong_result_while_hosts_are_cut_off(request, tmp_path, catalog_stores):
     try:
         prepared_kafka()
         bridge = [*ISOLATED, "ip", "link", "add", "type", "bridge"]
@@ -49,7 +49,7 @@ def test_no_wrong_answer_while_hosts_are_cut_off(request, tmp_path, catalog_stor
 
 
 class Cluster:
-    """Every node and the object store on a host of its own; Kafka and the clients on the hub."""
+    """Each node and the object store have their own host. Kafka and the clients are on the hub."""
 
     def __init__(self, root: Path) -> None:
         self.network = Network([*NODES, "store"])
@@ -109,7 +109,7 @@ class Cluster:
             list(threads.map(start, servers))
 
     def _wait_until_all_works(self) -> None:
-        """The catalog takes a change, and new events get into whole answers."""
+        """Waits until the catalog accepts a change and complete results include new events."""
         view = f"view_{len(self.views)}"
         create = f"CREATE OR REPLACE VIEW {view} AS SELECT n FROM events"
         eventually(lambda: self.connection.execute(create), "a change of the catalog", Error)
@@ -135,7 +135,7 @@ class Cluster:
         return ask_cluster(self.load.target, "describe_cluster", request)
 
     def _wait_until_whole(self) -> None:
-        """All nodes are live, and every replica has what any of them has now."""
+        """Waits until all nodes are live and every replica has reached the newest position."""
 
         def replicas(now):
             return [one for leaf in now.leaves.values() for one in leaf.replicas]

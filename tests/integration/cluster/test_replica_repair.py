@@ -1,4 +1,4 @@
-"""Two replicas in a server with a query process: no question fails while they are changed."""
+"""No query fails while two replicas are repaired or moved, in a server with a query process."""
 
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
@@ -65,7 +65,7 @@ def replicas(user: User) -> list[Path]:
     return sorted(user.root.glob(f"data/leaf-*/{collection.collection_id}-t/*"))
 
 
-def test_a_flipped_byte_is_found_and_mended_while_the_other_answers(user: User) -> None:
+def test_a_flipped_byte_is_found_and_repaired_while_the_other_replica_serves(user: User) -> None:
     def copies() -> int:
         return (user.root / "serve.log").read_text().count("a new replica of shard 0")
 
@@ -77,7 +77,7 @@ def test_a_flipped_byte_is_found_and_mended_while_the_other_answers(user: User) 
         return digests == digests[:1] * 2 and not user.connection.status().problems
 
     eventually(lambda: [shard.segments for shard in described()] == [1, 1], "the seals")
-    # In turns, since the query process follows one of the two.
+    # Damage each replica in turn, since the query process follows only one of them.
     for count, replica in enumerate(replicas(user), copies() + 1):
         flip_a_byte(replica)
         user.works_until(lambda count=count: copies() == count, "the repair")

@@ -83,7 +83,7 @@ def run(url, scenario, timeout_s=60):
 
 @asynccontextmanager
 async def usurper(store):
-    """Takes over without waiting, as a controller whose clock races would."""
+    """Takes the leadership without waiting, like a controller whose clock runs fast."""
     before, version = await retried(partial(read_record, store))
     term = Term(store, succeeding(before, "c", 600), version, time.monotonic)
     await term.renew()
@@ -144,7 +144,7 @@ def test_a_large_catalog_is_stored_in_parts_and_old_parts_are_deleted(url):
     run(url, scenario)
 
 
-def test_a_checkpoint_is_put_back_into_an_empty_store_only(url, tmp_path):
+def test_a_checkpoint_is_restored_only_into_an_empty_store(url, tmp_path):
     file = tmp_path / "catalog.sqlite"
 
     async def back_up(store):
@@ -168,7 +168,7 @@ def test_a_checkpoint_is_put_back_into_an_empty_store_only(url, tmp_path):
     assert not file.exists()
 
 
-def test_commits_go_on_while_any_member_of_etcd_is_silent(tmp_path):
+def test_commits_continue_while_any_one_etcd_member_is_unresponsive(tmp_path):
     async def scenario(store):
         async def committed():
             nonlocal state
@@ -187,7 +187,7 @@ def test_commits_go_on_while_any_member_of_etcd_is_silent(tmp_path):
         run(etcd.url, scenario, timeout_s=1)
 
 
-def test_etcd_that_asks_for_a_certificate(tmp_path, monkeypatch):
+def test_etcd_that_requires_a_client_certificate(tmp_path, monkeypatch):
     authority = trustme.CA()
     issued = authority.issue_cert("127.0.0.1")
     authority.cert_pem.write_to_path(tmp_path / "CACERT")
@@ -204,7 +204,7 @@ def test_etcd_that_asks_for_a_certificate(tmp_path, monkeypatch):
             run(etcd.url, check_conditions)
 
 
-def test_a_store_that_ignores_conditions_is_refused(s3_server, monkeypatch):
+def test_a_store_that_ignores_write_conditions_is_refused(s3_server, monkeypatch):
     for name, value in s3_server.environment.items():
         monkeypatch.setenv(name, value)
     s3_server.bucket("careless")

@@ -1,4 +1,4 @@
-"""The page "A cluster in ten minutes" as it is written, then an operator's day on that cluster."""
+"""Runs the page "A cluster in ten minutes" as written, then routine operations on that cluster."""
 
 import json
 import re
@@ -54,7 +54,7 @@ class Reader:
 
     @contextmanager
     def asking(self) -> Iterator[None]:
-        """No query may fail or be wrong meanwhile."""
+        """Runs queries during the context. None may fail or return a wrong result."""
         ended = threading.Event()
 
         def ask() -> None:
@@ -93,7 +93,7 @@ def becomes_ready(port: int) -> None:
     eventually(lambda: probe(port, "/started") == probe(port, "/ready") == (200, "ok\n"), "ready")
 
 
-def test_the_page_tells_what_happens(reader: Reader) -> None:
+def test_the_page_shows_the_real_output(reader: Reader) -> None:
     _, created, killed, added, split = reader.printed
     assert created[-2].count("2 of 2") == killed[-2].count("1 of 2") == 3
     assert re.search(r"\b10000\W+50005000\b", created[-1])
@@ -104,7 +104,7 @@ def test_the_page_tells_what_happens(reader: Reader) -> None:
     assert split[-1] == killed[-1]
 
 
-def test_leaves_restart_in_turns_and_no_query_fails(reader: Reader) -> None:
+def test_leaves_restart_one_by_one_and_no_query_fails(reader: Reader) -> None:
     with reader.asking():
         for leaf in ZONES:
             reader.stop(leaf)
@@ -145,7 +145,7 @@ def test_a_script_splits_the_largest_shard(reader: Reader) -> None:
     reader.ask()
 
 
-def test_waiting_outlasts_the_controller(reader: Reader) -> None:
+def test_jobs_wait_survives_a_controller_restart(reader: Reader) -> None:
     cluster = reader.connection.cluster
     job = cluster.submit(cluster.plan_merge("events", 3, 4))
     reader.run("kill -9 $(cat controller.pid)")

@@ -1,4 +1,4 @@
-"""Replicas move, split and die while events arrive: no question fails, and none is wrong.
+"""No query fails or is wrong while replicas move, split and die during ingest.
 
 ``--long -s`` runs the full size, and prints latencies.
 """
@@ -38,7 +38,7 @@ def finish(cluster: Replicated, load: CheckedLoad) -> None:
 
 @pytest.mark.timeout(7_200)  # On a slow machine the full size takes an hour.
 def test_moves_and_splits(cluster: Replicated, pytestconfig: pytest.Config) -> None:
-    """After each job comes a calm of the same length, to compare latencies with."""
+    """Each job is followed by an equally long period without a job, as a latency baseline."""
     long, rng = pytestconfig.getoption("--long"), random.Random(0)
     took_ms: dict[str, list[float]] = {"move": [], "split": [], "calm": []}
     for number in range(10 if long else 1):

@@ -1,4 +1,4 @@
-"""What the controller does and refuses by itself, with real leaves in this process."""
+"""What the controller's reconciler does and refuses to do, with real leaves in this process."""
 
 import asyncio
 import shutil
@@ -21,7 +21,7 @@ from controller.settings import ControllerSettings, PlacementSettings
 
 @asynccontextmanager
 async def server_with(data: Path, leaves: str, **placement: float):
-    """``leaves``: the numbers of those that run, one digit each."""
+    """A running server. ``leaves`` has one digit for each leaf that is started."""
     controller = ControllerSettings(lease_s=600, placement=PlacementSettings(**placement))
     with patch.object(Standalone, "leaf_ids", [f"leaf-{number}" for number in leaves]):
         async with running(data, settings=replace(SETTINGS, controller=controller)) as server:
@@ -117,7 +117,7 @@ def test_the_last_copy_is_kept_if_no_other_can_be_made(tmp_path: Path) -> None:
     asyncio.run(main())
 
 
-def test_a_replica_that_lacks_rows_for_good_does_not_replace_a_lost_one(tmp_path: Path) -> None:
+def test_a_replica_that_can_never_catch_up_does_not_replace_a_lost_one(tmp_path: Path) -> None:
     async def main() -> None:
         async with server_with(tmp_path, "01") as server:
             user = await filled(server)
@@ -135,7 +135,7 @@ def test_a_replica_that_lacks_rows_for_good_does_not_replace_a_lost_one(tmp_path
     asyncio.run(main())
 
 
-def test_a_move_is_taken_back_if_its_target_dies_right_after_the_switch(tmp_path: Path) -> None:
+def test_a_move_is_rolled_back_if_its_target_dies_right_after_the_switch(tmp_path: Path) -> None:
     async def main() -> None:
         async with server_with(tmp_path, "01") as server:
             user = await filled(server)
@@ -165,7 +165,7 @@ def test_a_catalog_from_before_a_move_deletes_nothing(tmp_path: Path) -> None:
     asyncio.run(main())
 
 
-def test_replicas_that_lack_or_differ_are_told(tmp_path: Path) -> None:
+def test_missing_and_diverged_replicas_are_reported(tmp_path: Path) -> None:
     async def main() -> None:
         async with server_with(tmp_path, "01", audit_interval_s=TICK_S) as server:
             user = await filled(server)
@@ -183,7 +183,7 @@ def test_replicas_that_lack_or_differ_are_told(tmp_path: Path) -> None:
 
 @pytest.mark.parametrize("totals_compare", [True, False])
 def test_digests_decide_whether_a_copy_serves(tmp_path: Path, totals_compare: bool) -> None:
-    """Where running digests may differ, the stored rows decide, which are the same here."""
+    """If running digests are not comparable, the stored rows are compared. They match here."""
 
     async def main() -> None:
         async with server_with(tmp_path, "01") as server:
@@ -203,7 +203,7 @@ def test_digests_decide_whether_a_copy_serves(tmp_path: Path, totals_compare: bo
         asyncio.run(main())
 
 
-def test_a_large_shard_is_split_and_spread_without_anybody_asking(tmp_path: Path) -> None:
+def test_a_large_shard_is_split_and_spread_automatically(tmp_path: Path) -> None:
     async def main() -> None:
         async with server_with(tmp_path, "01", auto_interval_s=TICK_S, split_bytes=1) as server:
             user = await filled(server)

@@ -1,4 +1,4 @@
-"""After a split and a merge while patches keep coming, each replica is what the log makes of it."""
+"""After a shard split and merge under a stream of patches, each replica matches the log."""
 
 import itertools
 from pathlib import Path
@@ -33,7 +33,7 @@ def run(connection: Connection, plan: Job) -> None:
     assert (ended := connection.cluster.job(job)).state is JobState.DONE, ended
 
 
-def test_every_replica_is_proven_after_a_split_and_a_merge(tmp_path: Path) -> None:
+def test_every_replica_passes_verification_after_a_split_and_a_merge(tmp_path: Path) -> None:
     deployment = cluster(tmp_path, {"seal_rows": 400}, leaves=2, tailers=1)
     try:
         deployment.start()

@@ -1,7 +1,7 @@
-"""Lets a server meet a disk that fails, once for each seed. Needs failing_disk.c preloaded.
+"""Runs a server on a failing disk, once for each seed. Needs failing_disk.c preloaded.
 
-A run is the life of a server: start, create a collection, append, seal, merge, ask, stop, start
-again, append and ask. The seed says which call fails, with what, and for how long. Consecutive
+Each run does: start, create a collection, append, seal, merge, query, stop, restart, append and
+query. The seed selects which system call fails, with which error, and for how long. Consecutive
 seeds spread evenly over all calls of each kind.
 """
 
@@ -71,7 +71,7 @@ async def heal_after(duration_s: float) -> None:
 
 
 async def started(stack: AsyncExitStack, data: Path) -> Server:
-    """A start may fail, but must say "not now", and must leave all so that a later one works."""
+    """Starts a server. A start may fail, but only with a transient error that a retry overcomes."""
     servers = []
 
     async def start() -> None:
@@ -100,14 +100,14 @@ async def life(data: Path, user: User) -> None:
 
 
 async def is_settled(server: Server) -> bool:
-    """True if all is sealed and merged, and nothing is said to be wrong."""
+    """True if all rows are sealed and merged, and the server reports no problem."""
     shards = server.parts.leaves["leaf-0"].open_shards().values()
     views = [(len(one.view.segments), one.view.tail_rows < 60) for one in shards]
     return views == [(1, True)] and await server.problems_are([])
 
 
 class Complaints(logging.Handler):
-    """Lines that a failing disk must not cause: tracebacks, and anything that is called damaged."""
+    """Collects log lines that a failing disk must not cause: tracebacks and reports of damage."""
 
     def __init__(self) -> None:
         super().__init__()

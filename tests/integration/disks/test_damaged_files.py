@@ -1,4 +1,4 @@
-"""A byte is changed or a file is cut, anywhere in the log, the catalog or a shard."""
+"""Changes a byte or truncates a file, anywhere in the log, the catalog or a shard."""
 
 import asyncio
 import json
@@ -25,7 +25,7 @@ PLACES = ("log/*", "leaf-0/*/0/*", "log/*", "leaf-0/*/0/*", "catalog.sqlite*")
 
 
 async def make(root: Path, keyed: bool) -> list[tuple[Path, bool, object]]:
-    """Data directories as a stop and as a crash leave them, and what their catalog has."""
+    """Creates data directories as a clean stop and a crash leave them, with their catalogs."""
     user, stopped, crashed = User(keyed), root / "stopped", root / "crashed"
     for counts in APPENDS:
         async with running(stopped) as server:
@@ -57,15 +57,15 @@ async def copy_at_rest(server: Server, source: Path, target: Path) -> bool:
 
 def damage(data: Path, place: str, chance: random.Random) -> str:
     files = [one for one in sorted(data.glob(place)) if one.stat().st_size]
-    # RocksDB's messages are never read again.
+    # Skip RocksDB's info logs, which are never read.
     file = chance.choice([one for one in files if not one.name.startswith("LOG")])
     content = bytearray(file.read_bytes())
     if chance.random() < 0.3:
-        # An empty catalog is how an operator asks for a new one.
+        # An operator empties the catalog file to get a new catalog, so that is not damage.
         at = chance.randrange(file.name == "catalog.sqlite", len(content))
         os.truncate(file, at)
         return f"{file.relative_to(data)} cut at {at}"
-    # Most of SQLite's pages is unused, and zero.
+    # Most bytes of SQLite's pages are unused and zero.
     used = [at for at, byte in enumerate(content) if byte or file.suffix != ".sqlite"]
     at = chance.choice(used)
     content[at] ^= chance.randrange(1, 256)
@@ -74,7 +74,7 @@ def damage(data: Path, place: str, chance: random.Random) -> str:
 
 
 async def records_in_log(server: Server) -> int:
-    """How many the log has, all of which are right."""
+    """Checks that every record in the log is correct, and returns their number."""
     offset = count = 0
     while offset < ROWS:
         try:
@@ -92,7 +92,7 @@ async def records_in_log(server: Server) -> int:
 
 
 async def use(data: Path, keyed: bool, collections: object, repaired: bool = False) -> int:
-    """Every answer has all rows, and appends go on. Returns how many records the log has lost."""
+    """Checks that results are complete and appends work. Returns the count of lost log records."""
     user = User(keyed, ROWS, ROWS)
 
     async def look_up() -> None:
@@ -132,7 +132,7 @@ def outcome(data: Path, place: str, keyed: bool, collections: object) -> str:
 
 
 @pytest.mark.timeout(7_200)
-def test_no_answer_is_wrong_and_damage_is_repaired_or_named(tmp_path, request) -> None:
+def test_no_result_is_wrong_and_damage_is_repaired_or_reported(tmp_path, request) -> None:
     chosen = request.config.getoption("--seed")
     runs = 2_000 if request.config.getoption("--long") else 30
     images = [one for k in (False, True) for one in asyncio.run(make(tmp_path / str(k), k))]

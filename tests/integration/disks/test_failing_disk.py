@@ -13,7 +13,7 @@ HERE = Path(__file__).parent
 
 @pytest.mark.timeout(0)
 @pytest.mark.skipif(sys.platform != "linux", reason="needs LD_PRELOAD and /proc")
-def test_nothing_is_lost_or_doubled_and_all_is_well_again(tmp_path, request) -> None:
+def test_nothing_is_lost_or_duplicated_and_the_server_recovers(tmp_path, request) -> None:
     seed = request.config.getoption("--seed")
     runs = 2_000 if request.config.getoption("--long") else 22
     seeds = range(runs) if seed is None else range(seed, seed + 1)
@@ -30,5 +30,5 @@ def test_nothing_is_lost_or_doubled_and_all_is_well_again(tmp_path, request) -> 
     report = json.loads(done.stdout)
     print(report)
     assert not report["failed"]
-    # Runs differ in their number of calls, so a late one may not come.
+    # The number of calls varies between runs, so a late call may never be reached.
     assert sum(report["met"].values()) >= len(seeds) // 2

@@ -1,4 +1,4 @@
-"""Parts of a data directory are put back to different moments."""
+"""Parts of a data directory are restored from copies of different ages."""
 
 import asyncio
 import shutil
@@ -56,7 +56,7 @@ async def add(server: Server, begin: int, end: int) -> None:
 
 @pytest.fixture
 def root(tmp_path: Path) -> Path:
-    """Has ten rows in two shards, and a copy of that as ``early``."""
+    """A data directory with ten rows in two shards, and a copy of it named ``early``."""
 
     async def first(server: Server) -> None:
         await create(server, key_path="n", shards=2)
@@ -88,7 +88,9 @@ def test_new_records_do_not_get_offsets_that_a_seek_has_skipped(root: Path) -> N
 
 @pytest.mark.parametrize("shard", [0, 1])
 @pytest.mark.parametrize("state", ["refilling", "damaged"])
-def test_no_shard_is_filled_from_a_log_that_went_back(root: Path, shard: int, state: str) -> None:
+def test_no_shard_is_filled_from_a_log_that_was_rolled_back(
+    root: Path, shard: int, state: str
+) -> None:
     async def restored(server: Server) -> None:
         await patiently(lambda: server.parts.controller.new_generation(GO_ON))
         await patiently(lambda: server.problems_are([(f"shard {shard} on leaf-{shard}", state)]))
@@ -110,7 +112,9 @@ def test_no_shard_is_filled_from_a_log_that_went_back(root: Path, shard: int, st
 
 
 @pytest.mark.parametrize("leaf", ["leaf-0", "leaf-1"])
-def test_the_quarantine_tells_of_a_shard_that_was_behind(root: Path, leaf: str) -> None:
+def test_the_quarantine_reports_lost_offsets_of_a_shard_that_was_behind(
+    root: Path, leaf: str
+) -> None:
     async def restored(server: Server) -> None:
         async def is_told() -> bool:
             found = server.aggregator.list_quarantine(
@@ -124,12 +128,12 @@ def test_the_quarantine_tells_of_a_shard_that_was_behind(root: Path, leaf: str) 
     life(root, lambda server: add(server, 10, 40))
     put_back(root, "early", "log")
     put_back(root, "early", leaf)
-    # With its catalog the leaf passes for one that lagged.
+    # With the catalog of the same age, the restored leaf looks like a lagging one.
     shutil.copy(root / "early/catalog.sqlite", root / "data")
     life(root, restored)
 
 
-def test_a_loss_is_not_accepted_by_a_rebuild_from_before_it(root: Path) -> None:
+def test_a_rebuild_that_began_before_a_loss_cannot_accept_the_loss(root: Path) -> None:
     begin = catalog_pb2.RebuildRequest(name="t", step=catalog_pb2.REBUILD_STEP_BEGIN)
 
     async def rebuilding(server: Server) -> None:
@@ -147,7 +151,7 @@ def test_a_loss_is_not_accepted_by_a_rebuild_from_before_it(root: Path) -> None:
     life(root, restored)
 
 
-def test_an_older_catalog_does_not_mix_files_up(tmp_path: Path) -> None:
+def test_an_older_catalog_does_not_confuse_source_files(tmp_path: Path) -> None:
     async def restored(server: Server) -> None:
         await patiently(lambda: server.problems_are([("shard 0 on leaf-0", "foreign")]))
 

@@ -1,4 +1,4 @@
-"""A leaf that is stopped while it recovers from a failed write."""
+"""A leaf is stopped while it recovers from a failed write."""
 
 import asyncio
 import time
@@ -12,7 +12,7 @@ from leaf.node.replica_stores import ReplicaStores
 from leaf.shard.shard import Shard
 
 
-def test_a_shard_that_is_being_opened_again_is_closed(tmp_path: Path, monkeypatch) -> None:
+def test_a_shard_that_is_being_reopened_is_closed(tmp_path: Path, monkeypatch) -> None:
     user, opened, open_shard = User(keyed=False), [], ReplicaStores.open
 
     def slowly(*given: object) -> Shard:

@@ -1,4 +1,4 @@
-"""`alder dev`: files become collections, and nothing is left however it ends."""
+"""``alder dev`` turns files into collections, and leaves nothing behind however it ends."""
 
 import signal
 import subprocess
@@ -23,7 +23,7 @@ def is_alive(process: psutil.Process) -> bool:
 
 
 @pytest.mark.parametrize("end", ["closed terminal", "SIGTERM", "SIGKILL", "quit"])
-def test_nothing_is_left(tmp_path: Path, end: str, request) -> None:
+def test_nothing_is_left_behind(tmp_path: Path, end: str, request) -> None:
     if end in ("SIGKILL", "quit") and not request.config.getoption("--long"):
         pytest.skip("only with --long")
     file = tmp_path / "My trips.csv"

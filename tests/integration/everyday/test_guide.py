@@ -1,4 +1,4 @@
-"""The steps of the guide run as written, and give the answers that it shows."""
+"""The steps of the guide run as written, and return the results that the guide shows."""
 
 import re
 import subprocess
@@ -28,7 +28,7 @@ def last_answer(connection, script: str) -> pa.Table:
 
 
 def test_the_tutorial(server, tmp_path, monkeypatch, capsys):
-    """The fixture stands for the first block, which installs Alder and starts it."""
+    """The fixture replaces the first block, which installs Alder and starts it."""
     monkeypatch.chdir(tmp_path)
     monkeypatch.setenv("ALDER_SERVER", server.target)
     compared = 0
@@ -52,7 +52,7 @@ def test_the_tutorial(server, tmp_path, monkeypatch, capsys):
     assert compared == 4
 
 
-def test_the_sql_of_the_way_from_a_lambda_stack(server):
+def test_the_sql_of_the_lambda_migration_guide(server):
     steps = STEP.findall((GUIDE / "from-lambda.md").read_text())
     view, compare, read, correct = (code for language, code, _ in steps if language == "sql")
     day = date(2026, 1, 30)

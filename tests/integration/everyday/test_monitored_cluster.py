@@ -1,6 +1,6 @@
-"""A cluster under a real Prometheus with the shipped rules, and with a collector of traces.
+"""A cluster monitored by a real Prometheus with the shipped rules, and by a trace collector.
 
-Each node has a small disk of its own. The last test breaks the cluster.
+Each node has its own small disk. The last test breaks the cluster.
 """
 
 import json
@@ -101,7 +101,7 @@ class Monitored:
         assert self.connection.execute(COUNT, min_positions=token).fetchall() == [(200,)]
 
     def _start_prometheus(self, stack):
-        """With the shipped files, but for the targets and for how long all takes."""
+        """Starts Prometheus with the shipped files, but with other targets and durations."""
         rules = yaml.safe_load((SHIPPED / "alerts.yml").read_text().replace("[5m]", "[5s]"))
         for rule in rules["groups"][0]["rules"]:
             rule["for"] = "1s" if rule["alert"].removeprefix("Alder") in CAUSED else "1h"
@@ -142,7 +142,7 @@ class Monitored:
             return answer.read().decode()
 
     def fill(self, node, left_mib):
-        """Writes to the node's disk, which only it has mounted."""
+        """Fills the node's private disk until ``left_mib`` MiB are free."""
         disk = Path(f"/proc/{self.cluster.processes[node].process.pid}/root{self.root / node}")
         with (disk / "ballast").open("wb") as file:
             os.posix_fallocate(file.fileno(), 0, shutil.disk_usage(disk).free - (left_mib << 20))
@@ -199,7 +199,7 @@ def test_the_manual_rules_and_panels_name_the_metrics_that_exist(watched):
     assert listed == [(one["alert"], one["for"]) for one in rules]
 
 
-def test_a_query_is_followed_from_the_client_to_the_leaves(watched, monkeypatch):
+def test_a_query_is_traced_from_the_client_to_the_leaves(watched, monkeypatch):
     for name, value in watched.collector.environment.items():
         monkeypatch.setenv(name, value)
     said = watched.cluster.alder("sql", COUNT, "--stats").stderr
@@ -224,7 +224,7 @@ def test_a_query_is_followed_from_the_client_to_the_leaves(watched, monkeypatch)
     assert "secret" not in str(span)
 
 
-def test_a_sound_cluster_has_true_figures_and_no_alert(watched):
+def test_a_healthy_cluster_has_correct_metrics_and_no_alert(watched):
     for fact in (
         "sum(alder_appended_records_total) == 200",
         'alder_log_records{collection="events"} == 200',
@@ -252,7 +252,7 @@ def test_a_sound_cluster_has_true_figures_and_no_alert(watched):
         assert {one["node"] for one in found if one["check"] == check} == set(watched.ports)
 
 
-def test_alerts_fire_for_what_happens_and_end_with_it(watched):
+def test_alerts_fire_on_failures_and_resolve_afterwards(watched):
     connection = watched.connection
     watched.comes("sum(up) == 5")
     ballast = watched.fill("leaf-0", 200)

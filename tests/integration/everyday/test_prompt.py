@@ -1,4 +1,4 @@
-"""The prompt in a real terminal, beside a real server."""
+"""The SQL prompt in a real terminal, connected to a real server."""
 
 import re
 from pathlib import Path
@@ -100,12 +100,12 @@ def test_tab_completes_from_the_live_catalog(prompt, db) -> None:
         ("\\lag ev|", "events"),
     ],
 )
-def test_what_is_offered(db, text: str, offered: str) -> None:
+def test_completions(db, text: str, offered: str) -> None:
     found = completions(Document(text.replace("|", ""), text.index("|")), Catalog(db))
     assert sorted(one.text for one in found) == offered.split()
 
 
-def test_commands_and_mistakes(prompt) -> None:
+def test_commands_and_errors(prompt) -> None:
     for typed, shown in (
         (r"\d", r"evens +│ view\nevents +│ collection.*top_n +│ saved query"),
         (r"\d events", r"actor.geo.lat +│ DOUBLE"),
@@ -186,7 +186,7 @@ def test_ctrl_c_cancels_the_query_on_the_server(prompt, db) -> None:
     assert "\n5\n" in prompt.enter("SELECT 5 a;")
 
 
-def test_a_missing_server_is_named_at_once(tmp_path) -> None:
+def test_a_missing_server_is_reported_at_once(tmp_path) -> None:
     with terminal(tmp_path, *ALDER, "sql", "--server", f"127.0.0.1:{free_port()}") as prompt:
         prompt.shows("no server answers at .*alder>$")
         prompt.type("\x04")

@@ -1,4 +1,4 @@
-"""What the metrics and the slow-query log say of queries that end in different ways."""
+"""How the metrics and the slow-query log record queries with different outcomes."""
 
 import asyncio
 import logging
@@ -22,7 +22,7 @@ def counts(metric):
 
 
 @pytest.mark.parametrize("slow_s", [0, float("inf")])
-def test_each_ending_is_counted_once_and_slow_ones_have_their_plan(tmp_path, caplog, slow_s):
+def test_each_outcome_is_counted_once_and_slow_queries_log_their_plan(tmp_path, caplog, slow_s):
     endings = [
         (AlderError(Reason.OVERLOADED, "busy"), "refused"),
         (AlderError(Reason.DEADLINE, "late"), "timeout"),

@@ -1,4 +1,4 @@
-"""Backups of running servers: restored, started, and compared with what was acknowledged."""
+"""Backups of running servers are restored, started, and compared with the acknowledged appends."""
 
 import json
 import random
@@ -31,7 +31,7 @@ KEYS: Final = 50
 
 
 def alder(*arguments: object, fails: bool = False) -> Any:
-    """Runs a command in this process; gives its JSON, or its error."""
+    """Runs a command in this process, and returns its JSON output or its error."""
     result = CliRunner().invoke(cli, [*map(str, arguments), "--format", "json"])
     assert result.exit_code == int(fails), result.output
     return result.stderr if fails else json.loads(result.stdout)
@@ -49,7 +49,7 @@ def running(deployment: Deployment) -> Iterator[Connection]:
 
 
 def first_answer(connection: Connection, sql: str) -> list[tuple[Any, ...]]:
-    """Errors are waited out, a short answer is not."""
+    """The first successful result. Errors are retried; an incomplete result is not."""
     return eventually(lambda: [connection.execute(sql).fetchall()], sql, client.Error)[0]
 
 
@@ -84,7 +84,7 @@ class Load:
         self.stop = threading.Event()
 
     def run(self, connection: Connection) -> float:
-        """Returns the rate that it reached."""
+        """Runs the load, and returns the rate that it reached."""
         chance, begun_s = random.Random(1), time.monotonic()
         while not self.stop.wait(begun_s + self.acknowledged / EVENTS_PER_S - time.monotonic()):
             first = self.acknowledged
@@ -99,10 +99,10 @@ class Load:
 
 
 @pytest.mark.timeout(3_600)
-def test_each_backup_under_load_has_all_that_was_acknowledged(
+def test_each_backup_under_load_has_all_acknowledged_appends(
     tmp_path: Path, request: pytest.FixtureRequest
 ) -> None:
-    """With --long: every minute for ten minutes. -s shows the figures."""
+    """With --long, takes a backup every minute for ten minutes. -s prints the figures."""
     long = request.config.getoption("--long")
     count, every_s, settings = (10, 60, {}) if long else (2, 1, {"seal_rows": 1_000})
     server, load, made = standalone(tmp_path, settings, leaves=2), Load(), []
@@ -141,7 +141,7 @@ def check_restored(root: Path, backup: dict[str, Any], before: int, verified: li
         latest = {batch % KEYS: (batch + 1) * BATCH for batch in range(updates)}
         assert sorted(first_answer(connection, "SELECT id, upto FROM latest")) == [*latest.items()]
         for name in verified:
-            # Not by `server.alder`, whose time limit is too short for millions of rows.
+            # The timeout of `server.alder` is too short for millions of rows.
             command = ["-m", "alder.cli.main", "verify", name, "--server", server.target]
             proof = subprocess.run([sys.executable, *command], capture_output=True, text=True)
             assert proof.returncode == 0, proof.stdout + proof.stderr
@@ -154,7 +154,7 @@ def check_restored(root: Path, backup: dict[str, Any], before: int, verified: li
     )
 
 
-def test_restored_shards_of_a_cluster_do_not_answer_before_they_have_caught_up(
+def test_restored_shards_of_a_cluster_do_not_serve_before_they_have_caught_up(
     tmp_path: Path,
 ) -> None:
     store, nodes = tmp_path / "store", cluster(tmp_path, {}, leaves=1, tailers=1)
@@ -201,8 +201,8 @@ def test_restored_shards_of_a_cluster_do_not_answer_before_they_have_caught_up(
         check_refuses_until_fed(connection, 150)
 
 
-def test_a_log_that_was_cut_takes_new_records_where_others_were_skipped(tmp_path: Path) -> None:
-    """The backup is taken through query processes; no earlier one has the shards."""
+def test_a_truncated_log_accepts_new_records_at_offsets_that_were_skipped(tmp_path: Path) -> None:
+    """The backup is taken through query processes, and no earlier backup has the shards."""
     store, server = tmp_path / "store", standalone(tmp_path, {}, query_processes=1)
     with running(server) as connection:
         connection.create_collection("events", shards=2, log_partitions=1)

@@ -20,7 +20,7 @@ def environment(s3_server: S3Server, monkeypatch: pytest.MonkeyPatch) -> None:
         monkeypatch.setenv(name, value)
 
 
-def test_a_bucket_gives_back_what_was_backed_up(s3_server: S3Server, tmp_path: Path) -> None:
+def test_a_backup_is_restored_from_a_bucket(s3_server: S3Server, tmp_path: Path) -> None:
     bucket, server = s3_server.bucket("backups"), FakeServer(tmp_path / "server")
     server.write("log/9.blob", random.Random(1).randbytes(2 * CHUNK_BYTES + 1))
     store = BackupStore("s3://backups/of/alder/")
@@ -51,7 +51,7 @@ def test_checkpoints_in_a_bucket_share_chunks_and_are_pruned(
     assert store.chunk_sizes() == kept
 
 
-def test_what_the_store_refuses_is_named(
+def test_errors_of_the_store_are_reported(
     s3_server: S3Server, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     with pytest.raises(AlderError, match=r"s3://absent can't be used .*NoSuchBucket"):

@@ -1,4 +1,4 @@
-"""Bad input goes to quarantine with offset and reason; the rest is ingested, nothing dies."""
+"""Bad input is quarantined with offset and reason. The rest is ingested, and nothing crashes."""
 
 import gzip
 import json
@@ -80,7 +80,7 @@ def test_bad_records_are_quarantined_and_the_others_ingested(connection: Connect
         assert record.size_bytes == len(line)
 
 
-def test_ingest_says_what_of_a_file_the_server_refused(
+def test_ingest_reports_which_records_of_a_file_the_server_refused(
     deployment: Deployment, connection: Connection, tmp_path: Path
 ) -> None:
     connection.create_collection("refused", key_path="id", log_partitions=2)
@@ -100,7 +100,7 @@ def test_ingest_says_what_of_a_file_the_server_refused(
 
 
 @pytest.mark.parametrize("name", ODD)
-def test_odd_documents_are_kept_exactly(connection: Connection, name: str) -> None:
+def test_unusual_documents_are_kept_exactly(connection: Connection, name: str) -> None:
     document, column, value = ODD[name]
     if "odd" not in {collection.name for collection in connection.collections()}:
         connection.create_collection("odd", log_partitions=1)
@@ -149,7 +149,7 @@ def test_a_line_of_100_megabytes_leaves_memory_bounded(
     assert psutil.Process(serve.pid).memory_info().rss - before < GROWTH_BYTES_MAX
 
 
-def test_files_that_are_empty_or_cut(connection: Connection, tmp_path: Path) -> None:
+def test_empty_and_truncated_files(connection: Connection, tmp_path: Path) -> None:
     (tmp_path / "empty.jsonl").write_bytes(b"")
     lines = b"".join(
         json.dumps({"n": n, "pad": str(n) * 40}).encode() + b"\n" for n in range(5_000)
@@ -182,7 +182,7 @@ SQL_ERRORS = {
 
 
 @pytest.mark.parametrize("sql", SQL_ERRORS)
-def test_bad_sql_is_one_clear_sentence(
+def test_bad_sql_gives_one_clear_error_sentence(
     deployment: Deployment, connection: Connection, sql: str
 ) -> None:
     if "sqlbad" not in {collection.name for collection in connection.collections()}:

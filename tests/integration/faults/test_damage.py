@@ -1,4 +1,4 @@
-"""A page that was damaged on disk: never served, and the shard is built again by itself."""
+"""A page that is damaged on disk is never served, and its shard is rebuilt automatically."""
 
 from pathlib import Path
 
@@ -30,7 +30,7 @@ def _flip_a_bit_of_every_page(shard: Path) -> int:
 
 
 def _settled(connection: Connection) -> tuple[list[tuple[object, ...]], list[str]]:
-    """The first answer, and what was said before it."""
+    """The first successful result, and the errors that preceded it."""
     refusals: list[str] = []
 
     def answer() -> list[tuple[object, ...]]:
@@ -58,7 +58,7 @@ def _filled(deployment: Deployment) -> None:
 
 
 @pytest.mark.parametrize("processes", [0, 1])
-def test_a_damaged_shard_is_built_again_from_the_log(tmp_path: Path, processes: int) -> None:
+def test_a_damaged_shard_is_rebuilt_from_the_log(tmp_path: Path, processes: int) -> None:
     deployment = standalone(
         tmp_path, {"seal_age_s": 0.2, "seal_rows_min": 1}, query_processes=processes
     )

@@ -28,9 +28,10 @@ PAUSE_S = 0.08
 
 @dataclass
 class Appender(threading.Thread):
-    """Appends numbered events until all were tried and enough acknowledged; keeps which were.
+    """Appends numbered events, and records which ones were acknowledged.
 
-    How many are, depends on how long the machine needs to start a server again.
+    It stops when all were tried and enough were acknowledged. How many are acknowledged depends on
+    how long the machine takes to restart a server.
     """
 
     deployment: Deployment
@@ -44,7 +45,7 @@ class Appender(threading.Thread):
         return id(self)
 
     def run(self) -> None:
-        """One batch after another; after a failure it goes on with new events."""
+        """Appends batch after batch. After a failure it continues with new events."""
         with self.deployment.connect() as connection:
             while self.attempted < EVENTS or len(self.acknowledged) < ACKNOWLEDGED:
                 numbers = range(self.attempted, self.attempted + BATCH)

@@ -1,7 +1,8 @@
-"""kill -9 of a leaf in the middle of a query, again and again: no unflagged partial answer (I5).
+"""Repeated kill -9 of a leaf during a query never gives an unflagged partial result (I5).
 
-Each query either gives exactly the rows of all documents or an error; under COVERAGE it may instead
-name the missing shards, and then gives exactly the rows of the others. 200 kills with ``--long``.
+Each query returns either the exact result over all documents or an error. Under COVERAGE it may
+instead report the missing shards, and then returns the exact result over the other shards.
+``--long`` makes 200 kills.
 """
 
 import random
@@ -52,7 +53,7 @@ class Asked(threading.Thread):
         return id(self)
 
     def run(self) -> None:
-        """Asks once."""
+        """Runs the query once."""
         try:
             cursor = self.connection.execute(self.sql, policy=self.policy, min_positions=self.token)
             self.rows = cursor.fetchall()
@@ -62,7 +63,7 @@ class Asked(threading.Thread):
 
 
 class Reference:
-    """The documents, each with its shard, and what the engine says of those of some shards."""
+    """The documents with their shards, to compute DuckDB's result over a subset of the shards."""
 
     def __init__(self, connection: Connection, collection: Collection, token: Token) -> None:
         cursor = connection.execute(
@@ -80,7 +81,7 @@ class Reference:
         self._known: dict[tuple[str, frozenset[int]], list[tuple[object, ...]]] = {}
 
     def rows(self, sql: str, missing: frozenset[int]) -> list[tuple[object, ...]]:
-        """The answer over the documents of the shards that are not missing, in a fixed order."""
+        """The result over the documents of the shards that are not missing, in a fixed order."""
         key = sql, missing
         if key not in self._known:
             with duckdb.connect() as engine:
@@ -95,7 +96,7 @@ class Reference:
 
 @pytest.fixture
 def deployment(tmp_path: Path) -> Iterator[Deployment]:
-    # All these statements are innocent, however often a leaf dies under them.
+    # These statements do not cause the crashes, so the aggregator must not block them.
     innocent = {"killers_refused_s": 0.0}
     settings = {"seal_rows": 5_000}
     made = cluster(tmp_path, settings, leaves=2, tailers=1, aggregator_settings=innocent)
@@ -119,7 +120,7 @@ def _wait_until_whole(connection: Connection, token: Token) -> None:
 
 
 def _verdict(asked: Asked, reference: Reference) -> str:
-    """What became of a query. Raises AssertionError for an answer that is not what it says."""
+    """Classifies the outcome of a query. Fails if its rows contradict the reported coverage."""
     if asked.error is not None:
         return f"error {asked.error.reason}"
     assert asked.info is not None

@@ -1,4 +1,4 @@
-"""A cluster whose log is lost or put back, while leaves are up or down."""
+"""A cluster's log is lost or rolled back, while leaves are up or down."""
 
 import shutil
 from contextlib import closing
@@ -12,7 +12,7 @@ from alder.client import Error
 from alder_log.storage import LogStorage
 
 
-def test_no_append_is_swallowed(tmp_path: Path) -> None:
+def test_no_append_is_silently_lost(tmp_path: Path) -> None:
     deployment = cluster(tmp_path, {}, leaves=1, tailers=1)
     controller, leaf, tailer = map(deployment.processes.get, ("controller", "leaf-0", "tailer-0"))
     log, copy = tmp_path / "controller" / "log", tmp_path / "copy"
@@ -44,7 +44,7 @@ def test_no_append_is_swallowed(tmp_path: Path) -> None:
             eventually(lambda: not deployment.alder("log", "new-generation", "t").returncode, "it")
             assert append(2, 3) == [1, 2, 3]
 
-            # Nobody can tell that this copy is old, so it waits.
+            # No running node can detect that this copy is old, so the log waits.
             tailer.kill()
             leaf.stop()
             put_back()
@@ -53,7 +53,7 @@ def test_no_append_is_swallowed(tmp_path: Path) -> None:
             with pytest.raises(Error):
                 connection.append("t", [{"n": 0}], timeout_s=1)
 
-            # A snapshot of the file system passes for the log itself.
+            # A file system snapshot cannot be distinguished from the original log.
             put_back()
             with closing(LogStorage(log)) as storage:
                 storage.confirm()

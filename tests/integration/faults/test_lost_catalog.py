@@ -1,4 +1,4 @@
-"""A server that starts without its catalog deletes nothing, and is whole again with it."""
+"""A server that starts without its catalog deletes nothing, and recovers when it is restored."""
 
 from pathlib import Path
 
@@ -50,7 +50,7 @@ def test_a_server_without_its_catalog_keeps_the_shards(tmp_path: Path) -> None:
         deployment.stop()
 
 
-def test_what_is_created_after_the_loss_takes_up_the_log(tmp_path: Path) -> None:
+def test_a_collection_recreated_after_the_loss_reuses_the_log(tmp_path: Path) -> None:
     deployment = standalone(tmp_path, {})
     data = tmp_path / "data"
     try:

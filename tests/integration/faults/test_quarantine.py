@@ -1,4 +1,4 @@
-"""Redriving what was bad by yesterday's limits, with kill -9 between: nothing lost or twice."""
+"""Records rejected by earlier limits are redriven exactly once, despite kill -9."""
 
 import json
 from pathlib import Path
@@ -11,7 +11,7 @@ KEYS = 9
 
 
 def document(number: int) -> str:
-    """Every fourth is beyond the first limit."""
+    """A document. Every fourth one exceeds the initial limit."""
     return json.dumps({"k": f"k{number % KEYS}", "n": number, "s": "x" * (300 * (number % 4 == 0))})
 
 
@@ -23,7 +23,9 @@ def limited(root: Path, extra: str) -> Deployment:
     return made
 
 
-def test_redriven_records_make_a_log_that_was_never_bad(tmp_path: Path) -> None:
+def test_redriven_records_give_the_same_rows_as_if_they_had_never_been_rejected(
+    tmp_path: Path,
+) -> None:
     deployment = limited(tmp_path, SMALL)
     names = ("plain", "keyed")
     deployment.start()

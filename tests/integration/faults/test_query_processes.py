@@ -1,4 +1,4 @@
-"""`alder serve` as several processes: one server to its users, whichever of them is killed."""
+"""``alder serve`` with several processes acts as one server, whichever process is killed."""
 
 import re
 import subprocess
@@ -41,7 +41,7 @@ class Server:
         return psutil.Process(int(started[-1]))
 
     def connect(self, name):
-        """A connection that has come to this query process; the system chooses by chance."""
+        """A connection to this query process. The kernel picks one at random, so this retries."""
 
         def attempt():
             with ExitStack() as stack:
@@ -59,7 +59,7 @@ class Server:
 
     @contextmanager
     def without(self, name):
-        """Kills a process, which is started again only after the context."""
+        """Kills a process, and keeps it from restarting until the context ends."""
         supervisor, victim = psutil.Process(self.serve.process.pid), self.process(name)
         with suspended(supervisor):
             victim.kill()
@@ -117,7 +117,7 @@ def total(connection, name, **options):
     return connection.execute(f"SELECT count(*), sum(n) FROM {name}", **options).fetchall()
 
 
-def test_what_one_connection_has_seen_holds_for_the_other(server, both):
+def test_rows_that_one_connection_has_seen_are_visible_to_the_other(server, both):
     one, other = both
     one.create_collection("seen")
     for count in range(1, 4):
@@ -209,7 +209,7 @@ def test_a_killed_query_process_loses_nothing_and_disturbs_no_other(server, both
         assert total(again, "survives") == more
 
 
-def test_without_the_applying_process_queries_go_on_and_say_so(server, both):
+def test_without_the_writer_process_queries_continue_and_report_it(server, both):
     one, other = both
     fill(one, "stale")
     assert total(other, "stale") == TOTAL

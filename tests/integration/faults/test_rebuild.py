@@ -1,4 +1,4 @@
-"""Building a collection anew while it is queried and appended to, with kill -9 in between."""
+"""A collection is rebuilt during queries and appends, with kill -9 in between."""
 
 import json
 import random
@@ -26,7 +26,7 @@ def append(connection: Connection, begin: int, end: int) -> Token:
 
 
 def total(connection: Connection, token: Token) -> int:
-    """The sum over all rows, those of the token included, which a crash may have set back."""
+    """The sum over all rows. Waits for the position token, since a crash may set shards back."""
     rows = connection.execute("SELECT sum(n) FROM ev", min_positions=token).fetchall()
     return int(rows[0][0])
 
@@ -79,7 +79,7 @@ def test_a_rebuild_swaps_whole_collections(tmp_path: Path) -> None:
         deployment.stop()
 
 
-def test_a_rebuild_goes_on_whichever_process_of_a_cluster_is_killed(tmp_path: Path) -> None:
+def test_a_rebuild_resumes_whichever_process_of_a_cluster_is_killed(tmp_path: Path) -> None:
     seed = random.SystemRandom().randrange(1 << 32)
     print(f"seed {seed}")
     chance = random.Random(seed)
@@ -116,7 +116,7 @@ def test_a_rebuild_goes_on_whichever_process_of_a_cluster_is_killed(tmp_path: Pa
 
 
 def answered(deployment: Deployment, token: Token) -> int:
-    """The sum over all rows, as soon as the cluster answers again."""
+    """The sum over all rows, as soon as the cluster serves queries again."""
 
     def answer() -> int:
         with deployment.connect() as connection:

@@ -1,4 +1,4 @@
-"""Each trouble of docs/recovery is brought about, and the commands of its page are run."""
+"""Causes each failure that docs/recovery describes, and runs the commands of its page."""
 
 import json
 import shutil
@@ -29,7 +29,7 @@ def append(shell: Terminal, *numbers: int) -> None:
 
 
 def numbers(shell: Terminal) -> list[int]:
-    """The first answer that is given."""
+    """The numbers in the first successful query result."""
     with shell.connect() as connection:
         ask = "SELECT list(n ORDER BY n) FROM events"
         return eventually(lambda: connection.execute(ask).fetchone(), "an answer", Error)[0]
@@ -48,7 +48,7 @@ def change(file: Path, near: bytes = b"") -> None:
 
 @pytest.fixture(scope="module")
 def killed(tmp_path_factory) -> Path:
-    """A server's files after kill -9. It has the numbers 1 to 5, and its backup 1 to 3."""
+    """A server's files after kill -9. The server has the numbers 1 to 5, its backup 1 to 3."""
     path = tmp_path_factory.mktemp("killed")
     with terminal(path) as shell:
         shell.run(SERVE)

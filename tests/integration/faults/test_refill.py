@@ -1,4 +1,4 @@
-"""A leaf that comes back with an empty disk, or an older copy of it: no answer goes back (I8)."""
+"""A leaf that restarts with an empty disk or an older copy never serves an older result (I8)."""
 
 import shutil
 import threading
@@ -18,11 +18,11 @@ IN_FILE = 700
 COUNT = "SELECT count(*) FROM events"
 REFILL = "is being built again"
 SLOWLY = {"batch_rows_max": 500}
-"""Pushes so small that a shard is seen while it is filled."""
+"""Small pushes, so that queries arrive while a shard is being refilled."""
 
 
 class Counting(threading.Thread):
-    """Counts all the time, and notes every answer and every error."""
+    """Runs count queries in a loop, and records every result and every error."""
 
     def __init__(self, deployment: Deployment) -> None:
         super().__init__(daemon=True)
@@ -41,7 +41,7 @@ class Counting(threading.Thread):
                 time.sleep(0.01)
 
     def tells(self, what: str) -> bool:
-        """True if an error says so."""
+        """True if a recorded error contains ``what``."""
         return any(what in error for error in self.errors)
 
 
@@ -62,7 +62,7 @@ def fill(connection: Connection, begin: int, end: int) -> None:
     assert answer == [(end,)]
 
 
-def test_a_leaf_with_an_empty_disk_answers_when_it_is_where_it_was(tmp_path: Path) -> None:
+def test_a_leaf_with_an_empty_disk_serves_only_after_it_has_caught_up(tmp_path: Path) -> None:
     deployment = cluster(tmp_path, {}, leaves=2, tailers=1, tailer_settings=SLOWLY)
     try:
         deployment.start()

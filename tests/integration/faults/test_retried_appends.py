@@ -1,4 +1,4 @@
-"""Servers die, answers get lost and `alder ingest` is killed: every row is there exactly once."""
+"""Every row is stored once although servers die, responses are lost or ingest is killed."""
 
 import socket
 import subprocess
@@ -53,7 +53,7 @@ def assert_each_once(connection: Connection, name: str, rows: int) -> None:
 
 
 def filtered(monkeypatch: pytest.MonkeyPatch, passes: Callable[[str, bytes], bool]) -> None:
-    """Makes gateways drop data unless it ``passes``, which is told the sender's address."""
+    """Makes gateways forward data only if ``passes(sender_address, data)`` is true."""
 
     def forward(source: socket.socket, sink: socket.socket) -> None:
         try:
@@ -68,7 +68,7 @@ def filtered(monkeypatch: pytest.MonkeyPatch, passes: Callable[[str, bytes], boo
     monkeypatch.setattr("gateway._forward", forward)
 
 
-def test_an_append_whose_answer_is_lost(
+def test_an_append_whose_response_is_lost(
     servers: Deployment, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     a, b = servers.target.split(",")
@@ -91,7 +91,7 @@ def test_an_append_whose_answer_is_lost(
         assert_each_once(connection, "lost", 3)
 
 
-def test_a_collection_that_is_made_again(servers: Deployment) -> None:
+def test_a_recreated_collection_accepts_the_same_append_again(servers: Deployment) -> None:
     with servers.connect() as connection:
         for _ in range(2):
             create(connection, "again")
@@ -100,7 +100,7 @@ def test_a_collection_that_is_made_again(servers: Deployment) -> None:
             connection.drop_collection("again")
 
 
-def test_an_ingest_that_is_killed_amid_its_files(
+def test_an_ingest_that_is_killed_partway_through_its_files(
     servers: Deployment, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     files = [tmp_path / f"{number}.jsonl" for number in range(3)]
@@ -129,7 +129,7 @@ def test_an_ingest_that_is_killed_amid_its_files(
 
 
 @pytest.mark.timeout(3_600)
-def test_servers_that_are_killed_amid_appends(
+def test_servers_that_are_killed_during_appends(
     servers: Deployment, pytestconfig: pytest.Config
 ) -> None:
     numbers, ended, acknowledged = count(), threading.Event(), []

@@ -1,4 +1,4 @@
-"""What the nodes of a cluster write, and what users are told, while things go wrong."""
+"""The log lines of a cluster's nodes, and the errors that users get, during failures."""
 
 import json
 from collections.abc import Iterator
@@ -68,14 +68,14 @@ def test_the_id_of_a_query_goes_from_the_client_to_the_leaf(nodes: Deployment) -
     assert failure(nodes, COUNT, query_id="a\nb").reason is Reason.INVALID_ARGUMENT
 
 
-def test_a_query_past_its_deadline_is_one_line(nodes: Deployment) -> None:
+def test_a_query_past_its_deadline_logs_one_line(nodes: Deployment) -> None:
     sql = "SELECT sum(a.n * b.n + c.n * d.n) FROM events a, events b, events c, events d"
     assert failure(nodes, sql, 2, "endless").reason is Reason.DEADLINE
     [line] = eventually(lambda: lines(nodes, "aggregator", "endless"), "its line")
     assert line["sql"] == sql
 
 
-def test_a_leaf_that_hangs_is_named(nodes: Deployment) -> None:
+def test_a_leaf_that_hangs_is_named_in_the_error(nodes: Deployment) -> None:
     def named() -> AlderError | None:
         """On a busy machine the client may give up before the error has reached it."""
         error = failure(nodes, COUNT, 2)
@@ -97,7 +97,7 @@ def test_a_leaf_that_hangs_is_named(nodes: Deployment) -> None:
     eventually(lambda: lines(nodes, "controller", "node leaf-0 is back"), "its return")
 
 
-def test_an_outage_of_the_controller_is_two_lines(nodes: Deployment) -> None:
+def test_a_controller_outage_logs_two_lines(nodes: Deployment) -> None:
     nodes.restart("controller")
     for name in ("leaf-0", "tailer-0", "aggregator"):
         eventually(lambda name=name: lines(nodes, name, "the catalog works again"), "its return")

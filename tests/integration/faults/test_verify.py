@@ -1,4 +1,4 @@
-"""`alder verify`: equal while rows keep coming, and whatever was done to a store is named."""
+"""``alder verify`` passes during ingest, and reports every kind of tampering with a store."""
 
 import json
 import threading
@@ -32,13 +32,13 @@ BUSY = {"seal_rows": 400, "merge_factor": 3}
 
 
 def keyed(begin: int, end: int) -> list[str]:
-    """Documents of keys that come again and again."""
+    """Documents whose keys repeat many times."""
     return [json.dumps({"k": f"k{n % KEYS}", "n": n, "s": f"t{n % 17}"}) for n in range(begin, end)]
 
 
 @contextmanager
 def appending(deployment: Deployment, names: list[str]) -> Iterator[None]:
-    """Appends to collections all the while."""
+    """Appends to the collections continuously during the context."""
     over = threading.Event()
 
     def run() -> None:
@@ -59,7 +59,7 @@ def appending(deployment: Deployment, names: list[str]) -> Iterator[None]:
 
 
 def files_in(directory: Path) -> str:
-    """Three files of lines, the last of which is broken; the URL of all."""
+    """Writes three JSON Lines files, the last of them broken. Returns a URL that matches all."""
     directory.mkdir()
     for part in range(3):
         lines = keyed(part * 500, part * 500 + 500)
@@ -68,9 +68,10 @@ def files_in(directory: Path) -> str:
 
 
 def filled(connection: Connection, url: str) -> None:
-    """``plain`` from files and the log, and ``keyed`` with many versions; returns when all is seen.
+    """Fills ``plain`` from files and the log, and ``keyed`` with many versions of each key.
 
-    A position vector names no file that was not read yet, so only rows tell that files were read.
+    Returns when all rows are visible. A position vector omits files that were not read yet, so only
+    the row count shows that the files were read.
     """
     connection.create_collection("plain", shards=4, log_partitions=2, source_urls=[url])
     connection.create_collection("keyed", shards=4, log_partitions=3, key_path="k")
@@ -84,7 +85,7 @@ def filled(connection: Connection, url: str) -> None:
     eventually(lambda: connection.execute(counted).fetchone() == everything, "reading the files")
 
 
-def test_what_serves_is_what_the_log_makes_of_it_while_rows_keep_coming(tmp_path: Path) -> None:
+def test_serving_replicas_match_the_log_during_ingest(tmp_path: Path) -> None:
     deployment = standalone(tmp_path, BUSY, leaves=2)
     try:
         deployment.start()
@@ -116,7 +117,7 @@ def test_what_serves_is_what_the_log_makes_of_it_while_rows_keep_coming(tmp_path
         deployment.stop()
 
 
-def test_a_cluster_is_proven_through_its_aggregator(tmp_path: Path) -> None:
+def test_a_cluster_is_verified_through_its_aggregator(tmp_path: Path) -> None:
     deployment = cluster(tmp_path, BUSY, leaves=2, tailers=1)
     try:
         deployment.start()
@@ -128,7 +129,7 @@ def test_a_cluster_is_proven_through_its_aggregator(tmp_path: Path) -> None:
         deployment.stop()
 
 
-def test_whatever_was_done_to_a_store_is_named(tmp_path: Path) -> None:
+def test_every_kind_of_tampering_with_a_store_is_reported(tmp_path: Path) -> None:
     deployment = standalone(tmp_path, STILL)
     try:
         deployment.start()

@@ -1,4 +1,4 @@
-"""Random values of every type: written byte for byte as a real PostgreSQL does, and read again."""
+"""Random values of every type are encoded byte for byte like real PostgreSQL, and decoded."""
 
 import random
 import tempfile
@@ -26,7 +26,7 @@ from bench.peers.postgres import Postgres
 
 
 def number(rng, digits):
-    """Of any length, often with zeros at its end."""
+    """A random number of any length, often with trailing zeros."""
     length = rng.randint(0, digits)
     return rng.randint(1 - 10**length, 10**length - 1) * 10 ** rng.randint(0, digits - length)
 
@@ -85,7 +85,7 @@ def real():
 
 
 def columns(name):
-    """A column of the type and one of lists of it, each with its field; both are slices."""
+    """A column of the type and a column of lists of it, as array slices with their fields."""
     rng, (kind, make) = random.Random(name), (KINDS | BEYOND_PYTHON)[name]
     values = [None, *(make(rng) if rng.randrange(9) else None for _ in range(150))]
     lists = [rng.choices(values, k=rng.randrange(4)) if rng.randrange(9) else None for _ in values]
@@ -98,7 +98,7 @@ def written(column, oid):
 
 
 @pytest.mark.parametrize("name", KINDS)
-def test_what_is_written_is_read_again(name):
+def test_encoded_values_decode_to_the_original(name):
     for field, column in columns(name):
         oid = oid_of_field(field)
         for binary, values in enumerate(written(column, oid)):
@@ -109,7 +109,7 @@ def test_what_is_written_is_read_again(name):
 
 
 @pytest.mark.parametrize("name", KINDS | BEYOND_PYTHON)
-def test_postgresql_turns_each_of_our_formats_into_the_other(real, name):
+def test_postgresql_converts_each_of_our_formats_into_the_other(real, name):
     for field, column in columns(name):
         oid, count = oid_of_field(field), len(column)
         sql = "SELECT " + ",".join(f"${n + 1}" for n in range(count))
@@ -132,7 +132,7 @@ def test_postgresql_turns_each_of_our_formats_into_the_other(real, name):
         "BINARY",
     ],
 )
-def test_copy_is_written_as_postgresql_does_and_split_wherever_it_is_cut(real, options):
+def test_copy_output_matches_postgresql_and_input_parses_at_any_chunk_boundary(real, options):
     rng = random.Random(options)
     rows = {
         name: [text(rng) + "a" * rng.randrange(2) if rng.randrange(9) else None for _ in range(200)]

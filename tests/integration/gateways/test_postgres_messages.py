@@ -1,4 +1,4 @@
-"""PostgreSQL's protocol message by message: their order, cancelling, bad input and limits."""
+"""The PostgreSQL protocol at message level: order, cancellation, bad input and limits."""
 
 import random
 from contextlib import ExitStack
@@ -38,12 +38,12 @@ def stages(server):
         return [row[1] for row in pg.execute("SHOW QUERIES") if "SHOW QUERIES" not in row]
 
 
-def test_a_text_runs_up_to_its_first_error(client):
+def test_a_multi_statement_query_runs_up_to_its_first_error(client):
     assert client.ask(m.Query("SELECT 1; BEGIN; SELECT x; SELECT 2")) == "T D C C 42703 Z"
     assert client.ask(m.Query(" ; -- nothing")) == "I Z"
 
 
-def test_a_portal_gives_its_rows_in_parts_until_sync(client):
+def test_a_portal_returns_its_rows_in_parts_until_sync(client):
     begin = m.Parse("s", "SELECT n FROM t WHERE n < $1 ORDER BY n"), m.Bind("p", "s", [], [b"3"])
     assert client.ask(*begin, m.Describe("P", "p"), m.Flush(), until="T") == "1 2 T"
     assert client.ask(*[m.Execute("p", 2)] * 3, m.Sync()) == "D D s D C C Z"
@@ -51,7 +51,7 @@ def test_a_portal_gives_its_rows_in_parts_until_sync(client):
     assert client.ask(m.Execute("p"), m.Sync()) == "34000 Z"
 
 
-def test_after_an_error_all_is_skipped_until_sync(client):
+def test_after_an_error_messages_are_skipped_until_sync(client):
     assert client.ask(m.Parse("s", "SELECT $1", [23]), m.Sync()) == "1 Z"
     for wrong, state in [
         (m.Parse("s", "SELECT 1"), "42P05"),
@@ -64,7 +64,7 @@ def test_after_an_error_all_is_skipped_until_sync(client):
         assert client.ask(wrong, m.Execute(), m.Query("SELECT 1"), m.Sync()) == f"{state} Z"
 
 
-def test_a_newer_client_is_told_the_version(server):
+def test_a_newer_client_gets_the_supported_protocol_version(server):
     with RawClient(server.pg_port) as client:
         assert client.ask(m.StartupMessage({"_pq_.x": "1"}, 0x30002)).startswith("v R")
     if psycopg.pq.version() >= 180_000:
@@ -72,7 +72,7 @@ def test_a_newer_client_is_told_the_version(server):
             assert pg.execute("SELECT 1").fetchall() == [(1,)]
 
 
-def test_a_client_that_does_not_read_holds_up_only_its_query(server):
+def test_a_client_that_does_not_read_blocks_only_its_own_query(server):
     with RawClient(server.pg_port) as client:
         client.start().ask(m.Query(LARGE), until="D")
         with connected(server.pg_port) as other:
@@ -81,7 +81,7 @@ def test_a_client_that_does_not_read_holds_up_only_its_query(server):
     eventually(lambda: not stages(server), "the end of the query")
 
 
-def test_a_cancelled_cursor_does_not_go_on_after_a_gap(server, client):
+def test_a_cancelled_cursor_does_not_resume_after_a_gap(server, client):
     client.ask(m.Query(f"BEGIN; DECLARE c CURSOR FOR {LARGE}; FETCH ALL c"), until="D")
     with RawClient(server.pg_port) as other:
         other.ask(m.CancelRequest(client.key.process_id, client.key.secret_key))
@@ -101,7 +101,7 @@ def test_a_cancelled_cursor_does_not_go_on_after_a_gap(server, client):
         (m.CancelRequest(1, b"none"), "closed"),
     ],
 )
-def test_a_bad_start_is_refused_without_waiting_for_more(server, sent, answer):
+def test_a_bad_startup_message_is_refused_without_waiting_for_more(server, sent, answer):
     with RawClient(server.pg_port) as client:
         assert client.ask(sent) == answer
 
@@ -115,7 +115,7 @@ def test_a_statement_that_is_not_utf8_is_an_error(client):
     assert client.ask(b"Q\0\0\0\6\xe4\0") == "22021 Z"
 
 
-def test_damaged_messages_are_no_defect_of_the_server(server, caplog):
+def test_damaged_messages_cause_no_internal_error(server, caplog):
     rng = random.Random(1)
     good = [m.Parse("s", "SELECT $1", [1700]), m.Describe("S", "s")]
     good += [m.Bind("p", "s", [1], [b"\0\1" + bytes(7) + b"\5"], [1]), m.Execute("p", 1)]
@@ -128,7 +128,7 @@ def test_damaged_messages_are_no_defect_of_the_server(server, caplog):
     assert not [one for one in caplog.records if one.exc_info]
 
 
-def test_silent_connections_keep_nobody_out(server, client, monkeypatch):
+def test_idle_connections_do_not_lock_out_other_clients(server, client, monkeypatch):
     monkeypatch.setattr(gateway, "LOGIN_S_MAX", None)
     with ExitStack() as stack:
         silent = []
@@ -144,7 +144,7 @@ def test_silent_connections_keep_nobody_out(server, client, monkeypatch):
         assert slow.ask(b"\0\0") == "closed"
 
 
-def test_what_sessions_hold_is_limited(server, client, monkeypatch):
+def test_session_resources_are_limited(server, client, monkeypatch):
     many = [m.Parse(f"s{n}", "SELECT 1") for n in range(STATEMENTS_MAX + 1)]
     assert client.ask(*many, m.Sync()) == "1 " * STATEMENTS_MAX + "54000 Z"
     many = [m.Bind(f"p{n}", "s0") for n in range(PORTALS_MAX + 1)]

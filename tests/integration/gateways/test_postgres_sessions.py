@@ -91,13 +91,13 @@ def test_types_that_postgresql_lacks(pg, binary):
 
 
 @pytest.mark.parametrize("binary", [False, True])
-def test_a_result_of_many_pieces(pg, binary):
+def test_a_result_of_many_batches(pg, binary):
     cursor = pg.execute("SELECT n, s FROM numbers ORDER BY n", binary=binary)
     assert cursor.fetchall() == [(n, text(n)) for n in range(ROWS)]
     assert cursor.statusmessage == f"SELECT {ROWS}"
 
 
-def test_a_time_with_a_zone_is_moved_to_another_and_is_found_by_indexes(pg):
+def test_a_time_with_a_zone_is_converted_to_another_zone_and_uses_indexes(pg):
     sent = [dt.datetime.fromisoformat("2020-01-01 10:00+02:00")]
     [moved] = pg.execute("SELECT %s AT TIME ZONE 'Asia/Tokyo'", sent).fetchone()
     assert moved == dt.datetime(2020, 1, 1, 17)
@@ -105,7 +105,7 @@ def test_a_time_with_a_zone_is_moved_to_another_and_is_found_by_indexes(pg):
     assert 'for indexes: _time > "2020-01-01 08:00:00"' in str(plan)
 
 
-def test_parameters_without_types_are_read_as_their_places_ask(pg):
+def test_untyped_parameters_are_coerced_by_their_context(pg):
     sql = "SELECT n FROM numbers WHERE n > %s AND s = ANY(%s) ORDER BY n LIMIT %s"
     assert pg.execute(sql, ["1", [text(1), text(2), text(3)], "1"]).fetchall() == [(2,)]
     sql = "SELECT n + %s FROM numbers WHERE n < %s ORDER BY n DESC LIMIT %s"
@@ -136,7 +136,7 @@ def test_parameters_without_types_are_read_as_their_places_ask(pg):
         pytest.param("SELECT 1" + " " * (3 << 20), "54000", id="long"),
     ],
 )
-def test_an_error_has_its_sqlstate_and_the_session_goes_on(pg, sql, state):
+def test_an_error_has_its_sqlstate_and_the_session_continues(pg, sql, state):
     with pg.transaction():
         with fails_with(state):
             pg.execute(sql)
@@ -162,7 +162,7 @@ def test_settings_and_transactions(server):
         assert "numbers" in [row[0] for row in pg.execute("SHOW TABLES")]
 
 
-def test_cursors_go_side_by_side_and_end_with_their_transaction(pg):
+def test_cursors_run_concurrently_and_end_with_their_transaction(pg):
     with pg.cursor("up") as up, pg.cursor("Down", binary=True, withhold=True) as down:
         with pg.transaction():
             up.execute("SELECT n, s FROM numbers WHERE n >= %s ORDER BY n", [1])
@@ -204,7 +204,7 @@ def test_asyncpg_learns_types_and_follows_new_fields(server):
 
 
 @pytest.mark.parametrize("options", ["", "DELIMITER '|'", "CSV HEADER", "(FORMAT binary)"])
-def test_what_copy_writes_it_reads_again(server, pg, options):
+def test_copy_reads_its_own_output(server, pg, options):
     values = [*STORABLE, {"x": [{"y": "z"}], "n": 1}, "12"]
     name = filled(server, pa.table({f"c{at}": [one, None] for at, one in enumerate(values)}))
     with pg.cursor().copy(f"COPY {name} TO STDOUT {options}") as copy:
@@ -232,7 +232,7 @@ def test_psql_copies_both_ways(server, pg, tmp_path):
     assert row == (2, "12345", None, False, "")
 
 
-def test_a_copy_that_fails_says_what_is_stored(server, pg, monkeypatch):
+def test_a_failed_copy_reports_what_was_stored(server, pg, monkeypatch):
     name, said = filled(server, [{"a": 0}]), warnings_of(pg)
     with fails_with("22P02", "row 2, column 'a'"):
         copy_in(pg, f"COPY {name} FROM STDIN", "1\nx\n")
@@ -268,7 +268,7 @@ def test_a_session_reads_its_own_writes_in_their_order(server, pg):
     assert pg.execute(f"SELECT count(*) FROM {name} WHERE n = _offset").fetchone() == (ROWS,)
 
 
-def test_an_answer_with_missing_shards_comes_with_a_warning(server, pg, monkeypatch):
+def test_a_result_with_missing_shards_comes_with_a_warning(server, pg, monkeypatch):
     def trailer(*arguments, whole=service._trailer):
         made = whole(*arguments)
         made.collections[0].coverage = 0.5
@@ -281,7 +281,7 @@ def test_an_answer_with_missing_shards_comes_with_a_warning(server, pg, monkeypa
     assert said == ["the answer covers 50% of numbers; missing shards: 3"]
 
 
-def test_own_writes_to_a_collection_that_was_made_anew_are_not_waited_for(server, pg):
+def test_own_writes_to_a_recreated_collection_are_not_waited_for(server, pg):
     name = filled(server)
     copy_in(pg, f"COPY {name} (n) FROM STDIN", "1\n2\n")
     with server.connect() as alder:
@@ -291,13 +291,13 @@ def test_own_writes_to_a_collection_that_was_made_anew_are_not_waited_for(server
 
 
 @pytest.mark.parametrize(("value", "kind"), [("101", "BIT"), ("01:00:00+02", "TIMETZ")])
-def test_a_type_that_would_be_wrong_is_refused(pg, value, kind):
+def test_a_type_that_cannot_be_sent_correctly_is_refused(pg, value, kind):
     with fails_with("0A000"):
         pg.execute(f"SELECT '{value}'::{kind}")
     assert pg.execute(f"SELECT '{value}'::{kind}::VARCHAR").fetchall() == [(value,)]
 
 
-def test_an_answer_without_its_end_is_an_error(pg, monkeypatch):
+def test_a_truncated_result_is_an_error(pg, monkeypatch):
     execute = service.Aggregator.execute
 
     async def without_trailer(*arguments):

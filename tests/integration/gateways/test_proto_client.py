@@ -1,4 +1,4 @@
-"""The contract stands by itself: a client in JavaScript needs nothing but the protos."""
+"""The protos are self-contained: a JavaScript client needs nothing else."""
 
 import json
 import os
@@ -21,7 +21,7 @@ def install(directory: Path) -> None:
 
 
 @pytest.mark.skipif(not shutil.which("npm"), reason="JAVASCRIPT TESTS SKIPPED: npm is missing")
-def test_a_client_made_from_the_protos_appends_and_asks(tmp_path: Path) -> None:
+def test_a_client_generated_from_the_protos_appends_and_queries(tmp_path: Path) -> None:
     modules = jvm.cached(f"grpc-js-{'-'.join(PACKAGES.values())}", install) / "node_modules"
     with listening(tmp_path, auth=True, postgres=False, http=False) as server:
         with server.connect() as admin:

@@ -1,4 +1,4 @@
-"""Real tools, which send their own catalog queries, against a server that asks for a login."""
+"""Real tools, which send their own catalog queries, against a server that requires a login."""
 
 import asyncio
 import os
@@ -191,7 +191,7 @@ def test_pandas_reads_without_a_warning(engine):
 
 
 @pytest.mark.parametrize("text", ["ann:hush@{}", "hush@{}", "{}?token=hush"])
-def test_urls_take_no_secret(server, text):
+def test_urls_accept_no_secret(server, text):
     with pytest.raises(sa.exc.ArgumentError, match="ALDER_TOKEN") as refusal:
         sa.create_engine("alder://" + text.format(server.target))
     assert "hush" not in str(refusal.value)

@@ -1,4 +1,4 @@
-"""Generated documents for integration tests, and the fields that statements about them name."""
+"""Generated documents for integration tests, and the fields that statements refer to."""
 
 import json
 import random
@@ -30,7 +30,7 @@ FIELDS: tuple[Field, ...] = (
     field("payload.pull_request.additions", "BIGINT"),
     field("payload.pull_request.user.login", "VARCHAR"),
 )
-"""Fields of ``generated`` and of GitHub's events that statements name."""
+"""The fields of ``generated`` documents and of GitHub events that statements refer to."""
 
 REF_FIELDS: tuple[Field, ...] = (
     field("name", "VARCHAR"),
@@ -45,11 +45,11 @@ REF_FIELDS: tuple[Field, ...] = (
     field("profile.city", "VARCHAR"),
     field("profile.age", "BIGINT"),
 )
-"""Fields of documents that others join with; some have the names of fields in ``FIELDS``."""
+"""The fields of the joined documents. Some have the same names as fields in ``FIELDS``."""
 
 
 def generated(count: int, seed: int = 7) -> list[str]:
-    """Nested events with nulls, gaps, lists, mixed types and unusual keys, as JSON texts."""
+    """Nested events as JSON strings, with nulls, gaps, lists, mixed types and unusual keys."""
     rng = random.Random(seed)
     return [json.dumps(_event(rng, number), ensure_ascii=False) for number in range(count)]
 
@@ -79,7 +79,7 @@ def _event(rng: random.Random, number: int) -> dict[str, object]:
 
 
 def generated_refs(count: int, seed: int = 11) -> list[str]:
-    """Documents with unique names, a tree of bosses and the values that events have, as JSON."""
+    """JSON documents to join with events: unique names, a tree of bosses, and shared values."""
     rng = random.Random(seed)
     names = ["ann", "bob", "cyd", *(f"n{number}" for number in range(3, count))]
     return [json.dumps(_ref(rng, names, number), ensure_ascii=False) for number in range(count)]

@@ -1,4 +1,4 @@
-"""Random statements with what SELECT has besides: windows, grouping sets, pivots, lists."""
+"""Random statements with further SELECT features: windows, grouping sets, pivots and lists."""
 
 from collections.abc import Callable, Sequence
 
@@ -7,10 +7,10 @@ from generated_shapes import EQUAL, Shapes, Statement
 
 
 class Clauses(Shapes):
-    """Statements that show one clause or kind of value each."""
+    """Generates statements that each exercise one clause or kind of value."""
 
     def all(self) -> Sequence[Callable[[], Statement]]:
-        """The shapes; one that stands twice is drawn twice as often."""
+        """The statement generators. One that is listed twice is drawn twice as often."""
         return (
             self._window, self._window, self._named_window, self._qualify, self._grouping_sets,
             self._grouping_sets, self._cte_in_groups, self._pivot, self._unpivot,

@@ -1,4 +1,4 @@
-"""Random expressions over the fields of one table, all drawn from one generator of numbers."""
+"""Random expressions over the fields of one table, drawn from one random number generator."""
 
 import random
 from collections.abc import Mapping
@@ -7,14 +7,14 @@ from dataclasses import dataclass
 
 @dataclass(frozen=True)
 class Fields:
-    """The fields of a table: name to SQL type, and name to SQL literals of its values."""
+    """The fields of a table: their SQL types, and SQL literals of their values, by name."""
 
     types: Mapping[str, str]
     samples: Mapping[str, list[str]]
 
 
 class Table:
-    """A table under an alias ("": names stand alone), and expressions over it."""
+    """Generates expressions over a table. With the alias "", column names are unqualified."""
 
     def __init__(self, rng: random.Random, fields: Fields, alias: str = "") -> None:
         self._random = rng
@@ -67,7 +67,7 @@ class Table:
         return self._compared(name)
 
     def comparison(self) -> str:
-        """A condition that indexes know."""
+        """A condition that an index can serve."""
         return self._compared(self.name("BIGINT", "DOUBLE", "VARCHAR"))
 
     def _compared(self, name: str) -> str:

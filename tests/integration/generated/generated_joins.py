@@ -1,4 +1,4 @@
-"""Random statements that join two or three tables in every way there is."""
+"""Random statements that join two or three tables with every kind of join."""
 
 from collections.abc import Callable, Sequence
 
@@ -9,7 +9,7 @@ class Joins(Shapes):
     """Joins of collections, of collections with subqueries, and of a collection with itself."""
 
     def all(self) -> Sequence[Callable[[], Statement]]:
-        """The shapes; one that stands twice is drawn twice as often."""
+        """The statement generators. One that is listed twice is drawn twice as often."""
         return (
             self._join, self._join, self._joined_groups, self._joined_groups, self._three_tables,
             self._three_tables, self._semi_or_anti, self._nearest, self._unequal, self._self_join,

@@ -1,4 +1,4 @@
-"""Random statements with queries inside: CTEs, recursion, subqueries, set operations."""
+"""Random statements with nested queries: CTEs, recursion, subqueries and set operations."""
 
 from collections.abc import Callable, Sequence
 
@@ -6,10 +6,10 @@ from generated_shapes import EQUAL, Shapes, Statement
 
 
 class Nested(Shapes):
-    """Statements whose parts are queries."""
+    """Generates statements that contain other queries."""
 
     def all(self) -> Sequence[Callable[[], Statement]]:
-        """The shapes; one that stands twice is drawn twice as often."""
+        """The statement generators. One that is listed twice is drawn twice as often."""
         return (
             self._common_tables, self._common_tables, self._recursion, self._chain,
             self._correlated, self._correlated, self._exists, self._any_or_all, self._union,

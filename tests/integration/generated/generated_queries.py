@@ -6,14 +6,14 @@ from generated_expressions import Fields, Table
 
 
 class QueryGenerator:
-    """Random queries over fields of known types, all drawn from one generator of numbers."""
+    """Generates queries over fields of known types, from one random number generator."""
 
     def __init__(self, rng: random.Random, fields: Fields) -> None:
         self._random = rng
         self._table = Table(rng, fields)
 
     def query(self) -> tuple[str, bool]:
-        """A template, and whether the order of its rows is decided by it."""
+        """A query template, and whether it fully determines the order of its rows."""
         shapes = (
             (4, self._grouped),
             (3, self._filtered_count),
@@ -50,7 +50,7 @@ class QueryGenerator:
         return f"SELECT {aggregates} {self._rows()}", True
 
     def _counts_apart(self) -> tuple[str, bool]:
-        """Each count has a condition of its own, beside that of the statement."""
+        """A query of counts that each have their own condition, in addition to the WHERE."""
         counts = ", ".join(
             f"count(*) FILTER (WHERE {self._table.condition(1)})"
             for _ in range(self._random.randint(1, 3))

@@ -1,7 +1,7 @@
-"""What generated statements are made of: tables under aliases, items, joins, orders and limits.
+"""Building blocks of generated statements: aliased tables, items, joins, orders and limits.
 
 ``docs`` has a unique field ``id`` and ``refs`` a unique field ``name``, so that windows, limits and
-DISTINCT ON can be given total orders; every answer is decided by its statement alone.
+DISTINCT ON can be given total orders. Every result is therefore deterministic.
 """
 
 import random
@@ -12,7 +12,7 @@ from typing import Final
 from generated_expressions import Fields, Table
 
 KEYS: Final = {"docs": "id", "refs": "name"}
-"""The field of each table that is unique."""
+"""The unique field of each table."""
 EQUAL: Final = (("user.name", "name"), ("kind", "kind"), ("size", "level"), ("user.age", "level"))
 """Fields of ``docs`` and ``refs`` that have values in common."""
 NEAR: Final = (("size", "since"), ("user.age", "profile.age"), ("score", "weight"))
@@ -21,14 +21,14 @@ NEAR: Final = (("size", "since"), ("user.age", "profile.age"), ("score", "weight
 
 @dataclass(frozen=True)
 class Statement:
-    """A template, and whether the order of its rows is decided by it."""
+    """A statement template, and whether it fully determines the order of its rows."""
 
     template: str
     ordered: bool
 
 
 class Shapes:
-    """Makes parts of one statement; each table gets an alias of its own."""
+    """Generates the parts of one statement. Each table gets its own alias."""
 
     def __init__(self, rng: random.Random, fields: Mapping[str, Fields]) -> None:
         self._random = rng
@@ -45,7 +45,7 @@ class Shapes:
         return range(self._random.randint(low, high))
 
     def _either(self) -> tuple[str, Table, str]:
-        """The name of a table, the table, and its unique field."""
+        """A random one of the two tables: its name, the table, and its unique field."""
         name = self._pick("docs", "docs", "refs")
         table = self._table(name)
         return name, table, table.column(KEYS[name])
@@ -72,7 +72,7 @@ class Shapes:
         ]
 
     def _cut(self, query: str, columns: int) -> Statement:
-        """The query, at times with an order of all its columns and a limit."""
+        """The query, sometimes with an ORDER BY over all its columns and a LIMIT."""
         if self._random.random() < 0.5:
             return Statement(query, False)
         order = ", ".join(
@@ -84,7 +84,7 @@ class Shapes:
         )
 
     def _joined(self) -> tuple[str, Table, Table]:
-        """A FROM over both tables, at times with a WHERE."""
+        """A FROM clause that joins both tables, sometimes with a WHERE."""
         docs, refs = self._table("docs"), self._table("refs")
         left, right = self._pair(EQUAL, docs, refs)
         condition = f"{left} = {right}"

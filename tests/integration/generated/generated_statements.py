@@ -1,4 +1,4 @@
-"""Random statements over two collections: every form of SELECT, each drawn from its own number."""
+"""Random SELECT statements of every form over two collections, each seeded by its number."""
 
 import random
 from collections.abc import Callable, Sequence
@@ -14,11 +14,13 @@ from generated_shapes import EQUAL, Shapes, Statement
 
 @dataclass(frozen=True)
 class Partitioned:
-    """A statement without a condition, and with one that is true, false or unknown.
+    """A statement without a condition, and its variants where one is true, false or unknown.
 
-    Ternary-logic partitioning: rows of the whole are those of the three parts, and aggregates that
-    add up do. From M. Rigger and Z. Su, Finding Bugs in Database Systems via Query Partitioning,
-    OOPSLA 2020. ``merges``: how each column of one row adds up; empty for rows.
+    This is ternary-logic partitioning: the rows of the three variants add up to the rows of the
+    whole, and so do decomposable aggregates. From M. Rigger and Z. Su, Finding Bugs in Database
+    Systems via Query Partitioning, OOPSLA 2020.
+
+    ``merges`` says how to combine each column of an aggregate row. It is empty for plain rows.
     """
 
     whole: str
@@ -27,14 +29,14 @@ class Partitioned:
 
 
 class StatementGenerator:
-    """Makes the statement of a number; ``docs`` and ``refs`` are the fields of the tables."""
+    """Generates statements by number. ``docs`` and ``refs`` are the fields of the two tables."""
 
     def __init__(self, seed: int, docs: Fields, refs: Fields) -> None:
         self._seed = seed
         self._fields = {"docs": docs, "refs": refs}
 
     def statement(self, number: int) -> Statement:
-        """The statement of a number."""
+        """The statement with this number."""
         rng = random.Random(f"{self._seed}/{number}")
         if rng.random() < 0.25:
             return Statement(*QueryGenerator(rng, self._fields["docs"]).query())
@@ -44,13 +46,13 @@ class StatementGenerator:
         return rng.choice(made)()
 
     def partitioned(self, number: int) -> Partitioned:
-        """The partitioned statement of a number."""
+        """The partitioned statement with this number."""
         rng = random.Random(f"{self._seed}/{number}/partitioned")
         return _Parts(rng, self._fields).partitioned()
 
 
 class _Parts(Shapes):
-    """Statements that a condition parts."""
+    """Generates statements that are partitioned by a condition."""
 
     def partitioned(self) -> Partitioned:
         """A statement and its partition by a condition."""

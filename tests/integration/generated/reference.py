@@ -1,9 +1,11 @@
-"""The reference that answers the queries of differential tests: DuckDB over the raw documents.
+"""The reference for differential tests: DuckDB over the raw documents.
 
-A query is a template in which ``{path}`` stands for a field and ``{a:path}`` for one of the table
-``a``. For Alder it becomes the path, for the reference a column of a table that extracts the field
-from the raw JSON text with DuckDB's own JSON functions, by a type that is written here by hand:
-nothing of Alder's decoding or typing is shared. The tables of templates are ``docs`` and ``refs``.
+A query is a template in which ``{path}`` stands for a field, and ``{a:path}`` for a field of the
+table ``a``. For Alder a placeholder becomes the path. For the reference it becomes a column that
+DuckDB's own JSON functions extract from the raw text, with a type that is declared in the tests.
+The reference thus shares no decoding or typing code with Alder.
+
+Templates call their tables ``docs`` and ``refs``.
 """
 
 import re
@@ -25,14 +27,14 @@ _VARIANT = """CASE json_type(j, {p})
 
 @dataclass(frozen=True)
 class Field:
-    """A field: how Alder's SQL names it, its keys in the document, and its SQL type."""
+    """A field: its name in Alder's SQL, its keys in the document, and its SQL type."""
 
     name: str
     keys: tuple[str, ...]
     sql_type: str
 
     def expression(self) -> str:
-        """The value in the reference, from the raw document ``j``."""
+        """The SQL expression that extracts the field from the raw document ``j``."""
         pointer = "'" + "".join("/" + key.replace("'", "''") for key in self.keys) + "'"
         if self.sql_type == "VARIANT":
             return _VARIANT.format(p=pointer)
@@ -72,13 +74,13 @@ class Reference:
         )
 
     def rows(self, template: str) -> list[tuple[object, ...]]:
-        """The answer to a query; several threads may ask."""
+        """The result of a query template. Safe to call from several threads."""
         with self._connection.cursor() as cursor:
             return cursor.execute(for_reference(template)).fetchall()
 
 
 def for_alder(template: str, docs: str, refs: str = "") -> str:
-    """The query as Alder gets it, over these collections."""
+    """Renders a query template for Alder, over these collections."""
 
     def name(match: re.Match[str]) -> str:
         path = match[2] if "." in match[2] else f'"{match[2]}"'
@@ -90,7 +92,7 @@ def for_alder(template: str, docs: str, refs: str = "") -> str:
 
 
 def for_reference(template: str) -> str:
-    """The query as the reference gets it."""
+    """Renders a query template for the reference."""
 
     def name(match: re.Match[str]) -> str:
         return f'{match[1]}."{match[2]}"' if match[1] else f'"{match[2]}"'
@@ -119,7 +121,7 @@ def _literal(value: object) -> str:
 def same_rows(
     left: Sequence[Sequence[object]], right: Sequence[Sequence[object]], ordered: bool
 ) -> bool:
-    """True if both hold the same rows; floats agree to 9 significant digits."""
+    """True if both results have the same rows. Floats must agree to 9 significant digits."""
     if len(left) != len(right):
         return False
     if sorted(map(repr, left)) == sorted(map(repr, right)) and not ordered:

@@ -1,4 +1,4 @@
-"""Conditions on values: their SQL, and what the model says of them for a document."""
+"""Conditions on values: their SQL, and the model's truth value for a document."""
 
 import random
 from collections.abc import Callable, Collection, Sequence
@@ -19,13 +19,13 @@ TIMES: Final = [
 WORDS: Final = ["ann", "bob", "timeout", "nan", "", "08001", "80010", "b", "2026", '{"name":"eve"}']
 NUMERIC: Final = ["whole", "numbers", "exact", "huge", "spelled", "failed", "anything"]
 TIMED: Final = ["times", "stamps", "noted", "anything"]
-"""Mixes with numbers, and with times."""
+"""``NUMERIC`` names the mixes that contain numbers, ``TIMED`` those that contain times."""
 PATTERNS: Final = ["1%", "%o%", "_2", "ann", "a%", "2026-03%", "%:00", "%.5", "%", '%"ann"%']
 
 
 @dataclass(frozen=True)
 class Condition:
-    """A condition in SQL, with its parameters, and its truth for a document."""
+    """A condition in SQL, with its parameters and a function that evaluates it on a document."""
 
     sql: str
     holds: Callable[[Document], bool | None]
@@ -33,7 +33,7 @@ class Condition:
 
 
 class Conditions:
-    """Makes conditions on the fields of documents."""
+    """Generates conditions on the fields of documents."""
 
     def __init__(self, rng: random.Random, fields: Sequence[Field]) -> None:
         self._rng = rng
@@ -42,7 +42,7 @@ class Conditions:
     def field(
         self, of: Collection[str] = MIXES, able: Callable[[Field], bool] = lambda _: True
     ) -> Field:
-        """A field that is able to stand there, mostly one of the mixes that are named."""
+        """A random field that satisfies ``able``, preferably from the mixes in ``of``."""
         fields = [one for one in self._fields if able(one)] or self._fields
         apt = [one for one in fields if one.mix in of and self._rng.random() < 0.75]
         return self._rng.choice(apt or fields)
@@ -52,7 +52,7 @@ class Conditions:
         return self._comparison(self.field(NUMERIC), self._rng.choice(NUMBERS))
 
     def quoted(self) -> Condition:
-        """A comparison with a literal in quotes."""
+        """A comparison with a string literal."""
         field = self.field()
         return self._comparison(field, Quoted(self._text(field)))
 
@@ -144,13 +144,13 @@ class Conditions:
         )
 
     def _literals(self, field: Field, count: int) -> list[object]:
-        """Literals of one kind."""
+        """Random literals that are all of one kind."""
         if field.mix in NUMERIC and self._rng.random() < 0.6:
             return self._rng.sample(NUMBERS, count)
         return [Quoted(self._text(field)) for _ in range(count)]
 
     def _text(self, field: Field) -> str:
-        """A text that a column of this field can be compared with; half of them are there."""
+        """A string to compare the field with. Half of the time it is one of the field's values."""
         sent = [one for one in MIXES[field.mix] if kind(one) in {"text", "number"}]
         other = self._rng.choice([SPELLED, TIMES, WORDS])
         return values.as_text(self._rng.choice(self._rng.choice([sent, other])))
@@ -168,12 +168,12 @@ class TypedTime:
 
     @property
     def sql(self) -> str:
-        """The literal."""
+        """The literal as SQL."""
         return f"{self.type} '{self.text}'"
 
     @property
     def time(self) -> datetime:
-        """What it means."""
+        """The time that the literal denotes."""
         return values.as_time(self.text)
 
 
@@ -187,17 +187,17 @@ TYPED_TIMES: Final = [
 
 
 def may_be_time(field: Field) -> bool:
-    """False for a column of numbers, which the engine compares with no time."""
+    """False for a numeric column, which DuckDB refuses to compare with a time."""
     return field.kinds != {"number"}
 
 
 def is_written_one_way(field: Field) -> bool:
-    """False for a column of integers and floats, whose integers may be written as floats."""
+    """False for a column of integers and floats, whose integers may be printed as floats."""
     return field.kinds != {"number"} or field.mix == "whole"
 
 
 def sql_of(literal: object) -> str:
-    """A literal as it is written."""
+    """Formats a literal as SQL."""
     if isinstance(literal, Quoted):
         return "'" + literal.text.replace("'", "''") + "'"
     return str(literal)

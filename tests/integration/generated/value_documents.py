@@ -1,6 +1,6 @@
-"""Documents whose paths hold one type or mixes, and what stands at a path of them.
+"""Generated documents whose paths hold one type or a mix of types.
 
-Each mix stands at the top level, in an object and in a list of objects: ``spelled``, ``o.spelled``
+Each mix appears at the top level, in an object and in a list of objects: ``spelled``, ``o.spelled``
 and ``items[1].spelled``.
 """
 
@@ -35,9 +35,9 @@ MIXES: Final[dict[str, list[Value]]] = {
     "large": [2**53, 2**53 + 1, "9007199254740993", "ann", 12],
     "odd": ["1_000", "0x1F", " 7 ", "1e999", "2026-03-01T10", "epoch", "2026-3-1", "20260301", 12],
 }
-"""The values of each mix; a document can also have null there, or nothing."""
+"""The values of each mix. In a document the field can also be null or missing."""
 APART: Final = {"exact", "large", "odd"}
-"""Mixes that only kinds of statements of their own ask for."""
+"""Mixes that are queried only by dedicated kinds of statements."""
 INDEXES: Final = ("terms", "hashes", "sorted", "auto")
 GROUPS: Final = ("a", "b", "c")
 Document = dict[str, Value]
@@ -45,7 +45,7 @@ Document = dict[str, Value]
 
 @dataclass(frozen=True)
 class Field:
-    """A path: its name in SQL, and the kinds that it holds as far as a server can know."""
+    """A path: its name in SQL, and the kinds of values that a server knows it to hold."""
 
     sql: str
     mix: str
@@ -53,7 +53,7 @@ class Field:
     kinds: frozenset[str]
 
     def of(self, document: Document) -> Value:
-        """The value there."""
+        """The value at this path in a document."""
         within = document if self.place == "" else document.get(self.place)
         if isinstance(within, list):
             within = within[0] if within else None
@@ -61,7 +61,7 @@ class Field:
 
 
 def generated(rng: random.Random, count: int) -> list[Document]:
-    """That many documents; ``id`` counts them, ``part`` groups them."""
+    """Generates ``count`` documents. ``id`` numbers them, and ``part`` groups them."""
     return [
         {
             "id": number,
@@ -80,7 +80,7 @@ def _one_of_each(rng: random.Random) -> Document:
 
 
 def fields(documents: Sequence[Document]) -> list[Field]:
-    """Every path of generated documents. What members of lists hold is known value by value."""
+    """Every path of the documents. The types of list elements are known only per value."""
     found = []
     for mix in MIXES:
         for place, sql in (("", mix), ("o", f"o.{mix}"), ("items", f"items[1].{mix}")):
@@ -96,7 +96,7 @@ def indexes(rng: random.Random) -> list[str]:
 
 
 def texts(documents: Sequence[Document], mixes: Collection[str] = MIXES) -> list[str]:
-    """The documents as they are sent, with these mixes alone."""
+    """The documents as JSON strings, reduced to these mixes."""
     return [json.dumps(_only(document, mixes)) for document in documents]
 
 

@@ -1,4 +1,4 @@
-"""Functions and aggregates in SQL, with what the model computes for a value as it is read there."""
+"""SQL functions and aggregates, each with the model's computation on the coerced value."""
 
 from collections.abc import Callable
 from datetime import datetime, timedelta
@@ -50,7 +50,7 @@ CHOICES: Final[dict[str, Callable]] = {
     "coalesce({}, 0)": lambda value: 0 if value is None else value,
     "nullif({}, 12)": lambda value: None if values.compare("=", value, 12) else value,
 }
-"""Functions that give one of their arguments."""
+"""Functions that return one of their arguments."""
 
 
 def _number_or(value: Value, other: int) -> Number:

@@ -1,6 +1,6 @@
-"""Statements over values of one type or several, with the rows that the model gives for them.
+"""Statements over values of one or several types, with the rows that the model expects.
 
-The collection is called ``docs`` in them.
+The statements call their collection ``docs``.
 """
 
 import json
@@ -29,16 +29,17 @@ from values import Value
 
 @dataclass(frozen=True)
 class ValueStatement(Statement):
-    """A statement; whole numbers beyond 2^53 are compared exactly if ``exact``.
+    """A statement with its expected rows.
 
-    ``keys`` has what decides the order of the rows, by the first column.
+    With ``exact``, integers beyond 2^53 are compared exactly. ``keys`` maps the first column of
+    each row to the row's sort key.
     """
 
     exact: bool = False
     keys: dict[object, object] = field(default_factory=dict)
 
     def is_answered_by(self, rows: Sequence[Sequence[object]]) -> bool:
-        """True for the expected rows."""
+        """True if ``rows`` are the expected rows."""
         if self.keys:
             return [self.keys.get(row[0]) for row in rows] == [row[0] for row in self.expected]
         found, right = ([self._row(row) for row in some] for some in (rows, self.expected))
@@ -49,7 +50,7 @@ class ValueStatement(Statement):
 
     def _cell(self, cell: object) -> str:
         if isinstance(cell, list | dict):
-            # In columns of mixed values they come as JSON.
+            # Columns of mixed types return lists and objects as JSON.
             return repr(json.dumps(cell, separators=(",", ":")))
         if isinstance(cell, bool | str) or cell is None:
             return repr(cell)
@@ -61,7 +62,7 @@ class ValueStatement(Statement):
 
 
 class ValueStatements:
-    """Makes statements of each kind in :data:`KINDS`."""
+    """Generates statements of each kind in :data:`KINDS`."""
 
     def __init__(
         self, rng: random.Random, documents: Sequence[Document], fields: Sequence[Field]
@@ -73,7 +74,7 @@ class ValueStatements:
         self.conditions = Conditions(rng, usual or fields)
 
     def filtered(self, condition: Condition) -> ValueStatement:
-        """The rows of a condition, in one of the forms that conditions have."""
+        """A statement that applies the condition, in a random one of several forms."""
         true = [one for one in self._documents if condition.holds(one)]
         false = [one for one in self._documents if condition.holds(one) is False]
         ids, count = [(one["id"],) for one in true], [(len(true),)]
@@ -99,7 +100,7 @@ class ValueStatements:
         return ValueStatement(sql, expected, False, condition.parameters)
 
     def computed(self, calls: dict[str, Callable], read: Callable, one: Field) -> ValueStatement:
-        """A function of each value, as it is read there."""
+        """A statement that applies a function to each value, coerced by ``read``."""
         call, function = self._rng.choice(list(calls.items()))
 
         def result(document: Document) -> object:
@@ -110,23 +111,23 @@ class ValueStatements:
         return ValueStatement(f"SELECT id, {call.format(one.sql)} FROM docs", rows, False)
 
     def of_numbers(self) -> ValueStatement:
-        """Arithmetic."""
+        """A statement with arithmetic."""
         return self.computed(ARITHMETIC, values.as_number, self.conditions.field(NUMERIC))
 
     def of_texts(self) -> ValueStatement:
-        """Functions of texts."""
+        """A statement with a string function."""
         one = self.conditions.field(
             able=lambda one: is_written_one_way(one) and (_is_column(one) or one.mix not in NUMERIC)
         )
         return self.computed(OF_TEXTS, values.as_text, one)
 
     def of_times(self) -> ValueStatement:
-        """Functions of times."""
+        """A statement with a time function."""
         one = self.conditions.field(TIMED, able=may_be_time)
         return self.computed(OF_TIMES, values.as_time, one)
 
     def aggregated(self, calls: dict[str, Callable]) -> ValueStatement:
-        """An aggregate of all documents, or of each part."""
+        """An aggregate over all documents, or grouped by ``part``."""
         one = self.conditions.field(NUMERIC)
         if calls is SUMS and one.mix in NUMERIC:
             calls = SUMS | MEDIANS
@@ -159,7 +160,7 @@ class ValueStatements:
         return ValueStatement(sql.format(one.sql), rows, False)
 
     def member(self, mix: str) -> Field:
-        """The member of a list that holds this mix."""
+        """The field that holds this mix inside a list."""
         return next(one for one in self._fields if one.mix == mix and one.place == "items")
 
     def sorted(self, one: Field | None = None) -> ValueStatement:
@@ -180,12 +181,12 @@ class ValueStatements:
         )
 
     def joined(self) -> ValueStatement:
-        """A join of which one column holds one type."""
+        """A join in which one of the two key columns holds a single type."""
         left = self.conditions.field(able=lambda one: len(one.kinds) == 1)
         return self.join(left, self.conditions.field())
 
     def joined_mixed(self) -> ValueStatement:
-        """A join of two columns that both hold numbers and texts."""
+        """A join of two columns that both hold numbers and strings."""
         left, right = (self.conditions.field(able=_is_mixed) for _ in range(2))
         return self.join(left, right)
 
@@ -222,14 +223,14 @@ class ValueStatements:
         )
 
     def cast(self) -> ValueStatement:
-        """Casts, which mean what they mean in DuckDB."""
+        """A cast, which has the same meaning as in DuckDB."""
         one = self.conditions.field(["whole", "exact"])
         if one.kinds == {"number"}:
             return self.computed({"CAST({} AS HUGEINT)": round}, values.as_number, one)
         return self.computed({"CAST({} AS VARCHAR)": str}, values.as_text, one)
 
     def derived(self) -> ValueStatement:
-        """A statement of another kind over a column of a query in FROM."""
+        """A statement of another kind, over a column of a subquery in FROM."""
         one = self.conditions.field()
         inner = ValueStatements(self._rng, self._documents, [replace(one, sql="v")])
         refused = _NOT_OF_NUMBERS if one.kinds == {"number"} else set()
@@ -246,15 +247,15 @@ class ValueStatements:
         return replace(made, sql=made.sql.replace("FROM docs", f"FROM {source}"))
 
     def spellings(self) -> ValueStatement:
-        """Texts that some engines take for numbers or times, and some don't."""
+        """A statement over strings that only some engines parse as numbers or times."""
         return self.apart("odd", ["arithmetic", "number", "quoted", "time", "time functions"])
 
     def exact(self) -> ValueStatement:
-        """Integers beyond 2^53 beside floats, in the places where they are exact."""
+        """Integers beyond 2^53 mixed with floats, in the contexts where they stay exact."""
         return self.apart("exact", ["number", "quoted", "in", "between", "casts", "counts"])
 
     def large(self) -> ValueStatement:
-        """Integers beyond 2^53 beside texts, compared with several literals."""
+        """Integers beyond 2^53 mixed with strings, compared with several literals."""
         one = next(one for one in self._fields if one.mix == "large")
         return self.filtered(
             Condition(
@@ -264,13 +265,13 @@ class ValueStatements:
         )
 
     def apart(self, mix: str, kinds: Sequence[str]) -> ValueStatement:
-        """A statement of one of these kinds over one mix, which is no member of a list."""
+        """A statement of one of these kinds over one mix, using only fields outside lists."""
         fields = [one for one in self._fields if one.mix == mix and one.place != "items"]
         inner = ValueStatements(self._rng, self._documents, fields)
         return inner.of(self._rng.choice(kinds))
 
     def chosen(self) -> ValueStatement:
-        """Functions that give one of their arguments, beside a number."""
+        """A function that returns one of its arguments, called with a field and a number."""
         one = self.conditions.field(NUMERIC, able=lambda found: found.mix in NUMERIC)
         call, function = self._rng.choice(list(CHOICES.items()))
         rows = [(document["id"], function(one.of(document))) for document in self._documents]
@@ -299,7 +300,7 @@ class ValueStatements:
         return ValueStatement(f"SELECT id, {call} FROM docs", rows, False)
 
     def subqueries(self) -> ValueStatement:
-        """Comparisons with what a query gives."""
+        """A comparison with the result of a subquery."""
         one, other = self.conditions.field(NUMERIC), self.conditions.field(NUMERIC)
         few = [document for document in self._documents if document["id"] < 6]
         if self._rng.random() < 0.5:
@@ -323,14 +324,14 @@ class ValueStatements:
         )
 
     def sent(self, one: Field | None = None) -> ValueStatement:
-        """The values as they were sent; exact unless integers are beside floats."""
+        """Selects the values as they were sent: exact, unless integers are mixed with floats."""
         one = one or self.conditions.field(able=lambda one: _is_column(one) or one.mix != "huge")
         rows = [(document["id"], one.of(document)) for document in self._documents]
         exact = not (one.kinds == {"number"} and any(isinstance(value, float) for _, value in rows))
         return ValueStatement(f"SELECT id, {one.sql} FROM docs", rows, False, exact=exact)
 
     def of(self, kind: str) -> ValueStatement:
-        """A statement of one kind."""
+        """A random statement of this kind."""
         return KINDS[kind](self)
 
 
@@ -378,7 +379,7 @@ KINDS: Final[dict[str, Callable[[ValueStatements], ValueStatement]]] = {
     "subqueries": ValueStatements.subqueries,
     "derived": ValueStatements.derived,
 }
-"""How to make a statement of each kind."""
+"""The generator of each kind of statement."""
 _OF_DOCUMENTS: Final = {
     "choices",
     "derived",
@@ -393,4 +394,4 @@ _OF_DOCUMENTS: Final = {
     "large members",
 }
 _NOT_OF_NUMBERS: Final = {"like", "text functions", "time", "time functions"}
-"""Kinds that need the collection itself, and that ask for what a column of numbers may not have."""
+"""Kinds that cannot run over a subquery, and kinds that cannot run on a numeric column."""

@@ -1,4 +1,4 @@
-"""Topics into collections, through a real broker and a real server: every record once."""
+"""Every record of a topic is ingested exactly once, with a real broker and a real server."""
 
 import json
 import time
@@ -19,7 +19,7 @@ from alder.client import Connection
 
 @pytest.fixture(scope="module")
 def logins(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """The server's file of logins."""
+    """The server's file of Kafka logins."""
     path = tmp_path_factory.mktemp("logins") / "kafka.toml"
     path.write_text("")
     return path
@@ -62,7 +62,9 @@ def test_records_come_with_their_offsets_and_times(
     ]
 
 
-def test_a_topic_can_be_read_from_its_end_on(kafka: KafkaCluster, connection: Connection) -> None:
+def test_a_topic_can_be_read_starting_at_its_end(
+    kafka: KafkaCluster, connection: Connection
+) -> None:
     topic = kafka.new_topic()
     kafka.produce(topic, numbered(range(5)))
     connection.create_collection("latest", source_urls=[kafka.url(topic, "start=latest")])
@@ -72,7 +74,7 @@ def test_a_topic_can_be_read_from_its_end_on(kafka: KafkaCluster, connection: Co
     assert values(connection, "latest") == [5, 6, 7]
 
 
-def test_tombstones_delete_and_poison_is_set_aside(
+def test_tombstones_delete_and_poison_records_are_quarantined(
     kafka: KafkaCluster, connection: Connection
 ) -> None:
     topic = kafka.new_topic()
@@ -174,7 +176,7 @@ def test_a_broker_that_is_killed_loses_and_repeats_nothing(
     assert values(connection, "unclean") == list(range(2_000))
 
 
-def test_a_log_that_was_cut_back_and_grew_again_is_noticed(
+def test_a_log_that_was_truncated_and_grew_again_is_detected(
     kafka: KafkaCluster, kafka_broker: Broker, deployment: Deployment
 ) -> None:
     topic = kafka.new_topic()
@@ -183,7 +185,7 @@ def test_a_log_that_was_cut_back_and_grew_again_is_noticed(
     with deployment.connect() as connection:
         connection.create_collection("cut", source_urls=[kafka.url(topic)])
         eventually(read_up_to(connection, "cut", 50), "reading all")
-    # The leader epoch must be known from the leaves alone.
+    # After the restart, only the leaves have the leader epoch.
     deployment.processes["serve"].stop()
     kafka_broker.kill()
     kafka_broker.cut_log(topic, keep_batches=2)
@@ -203,7 +205,7 @@ def test_a_log_that_was_cut_back_and_grew_again_is_noticed(
         assert values(connection, "cut") == list(range(50))
 
 
-def test_times_that_jump_and_records_sent_twice_change_no_order(
+def test_timestamp_jumps_and_duplicate_records_do_not_change_the_order(
     kafka: KafkaCluster, connection: Connection
 ) -> None:
     topic = kafka.new_topic()
@@ -270,7 +272,7 @@ def test_keys_headers_and_times_of_records_are_fields(
     assert rows == [("k0",), ("k2",)]
 
 
-def test_tls_is_by_an_authority_that_is_known_and_what_is_wrong_is_told(
+def test_tls_needs_a_trusted_ca_and_its_errors_are_explained(
     kafka: KafkaCluster, kafka_broker: Broker, connection: Connection, logins: Path
 ) -> None:
     assert kafka.certificates is not None

@@ -1,11 +1,12 @@
-"""Batch equals live: the same events as a Kafka stream, as JSON lines and as Parquet are equal.
+"""The same events give equal collections as a Kafka stream, as JSON Lines and as Parquet.
 
-What is compared: under one name of a source, rows have the same births and documents, by the very
-digest that leaves keep and that `alder verify` compares; that the digest which each leaf has kept
-is that of these rows is checked as well. Beyond it every path has the same type, and every value of
-its column is the same. A record's log time and a file's differ by their nature, so events have a
-time of their own; and where JSON leaves a choice, as for control characters, texts are spelled as
-those of typed rows are.
+With the source name normalised, rows must have the same row ids and documents. They are compared by
+the digest that leaves maintain and ``alder verify`` uses, and each leaf's stored digest is checked
+against its rows. Every path must also have the same type and the same column values.
+
+The log time of a record necessarily differs from that of a file, so events carry their own time.
+Where JSON allows several encodings, as for control characters, strings are encoded as those of
+typed rows are.
 """
 
 import asyncio
@@ -39,7 +40,7 @@ Event = dict[str, object]
 
 
 def events(count: int, chance: random.Random) -> list[Event]:
-    """Events that a typed file can hold, each field in every one of them, null or not."""
+    """Events that fit a typed file: every event has every field, possibly null."""
     texts = ["", "plain", 'with "quotes"', "line\nbreak", "é漢🎉", "back\\slash", "\t", "NaN", "7"]
 
     def maybe(value: object, share: float = 0.2) -> object:
@@ -64,7 +65,7 @@ def events(count: int, chance: random.Random) -> list[Event]:
 
 
 def cut(length: int, sizes: Sequence[int], chance: random.Random) -> Iterator[slice]:
-    """A range in pieces of random sizes."""
+    """Splits a range into pieces of random sizes."""
     begin = 0
     while begin < length:
         end = begin + chance.choice(sizes)
@@ -79,7 +80,7 @@ def seed() -> int:
 
 @pytest.fixture(scope="module")
 def deployment(tmp_path_factory: pytest.TempPathFactory, seed: int) -> Iterator[Deployment]:
-    """Reads and pushes in batches of sizes that nobody chose."""
+    """A server that reads and pushes in batches of random sizes."""
     chance = random.Random(seed)
     made = standalone(
         tmp_path_factory.mktemp("batch"),
@@ -99,7 +100,7 @@ def deployment(tmp_path_factory: pytest.TempPathFactory, seed: int) -> Iterator[
 def stream(
     kafka: KafkaCluster, topic: str, parts: Sequence[Sequence[bytes]], chance: random.Random
 ) -> None:
-    """Produces while it is read, in bursts of random sizes."""
+    """Produces the events in bursts of random sizes, while the topic is being read."""
     for number, part in enumerate(parts):
         for piece in cut(len(part), (1, 40, 300, 5_000, 20_000), chance):
             kafka.produce(topic, part[piece], partition=number)
@@ -111,7 +112,7 @@ def write_lines(directory: Path, parts: Sequence[Sequence[bytes]]) -> None:
 
 
 def write_parquet(directory: Path, parts: Sequence[Sequence[Event]], chance: random.Random) -> None:
-    """In row groups of random sizes."""
+    """Writes one Parquet file for each part, in row groups of random sizes."""
     for number, part in enumerate(parts):
         rows = pa.Table.from_pylist(part)
         with pq.ParquetWriter(directory / f"{number}.parquet", rows.schema) as writer:
@@ -124,7 +125,7 @@ def text_of(event: Event) -> bytes:
 
 
 def births(connection: Connection, collection: str, source: str) -> str:
-    """The digest of births and documents under the name of a source."""
+    """The digest of a collection's row ids and documents, computed with this source name."""
     sql = f"SELECT _partition, _offset, _doc FROM {collection} ORDER BY 1, 2"
     rows = connection.execute(sql).fetch_arrow_table()
     total = 0
@@ -137,7 +138,7 @@ def births(connection: Connection, collection: str, source: str) -> str:
 
 
 def kept_digest(target: str, connection: Connection, name: str) -> str:
-    """What the leaves say that they have taken in."""
+    """The running digest that the leaves report for the collection."""
     collection = connection.status().catalog.collections[name]
     request = proof_pb2.DigestRequest(
         collection=name,
@@ -157,7 +158,7 @@ def kept_digest(target: str, connection: Connection, name: str) -> str:
 
 
 def columns(connection: Connection, collection: str) -> dict[str, object]:
-    """The type of every path, and what its column holds, in no order."""
+    """The type of every path and the values of its column, ignoring row order."""
     found: dict[str, object] = {}
     for column in connection.describe(collection).columns:
         sql = (
@@ -195,12 +196,12 @@ def check_equal(target: str, connection: Connection, urls: Mapping[str, str], se
 
 
 def bounds_of(count: int, chance: random.Random) -> list[tuple[int, int]]:
-    """Where the parts begin and end."""
+    """The start and end index of each part of the events."""
     inner = sorted(chance.sample(range(1, count), PARTITIONS - 1))
     return list(itertools.pairwise([0, *inner, count]))
 
 
-def test_a_stream_lines_and_parquet_of_the_same_events_are_equal(
+def test_a_stream_json_lines_and_parquet_of_the_same_events_are_equal(
     kafka: KafkaCluster,
     deployment: Deployment,
     tmp_path: Path,
@@ -228,7 +229,7 @@ def test_a_stream_lines_and_parquet_of_the_same_events_are_equal(
         check_equal(deployment.target, connection, urls, seed)
 
 
-def test_a_stream_and_lines_of_events_of_mixed_types_are_equal(
+def test_a_stream_and_json_lines_of_events_of_mixed_types_are_equal(
     kafka: KafkaCluster, deployment: Deployment, tmp_path: Path, seed: int
 ) -> None:
     chance = random.Random(seed)

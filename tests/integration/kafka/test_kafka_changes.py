@@ -1,6 +1,4 @@
-"""Changes of a table through a real broker, in every form that connectors write: the rows are those
-that the table has.
-"""
+"""Change data capture through a real broker, in every connector format, reproduces the table."""
 
 import io
 import json
@@ -56,7 +54,7 @@ KEY_SCHEMA: Final = {
 
 @dataclass
 class Table:
-    """A table with a key of some columns, and the changes that made it what it is."""
+    """A model of a table with a key of one or more columns, and the history of its changes."""
 
     columns: tuple[str, ...]
     rows: dict[str, Row] = field(default_factory=dict)
@@ -66,7 +64,7 @@ class Table:
         return {name: row[name] for name in self.columns}
 
     def change(self, chance: random.Random) -> None:
-        """One statement: a row that is there is changed or deleted, another one comes."""
+        """Applies one random statement: an update, a delete or an insert."""
         number = len(self.changes)
         new: Row = {"a": chance.randrange(12), "b": chance.choice(["x", "é y", ""]), "n": number}
         new["text"] = chance.choice([None, "t", '"quoted"'])
@@ -74,7 +72,7 @@ class Table:
         old = self.rows.get(name)
         made: Row = {"before": None, "after": new, "op": "r" if number < 5 else "c"}
         if old is not None and chance.random() < 0.4:
-            # Unless the table says otherwise, a database tells the columns of the key alone.
+            # By default, a database reports only the key columns of a deleted row.
             made = {"before": {**old, "n": 0, "text": None}, "after": None, "op": "d"}
             del self.rows[name]
         else:
@@ -133,7 +131,7 @@ def table_of(columns: tuple[str, ...], seed: int) -> Table:
 
 
 def stored(connection: Connection, collection: str) -> dict[str, Row]:
-    """Documents by their _id."""
+    """The documents of a collection by their ``_id``."""
     rows = connection.execute(f"SELECT _id, a, b, n, text FROM {collection}").fetchall()
     found = {row[0]: dict(zip(("a", "b", "n", "text"), row[1:], strict=True)) for row in rows}
     assert len(found) == len(rows)
@@ -165,7 +163,7 @@ def load(
     made: list[Record],
     options: str = "",
 ) -> None:
-    """A collection of a topic with these records, read to its end."""
+    """Creates a collection from a topic with these records, and waits until all are read."""
     topic = kafka.new_topic()
     url = kafka.url(topic, options)
     connection.create_collection(name, key_path=key, settings=settings, source_urls=[url])
@@ -174,7 +172,7 @@ def load(
     assert list(connection.quarantine(name)) == []
 
 
-def test_a_table_with_a_key_of_several_columns_is_what_its_changes_make_of_it(
+def test_changes_reproduce_a_table_with_a_key_of_several_columns(
     kafka: KafkaCluster, connection: Connection
 ) -> None:
     table = table_of(("a", "b"), seed=1)
@@ -191,13 +189,13 @@ def test_a_table_with_a_key_of_several_columns_is_what_its_changes_make_of_it(
         assert all(_id == key for _id, key in rows), name
 
 
-def test_a_table_with_a_key_of_one_column_is_what_its_changes_make_of_it(
+def test_changes_reproduce_a_table_with_a_key_of_one_column(
     kafka: KafkaCluster, connection: Connection
 ) -> None:
     table = table_of(("a",), seed=2)
     expected = {str(row["a"]): row for row in table.rows.values()}
     load(kafka, connection, "by_column", "a", ENVELOPE, records(table, wrapped, text))
-    # What a connector sends that takes rows out of their envelopes itself.
+    # The records of a connector that unwraps the envelopes itself.
     unwrapped = [
         Record(change["after"] and text(change["after"]), wrapped(table.key(table.row_of(change))))
         for change in table.changes
@@ -213,7 +211,7 @@ def is_deletion(record: Record) -> bool:
     return record.value is not None and json.loads(record.value)["op"] == "d"
 
 
-def test_the_last_change_is_that_of_the_log_or_the_one_with_the_highest_version(
+def test_the_winning_change_is_the_last_in_the_log_or_has_the_highest_version(
     kafka: KafkaCluster, connection: Connection
 ) -> None:
     table = table_of(("a", "b"), seed=3)

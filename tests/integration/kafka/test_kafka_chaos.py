@@ -1,8 +1,8 @@
-"""kill -9 of tailers, leaves and the broker at random, while one topic feeds two collections.
+"""Random kill -9 of tailers, leaves and the broker, while one topic feeds two collections.
 
-Afterwards the one without keys has every record of the log once, at its own offset, and the other
-one has the last value of every key. ``--long``: a million events and a hundred kills; ``--seed N``
-repeats the events and the kills of a run.
+Afterwards the collection without keys has every record once, at its own offset, and the keyed
+collection has the last value of every key. ``--long`` uses a million events and a hundred kills;
+``--seed N`` repeats the events and the kills of a run.
 """
 
 import random
@@ -31,19 +31,19 @@ KILLS, KILLS_LONG = 6, 100
 PARTITIONS: Final = 8
 EVENTS_PER_KEY: Final = 5
 LEASE_S: Final = 1.5
-"""Shorter than a restart takes, so that partitions change hands."""
+"""Shorter than a restart takes, so that partitions are reassigned."""
 PAUSE_S_MAX: Final = 0.6
 PIECES, PIECE_S = 30, 0.1
-"""So slowly do events come that processes that are started again find others at work."""
+"""Events arrive slowly enough that restarted processes find ingest still running."""
 SETTLE_S_MAX: Final = 1_800.0
-"""A million events are read up to by then on any machine."""
+"""Enough time to read a million events on any machine."""
 BROKER: Final = "broker"
 COLUMNS: Final = ("partition", "offset", "n", "key")
 
 
 @dataclass
 class Feed(threading.Thread):
-    """Sends events in portions that are asked for; a key is always in the same partition."""
+    """Sends events in portions, on request. A key always goes to the same partition."""
 
     kafka: KafkaCluster
     topic: str
@@ -59,7 +59,7 @@ class Feed(threading.Thread):
         return id(self)
 
     def run(self) -> None:
-        """Until all are in the log, each once: a broker that is gone is waited for."""
+        """Sends until every event is in the topic once, waiting for the broker if it is down."""
         patient = {"message.timeout.ms": 0, "queue.buffering.max.messages": 2_000_000}
         producer = self.kafka.producer({"enable.idempotence": True, **patient})
         for n, key in enumerate(self.keys.tolist()):
@@ -112,7 +112,7 @@ def log_of(kafka: KafkaCluster, topic: str) -> pa.Table:
 
 
 def missing(connection: Connection, log: pa.Table) -> dict[tuple[str, int], tuple[int, int]]:
-    """Each partition of a collection that does not stand at its end, and where both are."""
+    """The partitions that a collection has not read to the end, with position and end offset."""
     ends = Counter(log.column("partition").to_pylist())
     found = {
         (lag.collection, lag.partition): lag.next_offset
@@ -124,7 +124,7 @@ def missing(connection: Connection, log: pa.Table) -> dict[tuple[str, int], tupl
 
 
 def last_of(log: pa.Table) -> pa.Table:
-    """Per key the record that is last in its partition, which the key has alone."""
+    """The last record of each key. All records of a key are in one partition."""
     last = {key: place for place, key in enumerate(log.column("key").to_pylist())}
     return log.take(pa.array(sorted(last.values())))
 
@@ -154,7 +154,7 @@ def test_killed_tailers_leaves_and_brokers_lose_and_repeat_nothing(
         feed.start()
         order: list[str] = []
         for _ in range(kills):
-            # Each once before any of them again: also few kills are of all kinds.
+            # Kill each kind of process before repeating any, so that short runs cover all.
             order = order or chance.sample(victims, len(victims))
             feed.asked.release()
             time.sleep(chance.uniform(0.05, PAUSE_S_MAX))

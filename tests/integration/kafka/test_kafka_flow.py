@@ -1,4 +1,4 @@
-"""How far behind a topic is, and what slows, stops or confuses its reading, with a real broker."""
+"""The lag of a topic, and what slows, stops or disturbs its ingest, with a real broker."""
 
 import time
 from collections.abc import Iterator
@@ -38,7 +38,7 @@ def connection(deployment: Deployment) -> Iterator[Connection]:
 
 
 def lags(connection: Connection, collection: str) -> list[PartitionLag]:
-    """Those of its topic, by partition."""
+    """The lags of the collection's topic, by partition."""
     told = connection.status().lags
     return [one for one in told if (one.collection, one.source) == (collection, "kafka1")]
 
@@ -48,7 +48,7 @@ def ends(connection: Connection, collection: str) -> list[tuple[int, int | None]
 
 
 def fresh(connection: Connection, sql: str) -> list[tuple[object, ...]]:
-    """The first answer that is known to be no staler than a few seconds."""
+    """The first result that is known to be at most a few seconds stale."""
     return eventually(
         lambda: connection.execute(sql, policy="STALENESS <= 5 seconds").fetchall(),
         "a fresh answer",
@@ -56,7 +56,7 @@ def fresh(connection: Connection, sql: str) -> list[tuple[object, ...]]:
     )
 
 
-def test_the_lag_of_a_topic_is_told_and_bounds_queries(
+def test_the_lag_of_a_topic_is_reported_and_bounds_queries(
     kafka: KafkaCluster, deployment: Deployment, connection: Connection
 ) -> None:
     topic = kafka.new_topic(2)
@@ -86,7 +86,7 @@ def test_the_lag_of_a_topic_is_told_and_bounds_queries(
     assert fresh(connection, asked) == [(6,)]
 
 
-def test_a_topic_that_can_not_be_asked_is_not_taken_for_fresh(connection: Connection) -> None:
+def test_an_unreachable_topic_is_not_reported_as_fresh(connection: Connection) -> None:
     connection.create_collection("nowhere", source_urls=["kafka://127.0.0.1:9/nothing"])
     with pytest.raises(Exception, match="whose topic was not found yet") as caught:
         connection.execute("SELECT count(*) FROM nowhere", policy="STALENESS <= 1 day")
@@ -96,20 +96,20 @@ def test_a_topic_that_can_not_be_asked_is_not_taken_for_fresh(connection: Connec
 
 
 def alder(deployment: Deployment, *arguments: str) -> str:
-    """What a command prints; it must succeed."""
+    """Runs a command that must succeed, and returns its output."""
     done = deployment.alder(*arguments)
     assert done.returncode == 0, done.stderr
     return done.stdout
 
 
 def refusal(deployment: Deployment, *arguments: str) -> str:
-    """What a command says that is refused."""
+    """Runs a command that must fail, and returns its error message."""
     done = deployment.alder(*arguments)
     assert done.returncode == 1, done.stdout
     return done.stderr
 
 
-def test_a_source_is_paused_goes_on_there_or_is_sought_past_records(
+def test_a_source_is_paused_and_resumed_or_seeks_past_records(
     kafka: KafkaCluster, deployment: Deployment
 ) -> None:
     topic = kafka.new_topic(2)
@@ -158,7 +158,7 @@ def test_a_source_is_paused_goes_on_there_or_is_sought_past_records(
 
 
 def positions(connection: Connection, collection: str) -> dict[str, int]:
-    """Where the shard of each leaf that answers stands in the first partition."""
+    """The position in the first partition of each responding leaf's shard."""
     return {
         leaf.node_id: shard.positions["kafka1", 0]
         for leaf in connection.status().leaves
@@ -187,14 +187,14 @@ def test_a_stopped_leaf_holds_back_only_itself(kafka: KafkaCluster, tmp_path: Pa
                 end = 40_000
                 produce(range(100, end))
                 eventually(lambda: positions(connection, "ev") == {"leaf-0": end}, "going on")
-                # The error comes once a call to the leaf has timed out, which may be later.
+                # The error appears only after a call to the leaf has timed out.
                 told = eventually(
                     lambda: [one for one in connection.status().tailers[0].partitions if one.error],
                     "the error of the stopped leaf",
                 )
                 assert [(one.source, one.next_offset) for one in told] == [("kafka1", 100)]
                 assert told[0].held_bytes < 20_000_000, "not all of it waits in the tailer"
-                # Half of its time a query waits for the leaf that does not answer.
+                # A query spends half of its timeout waiting for the unresponsive leaf.
                 counted = eventually(
                     lambda: connection.execute(
                         "SELECT count(*) FROM ev", policy="COVERAGE >= 0.4", timeout_s=20
@@ -291,7 +291,7 @@ def test_clocks_that_jump_lose_nothing(kafka: KafkaCluster, connection: Connecti
         kafka.produce(topic, records)
     for name in ("wild", "latest_of", "kept"):
         eventually(lambda name=name: ends(connection, name) == [(count, count)], "reading it")
-        # No timestamp makes it late or early.
+        # Record timestamps do not affect the measured staleness.
         fresh(connection, f"SELECT count(*) FROM {name}")
         eventually(lambda name=name: is_late_by_less(connection, name, 60.0), "a lag of seconds")
     assert values(connection, "wild") == [*range(count)]
@@ -301,7 +301,7 @@ def test_clocks_that_jump_lose_nothing(kafka: KafkaCluster, connection: Connecti
     assert values(connection, "latest_of") == [*range(count - 3, count)], "log order decides"
 
 
-def test_a_clock_that_went_back_makes_no_earlier_document_win(
+def test_a_clock_that_was_set_back_does_not_let_an_earlier_document_win(
     kafka: KafkaCluster, connection: Connection
 ) -> None:
     now_ms, minute_ms = time.time_ns() // 1_000_000, 60_000

@@ -1,4 +1,4 @@
-"""The log in a real Kafka: its writers and readers, in this process."""
+"""The log stored in a real Kafka, with its writers and readers in this process."""
 
 import asyncio
 import random
@@ -30,7 +30,7 @@ from controller.collections.requests import sources
 
 
 class Away:
-    """A controller that can't be reached."""
+    """A stand-in for an unreachable controller."""
 
     def __getattr__(self, name: str):
         async def call(*arguments: object) -> None:
@@ -40,7 +40,7 @@ class Away:
 
 
 class Logs:
-    """Writers and readers of one prefix."""
+    """Creates writers and readers of the log under one topic prefix."""
 
     def __init__(self, kafka: KafkaCluster) -> None:
         self.url = LogUrl(kafka.bootstrap, f"log-{uuid.uuid4().hex[:8]}", timeout_s=60)
@@ -56,7 +56,7 @@ class Logs:
         asyncio.run(closed_afterwards())
 
     async def writer(self) -> EmbeddedLog:
-        """Takes over; the one before it is not closed."""
+        """A new writer that takes over the log. The previous writer is not closed."""
         settings = LogSettings(retry_s=0.05)
         place = KafkaPlace(self.url, settings, lambda: self._leader is log)
         log = self._leader = EmbeddedLog(place, self.clock, settings, new_topic_id)
@@ -88,7 +88,7 @@ def numbered(sequence: int, *values: str, partition: int = 0) -> log_pb2.AppendR
 
 
 async def records(reader, count: int, partition: int = 0) -> list[Record]:
-    """Reads as a tailer does, until it has so many at least."""
+    """Reads the log as a tailer does, until it has at least ``count`` records."""
     found: list[Record] = []
     request = log_pb2.ReadRequest(
         topic="t", partition=partition, size_bytes_max=300, wait_ms=100, types=True, generation=-1
@@ -121,7 +121,7 @@ async def retried(log: EmbeddedLog, *messages: log_pb2.AppendRequest) -> dict[in
             await asyncio.sleep(0.05)
 
 
-def test_it_answers_as_the_log_on_disk_does(
+def test_the_kafka_log_behaves_like_the_log_on_disk(
     logs: Logs, kafka: KafkaCluster, tmp_path: Path
 ) -> None:
     chance = random.Random(1)
@@ -200,7 +200,7 @@ def test_a_write_in_doubt_is_stored_once(
         monkeypatch.setattr(Writer, "commit", cut_off)
         logs._leader = None
         await refused(append(log, *sent), Reason.UNAVAILABLE)
-        # A reader may have these records already, which must not look like a log that went back.
+        # A reader may already have these records. That must not look like a rollback of the log.
         ahead = log_pb2.ReadRequest(topic="t", offset=3, generation=1)
         await refused(log.read(ahead), Reason.UNAVAILABLE)
         await refused(bounds(log), Reason.UNAVAILABLE)
@@ -213,7 +213,9 @@ def test_a_write_in_doubt_is_stored_once(
     logs.run(scenario)
 
 
-def test_a_topic_comes_and_goes_with_its_collection(logs: Logs, kafka: KafkaCluster) -> None:
+def test_a_topic_is_created_and_deleted_with_its_collection(
+    logs: Logs, kafka: KafkaCluster
+) -> None:
     async def scenario() -> None:
         log = await logs.writer()
         first_id, name = await create(log), logs.topic(log)
@@ -234,7 +236,7 @@ def test_a_topic_comes_and_goes_with_its_collection(logs: Logs, kafka: KafkaClus
     logs.run(scenario)
 
 
-def test_only_a_moment_that_may_still_get_records_needs_the_writer(logs: Logs) -> None:
+def test_only_a_time_lookup_that_later_records_could_change_needs_the_writer(logs: Logs) -> None:
     async def scenario() -> None:
         now_us = logs.clock.now_us = time.time_ns() // 1_000
         log = await logs.writer()
@@ -249,7 +251,7 @@ def test_only_a_moment_that_may_still_get_records_needs_the_writer(logs: Logs) -
     logs.run(scenario)
 
 
-def test_what_retention_removes_is_told(logs: Logs, kafka: KafkaCluster) -> None:
+def test_records_removed_by_retention_are_reported(logs: Logs, kafka: KafkaCluster) -> None:
     async def scenario() -> None:
         log = await logs.writer()
         await create(log)
@@ -271,7 +273,7 @@ def test_what_retention_removes_is_told(logs: Logs, kafka: KafkaCluster) -> None
     logs.run(scenario)
 
 
-def test_a_lost_topic_goes_on_after_a_gap(logs: Logs, kafka: KafkaCluster) -> None:
+def test_a_lost_topic_resumes_after_a_gap(logs: Logs, kafka: KafkaCluster) -> None:
     async def scenario() -> None:
         log = await logs.writer()
         await create(log)
@@ -296,7 +298,7 @@ def test_a_lost_topic_goes_on_after_a_gap(logs: Logs, kafka: KafkaCluster) -> No
     logs.run(scenario)
 
 
-def test_it_goes_on_after_the_broker_was_away(logs: Logs, kafka_broker: Broker) -> None:
+def test_the_log_resumes_after_a_broker_outage(logs: Logs, kafka_broker: Broker) -> None:
     async def scenario() -> None:
         await create(await logs.writer())
         logs.url, log = replace(logs.url, timeout_s=2), None

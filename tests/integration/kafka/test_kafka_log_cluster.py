@@ -1,4 +1,4 @@
-"""A cluster of two controllers with its log in Kafka, as its users meet it."""
+"""A cluster of two controllers with its log in Kafka, tested through its client interfaces."""
 
 import json
 import threading

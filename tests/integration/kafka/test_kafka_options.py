@@ -1,4 +1,4 @@
-"""Starts, patterns, ACLs and odd records, through a real broker and one real server."""
+"""Start offsets, topic patterns, ACLs and unusual records, with a real broker and server."""
 
 import uuid
 from collections.abc import Iterator
@@ -45,7 +45,7 @@ def connection(deployment: Deployment) -> Iterator[Connection]:
 
 
 def alder(deployment: Deployment, command: str) -> str:
-    """All that a command prints, with single spaces."""
+    """The whole output of a command, with whitespace collapsed to single spaces."""
     done = CliRunner().invoke(cli, [*command.split(), "--server", deployment.target])
     assert done.exit_code == 0, done.output
     return " ".join(done.output.split())
@@ -73,7 +73,7 @@ def write_login(logins: Path, brokers: str, more: str = "") -> None:
 
 
 @pytest.mark.parametrize("group", ["", '"group.id" = "ours"', '"group.id" = ""'])
-def test_the_right_to_read_is_enough_and_latest_is_when_the_source_was_added(
+def test_a_read_acl_is_enough_and_latest_means_when_the_source_was_added(
     kafka: KafkaCluster, kafka_broker: Broker, connection: Connection, logins: Path, group: str
 ) -> None:
     topic, brokers = kafka.new_topic(), kafka_broker.login_bootstrap
@@ -92,7 +92,7 @@ def test_the_right_to_read_is_enough_and_latest_is_when_the_source_was_added(
         assert errors(connection, "c") == []
 
 
-def test_what_is_not_there_is_named_and_a_topic_born_later_is_read_whole(
+def test_a_missing_topic_is_reported_and_read_in_full_once_it_is_created(
     kafka: KafkaCluster, deployment: Deployment, connection: Connection
 ) -> None:
     topic = uuid.uuid4().hex
@@ -153,7 +153,7 @@ def test_a_pattern_finds_topics_now_and_later(
     assert deployment.alder("verify", "c").returncode == 0
 
 
-def test_seek_to_earliest_skips_what_retention_took(
+def test_seek_to_earliest_skips_what_retention_removed(
     kafka: KafkaCluster, deployment: Deployment, connection: Connection
 ) -> None:
     topic = kafka.new_topic(2)
@@ -174,7 +174,7 @@ def test_seek_to_earliest_skips_what_retention_took(
     has(connection, "c", [0, 4, 5])
 
 
-def test_a_record_without_a_time_has_that_of_the_one_before_wherever_reading_begins(
+def test_a_record_without_a_time_inherits_the_previous_one_wherever_reading_begins(
     kafka: KafkaCluster, connection: Connection
 ) -> None:
     topic, time_ms = kafka.new_topic(), 1_700_000_000_000
@@ -189,7 +189,7 @@ def test_a_record_without_a_time_has_that_of_the_one_before_wherever_reading_beg
         assert rows.fetchall() == [(time_ms, 1_202 - start)]
 
 
-def test_odd_records_stop_nothing(kafka: KafkaCluster, connection: Connection) -> None:
+def test_unusual_records_do_not_stop_ingest(kafka: KafkaCluster, connection: Connection) -> None:
     topic = kafka.new_topic()
     kafka.produce(topic, [Record(b'\xef\xbb\xbf{"n": 0}', None, (("a", b"b"),), -1)])
     produce_with_header(kafka.bootstrap, topic, b'{"n": 1}', b"\xff")
@@ -204,7 +204,7 @@ def test_odd_records_stop_nothing(kafka: KafkaCluster, connection: Connection) -
     assert "format=json-schema" in refused.reason
 
 
-def test_rows_of_connect_and_arrays(kafka: KafkaCluster, connection: Connection) -> None:
+def test_kafka_connect_rows_and_json_arrays(kafka: KafkaCluster, connection: Connection) -> None:
     rows, arrays = kafka.new_topic(), kafka.new_topic()
     wrapped = b'{"schema": {}, "payload": %s}'
     records = [Record(wrapped % b'{"n": %d}' % n, wrapped % b"%d" % n) for n in (1, 2)]

@@ -1,4 +1,4 @@
-"""A leaf that stands before where its tailer left it: what it does not have is sent again."""
+"""If a leaf is behind the position that its tailer expects, the missing rows are sent again."""
 
 import shutil
 from pathlib import Path
@@ -12,10 +12,10 @@ from waiting import eventually
 HALF: Final = 500
 
 
-def test_a_leaf_that_was_set_back_takes_no_push_from_beyond_its_position(
+def test_a_leaf_that_was_set_back_accepts_no_push_from_beyond_its_position(
     kafka: KafkaCluster, tmp_path: Path
 ) -> None:
-    """Leases outlast the restarts and nobody compares positions, so pushes alone tell."""
+    """Leases outlast the restarts and positions are not polled, so only pushes reveal the gap."""
     deployment = cluster(
         tmp_path,
         {},

@@ -1,4 +1,4 @@
-"""A partition of a real topic, read by the source alone, through what happens to logs."""
+"""The Kafka source alone reads a real partition through retention, compaction and recreation."""
 
 import asyncio
 import itertools
@@ -39,7 +39,7 @@ def opened(
     settings: KafkaSettings | None = None,
     options: str = "",
 ) -> Iterator[Callable[..., RawBatch]]:
-    """``read(offset, leader_epoch=-1)`` of a partition."""
+    """Opens a partition, and yields its function ``read(offset, leader_epoch=-1)``."""
     clients = KafkaClients(settings or KafkaSettings())
     url = TopicUrl.parse(kafka.url(topic, options))
     topic_id = clients.topic(url).topic_id
@@ -55,7 +55,7 @@ def opened(
 
 
 def first(read: Callable[..., RawBatch], offset: int, leader_epoch: int = -1) -> RawBatch:
-    """The first batch that passes an offset."""
+    """The first batch that advances past ``offset``."""
 
     def passing() -> RawBatch | None:
         batch = read(offset, leader_epoch)
@@ -65,7 +65,7 @@ def first(read: Callable[..., RawBatch], offset: int, leader_epoch: int = -1) ->
 
 
 def read_until(read: Callable[..., RawBatch], offset: int, end: int) -> list[tuple[int, bytes]]:
-    """The records of ``[offset, end)``, in batches that follow each other without a hole."""
+    """The records of ``[offset, end)``. Asserts that their batches are contiguous."""
     found: list[tuple[int, bytes]] = []
     while offset < end:
         batch = first(read, offset)
@@ -78,7 +78,7 @@ def read_until(read: Callable[..., RawBatch], offset: int, end: int) -> list[tup
     return found
 
 
-def test_batches_begin_anywhere_and_go_back(kafka: KafkaCluster) -> None:
+def test_reads_can_start_at_any_offset_in_any_order(kafka: KafkaCluster) -> None:
     topic = kafka.new_topic()
     values = numbered(range(240))
     kafka.produce(topic, values)
@@ -91,7 +91,7 @@ def test_batches_begin_anywhere_and_go_back(kafka: KafkaCluster) -> None:
         assert read_until(read, 0, 240) == everything[230:]
 
 
-def test_keys_and_times_come_along(kafka: KafkaCluster) -> None:
+def test_records_have_their_keys_and_times(kafka: KafkaCluster) -> None:
     topic = kafka.new_topic()
     far = 2**63 - 1
     headers = (("a", "é".encode()), ("b", b"\xff"), ("b", None))
@@ -121,14 +121,16 @@ def test_keys_and_times_come_along(kafka: KafkaCluster) -> None:
         assert first(read, 0).log_times_us.tolist() == [253_402_300_799_999_000]
 
 
-def test_an_offset_that_is_refused_is_lost_or_rewritten() -> None:
+def test_an_out_of_range_offset_is_expired_or_truncated() -> None:
     assert judged(5, begin=9, end=20) == Expired(9)
     for begin, end in ((0, 3), (0, 5), (5, 9), (0, 9)):
         assert judged(5, begin, end) == Truncated()
 
 
 @pytest.mark.parametrize("live", [True, False])
-def test_what_retention_removed_is_named_or_quarantined(kafka: KafkaCluster, live: bool) -> None:
+def test_records_removed_by_retention_are_reported_or_quarantined(
+    kafka: KafkaCluster, live: bool
+) -> None:
     topic = kafka.new_topic()
     values = numbered(range(100))
     kafka.produce(topic, values)
@@ -152,7 +154,7 @@ def test_what_retention_removed_is_named_or_quarantined(kafka: KafkaCluster, liv
                 assert read_until(read, gap.end, 100) == list(enumerate(values))[85:]
 
 
-def test_control_records_and_aborted_transactions_are_passed(kafka: KafkaCluster) -> None:
+def test_control_records_and_aborted_transactions_are_skipped(kafka: KafkaCluster) -> None:
     topic = kafka.new_topic()
     producer = kafka.producer({"transactional.id": topic})
     producer.init_transactions(WAIT_S_MAX)
@@ -183,7 +185,7 @@ def test_control_records_and_aborted_transactions_are_passed(kafka: KafkaCluster
         assert read_until(read, end, end + 2) == [(end, b"{}")]
 
 
-def test_what_compaction_removed_is_passed(kafka: KafkaCluster) -> None:
+def test_offsets_removed_by_compaction_are_skipped(kafka: KafkaCluster) -> None:
     topic = kafka.new_topic(
         cleanup_policy="compact", segment_bytes="1048576", min_cleanable_dirty_ratio="0.01"
     )
@@ -196,7 +198,7 @@ def test_what_compaction_removed_is_passed(kafka: KafkaCluster) -> None:
     assert {value for _, value in found} == {filler}
 
 
-def test_an_empty_partition_has_a_number(kafka: KafkaCluster) -> None:
+def test_an_empty_partition_has_a_start_offset(kafka: KafkaCluster) -> None:
     topic = kafka.new_topic(2)
     clients = KafkaClients(KafkaSettings())
     begins = begin_offsets(Source("kafka1", kafka.url(topic, "start=latest")), (0, 1), clients)
@@ -238,7 +240,7 @@ def test_a_recreated_topic_is_refused_also_where_the_offset_exists(kafka: KafkaC
         assert caught.value.reason is Reason.IDENTITY_CHANGED
 
 
-def test_brokers_that_do_not_answer_are_reported_and_waited_for(
+def test_unresponsive_brokers_are_reported_and_waited_for(
     kafka: KafkaCluster, kafka_broker: Broker
 ) -> None:
     topic = kafka.new_topic()
@@ -283,7 +285,7 @@ def test_a_login_comes_from_the_settings_and_its_secret_goes_nowhere_else(
         assert "secret" not in caught.value.message
 
 
-def test_values_by_a_schema_become_documents_and_others_are_refused_alone(
+def test_records_are_decoded_by_their_schema_and_bad_ones_are_refused_individually(
     kafka: KafkaCluster,
 ) -> None:
     schema = {"type": "record", "name": "E", "fields": [{"name": "n", "type": "long"}]}

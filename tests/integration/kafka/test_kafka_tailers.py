@@ -1,4 +1,4 @@
-"""Tailers that share a topic: stopped, cut off, killed and added while records flow."""
+"""Tailers that share a topic are stopped, cut off, killed and added during ingest."""
 
 import asyncio
 import random
@@ -23,14 +23,14 @@ from alder.v1 import quarantine_pb2, tailer_pb2
 
 PARTITIONS: Final = 8
 LEASE_S: Final = 6.0
-"""Longer than a busy machine keeps a tailer from renewing it."""
+"""Long enough for a tailer on a busy machine to renew its lease in time."""
 CHANGES, CHANGES_LONG = 2, 40
 Answer = TypeVar("Answer")
 
 
 @pytest.fixture(scope="module")
 def deployment(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Deployment]:
-    """Without a tailer: tests add those that they need."""
+    """A deployment without a tailer. Tests add the tailers that they need."""
     made = cluster(
         tmp_path_factory.mktemp("tailers"),
         {"seal_rows": 20_000},
@@ -48,7 +48,7 @@ def deployment(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Deployment]
 
 @dataclass
 class Flow(threading.Thread):
-    """Numbered records to all partitions in turn, until it is stopped."""
+    """Produces numbered records to all partitions in turn, until it is stopped."""
 
     kafka: KafkaCluster
     topic: str
@@ -62,7 +62,7 @@ class Flow(threading.Thread):
         return id(self)
 
     def run(self) -> None:
-        """Sends a record to each partition, and waits a little."""
+        """Repeatedly sends a record to each partition, with a short pause between rounds."""
         producer = self.kafka.producer()
         while not self.stopping.wait(0.1):
             for _ in range(PARTITIONS):
@@ -79,7 +79,7 @@ class Flow(threading.Thread):
         self.stopping.set()
 
     def stop(self) -> int:
-        """Ends it; how many records it has sent."""
+        """Stops producing, and returns the number of records sent."""
         self.stopping.set()
         self.join()
         return self.produced
@@ -87,7 +87,7 @@ class Flow(threading.Thread):
 
 @dataclass
 class Group:
-    """Tailers of a deployment that a test starts and ends."""
+    """The tailers of a deployment that a test starts and stops."""
 
     root: Path
     controller: str
@@ -95,7 +95,7 @@ class Group:
     addresses: dict[str, str] = field(default_factory=dict)
 
     def start(self, name: str, controller: str = "", suspended: bool = False) -> ManagedProcess:
-        """Starts one and returns when it is ready."""
+        """Starts a tailer, and returns when it is ready."""
         self.addresses[name] = f"127.0.0.1:{free_port()}"
         process = node(
             self.root, "tailer", name, self.addresses[name], controller or self.controller, {}
@@ -107,21 +107,21 @@ class Group:
         return process
 
     def kill(self, name: str) -> None:
-        """kill -9."""
+        """Kills a tailer with SIGKILL."""
         self.running.pop(name).kill()
 
     def stop(self, name: str) -> None:
-        """SIGTERM."""
+        """Stops a tailer with SIGTERM."""
         assert self.running.pop(name).stop() == 0
 
     def errors(self, name: str) -> list[str]:
-        """Of each partition of a topic that a tailer has: why it stands still, or nothing."""
+        """For each topic partition of a tailer, the error that stalls it, or an empty string."""
         request = tailer_pb2.DescribeTailerRequest()
         answer = self.call(name, lambda tailer: tailer.describe(request, timeout_s=WAIT_S_MAX))
         return [one.error for one in answer.partitions if one.source == "kafka1"]
 
     def call(self, name: str, ask: Callable[[TailerClient], Awaitable[Answer]]) -> Answer:
-        """One call of a tailer."""
+        """Makes one RPC to a tailer, and returns the response."""
 
         async def main() -> Answer:
             async with open_channel(self.addresses[name]) as channel:
@@ -144,7 +144,7 @@ def group(deployment: Deployment, tmp_path: Path) -> Iterator[Group]:
 
 @pytest.fixture
 def gateway(group: Group) -> Iterator[Gateway]:
-    """Between a tailer and the controller."""
+    """A proxy between a tailer and the controller."""
     made = Gateway(group.controller)
     made.open()
     yield made
@@ -161,7 +161,7 @@ def positions(connection: Connection, collection: str) -> dict[int, int]:
 
 
 def check_once(connection: Connection, collection: str, count: int, poisoned: int = 0) -> None:
-    """Each of the numbers up to ``count`` is there once, as soon as all have been read."""
+    """Waits until the numbers up to ``count`` are read, and asserts that each is stored once."""
     eventually(
         lambda: sum(positions(connection, collection).values()) == count + poisoned,
         "reading everything",
@@ -172,7 +172,7 @@ def check_once(connection: Connection, collection: str, count: int, poisoned: in
 
 
 def owned(connection: Connection, collection: str) -> dict[str, list[int]]:
-    """The partitions of the topic by the tailer that says to read them."""
+    """The topic's partitions, grouped by the tailer that reports reading them."""
     found: dict[str, list[int]] = {}
     for tailer in connection.status().tailers:
         for entry in tailer.partitions:
@@ -182,7 +182,7 @@ def owned(connection: Connection, collection: str) -> dict[str, list[int]]:
 
 
 def redrive_of(connection: Connection, collection: str) -> quarantine_pb2.TailerRedriveRequest:
-    """Asks a tailer to redrive the first record of the topic's first partition."""
+    """A request to redrive the first record of the topic's first partition."""
     identity = next(one.collection_id for one in connection.collections() if one.name == collection)
     record = quarantine_pb2.RecordPosition(source="kafka1", partition=0, offset=0)
     return quarantine_pb2.TailerRedriveRequest(
@@ -193,7 +193,7 @@ def redrive_of(connection: Connection, collection: str) -> quarantine_pb2.Tailer
 def test_stopped_tailers_that_wake_up_are_refused(
     kafka: KafkaCluster, deployment: Deployment, group: Group, gateway: Gateway
 ) -> None:
-    """One whose clock runs knows by itself; the leaves refuse one whose clock stood still."""
+    """A tailer whose clock ran sees its lease expire. Leaves fence one whose clock was frozen."""
     topic = kafka.new_topic(PARTITIONS)
     kafka.produce(topic, [b"poison"], partition=0)
     with deployment.connect() as connection, Flow(kafka, topic) as flow:
@@ -254,7 +254,7 @@ def test_stopped_tailers_that_wake_up_are_refused(
 
 
 def reading_on(connection: Connection, collection: str) -> None:
-    """Waits until every partition is read beyond where it stands now."""
+    """Waits until every partition has advanced beyond its current position."""
     before = eventually(lambda: positions(connection, collection), "positions", AlderError)
 
     def is_further() -> bool:

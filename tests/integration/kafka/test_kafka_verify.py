@@ -1,6 +1,4 @@
-"""Collections of topics and of stored files: proven, built again from them, and refused for what
-they have lost.
-"""
+"""Collections from topics and files are verified and rebuilt, also after a source loses data."""
 
 import json
 from collections.abc import Iterator
@@ -36,7 +34,7 @@ KEYS = 100
 
 @dataclass
 class Place:
-    """A server, and where its only leaf keeps shards."""
+    """A server, and the directory in which its only leaf keeps shards."""
 
     deployment: Deployment
     leaf: Path
@@ -75,7 +73,7 @@ def keyed_records(rows: int) -> list[Record]:
 
 
 def answers(connection: Connection, collection: str) -> list[tuple[object, ...]] | None:
-    """The sum over all documents; None while it can't be told."""
+    """The sum over all documents, or None while the query fails."""
     sql = f"SELECT count(*), sum(hash(_doc)) FROM {collection}"
     try:
         return connection.execute(sql).fetchall()
@@ -84,7 +82,7 @@ def answers(connection: Connection, collection: str) -> list[tuple[object, ...]]
 
 
 def refusal(connection: Connection, collection: str) -> str:
-    """Why a query is refused; empty if it is not."""
+    """The error message of a query over the collection, or an empty string if it succeeds."""
     try:
         connection.execute(f"SELECT count(*), sum(hash(_doc)) FROM {collection}").fetchall()
     except Error as error:
@@ -93,7 +91,7 @@ def refusal(connection: Connection, collection: str) -> str:
 
 
 def fed(kafka: KafkaCluster, connection: Connection, name: str) -> str:
-    """A collection from a topic of two partitions, with one record in quarantine; the topic."""
+    """Creates a collection from two partitions, with one quarantined record. Returns the topic."""
     topic = kafka.new_topic(2)
     texts = [text.encode() for text in generated(ROWS)]
     kafka.produce(topic, [*texts[:2_000], b"{bad"])
@@ -103,7 +101,7 @@ def fed(kafka: KafkaCluster, connection: Connection, name: str) -> str:
     return topic
 
 
-def test_what_was_done_to_shards_of_topics_is_named_and_they_are_built_again(
+def test_tampered_shards_of_topics_are_reported_and_rebuilt(
     kafka: KafkaCluster, place: Place
 ) -> None:
     with place.deployment.connect() as connection:
@@ -146,7 +144,7 @@ def test_what_was_done_to_shards_of_topics_is_named_and_they_are_built_again(
     check_equal(verified(place.deployment.target, "plain"), ROWS, quarantined=1)
 
 
-def test_what_a_topic_has_lost_is_not_proven_not_built_again_and_named(
+def test_records_that_a_topic_has_lost_are_reported_and_neither_verified_nor_rebuilt(
     kafka: KafkaCluster, place: Place
 ) -> None:
     with place.deployment.connect() as connection:
@@ -171,7 +169,7 @@ def test_what_a_topic_has_lost_is_not_proven_not_built_again_and_named(
         eventually(lambda: gone in refusal(connection, "cut_off"), "naming what is lost")
 
 
-def test_a_compacted_topic_proves_nothing_and_is_read_again(
+def test_a_compacted_topic_verifies_nothing_and_is_read_again(
     kafka: KafkaCluster, place: Place
 ) -> None:
     topic = kafka.new_topic(cleanup_policy="compact")
@@ -186,7 +184,7 @@ def test_a_compacted_topic_proves_nothing_and_is_read_again(
         assert connection.execute("SELECT count(*) FROM compacted").fetchone() == (50,)
 
 
-def test_a_shard_of_stored_files_is_built_again_while_they_are_there(
+def test_a_shard_of_stored_files_is_rebuilt_while_the_files_exist(
     s3_server: S3Server, place: Place
 ) -> None:
     bucket = Bucket(s3_server)

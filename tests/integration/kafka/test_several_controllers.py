@@ -82,7 +82,7 @@ def test_another_controller_takes_over_and_nothing_is_lost(cluster):
     assert load.failures == []
 
 
-def test_a_backup_of_the_catalog_is_put_back_under_a_new_prefix(cluster):
+def test_a_backup_of_the_catalog_is_restored_under_a_new_prefix(cluster):
     root, deployment, _, load = cluster
     backups = str(root / "backups")
     eventually(lambda: not deployment.alder("backup", "create", backups).returncode, "a backup")

@@ -1,4 +1,4 @@
-"""Tokens, roles and users on a server, and the rights that each command needs."""
+"""Tokens, roles and users on a server, and the privileges that each command needs."""
 
 import json
 import re
@@ -67,7 +67,7 @@ def answer(server, line, token=None):
     return json.loads(ran.stdout)
 
 
-def test_the_life_of_a_user(server, root):
+def test_the_life_cycle_of_a_user(server, root):
     name = "o'neil; DROP--"
     answer(server, "role grant staff query append --on 'ev*'")
     made = answer(server, f'token create "{name}" --role staff --expires 2d --note laptop')
@@ -135,7 +135,9 @@ def test_a_mistake_is_explained_and_changes_nothing(server, line, said):
         (" ".join(Right), "*", ["source salaries add file://ROOT/in.jsonl"]),
     ],
 )
-def test_commands_work_with_their_rights_and_the_first_needs_each(server, root, rights, on, lines):
+def test_commands_work_with_their_privileges_and_the_first_needs_all_of_them(
+    server, root, rights, on, lines
+):
     lines = [line.replace("ROOT", str(root)) for line in lines]
     for lacking in rights.split():
         refused = alder(server, lines[0], token_with(server, set(Right) - {lacking}, on).secret)
@@ -147,19 +149,19 @@ def test_commands_work_with_their_rights_and_the_first_needs_each(server, root, 
         assert ran.exit_code == 0, (line, ran.output)
 
 
-def test_a_writer_hears_of_its_records_in_quarantine(server, root):
+def test_a_writer_is_notified_of_its_quarantined_records(server, root):
     writer = token_with(server, ["append", "query"]).secret
     ran = alder(server, f"ingest events {root}/in.jsonl --wait", writer)
     assert "1 of 2 records" in ran.stderr
 
 
 def raw(channel, rpc, token):
-    """The bytes of the answers to an empty request."""
+    """The raw bytes of the responses to an empty request."""
     call = channel.unary_stream(f"/alder.v1.{rpc}")
     return call(b"", metadata=[("authorization", f"Bearer {token}")])
 
 
-def test_answers_have_no_hashes_and_no_names_of_others(server):
+def test_responses_contain_no_hashes_and_no_names_that_the_caller_may_not_see(server):
     reader = token_with(server, ["query"]).secret
     with grpc.insecure_channel(server.target) as channel:
         for rpc in "Catalog/Watch", "Query/Status":
@@ -180,7 +182,7 @@ def test_answers_have_no_hashes_and_no_names_of_others(server):
     assert "salaries" not in alder(server, "collection drop salarie --yes", owner).stderr
 
 
-def test_the_audit_log_tells_who_did_what_up_to_the_revocation(server, root):
+def test_the_audit_log_records_who_did_what_up_to_the_revocation(server, root):
     made = token_with(server, ["query"])
     with server.connect(token=made.secret) as user, grpc.insecure_channel(server.target) as channel:
         user.execute("FROM events").fetchall()

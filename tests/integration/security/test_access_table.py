@@ -1,7 +1,7 @@
-"""Every rpc, HTTP route and PostgreSQL message, by each role with each state of token.
+"""Calls every RPC, HTTP route and PostgreSQL message with each role and each state of token.
 
-What there is to call is read from the protos, the router and the codec, so whatever is new fails
-here until :mod:`access_table` has its rule. Each role has all the bad tokens only with ``--long``.
+The calls are enumerated from the protos, the router and the codec, so a new one fails here until
+:mod:`access_table` has a rule for it. Only ``--long`` tries every invalid token with every role.
 """
 
 import http.client
@@ -96,7 +96,7 @@ def test_everything_has_a_rule() -> None:
 
 
 def request_of(site: Site, name: str, method: Method) -> object:
-    """What would change ``events`` names something that does not exist, and fails once let in."""
+    """A request for an RPC. Changes target a missing collection, so they fail if authorized."""
     changes = name.startswith(("Catalog", "Cluster", "Log/Delete")) and "Create" not in name
     values = dict.fromkeys(("name", "collection", "topic"), "events_gone" if changes else "events")
     values |= {"sql": table.SELECT, "list_services": "", "collection_id": site.collection_id}
@@ -117,7 +117,7 @@ def by_rpc(site: Site, channel: grpc.Channel, name: str, caller: Caller) -> str:
     except grpc.RpcError as error:
         if caller.token and caller.token[-40:] in error.details():
             return "the token is repeated"
-        if not error.trailing_metadata():  # It is gRPC's own error, not one of Alder.
+        if not error.trailing_metadata():  # The error comes from gRPC itself, not from Alder.
             return ABSENT if error.code() is grpc.StatusCode.UNIMPLEMENTED else error.details()
         outcomes = {"UNAUTHENTICATED": STRANGER, "PERMISSION_DENIED": FORBIDDEN, "INTERNAL": "bug"}
         return outcomes.get(error.code().name, ALLOWED)
@@ -149,7 +149,7 @@ def by_http(site: Site, route: str, caller: Caller) -> str:
         answer = client.getresponse()
         text = answer.read().decode()
     assert not caller.token or caller.token[-40:] not in text
-    let_in = {"PUT": 409, "DELETE": 400}.get(method, 200)  # It exists already; it does not run.
+    let_in = {"PUT": 409, "DELETE": 400}.get(method, 200)  # Already exists; no such query.
     return {let_in: ALLOWED, 401: STRANGER, 403: FORBIDDEN}.get(answer.status, text)
 
 
@@ -167,7 +167,7 @@ def log_in(site: Site, user: str, token: str, sslmode: str = "disable") -> psyco
 
 
 def exchange(wire: socket.socket, sent: list[pg.PGMessage]) -> str:
-    """Reads until the server is ready again or hangs up."""
+    """Sends the messages, and reads until the server is ready again or disconnects."""
     wire.settimeout(WAIT_S_MAX)
     wire.sendall(b"".join(one.to_wire() for one in sent))
     state = ""
@@ -217,7 +217,7 @@ def test_postgres_messages_before_a_login_and_after_its_token_is_revoked(site: S
 def test_postgres_logins(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, request: pytest.FixtureRequest
 ) -> None:
-    """Over TLS, which JWTs need."""
+    """Uses TLS, because logins with a JWT require it."""
 
     def ask(caller: Caller) -> str:
         user = "jwt" if "." in caller.token else caller.user
@@ -237,10 +237,10 @@ def test_postgres_logins(
         assert mistakes("login", table.QUERY, callers, ask) == []
 
 
-def test_no_secret_is_shown_logged_stored_or_in_the_list_of_processes(
+def test_no_secret_is_shown_logged_stored_or_in_the_process_list(
     site: Site, callers: list[Caller]
 ) -> None:
-    """Also where a token is put in the wrong place."""
+    """This also holds if a token is passed in the wrong place."""
     token = next(one.token for one in callers if (one.user, one.state) == ("admin", "valid"))
     assert by_http(site, f"GET /v1/status?token={token}", Caller("", "none", "")) == STRANGER
     with pytest.raises(psycopg.OperationalError) as refused:

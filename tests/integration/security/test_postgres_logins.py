@@ -1,4 +1,4 @@
-"""Who gets in by PostgreSQL's protocol, what each message may do, and who can cancel."""
+"""PostgreSQL protocol: who can log in, what each message may do, and who can cancel."""
 
 import asyncio
 import json
@@ -31,7 +31,7 @@ ROLES["other"] = ("query", "u")
 READ = "SELECT n FROM t LIMIT 1"
 PREPARE = m.Parse("s", READ), m.Bind("p", "s")
 TABLE = [
-    # messages, the role that may send them (None: each), its answer
+    # The messages, the role that may send them (None: any role), and the response
     ([m.Query(READ)], "query", "T D C Z"),
     ([m.Query(f"DECLARE c CURSOR FOR {READ}; FETCH c")], "query", "C T D C Z"),
     ([m.Query(f"COPY ({READ}) TO STDOUT")], "query", "H d c C Z"),
@@ -78,7 +78,7 @@ def signed(key=KEY, **changed):
 
 
 def login(server, **options):
-    """The user's name, or the error."""
+    """Logs in, and returns the user's name or the error."""
     if server.tls_files:
         options = {"sslmode": "verify-full", "sslrootcert": server.tls_files["tls_ca"]} | options
     try:
@@ -127,7 +127,7 @@ def test_no_message_is_answered_once_the_token_is_invalid(plain, how, monkeypatc
     assert login(plain, user=how, password=token) == login(plain, password="wrong")
 
 
-def test_a_lost_right_closes_cursors(plain):
+def test_a_revoked_privilege_closes_cursors(plain):
     token = plain.access.create_token("bo", ["query"]).secret
     with connected(plain.pg_port, user="bo", password=token) as pg:
         pg.execute(f"DECLARE c CURSOR WITH HOLD FOR {READ}")
@@ -166,7 +166,7 @@ def test_a_certificate_logs_in_as_its_own_user(tmp_path):
         assert "failed" in login(server, password=server.token)
 
 
-def test_tls_is_needed_and_carries_large_messages(secure):
+def test_tls_is_required_and_carries_large_messages(secure):
     assert "needs TLS" in login(secure, password=secure.token, sslmode="disable")
     with connected(secure.pg_port, password=secure.token) as pg:
         long = "x" * 500_000
@@ -175,7 +175,7 @@ def test_tls_is_needed_and_carries_large_messages(secure):
         )
 
 
-def test_tls_that_is_begun_badly(secure, monkeypatch):
+def test_malformed_tls_negotiation(secure, monkeypatch):
     with RawClient(secure.pg_port) as client:
         assert client.ask(m.SSLRequest(), m.StartupMessage({})) == "08P01 closed"
     monkeypatch.setattr(gateway, "LOGIN_S_MAX", 0.2)
@@ -188,7 +188,7 @@ def test_tls_that_is_begun_badly(secure, monkeypatch):
 
 @pytest.fixture
 def held_leaf(monkeypatch):
-    """Events for the begin and the end of a fragment that never ends by itself."""
+    """Makes fragments hang until cancelled, with events that signal their start and end."""
     begun, ended = threading.Event(), threading.Event()
 
     async def answer(*_, **__):
@@ -204,7 +204,7 @@ def held_leaf(monkeypatch):
 
 @pytest.fixture
 def other_port(plain):
-    """A gateway that knows nothing of the sessions of the first, as in another query process."""
+    """The port of a second gateway that shares no sessions, as in another query process."""
     stack, listener = AsyncExitStack(), socket.create_server(("127.0.0.1", 0))
     port = listener.getsockname()[1]
     plain.run(gateway.serve(stack, plain.backend, listener))

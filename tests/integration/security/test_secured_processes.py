@@ -29,7 +29,7 @@ def reason_of(call) -> Reason:
     return refused.value.reason
 
 
-def test_a_cluster_with_mutual_tls_appends_answers_moves_and_backs_up(
+def test_a_cluster_with_mutual_tls_appends_queries_moves_and_backs_up(
     tmp_path, monkeypatch, request
 ):
     def become(user: str) -> None:
@@ -92,7 +92,7 @@ def test_a_node_that_cannot_join_says_why_and_can_be_stopped(tmp_path):
     assert "same --secret-file" in said
 
 
-def test_the_trial_of_the_manual_works_on_all_ports_of_query_processes(tmp_path):
+def test_the_example_of_the_manual_works_on_all_ports_of_query_processes(tmp_path):
     pg, http, metrics, ca = free_port(), free_port(), free_port(), tmp_path / "certs/ca.pem"
     more = f" --query-processes 2 --pg-port {pg} --http-port {http} --metrics-port {metrics} &"
     with terminal(tmp_path) as shell:
@@ -131,7 +131,7 @@ def test_the_trial_of_the_manual_works_on_all_ports_of_query_processes(tmp_path)
         assert (tmp_path / "alder-data/node-secret").read_text().strip() not in said
 
 
-def test_a_server_that_is_open_to_its_network_works_and_names_the_cure(tmp_path):
+def test_a_server_that_is_open_to_its_network_works_and_warns_how_to_secure_it(tmp_path):
     if subprocess.run([*OWN_NETWORK, "ip", "link"], capture_output=True).returncode:
         pytest.skip("NETWORK TESTS SKIPPED: no network namespace can be made")
     script = """ip link set lo up; unset ALDER_PG_PORT ALDER_SERVER

@@ -1,4 +1,4 @@
-"""A cluster with an elected controller, in this process, turns authentication on node by node."""
+"""An in-process cluster with an elected controller turns authentication on node by node."""
 
 import asyncio
 from concurrent.futures import ThreadPoolExecutor
@@ -61,7 +61,7 @@ class StoreInMemory:
 
 @pytest.fixture(autouse=True)
 def without_other_servers(monkeypatch):
-    """The election needs neither S3 nor Kafka, and loopback counts as a network."""
+    """Lets the election run without S3 and Kafka, and treats loopback as a remote network."""
     store = StoreInMemory()
     with ThreadPoolExecutor(1) as sealing:
         for name, value in {
@@ -138,7 +138,7 @@ def test_the_cluster_works_after_each_restart_and_each_node_checks_by_itself(tmp
     asyncio.run(scenario())
 
 
-def test_a_change_of_access_holds_at_once_on_an_aggregator_that_lags(tmp_path, monkeypatch):
+def test_an_access_change_applies_at_once_on_an_aggregator_that_lags(tmp_path, monkeypatch):
     monkeypatch.setattr("alder_server.guard.service._SPREAD_S_MAX", 60)
     controller, aggregator = (f"127.0.0.1:{free_port()}" for _ in range(2))
     new_secret_file(tmp_path / "secret")

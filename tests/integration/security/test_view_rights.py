@@ -1,4 +1,4 @@
-"""Views and saved queries lend their publisher's rights, and tell nothing of what they hide."""
+"""Views and saved queries run with their publisher's privileges, and leak no hidden data."""
 
 import itertools
 from collections.abc import Iterator
@@ -20,9 +20,9 @@ PEOPLE = [
     | {"tags": [n % 2]}
     for n in range(130)
 ]
-"""Only the codes of team 0 are numbers, so a cast fails if it meets any other row."""
+"""Only the codes of team 0 are numbers, so a cast fails if it is applied to any other row."""
 _OURS = "team + n = n"
-"""No index can serve it, and the engine takes conditions on a single column first."""
+"""Selects team 0. No index can serve it, and DuckDB evaluates single-column conditions first."""
 VIEWS = {
     "v_plain": f"SELECT n, code FROM people WHERE {_OURS}",
     "v_joined": "SELECT n, code FROM people JOIN teams ON md5(team::text) = md5(id::text)",
@@ -106,7 +106,7 @@ def refusal(who: Connection, sql: str, reason: Reason = Reason.FORBIDDEN, **opti
 
 
 def replace_unchecked(who: Connection, view: str, sql: str, *reads: str) -> None:
-    """Makes the second version of a view without an aggregator, as any client can."""
+    """Publishes a second version of a view directly, bypassing the aggregator as any client can."""
     kind, version = catalog_pb2.DEFINITION_KIND_VIEW, {"sql": sql, "reads": reads}
     request = catalog_pb2.DefineRequest(name=view, kind=kind, definition=version, or_replace=True)
     who._open_channel().unary("Catalog.define", request, 60)
@@ -114,7 +114,7 @@ def replace_unchecked(who: Connection, view: str, sql: str, *reads: str) -> None
 
 
 @pytest.mark.parametrize("sql", STATEMENTS)
-def test_answers_are_as_if_hidden_rows_did_not_exist(
+def test_results_are_as_if_hidden_rows_did_not_exist(
     admin: Connection, reader: Connection, sql: str
 ) -> None:
     expected = rows(admin, sql.format("ours"))
@@ -123,7 +123,9 @@ def test_answers_are_as_if_hidden_rows_did_not_exist(
         assert rows(reader, sql.format(view), plan_class=plan_class) == expected, (view, plan_class)
 
 
-def test_a_plan_without_barrier_is_not_shared(admin: Connection, reader: Connection) -> None:
+def test_a_plan_without_a_security_barrier_is_not_shared(
+    admin: Connection, reader: Connection
+) -> None:
     sql = "SELECT count(*) FROM v_grouped WHERE code::int >= 0"
     with pytest.raises(alder.Error, match="hush"):
         rows(admin, sql)
@@ -139,7 +141,7 @@ def test_a_plan_without_barrier_is_not_shared(admin: Connection, reader: Connect
         "true GROUP BY n HAVING 'never'::int > 0",
     ],
 )
-def test_no_failure_tells_that_a_hidden_row_exists(
+def test_no_failure_reveals_that_a_hidden_row_exists(
     admin: Connection, reader: Connection, condition: str
 ) -> None:
     slow = "md5(md5((team + n)::text)) = md5(md5(n::text))"
@@ -150,7 +152,7 @@ def test_no_failure_tells_that_a_hidden_row_exists(
         assert rows(reader, f"SELECT n FROM v_wide WHERE code = '{code}' AND {condition}") == []
 
 
-def test_a_pivot_does_not_take_a_cte_for_a_hidden_collection(reader: Connection) -> None:
+def test_a_pivot_does_not_confuse_a_cte_with_a_hidden_collection(reader: Connection) -> None:
     pivot = "PIVOT people ON salary"
     twice = f"WITH people AS (SELECT 1 salary) FROM (WITH people AS (FROM people) {pivot}), v_plain"
     assert [one[0] for one in reader.execute(twice).description] == ["1", "n", "code"]
@@ -166,7 +168,9 @@ def test_a_pivot_does_not_take_a_cte_for_a_hidden_collection(reader: Connection)
         "SELECT n, rank() OVER (ORDER BY team) - 1 AS t FROM people, teams QUALIFY t = 0",
     ],
 )
-def test_an_alias_stays_that_of_the_view(admin: Connection, reader: Connection, view: str) -> None:
+def test_an_alias_in_a_view_is_not_captured_by_the_outer_query(
+    admin: Connection, reader: Connection, view: str
+) -> None:
     admin.execute(f"CREATE OR REPLACE VIEW v_alias AS {view}")
     for sql in (
         "SELECT count(n) FROM v_alias",
@@ -188,7 +192,7 @@ def test_a_macro_that_aggregates_hides_the_rows(admin: Connection, reader: Conne
     assert rows(reader, "SELECT count(*) FROM v_mean") == [(1,)]
 
 
-def test_the_expressions_of_a_view_are_not_told(admin: Connection, reader: Connection) -> None:
+def test_the_expressions_of_a_view_are_not_revealed(admin: Connection, reader: Connection) -> None:
     admin.execute("CREATE VIEW v_masked AS SELECT md5(code || 'hush') mask FROM people")
     refusal(reader, "SELECT upper(alias(mask)) FROM v_masked")
 
@@ -203,11 +207,11 @@ def test_a_described_query_does_not_limit_what_a_view_reads(
         assert rows(hal, "SELECT count(*) FROM v_hal a, v_hal b, v_others") == [(86,)]
 
 
-def test_numbers_of_columns_are_those_of_the_view(reader: Connection) -> None:
+def test_column_positions_refer_to_the_view(reader: Connection) -> None:
     assert rows(reader, "SELECT #2 FROM v_plain WHERE #1 = 6") == [("2",)]
 
 
-def test_a_star_in_an_order_means_the_columns_of_the_view(reader: Connection) -> None:
+def test_a_star_in_order_by_means_the_columns_of_the_view(reader: Connection) -> None:
     assert rows(reader, "SELECT code FROM v_plain ORDER BY COLUMNS(*) DESC, 1 LIMIT 1") == [("1",)]
 
 
@@ -262,7 +266,7 @@ def test_ways_around_a_view_are_refused_though_cached(
         ("SELECT 1 UNION SELECT 2 LIMIT (SELECT count(*) FROM (SHOW TABLES))", Reason.UNSUPPORTED),
     ],
 )
-def test_errors_tell_nothing_hidden(reader: Connection, sql: str, reason: Reason) -> None:
+def test_errors_reveal_no_hidden_data(reader: Connection, sql: str, reason: Reason) -> None:
     refusal(reader, sql, reason)
 
 
@@ -270,7 +274,7 @@ def test_a_mistake_of_the_reader_is_explained(reader: Connection) -> None:
     assert "abs(" in refusal(reader, "SELECT abs(n, n) FROM v_plain", Reason.WRONG_TYPE)
 
 
-def test_a_refusal_does_not_tell_what_exists(reader: Connection) -> None:
+def test_a_refusal_does_not_reveal_what_exists(reader: Connection) -> None:
     assert refusal(reader, "FROM PEOPLE") == refusal(reader, "FROM NO").replace("NO", "PEOPLE")
 
 
@@ -283,7 +287,7 @@ def test_options_and_trailer(reader: Connection, sql: str) -> None:
     assert not cursor.trailer.collections
 
 
-def test_lists_show_names_without_texts(reader: Connection) -> None:
+def test_lists_show_names_without_sql_text(reader: Connection) -> None:
     assert rows(reader, "SHOW TABLES") == []
     assert ("v_plain", 1, None, False, None, None, None) in rows(reader, "SHOW VIEWS")
     assert rows(reader, "SHOW SAVED QUERIES") == [("v_saved", 1, ["n"], None)]
@@ -299,7 +303,9 @@ def test_names_of_the_reader_do_not_reach_into_a_view(
     assert rows(reader, f"FROM (SELECT {late}), v_later") == []
 
 
-def test_only_the_newest_version_lends(admin: Connection, reader: Connection) -> None:
+def test_only_the_newest_version_grants_the_privileges_of_the_publisher(
+    admin: Connection, reader: Connection
+) -> None:
     admin.execute("CREATE VIEW v_mended AS FROM people")
     assert len(rows(reader, "FROM v_mended@1")) == len(PEOPLE)
     admin.execute("CREATE OR REPLACE VIEW v_mended AS SELECT max(n) FROM people")
@@ -307,7 +313,7 @@ def test_only_the_newest_version_lends(admin: Connection, reader: Connection) ->
     assert rows(reader, "FROM v_mended@2") == [(129,)]
 
 
-def test_the_present_rights_of_the_publisher_count(
+def test_the_current_privileges_of_the_publisher_apply(
     server: ListeningServer, admin: Connection, reader: Connection
 ) -> None:
     with user(server, "ana", query="teams", define="v_ana*") as ana:
@@ -321,7 +327,7 @@ def test_the_present_rights_of_the_publisher_count(
     admin.execute("DROP QUERY v_ana_saved")
 
 
-def test_an_inner_view_gets_no_rights_from_an_outer_one(
+def test_an_inner_view_gets_no_privileges_from_an_outer_one(
     server: ListeningServer, admin: Connection
 ) -> None:
     with user(server, "bo", query="v_*", define="v_inner") as bo:
@@ -333,7 +339,7 @@ def test_an_inner_view_gets_no_rights_from_an_outer_one(
         refusal(bo, "FROM v_outer")
 
 
-def test_a_publisher_who_borrows_lends_no_more_than_that(
+def test_a_publisher_passes_on_no_more_access_than_a_view_gives_it(
     server: ListeningServer, admin: Connection
 ) -> None:
     with (
@@ -346,7 +352,7 @@ def test_a_publisher_who_borrows_lends_no_more_than_that(
         refusal(ed, "FROM v_di")
 
 
-def test_acceleration_has_the_rights_of_the_publisher(
+def test_acceleration_has_the_privileges_of_the_publisher(
     server: ListeningServer, admin: Connection
 ) -> None:
     accelerate = "ALTER VIEW v_fay SET (accelerate = true)"
@@ -358,7 +364,7 @@ def test_acceleration_has_the_rights_of_the_publisher(
         fay.execute("DROP VIEW v_fay")
 
 
-def test_the_catalog_has_no_text_for_who_may_not_query(
+def test_the_catalog_hides_sql_text_from_users_who_may_not_query(
     server: ListeningServer, admin: Connection
 ) -> None:
     admin.execute("CREATE VIEW v_listed AS SELECT 'hush' word")
@@ -367,7 +373,7 @@ def test_the_catalog_has_no_text_for_who_may_not_query(
     assert [one.versions[0].sql for one in status.catalog.definitions] == [""]
 
 
-def test_running_queries_are_for_their_user_and_operators(
+def test_running_queries_are_visible_to_their_user_and_operators(
     server: ListeningServer, admin: Connection, reader: Connection
 ) -> None:
     endless = "SELECT sum(hash(n + range)) FROM v_plain, range(1000000000000)"

@@ -1,4 +1,4 @@
-"""Pictures of every view, made only when this file is named: SHOTS=DIR pytest FILE."""
+"""Takes screenshots of every view. Runs only when named: SHOTS=DIR pytest FILE."""
 
 import math
 import os

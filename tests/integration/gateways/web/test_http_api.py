@@ -24,7 +24,7 @@ from alder_server.gateways.http.routes import API
 
 MANUAL = (Path(__file__).parents[4] / "docs/http.md").read_text()
 LARGE = "SELECT range, repeat('x', 1000) FROM range(40000)"
-"""More than the buffers of sockets hold."""
+"""A query whose result is larger than the socket buffers."""
 
 
 @pytest.fixture(scope="module")
@@ -88,7 +88,7 @@ def test_the_examples_of_the_manual_work_with_curl(http, tmp_path) -> None:
     assert ran.stdout.endswith(b"who,total\nann,21.5\nbob,8.0\n")
 
 
-def test_values_keep_their_digits_and_texts(http) -> None:
+def test_values_keep_their_digits_and_strings(http) -> None:
     sql = """SELECT ? AS n, ? AS n, 1.50 AS d, 'nan'::DOUBLE AS f, TIMESTAMP '2026-01-02 03:04:05'
         AS t, '{"a": [1]}'::JSON AS j, ['x', NULL] AS l, 'ab'::BLOB AS b"""
     body = {"sql": sql, "parameters": [2**70 + 1, "é,\"'\n"]}
@@ -112,7 +112,7 @@ def test_values_keep_their_digits_and_texts(http) -> None:
         ("{'BIGNUM': 1, 'a BIT, b': 2}", {"BIGNUM": 1, "a BIT, b": 2}),
     ],
 )
-def test_rare_values_are_spelt_as_the_others(http, sql, value) -> None:
+def test_special_values_are_formatted_consistently(http, sql, value) -> None:
     assert http.rows(f"SELECT {sql}") == [(value,)]
 
 
@@ -161,19 +161,19 @@ def test_all_formats_have_the_same_rows(http, count) -> None:
     ],
     ids=lambda value: str(value)[:20],
 )
-def test_a_wrong_query_is_told_why(http, suffix, body, status, said) -> None:
+def test_an_invalid_query_gets_an_explanation(http, suffix, body, status, said) -> None:
     answer = http("POST", f"/v1/query{suffix}", body)
     assert (answer.status, said in answer.body.decode()) == (status, True), answer.body
 
 
-def test_a_client_that_leaves_ends_its_query(http) -> None:
+def test_a_client_that_disconnects_ends_its_query(http) -> None:
     with closing(http.connection()) as connection:
         connection.request("POST", "/v1/query", f"SET timeout_s = 3600; {ENDLESS}")
         eventually(lambda: running(http), "the query")
     eventually(lambda: not running(http), "its end")
 
 
-def test_a_result_is_streamed_and_one_that_fails_does_not_look_whole(http) -> None:
+def test_a_result_is_streamed_and_a_failed_one_does_not_look_complete(http) -> None:
     with closing(http.connection()) as connection:
         connection.request("POST", "/v1/query?format=csv", LARGE)
         response = connection.getresponse()
@@ -184,7 +184,7 @@ def test_a_result_is_streamed_and_one_that_fails_does_not_look_whole(http) -> No
             response.read()
 
 
-def test_a_result_that_fails_does_not_look_whole_without_chunks(http) -> None:
+def test_a_failed_result_does_not_look_complete_without_chunked_encoding(http) -> None:
     head = f"POST /v1/query HTTP/1.0\r\nhost: localhost\r\ncontent-length: {len(LARGE)}"
     eventually(lambda: not running(http), "the end of earlier queries")
     with connected(http) as client, client.makefile("rb") as answer:
@@ -204,7 +204,7 @@ def test_a_client_that_does_not_read_loses_its_result(http, monkeypatch) -> None
         eventually(lambda: not running(http), "its end")
 
 
-def test_an_upload_is_stored_as_it_comes_and_once_although_it_is_repeated(http) -> None:
+def test_an_upload_is_streamed_and_is_stored_once_when_repeated(http) -> None:
     path = created(http, "once")
     body = "".join(f'{{"n": {n}}}\n' for n in range(30_000))
     with closing(http.connection()) as connection:
@@ -220,7 +220,7 @@ def test_an_upload_is_stored_as_it_comes_and_once_although_it_is_repeated(http) 
     assert http("POST", path, '{"n": -1}', idempotency_key="other")["repeated"] == 0
 
 
-def test_documents_keep_their_text_and_bad_ones_wait_in_quarantine(http) -> None:
+def test_documents_keep_their_text_and_bad_ones_are_quarantined(http) -> None:
     path = created(http, "mixed") + "?partition=0"
     http("POST", path, '[{"n":\n 1.10}]', content_type="application/json")
     positions = http("POST", path, b'bad\xff\n{"n": 2}')["positions"]
@@ -284,7 +284,7 @@ def test_only_the_files_of_the_page_are_served(http) -> None:
     ],
     ids=["tls", "endless head", "huge body", "half a body"],
 )
-def test_what_is_no_whole_request_is_refused(http, monkeypatch, sent, status) -> None:
+def test_incomplete_requests_are_refused(http, monkeypatch, sent, status) -> None:
     monkeypatch.setattr(call, "BODY_S", 0.05)
     with connected(http) as client:
         with suppress(ConnectionError):
@@ -292,7 +292,7 @@ def test_what_is_no_whole_request_is_refused(http, monkeypatch, sent, status) ->
         assert client.recv(12) == b"HTTP/1.1 " + status
 
 
-def test_silent_connections_make_room_and_harm_nobody(http, monkeypatch) -> None:
+def test_idle_connections_are_evicted_and_harm_no_other_client(http, monkeypatch) -> None:
     path = created(http, "patient")
     monkeypatch.setattr(connections, "IDLE_S", 3600)
     with ExitStack() as stack:

@@ -25,7 +25,7 @@ KEY = ECKey.generate_key()
 RIGHTS = [right.value for right in Right]
 ANYBODY = {*RIGHTS, "admin", "elsewhere"}
 ROUTES = {
-    # The body, the roles that may, and their status.
+    # The request body, the roles that are allowed, and the status that they get.
     "POST /v1/query": ("SELECT count(*) FROM t", {"admin", "query"}, 200),
     "PUT /v1/collections/{name}": (None, {"admin", "define"}, 409),
     "POST /v1/collections/{name}/documents": ("{}", {"admin", "append"}, 200),
@@ -96,7 +96,7 @@ def test_lists_have_only_what_the_caller_may_see(callers) -> None:
         assert callers["elsewhere"]("GET", path)["collections"] == []
 
 
-def test_a_token_counts_only_in_its_header_and_for_its_request(server, callers) -> None:
+def test_a_token_is_valid_only_in_its_header_and_for_its_request(server, callers) -> None:
     token, nobody = server.token, callers["none"]
     for answer, status in [
         (nobody("GET", f"/v1/session?token={token}"), 401),
@@ -115,13 +115,13 @@ def test_a_token_counts_only_in_its_header_and_for_its_request(server, callers) 
             response.read()
 
 
-def test_each_user_has_idempotency_keys_of_their_own(callers) -> None:
+def test_idempotency_keys_are_separate_for_each_user(callers) -> None:
     for name in ("admin", "append"):
         answer = callers[name]("POST", "/v1/collections/t/documents", "{}", idempotency_key="k")
         assert answer["repeated"] == 0
 
 
-def test_who_may_not_append_is_refused_before_the_body_comes(callers) -> None:
+def test_an_unauthorized_append_is_refused_before_its_body_arrives(callers) -> None:
     reader = callers["query"]
     with closing(reader.connection()) as upload:
         headers = {"authorization": f"Bearer {reader.token}", "content-length": "999"}

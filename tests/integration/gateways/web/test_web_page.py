@@ -136,8 +136,8 @@ def test_exports_have_the_rows_shown_and_no_formulas_for_spreadsheets(page, serv
     assert rows("CSV for spreadsheets") == [["'=s", "n"], *guarded, [plain, "-1.5"]]
 
 
-def test_a_change_is_never_repeated(page) -> None:
-    # Refreshes come at once, so one would be sent before the result can be looked at.
+def test_a_statement_that_changes_something_is_never_repeated(page) -> None:
+    # Make refreshes immediate, so that one would be sent before the result is checked.
     page.evaluate("""() => {
         const later = setTimeout;
         window.setTimeout = (work, ms) => (ms === 30000 ? work() : later(work, ms));
@@ -152,7 +152,7 @@ def test_a_change_is_never_repeated(page) -> None:
     assert sum("CREATE VIEW" in one for one in sent) == 1
 
 
-def test_a_slow_question_does_not_replace_a_later_query(page) -> None:
+def test_a_slow_suggested_query_does_not_replace_a_later_query(page) -> None:
     page.evaluate("""async () => {
         const { ask } = await import("/console/query/workbench.js");
         const { promise, resolve } = Promise.withResolvers();
@@ -190,7 +190,7 @@ def test_the_keyboard_alone_completes_runs_and_explains(page) -> None:
     expect(named(page, "grid", "Rows")).to_be_focused()
 
 
-def test_a_view_gets_questions_about_its_times_with_a_zone(page, server) -> None:
+def test_a_view_gets_suggested_queries_for_its_zoned_timestamps(page, server) -> None:
     Http(server.http_port).rows("CREATE VIEW zoned AS SELECT day::TIMESTAMPTZ AS t FROM trips")
     only_the_view = {"collections": [], "views": ["zoned"], "saved_queries": []}
     page.route("**/v1/catalog", lambda route: route.fulfill(json=only_the_view))
@@ -237,7 +237,7 @@ def test_queries_are_stopped_and_cancelled(page, server) -> None:
     expect(page.get_by_text("No query is running.")).to_be_visible()
 
 
-def test_collections_and_cluster_also_in_the_dark_on_a_phone(page, server) -> None:
+def test_collections_and_cluster_pages_also_in_dark_mode_on_a_phone(page, server) -> None:
     def row(table: str, text: str):
         found = named(page, "table", table).get_by_role("row").filter(has_text=text).first
         found.wait_for()
