@@ -9,55 +9,63 @@ import signal
 import subprocess
 import sys
 import threading
-from collections.abc import Iterator, Mapping
-from contextlib import contextmanager
+from collections.abc import Mapping
+from contextlib import suppress
 from dataclasses import dataclass, field
 from pathlib import Path
 
+import fork_server
+from fork_client import ForkedProcess
 from jvm import free_port
 from waiting import WAIT_S_MAX, eventually
 
 from alder.client import Connection, connect
 
-QUERY_PROCESSES = int(os.environ.get("ALDER_TEST_QUERY_PROCESSES", 0))
+QUERY_PROCESSES = int(os.environ.get("ALDER_TEST_QUERY_PROCESSES", sys.platform == "linux"))
 
 
 @dataclass
 class ManagedProcess:
-    """One `alder` process, or ``program`` in its place, that prints a ready line."""
+    """One `alder` process, or ``program`` in its place, that prints a ready line.
+
+    It comes from the fork server, unless it has to be ``fresh``: to import other code, or to be
+    the parent of its worker processes.
+    """
 
     name: str
     arguments: list[str]
     log_path: Path
     program: tuple[str, ...] = ("-m", "alder.cli.main")
-    process: subprocess.Popen[str] | None = None
+    fresh: bool = False
+    process: ForkedProcess | None = None
 
     def start(self) -> None:
         """Starts it and waits for its ready line. Raises AssertionError with its output."""
-        command = [sys.executable, *self.program, *self.arguments]
-        log = self.log_path.open("a")
-        self.process = subprocess.Popen(
-            command, stdout=subprocess.PIPE, stderr=log, text=True, start_new_session=True
-        )
-        log.close()
+        command = [*self.program, *self.arguments]
+        output, written = os.pipe()
+        with self.log_path.open("a") as log, open(os.devnull) as nothing:
+            files = {0: nothing.fileno(), 1: written, 2: log.fileno()}
+            environment = os.environ | ({fork_server.FRESH_VARIABLE: "1"} if self.fresh else {})
+            self.process = ForkedProcess(fork_server.address(), command, files, environment)
+        os.close(written)
         ready = threading.Event()
-        threading.Thread(target=self._watch, args=(self.process, ready), daemon=True).start()
+        threading.Thread(target=self._watch, args=(output, ready), daemon=True).start()
         eventually(lambda: ready.is_set() or self._has_ended(), f"the ready line of {self.name}")
         assert ready.is_set(), f"{self.name} ended: {self.log_path.read_text()[-4000:]}"
 
     def _has_ended(self) -> bool:
         return self.process is not None and self.process.poll() is not None
 
-    def _watch(self, process: subprocess.Popen[str], ready: threading.Event) -> None:
-        assert process.stdout is not None
-        for line in process.stdout:
-            if " ready on " in line:
-                ready.set()
+    def _watch(self, output: int, ready: threading.Event) -> None:
+        with open(output) as lines:
+            for line in lines:
+                if " ready on " in line:
+                    ready.set()
 
     def kill(self) -> None:
         """kill -9, with its worker processes, and waits until it is gone."""
         if self.process is not None:
-            with _gone_is_fine():
+            with suppress(ProcessLookupError):
                 os.killpg(self.process.pid, signal.SIGKILL)
             self.process.wait(WAIT_S_MAX)
 
@@ -78,17 +86,9 @@ class ManagedProcess:
         self.process.terminate()
         try:
             return self.process.wait(WAIT_S_MAX)
-        except subprocess.TimeoutExpired:
+        except TimeoutError:
             self.kill()
             return -int(signal.SIGKILL)
-
-
-@contextmanager
-def _gone_is_fine() -> Iterator[None]:
-    try:
-        yield
-    except ProcessLookupError:
-        return
 
 
 @dataclass
@@ -109,7 +109,7 @@ class Deployment:
 
     def alder(self, *arguments: str) -> subprocess.CompletedProcess[str]:
         """Runs a command of `alder` that asks this deployment, to its end."""
-        command = [sys.executable, "-m", "alder.cli.main", *arguments, "--server", self.target]
+        command = [*fork_server.alder(), *arguments, "--server", self.target]
         return subprocess.run(
             command, capture_output=True, text=True, timeout=WAIT_S_MAX, check=False
         )
@@ -138,7 +138,7 @@ def standalone(
     tailer_settings: Mapping[str, object] | None = None,
     query_processes: int = QUERY_PROCESSES,
 ) -> Deployment:
-    """`alder serve`, by default with everything in one process."""
+    """`alder serve`, by default with one query process."""
     port = free_port()
     config = root / "serve.toml"
     tailer = "\n[tailer]\n" + _toml(tailer_settings or {})

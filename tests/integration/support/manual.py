@@ -23,6 +23,7 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Final
 
+import fork_server
 from deployment import QUERY_PROCESSES
 from jvm import free_port
 from waiting import eventually
@@ -134,9 +135,14 @@ class Terminal:
 
 
 @contextmanager
-def terminal(directory: Path, launcher: Sequence[str] = ()) -> Iterator[Terminal]:
-    """A shell in a directory. Whatever was started in it is killed at the end."""
+def terminal(
+    directory: Path, launcher: Sequence[str] = (), alder: Sequence[str] = ()
+) -> Iterator[Terminal]:
+    """A shell in a directory, in which ``alder`` is that program. Its processes end with it."""
     target = f"127.0.0.1:{free_port()}"
+    if not alder:
+        # A forked process would not be in the namespaces that a launcher creates.
+        alder = [sys.executable, "-m", "alder.cli.main"] if launcher else fork_server.alder()
     with TemporaryDirectory() as scratch:
         script = Path(scratch, "alder")
         script.write_text(
@@ -144,7 +150,7 @@ def terminal(directory: Path, launcher: Sequence[str] = ()) -> Iterator[Terminal
             'if [ "$1" = serve ]; then\n'
             f'  shift; set -- serve --query-processes {QUERY_PROCESSES} "$@" --listen {target}\n'
             "fi\n"
-            f'exec {shlex.quote(sys.executable)} -m alder.cli.main "$@"\n'
+            f'exec {shlex.join(alder)} "$@"\n'
         )
         script.chmod(0o755)
         with subprocess.Popen(

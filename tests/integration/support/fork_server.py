@@ -1,0 +1,189 @@
+"""Imports Alder once and forks the processes that tests start.
+
+Importing takes two seconds of processor time for each node, command and worker process; a fork
+takes milliseconds. The forked program is a real process that can be paused and killed. A program
+is started the usual way if it needs another interpreter setup, and always with ``--long``.
+"""
+
+import fcntl
+import gc
+import json
+import os
+import runpy
+import select
+import signal
+import socket
+import subprocess
+import sys
+import tempfile
+import threading
+from contextlib import suppress
+from functools import cache
+from importlib import import_module
+from multiprocessing import popen_spawn_posix, util
+from pathlib import Path
+from typing import Final
+
+import fork_client
+from fork_client import ForkedProcess
+
+FRESH_VARIABLE: Final = "ALDER_TEST_FRESH_PROCESSES"
+_READ_AT_START: Final = ("PYTHONPATH", "PYTHONHASHSEED", "LD_PRELOAD", "TZ", "ALDER_TRACES")
+_PRELOADED: Final = (
+    "alder.cli.results.running",
+    "alder_server.commands.ingest",
+    "alder_server.commands.node",
+    "alder_server.commands.serve",
+    "alder_server.nodes.tailer",
+)
+_STARTING: Final = threading.Lock()
+
+
+def address() -> str:
+    """The socket of this process's fork server, which is started at the first call."""
+    with _STARTING:
+        return _started()[0]
+
+
+def python() -> list[str]:
+    """A command that runs like ``python``, for programs whose process id does not matter."""
+    return [sys.executable, "-S", fork_client.__file__, address()]
+
+
+def alder() -> list[str]:
+    """The command ``alder``, run by :func:`python`."""
+    return [*python(), "-m", "alder.cli.main"]
+
+
+def fork_workers(server: str) -> None:
+    """Makes ``multiprocessing`` get its spawned processes from a fork server."""
+    workers = {}
+
+    def spawn(_python, arguments, inherited):
+        files = {one: one for one in (0, 1, 2, *inherited)}
+        program = arguments[arguments.index("-c") :]
+        worker = ForkedProcess(server, program, files, group=os.getpgrp())
+        workers[worker.pid] = worker
+        return worker.pid
+
+    def poll(popen, flag=os.WNOHANG):
+        worker = workers[popen.pid]
+        popen.returncode = worker.poll() if flag else worker.wait()
+        return popen.returncode
+
+    util.spawnv_passfds = spawn
+    popen_spawn_posix.Popen.poll = poll
+
+
+@cache
+def _started() -> tuple[str, object, object]:
+    """The server ends when its standard input closes, which is when this process ends."""
+    folder = tempfile.TemporaryDirectory(prefix="alder-forks-")
+    path = f"{folder.name}/socket"
+    with socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET) as listener:
+        listener.bind(path)
+        listener.listen(128)
+        server = subprocess.Popen(
+            [sys.executable, __file__, str(listener.fileno())],
+            stdin=subprocess.PIPE,
+            pass_fds=[listener.fileno()],
+            env={name: text for name, text in os.environ.items() if name not in _READ_AT_START},
+            start_new_session=True,
+        )
+    return path, server, folder
+
+
+def _preload() -> None:
+    """Imports as ``alder.cli.main`` does."""
+    os.environ.setdefault("GRPC_VERBOSITY", "NONE")
+    import_module("alder.runtime.import_blocker").leave_out_pandas()
+    for name in _PRELOADED:
+        import_module("alder.runtime.quick_import").quick_import(name)
+    gc.freeze()
+
+
+def _accept(listener: socket.socket) -> socket.socket:
+    """Forks for each request, and returns in the child only."""
+    signal.signal(signal.SIGCHLD, signal.SIG_IGN)
+    while sys.stdin not in select.select([listener, sys.stdin], [], [])[0]:
+        connection, _ = listener.accept()
+        if os.fork() == 0:
+            signal.signal(signal.SIGCHLD, signal.SIG_DFL)
+            listener.close()
+            return connection
+        connection.close()
+    os._exit(0)
+
+
+def _fork_program(connection: socket.socket) -> list[str]:
+    """Returns the program's arguments in a new process; this one reports how that one ends."""
+    message, received, _, _ = socket.recv_fds(connection, 1 << 20, 64)
+    arguments, environment, directory, numbers, group = json.loads(message)
+    if pid := os.fork():
+        for one in received:
+            os.close(one)
+        _report_exit(connection, pid, is_leader=not group)
+    os.setpgid(0, group)
+    connection.send(b"%d" % os.getpid())
+    connection.close()
+    # First out of the way, since a received descriptor may have the number that another one needs.
+    moved = [fcntl.fcntl(one, fcntl.F_DUPFD, max(numbers) + 1) for one in received]
+    for one in received:
+        os.close(one)
+    for one, number in zip(moved, numbers, strict=True):
+        os.dup2(one, number)
+        os.close(one)
+    os.chdir(directory)
+    os.environ.clear()
+    os.environ.update(environment)
+    return arguments
+
+
+def _report_exit(connection: socket.socket, pid: int, is_leader: bool) -> None:
+    def kill_if_abandoned() -> None:
+        with suppress(OSError):
+            connection.recv(1)
+        with suppress(ProcessLookupError):
+            os.killpg(pid, signal.SIGKILL)
+
+    if is_leader:
+        threading.Thread(target=kill_if_abandoned, daemon=True).start()
+    code = os.waitstatus_to_exitcode(os.waitpid(pid, 0)[1])
+    with suppress(OSError):
+        connection.send(b"%d" % code)
+    os._exit(0)
+
+
+def _unshare_metrics() -> None:
+    """Forked processes share their metrics by design, but these belong to different servers."""
+    latency, metrics = map(import_module, ("alder.runtime.latency", "alder.runtime.metrics"))
+    latency.LATENCIES.__init__()
+    for metric in metrics.DECLARED:
+        if isinstance(metric, metrics.Shared):
+            metric._cells = latency.shared_cells(len(metric._cells))
+
+
+def _run(arguments: list[str], server: str) -> None:
+    """Runs ``-m MODULE``, ``-c CODE`` or a script, as ``python`` would."""
+    if any(map(os.environ.get, (FRESH_VARIABLE, *_READ_AT_START))):
+        os.execv(sys.executable, [sys.executable, *arguments])
+    _unshare_metrics()
+    fork_workers(server)
+    sys.stdin, sys.stdout = open(0, closefd=False), open(1, "w", closefd=False)  # noqa: SIM115
+    match arguments:
+        case ["-m", module, *rest]:
+            sys.argv, sys.path[0] = ["-m", *rest], os.getcwd()
+            runpy.run_module(module, run_name="__main__", alter_sys=True)
+        case ["-c", code, *rest]:
+            sys.argv, sys.path[0] = ["-c", *rest], ""
+            exec(code, {"__name__": "__main__"})
+        case [script, *_]:
+            sys.argv, sys.path[0] = arguments, str(Path(script).parent)
+            runpy.run_path(script, run_name="__main__")
+
+
+if __name__ == "__main__":
+    _listener = socket.socket(fileno=int(sys.argv[1]))
+    _server = _listener.getsockname()
+    _preload()
+    _run(_fork_program(_accept(_listener)), _server)
