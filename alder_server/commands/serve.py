@@ -14,7 +14,7 @@ from alder.runtime.machine import THIS_HOST
 from alder_server.nodes.gateways import listening
 from alder_server.nodes.process import run_until_signal, server_process
 from alder_server.serve.separated import run_separated
-from alder_server.serve.shares import query_processes_for, usable_cores
+from alder_server.serve.shares import default_query_processes
 from alder_server.serve.standalone import Standalone, StandaloneSettings, standalone
 
 
@@ -28,10 +28,10 @@ from alder_server.serve.standalone import Standalone, StandaloneSettings, standa
 )
 @click.option("--listen", default=DEFAULT_ADDRESS, show_default=True, help="host:port to serve on.")
 @click.option(
-    "--leaves", type=click.IntRange(1, 64), default=1, show_default=True, help="Leaves to run."
+    "--leaves", type=click.IntRange(1, 64), default=1, show_default=True, help="Number of leaves."
 )
 @click.option(
-    "--shards", type=click.IntRange(1, 4096), help="Shards of a new collection, unless it says."
+    "--shards", type=click.IntRange(1, 4096), help="Default number of shards per collection."
 )
 @click.option(
     "--config",
@@ -41,8 +41,8 @@ from alder_server.serve.standalone import Standalone, StandaloneSettings, standa
 @click.option(
     "--query-processes",
     type=click.IntRange(0, PROCESSES_MAX - 1),
-    help="Processes that answer queries, beside one that takes rows in; with 0, one process does "
-    "both.  [default: 0 below four cores, then more with the cores, up to 4]",
+    help="Number of processes that run queries, beside the one that ingests. With 0, one process "
+    "does both.  [default: 1 to 4 on Linux, by the number of cores; 0 elsewhere]",
 )
 @gateway_options
 @security_options
@@ -62,10 +62,10 @@ def serve(
     log_level: str,
     **security: object,
 ) -> None:
-    """Run everything on this machine.
+    """Run a whole server on this machine.
 
-    Prints one line when it is ready. SIGTERM drains it; what it has acknowledged is on disk, and
-    the next start goes on from there.
+    Prints one line when it is ready. SIGTERM stops it gracefully. Every acknowledged append is on
+    disk, and the next start resumes from there.
     """
     with server_process(log_format, log_level, "serve"):
         check_listen(listen)
@@ -78,7 +78,7 @@ def serve(
         check_ports(listen, metrics_port or 0)
         THIS_HOST.use("serve", str(data), settings.tls.cert, settings.tls.ca)
         if query_processes is None:
-            query_processes = query_processes_for(usable_cores())
+            query_processes = default_query_processes()
         with listening(listen, pg_port, http_port, metrics_port or 0) as listeners:
             server = Standalone(data, listen, leaves, settings, metrics_port or 0, listeners)
             if query_processes:

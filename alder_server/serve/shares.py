@@ -1,6 +1,7 @@
-"""How many query processes a server has, and the share of its budgets that each one gets."""
+"""The default number of query processes, and each process's share of the server's budgets."""
 
 import os
+import sys
 from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
@@ -9,31 +10,34 @@ from typing import Final
 from aggregator.protection.admission import AdmissionSettings
 from alder_server.serve.standalone import StandaloneSettings
 
-CORES_MIN: Final = 4
-"""On fewer cores the processes would only take turns, and handing rows over costs time."""
 PROCESSES_DEFAULT_MAX: Final = 4
-"""With more, each would have too little of the default caches and threads."""
+"""With more processes, each would get too small a share of the default caches and threads."""
 
 
 def usable_cores(quota: Path = Path("/sys/fs/cgroup/cpu.max")) -> int:
-    """The cores of this process, within the limit of its container; 1 where Linux does not run.
-
-    Only Linux spreads the connections of a port over several processes.
-    """
-    cores = len(os.sched_getaffinity(0)) if hasattr(os, "sched_getaffinity") else 1
+    """The number of cores that this process may use on Linux, within its container's limit."""
+    cores = len(os.sched_getaffinity(0))
     with suppress(OSError, ValueError):
         allowed_us, period_us = map(int, quota.read_text().split())
         cores = min(cores, allowed_us // period_us)
     return cores
 
 
+def default_query_processes() -> int:
+    """Zero outside Linux, because only Linux spreads a port's connections over processes."""
+    return query_processes_for(usable_cores()) if sys.platform == "linux" else 0
+
+
 def query_processes_for(cores: int) -> int:
-    """The default: two cores for applying and sealing, and two for each query process."""
-    return 0 if cores < CORES_MIN else min(cores // 2 - 1, PROCESSES_DEFAULT_MAX)
+    """Plans two cores for the writer process and two for each query process.
+
+    Even a small machine gets one, so that queries don't wait for the interpreter lock of ingest.
+    """
+    return max(1, min(cores // 2 - 1, PROCESSES_DEFAULT_MAX))
 
 
 def share_of(settings: StandaloneSettings, processes: int) -> StandaloneSettings:
-    """The settings of each process where so many answer queries. Limits of one query stay."""
+    """Divides the server's budgets among its query processes. Per-query limits are unchanged."""
     leaf, aggregator = settings.leaf, settings.aggregator
 
     def part(whole: int) -> int:
@@ -49,7 +53,7 @@ def share_of(settings: StandaloneSettings, processes: int) -> StandaloneSettings
             partials_bytes=part(leaf.partials_bytes),
             block_cache_bytes=part(leaf.block_cache_bytes),
             query_threads=part(leaf.query_threads),
-            # The applying process has the live tails, and each of the others a copy.
+            # The writer process holds the live tails, and each query process a copy.
             tail_bytes_max=leaf.tail_bytes_max // (processes + 1),
         ),
         aggregator=replace(

@@ -2,20 +2,25 @@
 
 import os
 
-from alder_server.serve.shares import query_processes_for, share_of, usable_cores
+from alder_server.serve.shares import (
+    default_query_processes,
+    query_processes_for,
+    share_of,
+    usable_cores,
+)
 from alder_server.serve.standalone import StandaloneSettings
 
 
 def test_the_default_grows_with_the_cores():
-    assert [query_processes_for(cores) for cores in (1, 3, 4, 6, 8, 10, 64)] == [
-        0,
-        0,
-        1,
-        2,
-        3,
-        4,
-        4,
-    ]
+    counts = [query_processes_for(cores) for cores in (0, 1, 3, 4, 6, 8, 10, 64)]
+    assert counts == [1, 1, 1, 1, 2, 3, 4, 4]
+
+
+def test_only_linux_has_query_processes_by_default(monkeypatch):
+    monkeypatch.setattr(os, "sched_getaffinity", lambda _: range(2), raising=False)
+    for platform, count in (("linux", 1), ("darwin", 0)):
+        monkeypatch.setattr("sys.platform", platform)
+        assert default_query_processes() == count
 
 
 def test_the_limit_of_a_container_counts(tmp_path, monkeypatch):
