@@ -1,4 +1,4 @@
-"""Restores a backup: fetches its files, and prepares log, catalog and shards for their start."""
+"""Restores a backup: downloads its files and prepares the log, catalog and shards for startup."""
 
 import asyncio
 import secrets
@@ -33,7 +33,10 @@ def restore(
     as_of_backup: bool,
     tell: Tell,
 ) -> Plan:
-    """Restores a backup (None: the newest) into ``data``. Raises AlderError and OSError."""
+    """Restores the backup ``wanted`` (None for the newest) into ``data``.
+
+    Raises AlderError and OSError.
+    """
     backup_id = store.find(wanted)
     plan = plan_of(store.manifest(backup_id), only, to, _before(store, backup_id))
     with staged(data, plan) as built:
@@ -45,13 +48,13 @@ def restore(
                 rewriting.cut(built / LOG, topic, ends)
         if CATALOG in plan.owners:
             _prepare_catalog(built / CATALOG_FILE, plan)
-        # A log in Kafka is in no backup, and has gone on since.
+        # A log in Kafka is not part of the backup, and may have newer records.
         _prepare_shards(built, plan, (plan.whole and LOG in plan.owners) or as_of_backup, tell)
     return plan
 
 
 def _before(store: BackupStore, backup_id: str) -> Iterator[BackupManifest]:
-    """The earlier backups that can be read, the newest first."""
+    """Yields the readable backups that are older than ``backup_id``, newest first."""
     ids = store.ids()
     for earlier in reversed(ids[: ids.index(backup_id)]):
         with suppress(AlderError):
@@ -66,7 +69,7 @@ def _prepare_shards(built: Path, plan: Plan, as_of_backup: bool, tell: Tell) -> 
         if part.generation:
             restored.note_generation(path, part.generation)
         if not as_of_backup:
-            # The log that it will read may have gone on since the backup.
+            # The log that this shard will read may have grown since the backup.
             restored.wait_for_sources(path, PositionVector.from_proto(part.positions))
         elif not plan.backup.topics[part.topic].paused:
             restored.wait_for_positions(path, plan.ends[part.topic])
@@ -75,8 +78,8 @@ def _prepare_shards(built: Path, plan: Plan, as_of_backup: bool, tell: Tell) -> 
 def _prepare_catalog(path: Path, plan: Plan) -> None:
     with closing(CatalogStore(path)) as catalog:
         state = catalog.load()
-        # The nodes of the backup may still run, and a restored copy must not send them its rows.
-        # Nodes tell their addresses again with each heartbeat.
+        # The original nodes may still be running, and a restored copy must not send rows to them.
+        # Clearing the addresses is safe because every heartbeat registers them again.
         changes: list[Change] = [
             PutNode(replace(node, address="")) for node in state.snapshot.nodes.values()
         ]
@@ -92,14 +95,18 @@ def _prepare_catalog(path: Path, plan: Plan) -> None:
 
 
 def _restored(collection: Collection, plan: Plan) -> Collection:
-    """Replicas in transit are in no backup. They are not dropped: they may serve by now."""
+    """Adjusts a collection's catalog entry to match the restored data.
+
+    Replicas that were being moved are not in the backup. They are removed from the entry but not
+    marked as dropped, because they may be serving by now.
+    """
     collection = _without_skips_after(collection, plan.cut.get(collection.log_topic, {}))
     restore_id = secrets.randbits(62) if LOG in plan.owners else collection.restore_id
     return replace(collection, in_transit=(), restore_id=restore_id)
 
 
 def _cancelled(job: Job, at_us: int) -> Job:
-    """Each operation ends with the replicas that served when the backup was taken."""
+    """Cancels an unfinished job, keeping the replicas that were serving at backup time."""
     operations = tuple(
         replace(one, step=Step.DONE)
         if one.step in (Step.DRAINING, Step.DROPPING, Step.DONE)
@@ -110,7 +117,10 @@ def _cancelled(job: Job, at_us: int) -> Job:
 
 
 def _without_skips_after(collection: Collection, ends: Mapping[int, int]) -> Collection:
-    """New records will get the offsets after a cut, which an earlier seek must not skip."""
+    """Clips the offset ranges skipped by `seek` to the ends of the restored log.
+
+    New records reuse the offsets after those ends, and must not be skipped.
+    """
 
     def clipped(partition: SourcePartition) -> SourcePartition:
         end = ends.get(partition.partition)

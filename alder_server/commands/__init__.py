@@ -1,4 +1,4 @@
-"""The commands that need the server's code. They join the `alder` command."""
+"""The `alder` subcommands that are available only when the server is installed."""
 
 from collections.abc import Mapping
 from typing import Final
@@ -6,7 +6,7 @@ from typing import Final
 from alder.cli.commands import LazyCommand
 
 COMMANDS: Final[Mapping[str, LazyCommand]] = {
-    "serve": LazyCommand(f"{__name__}.serve", "Run a whole server on this machine."),
+    "serve": LazyCommand(f"{__name__}.serve", "Run a complete server on this machine."),
     "dev": LazyCommand(f"{__name__}.dev", "Explore files with a temporary server."),
     "ingest": LazyCommand(f"{__name__}.ingest", "Append files or stdin to a collection."),
     "verify": LazyCommand(f"{__name__}.verify", "Check that a collection matches its log."),

@@ -1,4 +1,4 @@
-"""``alder backup``: copies a running server to a directory or a bucket, and back."""
+"""``alder backup``: backs up a running server to a directory or bucket, and restores it."""
 
 import asyncio
 import time
@@ -32,8 +32,8 @@ PROGRESS_S: Final = 2.0
 def backup() -> None:
     """Create, list and restore backups.
 
-    STORE is a directory or s3://BUCKET/PREFIX. This command reads and writes it, with the AWS_
-    variables of its own environment.
+    STORE is a directory or s3://BUCKET/PREFIX. This command, not the server, reads and writes
+    STORE, using the AWS_* variables of its own environment.
     """
 
 
@@ -44,7 +44,8 @@ def backup() -> None:
 def create(store: str, form: str, server: str | None) -> None:
     """Back up a running server: log, catalog and all shards.
 
-    The backup has every record that was acknowledged before. Only what STORE lacks is copied.
+    The backup contains every record that was acknowledged before it started. Data that is already
+    in STORE is not copied again.
     """
     opened = BackupStore(store)
     address = wait_until_heard(server)
@@ -63,7 +64,10 @@ def create(store: str, form: str, server: str | None) -> None:
 @click.argument("store")
 @format_option
 def list_backups(store: str, form: str) -> None:
-    """Show the backups in STORE, the oldest first. Fails after that if one is not whole."""
+    """List the backups in STORE, oldest first.
+
+    Exits with an error after the list if any backup is incomplete.
+    """
     whole, problems = _read_all(BackupStore(store))
     if form == "json":
         print_json([_described(one) for one in whole])
@@ -94,21 +98,25 @@ def list_backups(store: str, form: str) -> None:
     "--data",
     required=True,
     type=click.Path(file_okay=False, path_type=Path),
-    help="Directory that gets the log, the catalog, and a folder for each leaf.",
+    help="Target directory for the log, the catalog, and one folder per leaf.",
 )
-@click.option("--id", "backup_id", metavar="ID", help="Which backup [default: the newest].")
+@click.option("--id", "backup_id", metavar="ID", help="Backup to restore [default: the newest].")
 @click.option(
-    "--only", metavar="log|catalog|LEAF_ID", multiple=True, help="This part only; repeatable."
+    "--only",
+    metavar="log|catalog|LEAF_ID",
+    multiple=True,
+    help="Restore only this part; repeatable.",
 )
 @click.option(
     "--to",
     metavar="POSITIONS",
-    help="Leave out the records from these offsets on, such as 'events=log/0:120000'.",
+    help="Omit the records at and after these offsets, such as 'events=log/0:120000'.",
 )
 @click.option(
     "--as-of-backup",
     is_flag=True,
-    help="With --only: a leaf answers once it is as far as the backup, not as its sources.",
+    help="With --only: let a leaf serve queries as soon as it reaches the backup's positions, "
+    "without first catching up with its sources.",
 )
 @format_option
 def restore(
@@ -120,8 +128,11 @@ def restore(
     as_of_backup: bool,
     form: str,
 ) -> None:
-    """Make a data directory of a backup. Needs no server, and replaces nothing."""
-    # Imported here, because it loads the code of the server, which the other commands don't need.
+    """Restore a backup into a data directory.
+
+    Needs no running server, and never overwrites existing data.
+    """
+    # Imported here because it loads the server's code, which the other commands don't need.
     from alder_server import restoring
 
     cuts = {} if to is None else vectors_of_text(to)
@@ -146,7 +157,7 @@ def restore(
 
 
 class _Progress:
-    """Prints the newest message to stderr every few seconds."""
+    """Prints progress messages to stderr, at most one every few seconds."""
 
     def __init__(self) -> None:
         self._begun_s = self._told_s = time.monotonic()
@@ -167,13 +178,15 @@ async def _create(address: str, store: BackupStore, progress: _Progress) -> Back
         async def snapshot() -> Snapshot:
             async for one in catalog_client(channel).watch(catalog_pb2.WatchRequest(), ASK_S_MAX):
                 return Snapshot.from_proto(one)
-            raise AlderError(Reason.UNAVAILABLE, "the server is stopping; take the backup later")
+            raise AlderError(
+                Reason.UNAVAILABLE, "the server is shutting down; retry the backup later"
+            )
 
         return await Backup(snapshot, checkpoint_client(channel), store, progress.tell).create()
 
 
 def _read_all(store: BackupStore) -> tuple[list[BackupManifest], list[str]]:
-    """The backups that have all their chunks, and what is wrong with the others."""
+    """Returns the complete backups, and an error message for each of the others."""
     whole, problems, progress = [], [], _Progress()
     ids, sizes = store.ids(), store.chunk_sizes()
     for number, backup_id in enumerate(ids, 1):
@@ -187,7 +200,7 @@ def _read_all(store: BackupStore) -> tuple[list[BackupManifest], list[str]]:
             continue
         lacking = sum(sizes.get(chunk.sha256) != chunk.size_bytes for chunk in chunks_of(one.parts))
         if lacking:
-            problems.append(f"backup {backup_id} is not whole: it lacks {lacking} of its chunks")
+            problems.append(f"backup {backup_id} is incomplete: missing chunks: {lacking}")
         else:
             whole.append(one)
     return whole, problems
@@ -202,12 +215,15 @@ def _print_restored(plan: Plan, data: Path, elapsed_s: float) -> None:
     if LOG in plan.owners and plan.ends:
         click.echo(f"the log goes up to {vectors_text(plan.ends)}")
     if CATALOG in plan.owners and LOG not in map(owner, plan.backup.parts):
-        click.echo("the log stays in Kafka: stop all old nodes before a controller starts on this")
+        click.echo(
+            "the log remains in Kafka: stop all old nodes before you start a controller on the "
+            "restored data"
+        )
     for topic in sorted({part.topic for part in plan.left_out}):
-        click.echo(f"shards of {topic} will be filled again from its sources at the start")
+        click.echo(f"the shards of {topic} will be refilled from its sources at startup")
     leaves = {*plan.owners} - {LOG, CATALOG}
     if plan.whole and len(leaves) > 1:
-        click.echo(f"start all {len(leaves)} leaves; alder serve needs --leaves as it was before")
+        click.echo(f"start all {len(leaves)} leaves; give alder serve the same --leaves as before")
 
 
 def _described(one: BackupManifest) -> dict[str, Any]:

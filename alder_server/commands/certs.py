@@ -1,4 +1,4 @@
-"""`alder certs dev`: an authority and certificates for trying TLS out."""
+"""`alder certs dev`: creates a CA and certificates for trying out TLS."""
 
 import ipaddress
 import os
@@ -26,32 +26,32 @@ _HOST: Final = re.compile(r"(\*\.)?[\w-]+(\.[\w-]+)*", re.ASCII)
 
 @click.group()
 def certs() -> None:
-    """Make certificates for TLS."""
+    """Create TLS certificates."""
 
 
 @certs.command()
 @click.argument("directory", type=click.Path(file_okay=False, path_type=Path), default="certs")
-@click.option("--host", "hosts", multiple=True, help="A further name or address of the servers.")
+@click.option("--host", "hosts", multiple=True, help="Additional server host name or IP address.")
 @click.option(
     "--user",
     "users",
     multiple=True,
     default=["admin"],
     show_default=True,
-    help="Who gets a client certificate.",
+    help="User to create a client certificate for.",
 )
 @click.option(
     "--days",
     type=click.IntRange(1, 3650),
     default=90,
     show_default=True,
-    help="How long they are valid.",
+    help="Validity of the certificates, in days.",
 )
 def dev(directory: Path, hosts: Sequence[str], users: Sequence[str], days: int) -> None:
-    """Make an authority, certificates and the nodes' secret.
+    """Create a CA, certificates and the node secret.
 
-    They go to DIRECTORY (default: certs). The key of the authority is not kept, so nobody can make
-    more certificates with it.
+    The files are written to DIRECTORY (default: certs). The CA's private key is discarded, so it
+    can't be used to sign more certificates.
     """
     write_certificates(directory, [socket.gethostname(), *hosts], users, days)
     if not (directory / SECRET_FILE).exists():
@@ -73,7 +73,7 @@ def write_certificates(
     """Writes ``ca.pem``, and a ``.pem`` and a ``.key`` for ``node`` and for each user."""
     for user in users:
         if not _USER.fullmatch(user) or user in ("ca", "node", NODE_NAME):
-            raise CommandError(f"{user!r} can't be the name of a user; choose another")
+            raise CommandError(f"{user!r} is invalid or reserved as a user name; choose another")
     authority = _Authority(ec.generate_private_key(ec.SECP256R1()), days)
     names = dict.fromkeys([NODE_NAME, "localhost", "127.0.0.1", "::1", *hosts])
     files = {"ca.pem": authority.own_certificate()}
@@ -81,7 +81,7 @@ def write_certificates(
     for user in users:
         files[f"{user}.pem"], files[f"{user}.key"] = authority.issue(user, [])
     if any((directory / name).exists() for name in files):
-        raise CommandError(f"{directory} has certificates already; name another directory")
+        raise CommandError(f"{directory} already contains certificates; choose another directory")
     directory.mkdir(parents=True, exist_ok=True)
     for name, content in files.items():
         mode = 0o600 if name.endswith(".key") else 0o644
@@ -98,7 +98,7 @@ class _Authority:
 
     @property
     def name(self) -> str:
-        """Its own, so that two authorities can be trusted side by side."""
+        """A name derived from the key, so that clients can trust two such CAs at the same time."""
         return f"Alder trial authority {self.key.public_key().public_numbers().x % 10**8:08}"
 
     def own_certificate(self) -> bytes:
@@ -108,7 +108,7 @@ class _Authority:
         return self._sign(self.name, self.key, [x509.BasicConstraints(True, 0), signs_certificates])
 
     def issue(self, name: str, hosts: Sequence[str]) -> tuple[bytes, bytes]:
-        """A certificate and its key. Without hosts it is no good for a server."""
+        """Returns a new certificate and its key. Without ``hosts`` it is valid only for clients."""
         key = ec.generate_private_key(ec.SECP256R1())
         uses = [ExtendedKeyUsageOID.CLIENT_AUTH]
         extensions: list[x509.ExtensionType] = [x509.BasicConstraints(False, None)]
@@ -132,7 +132,7 @@ class _Authority:
             .issuer_name(x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, self.name)]))
             .public_key(key.public_key())
             .serial_number(x509.random_serial_number())
-            .not_valid_before(now - timedelta(hours=1))  # Clocks differ.
+            .not_valid_before(now - timedelta(hours=1))  # Allow for clock skew.
             .not_valid_after(now + timedelta(days=self.days))
         )
         for one in (
@@ -150,5 +150,7 @@ def _host(name: str) -> x509.GeneralName:
         return x509.IPAddress(ipaddress.ip_address(name))
     except ValueError:
         if not _HOST.fullmatch(name):
-            raise CommandError(f"{name!r} is no host; give a name or an address alone") from None
+            raise CommandError(
+                f"invalid host {name!r}; give only a host name or an IP address"
+            ) from None
         return x509.DNSName(name)

@@ -1,4 +1,4 @@
-"""``alder dev``: from files to a prompt and a web page, on a server of their own."""
+"""``alder dev``: loads files into a temporary server and opens a SQL prompt and web console."""
 
 import os
 import re
@@ -38,14 +38,15 @@ _STEM_LENGTH_MAX: Final = 55
 )
 @file_options
 def dev(files: tuple[str, ...], into: str | None, keep: Path | None, options: ReadOptions) -> None:
-    """Load each FILE into a collection named after it, and open the prompt and a web page.
+    """Load each FILE into a collection named after it, and open a SQL prompt and a web page.
 
-    Files are read as by `alder ingest`. The server listens on free ports of this machine only, and
-    is gone afterwards with all its data. Statements in a pipe are run in place of the prompt.
+    Files are read the same way as by `alder ingest`. The server listens on free local ports. On
+    exit it stops, and its data is deleted unless you give --keep. If SQL is piped to stdin, it is
+    run instead of the prompt.
     """
     again = f"`alder serve --data {shlex.quote(str(keep))}`"
     if keep is not None and keep.exists() and any(keep.iterdir()):
-        raise CommandError(f"{keep} is not empty; name a new directory, or open it with {again}")
+        raise CommandError(f"{keep} is not empty; choose a new directory, or open it with {again}")
     script = script_of()
     inputs = [DocumentInput(file, options) for file in files]
     names = zip(collection_names(files), inputs, strict=True)
@@ -57,7 +58,7 @@ def dev(files: tuple[str, ...], into: str | None, keep: Path | None, options: Re
         if script is not None:
             run_script(server.address, script, Choices())
             return
-        fate = f"kept for {again}" if keep else "removed when you leave"
+        fate = f"kept for {again}" if keep else "removed on exit"
         _say(f"server: {server.address}, data {fate}")
         _say(f"web page: {server.page_url}")
         if collections:
@@ -66,7 +67,7 @@ def dev(files: tuple[str, ...], into: str | None, keep: Path | None, options: Re
 
 
 def collection_names(files: Sequence[str]) -> list[str]:
-    """A valid name for each file, all different."""
+    """Derives a valid, unique collection name from each file name."""
     names: dict[str, None] = {}
     for file in files:
         stem = Path(re.sub(r"\.(gz|zst|zstd)$", "", file.casefold())).stem
@@ -79,14 +80,18 @@ def collection_names(files: Sequence[str]) -> list[str]:
 
 
 def _forget_other_servers() -> None:
-    """The user's token and certificates are not meant for this server."""
+    """Removes the user's access token and TLS settings, which are meant for other servers."""
     for name in list(os.environ):
         if name.startswith(("ALDER_TOKEN", "ALDER_TLS_")):
             del os.environ[name]
 
 
 def _load(address: str, collections: dict[str, list[DocumentInput]], go_on: bool) -> None:
-    """``go_on``: a damaged file is only named, since a person can judge what the rest is worth."""
+    """Creates the collections and loads their files.
+
+    With ``go_on``, a damaged file is reported but does not stop the load, because an interactive
+    user can judge whether the remaining data is useful.
+    """
     with connect(address) as connection:
         for name, inputs in collections.items():
             connection.create_collection(name)

@@ -1,8 +1,8 @@
 """``alder ingest``: appends documents from files or stdin to a collection.
 
 Each batch is acknowledged before the next one is sent. So all documents that the summary counts are
-on the server's disk, and the log has them in the order of the file. A run that did not come to its
-end is continued by the next one (:mod:`alder_server.ingest.resuming`).
+on the server's disk, and the log has them in file order. The next run resumes an interrupted run
+(:mod:`alder_server.ingest.resuming`).
 """
 
 import difflib
@@ -41,7 +41,7 @@ WAIT_STEP_S: Final = 1.0
 @click.argument("name")
 @click.argument("files", nargs=-1, required=True, metavar="FILE...")
 @click.option("--wait", is_flag=True, help="Wait until queries see every event.")
-@click.option("--create", is_flag=True, help="Create the collection if there is none.")
+@click.option("--create", is_flag=True, help="Create the collection if it does not exist.")
 @click.option(
     "--timeout",
     "timeout_s",
@@ -49,11 +49,11 @@ WAIT_STEP_S: Final = 1.0
     type=click.FloatRange(min=0, min_open=True),
     default=WAIT_S,
     show_default=True,
-    help="How long --wait waits.",
+    help="Time limit for --wait.",
 )
 @click.option("--dry-run", is_flag=True, help="Show how each FILE is read, and send nothing.")
 @click.option(
-    "--start-over", is_flag=True, help="Send everything, also what an interrupted run has stored."
+    "--start-over", is_flag=True, help="Send everything, even what an interrupted run stored."
 )
 @file_options
 @server_option
@@ -72,14 +72,14 @@ def ingest(
 
     A file holds JSON documents, or is a table whose rows become documents: CSV, a spreadsheet,
     Parquet, Arrow, ORC or Avro. It may be compressed (gzip, zstd). Documents that can't be decoded
-    go to quarantine, the others are kept.
+    go to quarantine; the others are kept.
 
-    If a run is interrupted, run it again: it goes on where it ended, in each FILE that has not
-    changed. After a run that came to its end, the next one appends everything again.
+    If a run is interrupted, run it again: it resumes where it stopped in each FILE that has not
+    changed. After a completed run, the next run appends everything again.
 
-    The exit code is 1 if a FILE can't be read to its end, or if all that it holds went to
-    quarantine: what is no JSON object is noticed at once, any other reason with --wait. An empty
-    FILE is no failure.
+    The exit code is 1 if a FILE can't be read to its end, or if all of its records go to
+    quarantine. Records that are not JSON objects are detected immediately; other problems are
+    detected only with --wait. An empty FILE is not an error.
     """
     inputs = [DocumentInput(file, options) for file in files]
     if dry_run:
@@ -101,9 +101,9 @@ def send_files(
     start_over: bool = False,
     resumable: bool = True,
 ) -> None:
-    """Appends files, with progress and a summary on stderr. Raises CommandError if one failed.
+    """Appends files, with progress and a summary on stderr. Raises CommandError if a file fails.
 
-    ``wait_s``: how long to wait until queries see everything; 0 for not at all.
+    ``wait_s`` is how long to wait until queries see all documents; 0 means don't wait.
     """
     before = Before.of(connection, name) if wait_s else None
     with closing(Uploads(connection, name, resumable)) as uploads:
@@ -140,14 +140,16 @@ def _ensure_collection(connection: Connection, name: str, create: bool) -> None:
                 raise
         return
     near = difflib.get_close_matches(name, known, n=1)
-    meant = f" (is it {near[0]}?)" if near else ""
+    meant = f" (did you mean {near[0]}?)" if near else ""
     raise CommandError(f"there is no collection {name}{meant}; create it first, or add --create")
 
 
 def _append_all(
     uploads: Uploads, name: str, inputs: Sequence[DocumentInput], display: "_Display"
 ) -> tuple[Token, list[SentFile], list[str]]:
-    """Sends all files. Returns the token, the counts for each file, and messages about damage."""
+    """Sends all files. Returns the position token, counts per file, and errors for damaged
+    files.
+    """
     token = Token()
     sent, damages = [], []
     before_bytes = 0
@@ -178,7 +180,7 @@ def _print_notes(source: DocumentInput) -> None:
 
 @contextmanager
 def _saying_how_far(uploads: Uploads) -> Iterator[None]:
-    """After an error, Ctrl-C or SIGTERM, says what is stored and how to go on."""
+    """After an error, Ctrl-C or SIGTERM, reports how much was stored and how to resume."""
     gets_signals = threading.current_thread() is threading.main_thread()
     if gets_signals:
         handler = signal.signal(signal.SIGTERM, lambda number, _: sys.exit(128 + number))
@@ -199,7 +201,7 @@ def _saying_how_far(uploads: Uploads) -> Iterator[None]:
 def _wait_until_visible(
     connection: Connection, name: str, token: Token, timeout_s: float, display: "_Display"
 ) -> None:
-    """Waits until queries see everything. Raises CommandError when the time is over."""
+    """Waits until queries see all appended documents. Raises CommandError on timeout."""
     deadline = time.monotonic() + timeout_s
     step_s = WAIT_STEP_S
     while (left_s := deadline - time.monotonic()) > 0:
@@ -212,7 +214,7 @@ def _wait_until_visible(
         except AlderError as error:
             if error.reason is not Reason.DEADLINE:
                 raise
-            # A busy server may need more time than this only to answer.
+            # A busy server may need longer than this timeout just to run the query.
             step_s *= 2
         else:
             display.lag(0)
@@ -226,7 +228,7 @@ def _wait_until_visible(
 
 
 class _Display:
-    """The progress bar, if stderr is a terminal, and the numbers for the summary."""
+    """Shows a progress bar if stderr is a terminal, and collects the numbers for the summary."""
 
     def __init__(self, total_bytes: int) -> None:
         self.events = 0
@@ -261,7 +263,7 @@ class _Display:
         self._progress.stop()
 
     def say(self, line: str) -> None:
-        """Prints a line above the bar."""
+        """Prints a line above the progress bar."""
         self._progress.console.out(one_line(line), highlight=False)
 
     def advance(self, events: int, position_bytes: int) -> None:

@@ -1,4 +1,4 @@
-"""``alder log``: shows the embedded log, and lets it go on after it has lost records."""
+"""``alder log``: shows the state of the embedded log, and recovers after it has lost records."""
 
 import shutil
 import time
@@ -27,7 +27,7 @@ TIMEOUT_S: Final = 120.0
 
 @click.group()
 def log() -> None:
-    """Show the log, or go on after it lost records."""
+    """Show the log, or recover after it lost records."""
 
 
 @log.command()
@@ -35,7 +35,7 @@ def log() -> None:
 @format_option
 @server_option
 def status(names: tuple[str, ...], form: str, server: str | None) -> None:
-    """Show identity, generation, offsets and losses of the log of each collection."""
+    """Show the identity, generation, offsets and lost records of each collection's log."""
     with connect(server) as connection, _channel(server) as channel:
         chosen = names or sorted({one.log_topic for one in connection.collections()})
         topics = [_described(channel, name) for name in chosen]
@@ -62,27 +62,29 @@ def status(names: tuple[str, ...], form: str, server: str | None) -> None:
 @click.argument("name")
 @server_option
 def new_generation(name: str, server: str | None) -> None:
-    """Keep the rows of NAME, and let its log go on after them.
+    """Keep the rows of NAME, and resume its log at offsets after them.
 
-    For a log that went back. The rows whose records are lost are then in the shards only: they
-    can't be built again, so make a backup.
+    Use this after the log was rolled back. Rows whose log records were lost then exist only in the
+    shards and can't be rebuilt, so make a backup.
     """
     with connect(server), _channel(server) as channel:
         _new_generation(channel, name)
         lost = _lost(channel, name)
-    click.echo(f"{name} takes records, and keeps its rows")
+    click.echo(f"{name} accepts records and keeps its rows")
     if lost:
-        click.echo(f"its log lacks {lost:,} records that only shards may have; make a backup now")
+        click.echo(
+            f"its log lacks {lost:,} records that may exist only in shards; make a backup now"
+        )
 
 
 @log.command("accept-loss")
 @click.argument("name")
-@click.confirmation_option(prompt="Rows whose records the log has lost are deleted. Go on?")
+@click.confirmation_option(prompt="Rows whose records the log has lost will be deleted. Continue?")
 @server_option
 def accept_loss(name: str, server: str | None) -> None:
-    """Build NAME anew from what its log still has, and delete all other rows of the log.
+    """Rebuild NAME from what its log still has, deleting rows whose log records were lost.
 
-    If this command is ended, building goes on; the same command again waits for it.
+    If you interrupt this command, the rebuild continues. Run the command again to wait for it.
     """
     with connect(server) as connection, _channel(server) as channel:
         try:
@@ -96,7 +98,7 @@ def accept_loss(name: str, server: str | None) -> None:
         built = channel.unary("Catalog.rebuild", request, TIMEOUT_S).collection
         finish_rebuild(connection, name, built.collection_id)
         _new_generation(channel, name)
-        click.echo(f"{name} is built anew, without {_lost(channel, name):,} lost records")
+        click.echo(f"{name} was rebuilt without {_lost(channel, name):,} lost records")
 
 
 @log.command()
@@ -107,13 +109,15 @@ def accept_loss(name: str, server: str | None) -> None:
     help="The data directory of the server or controller, which must be stopped.",
 )
 def repair(data: Path) -> None:
-    """Make a sound log of all that can be read of a damaged one, which is kept beside it.
+    """Copy all readable records of a damaged log into a new log.
 
-    The disk needs room for a second log.
+    The damaged log is kept next to the new one, so the disk needs free space for a second log.
     """
     damaged, new, catalog = data / "log", data / "log.repairing", data / "catalog.sqlite"
     if not (damaged.is_dir() and catalog.exists()):
-        raise CommandError(f"{data} needs both log and catalog.sqlite; is it the right directory?")
+        raise CommandError(
+            f"{data} must contain both log and catalog.sqlite; is it the right directory?"
+        )
     with closing(CatalogStore(catalog)) as store:
         topics = dict.fromkeys(map(topic_of, store.load().snapshot.collections.values()))
     shutil.rmtree(new, ignore_errors=True)
@@ -121,8 +125,8 @@ def repair(data: Path) -> None:
     kept = damaged.rename(data / time.strftime("log.damaged-%Y%m%dT%H%M%SZ", time.gmtime()))
     new.rename(damaged)
     click.echo(
-        f"the damaged log is kept as {kept}. Records at the end may be lost, too: start the "
-        "server, and `alder log status` tells whether shards have more"
+        f"the damaged log is kept as {kept}. Records at its end may also be lost: start the "
+        "server and run `alder log status` to see whether the shards are ahead of the log"
     )
 
 

@@ -1,6 +1,6 @@
-"""`alder controller|leaf|tailer|aggregator`: one node of a cluster, from a file and options.
+"""`alder controller|leaf|tailer|aggregator`: runs one node of a cluster.
 
-A node imports its own tier only, since every import costs a process time and memory.
+A node imports only its own tier, because every import costs startup time and memory.
 """
 
 from collections.abc import Awaitable, Callable
@@ -25,22 +25,28 @@ def _command(name: str, summary: str) -> click.Command:
     @click.option(
         "--config",
         type=click.Path(exists=True, dir_okay=False, path_type=Path),
-        help="TOML file: node_id and the like, and a table settings. Options take precedence.",
+        help="TOML file with keys such as node_id and a [settings] table. Options override it.",
     )
-    @click.option("--node-id", metavar="NAME", help="A name that no other node has.")
+    @click.option("--node-id", metavar="NAME", help="Unique name of this node.")
     @click.option("--listen", metavar="HOST:PORT", help="Default: a free port on 127.0.0.1.")
-    @click.option("--advertise", metavar="HOST", help="How others reach it, if not as it listens.")
     @click.option(
-        "--controller", metavar="HOST:PORT", help="The controller, or several with commas."
+        "--advertise",
+        metavar="HOST",
+        help="Host that other nodes connect to [default: the host of --listen].",
     )
-    @click.option("--data", metavar="DIR", help="Directory for its data.")
-    @click.option("--zone", metavar="ZONE", help="Nodes of one zone may fail together.")
+    @click.option(
+        "--controller", metavar="HOST:PORT", help="Controller address, or a comma-separated list."
+    )
+    @click.option("--data", metavar="DIR", help="Data directory of this node.")
+    @click.option(
+        "--zone", metavar="ZONE", help="Failure zone: nodes in one zone may fail together."
+    )
     @security_options
     @metrics_port_option
     @log_options
     def command(config: Path | None, log_format: str, log_level: str, **options: object) -> None:
         if config is None and not options["node_id"]:
-            raise click.UsageError("give --config, or --node-id and what else the node needs")
+            raise click.UsageError("give --config, or --node-id and the node's other options")
         node = load_node(config, **options)
         with server_process(log_format, log_level, node.node_id):
             check_ports(node.listen, node.metrics_port)

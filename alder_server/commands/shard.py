@@ -1,4 +1,4 @@
-"""``alder shard inspect``: shows the content of a shard's directory, and what takes its space."""
+"""``alder shard inspect``: shows the contents and disk usage of a shard directory."""
 
 from datetime import datetime, timedelta
 from pathlib import Path
@@ -14,7 +14,7 @@ EPOCH: Final = datetime(1970, 1, 1)
 
 @click.group()
 def shard() -> None:
-    """Look into the files of a shard."""
+    """Inspect the files of a shard."""
 
 
 @shard.command()
@@ -23,7 +23,7 @@ def shard() -> None:
 def inspect(directory: Path, form: str) -> None:
     """Show keys, sizes, segments and fields of the replica in DIRECTORY.
 
-    Its leaf must be stopped; a copy of the directory will do, too.
+    Stop its leaf first, or inspect a copy of the directory.
     """
     summary = inspect_store(directory)
     if form == "json":
@@ -34,8 +34,8 @@ def inspect(directory: Path, form: str) -> None:
 
 def _print(summary: ShardSummary) -> None:
     click.echo(
-        f"format {summary.format}, digest {summary.digest}, {_mb(summary.disk_bytes)} MB on disk\n"
-        f"{summary.rows_born:,} rows born, {summary.quarantined:,} quarantined, "
+        f"format {summary.format}, digest {summary.digest}, {_mb(summary.disk_bytes)} MB on "
+        f"disk\n{summary.rows_born:,} rows inserted, {summary.quarantined:,} quarantined, "
         f"{summary.tombstones:,} tombstones in {summary.tombstone_blocks:,} blocks, "
         f"{summary.tail_blocks:,} blocks of live tail, {summary.rows_late:,} rows came too late"
     )
@@ -96,7 +96,7 @@ def _mb(size_bytes: int) -> str:
 
 
 def _time(micros: int | None) -> str:
-    """A time as text; in microseconds if Python's calendar does not reach so far."""
+    """Formats a timestamp, as raw microseconds if it is outside the range of ``datetime``."""
     if micros is None:
         return "-"
     try:

@@ -1,4 +1,4 @@
-"""``alder verify``: builds a collection again from its log and compares it with the real one."""
+"""``alder verify``: rebuilds a collection from its log and compares it with the serving one."""
 
 import asyncio
 import os
@@ -19,7 +19,7 @@ from alder_server.verify.run import ProofSettings, prove
 
 DOCUMENT_CHARACTERS_MAX: Final = 300
 NICENESS: Final = 10
-"""The process has a lower priority, so that it does not slow down a server on this machine."""
+"""Lowers this process's priority, so that it does not slow down a server on the same machine."""
 SEEDS: Final = 1 << 32
 
 
@@ -31,7 +31,9 @@ def _positions(
     try:
         return PositionVector.from_text(value)
     except AlderError as error:
-        raise click.BadParameter(f"{value!r} is no position; write log/0:12, log/1:7") from error
+        raise click.BadParameter(
+            f"invalid positions {value!r}; use the form 'log/0:12, log/1:7'"
+        ) from error
 
 
 @click.command()
@@ -41,39 +43,44 @@ def _positions(
     "fraction",
     metavar="FRACTION",
     type=click.FloatRange(0, 1, min_open=True),
-    help="Compare this part only: of the offsets, or, with a key, of the shards [default: 1 up to "
-    f"{OFFSETS_FULL_MAX:,} offsets, less beyond].",
+    help="Compare only this fraction of the offsets, or of the shards if the collection has a key "
+    f"[default: 1 up to {OFFSETS_FULL_MAX:,} offsets, less above that].",
 )
 @click.option(
-    "--shard", "shards", type=click.IntRange(0), multiple=True, help="This shard only; repeatable."
+    "--shard",
+    "shards",
+    type=click.IntRange(0),
+    multiple=True,
+    help="Compare only this shard; repeatable.",
 )
 @click.option(
     "--at",
     metavar="POSITIONS",
     callback=_positions,
-    help="Compare as of these positions, such as 'log/0:12, log/1:7' [default: what is there].",
+    help="Compare as of these positions, such as 'log/0:12, log/1:7' [default: the latest].",
 )
 @click.option(
-    "--seed", type=click.IntRange(0, SEEDS - 1), help="Chooses the sample [default: any]."
+    "--seed", type=click.IntRange(0, SEEDS - 1), help="Seed for the sample [default: random]."
 )
 @click.option(
     "--conditions",
     type=click.IntRange(0, 10_000),
     default=64,
     show_default=True,
-    help="Conditions that are asked of each shard's indexes and of a scan; 0 leaves indexes out.",
+    help="Number of filter conditions per shard to evaluate both by index and by scan; 0 skips "
+    "the index checks.",
 )
 @click.option(
     "--scratch",
     type=click.Path(exists=True, file_okay=False, path_type=Path),
-    help="Where to build; what is built is removed again [default: the system's place].",
+    help="Directory for the temporary rebuilt shards [default: the system's temporary directory].",
 )
 @click.option(
     "--scratch-mb",
     type=click.IntRange(1),
     default=20_480,
     show_default=True,
-    help="Room that it may take.",
+    help="Disk space limit for the rebuilt shards.",
 )
 @click.option(
     "--timeout",
@@ -82,14 +89,14 @@ def _positions(
     type=click.FloatRange(0, min_open=True),
     default=600.0,
     show_default=True,
-    help="How long a shard may take for one answer.",
+    help="Time limit for each request to a shard.",
 )
 @click.option(
     "--kafka-config",
     "kafka_config_file",
     metavar="FILE",
     type=click.Path(exists=True, dir_okay=False),
-    help="The logins of brokers, the file that kafka.config_file names for tailers.",
+    help="File with Kafka broker credentials, the same as kafka.config_file of the tailers.",
 )
 @format_option
 @server_option
@@ -109,13 +116,15 @@ def verify(
     form: str,
     server: str | None,
 ) -> None:
-    """Prove that the collection NAME is what its log makes of it.
+    """Check that the collection NAME matches its log.
 
-    Builds its shards anew from the log, by the same code, and compares rows, deaths, quarantine and
-    answers of indexes with each replica, as of one cut, while rows keep coming. Exit code 0: all
-    that was compared is equal; 3: something differs or is damaged, and is named; 4: nothing
-    differs, but a part can't be proven, because the log does not have it any more or a leaf is
-    down.
+    Rebuilds the shards from the log with the server's own code, then compares rows, deletions,
+    quarantine and index results with each replica as of the same positions. Ingestion can continue
+    meanwhile.
+
+    Exit code 0: everything compared is equal. 3: something differs or is damaged; the output says
+    what. 4: nothing differs, but a part can't be verified because the log no longer has it or a
+    leaf is down.
     """
     os.nice(NICENESS)
     settings = ProofSettings(
@@ -146,7 +155,7 @@ def _tell(what: str) -> None:
 
 def _print(report: Report) -> None:
     print_table(
-        ("shard", "rows of the log", "rows that serve", "deaths", "quarantined", "all taken in",
+        ("shard", "rows in log", "rows served", "deaths", "quarantined", "total checksum",
          "conditions", "blocks", "verdict"),
         (
             (
@@ -162,7 +171,7 @@ def _print(report: Report) -> None:
             )
             for shard in report.shards
         ),
-        right=("shard", "rows of the log", "rows that serve", "deaths", "quarantined",
+        right=("shard", "rows in log", "rows served", "deaths", "quarantined",
                "conditions", "blocks"),
     )  # fmt: skip
     for shard in report.shards:
@@ -171,7 +180,7 @@ def _print(report: Report) -> None:
     for finding in report.findings:
         click.echo(_told(finding))
     for refusal in (*report.coverage.refusals, *report.absent):
-        click.echo(f"not proven: {refusal.part}: {refusal.why}")
+        click.echo(f"not verified: {refusal.part}: {refusal.why}")
     click.echo(_summary(report))
 
 
@@ -216,11 +225,11 @@ def _summary(report: Report) -> str:
     )
     verdict = "differs"
     if not report.all_findings:
-        verdict = "is what its log makes of it"
+        verdict = "matches its log"
         if report.coverage.refusals or report.absent:
             why = "a part of its log is gone" if coverage.refusals else "a leaf is down"
-            verdict = f"is not proven: {why}"
-            verdict += ", and what is left is equal" if report.shards else ""
+            verdict = f"is not verified: {why}"
+            verdict += ", and the rest is equal" if report.shards else ""
     return f"{compared}\n{report.collection} {verdict}"
 
 

@@ -1,1 +1,1 @@
-"""Stands before the services of a process: authenticates, checks, audits, filters answers."""
+"""The guard in front of all services: authentication, authorization, audit, response filtering."""

@@ -1,8 +1,8 @@
-"""The audit log: who asked for what, from where, and whether it was allowed.
+"""The audit log: who requested what, from where, and whether it was allowed.
 
-What repeats within a minute is written once and then counted, so a busy client costs no line per
-call. Each user has a number of lines per minute, so a flood neither fills the disk nor hides what
-others do.
+An event that repeats within a minute is written once and then counted, so a busy client does not
+cost one line per call. Each user has a budget of lines per minute, so a flood of calls neither
+fills the disk nor hides the calls of other users.
 """
 
 import asyncio
@@ -22,9 +22,9 @@ from alder.runtime.metrics import AUTH_REFUSALS
 logger = logging.getLogger("alder.audit")
 WINDOW_S: Final = 60.0
 LINES_MAX: Final = 1_000
-"""Per window and user: of changes, and of other calls."""
+"""The most lines per user and window. Changes and other calls each have this budget."""
 REFUSALS_MAX: Final = 100
-"""Likewise; all strangers count as one user."""
+"""The most refusal lines per user and window. Unauthenticated callers count as one user."""
 REFUSALS: Final = (Reason.UNAUTHENTICATED, Reason.FORBIDDEN)
 TEXT_CHARACTERS_MAX: Final = 500
 OTHERS: Final = "others"
@@ -32,7 +32,11 @@ _WAITING_MAX: Final = 10_000
 
 
 class Event(NamedTuple):
-    """``proof``: see :class:`Principal`. ``refusal``: the reason; empty if it was allowed."""
+    """One entry of the audit log.
+
+    ``proof`` is the authentication method (see :class:`Principal`). ``refusal`` is the error
+    reason, or empty if the call was allowed.
+    """
 
     user: str
     proof: str
@@ -43,10 +47,10 @@ class Event(NamedTuple):
 
 
 class AuditLog:
-    """Use between :meth:`start` and :meth:`close`, on one event loop."""
+    """Writes audit events. Use it on one event loop, between :meth:`start` and :meth:`close`."""
 
     def __init__(self, path: str) -> None:
-        """Without a path, lines go to the log of the process."""
+        """If ``path`` is empty, events go to the process's own log."""
         self._path = path
         self._repeats: dict[Event, int] = {}
         self._written: Counter[tuple[str, str, bool]] = Counter()
@@ -64,13 +68,13 @@ class AuditLog:
             raise AlderError(Reason.INVALID_ARGUMENT, message) from error
 
     async def close(self) -> None:
-        """Writes what was only counted so far."""
+        """Writes the pending repeat counts and waits until all lines are written."""
         self._end_window()
         if self._writing is not None:
             await self._writing
 
     def record(self, event: Event, is_change: bool = False) -> None:
-        """A change gets its line even if it repeats, since the order of changes matters."""
+        """Logs or counts an event. A repeated change gets its own line, because order matters."""
         if event.refusal in REFUSALS:
             AUTH_REFUSALS.add(1, event.refusal)
         if not is_change and event in self._repeats:
@@ -109,12 +113,18 @@ class AuditLog:
             try:
                 await asyncio.to_thread(self._append, b"".join(_line(*one) for one in taken))
             except OSError as error:
-                logger.error("can't write %s, so its lines come here: %s", self._path, error)
+                logger.error(
+                    "can't write the audit log %s, so its events are logged here: %s",
+                    self._path,
+                    error,
+                )
                 for _, event, calls in taken:
                     _log(event, calls)
 
     def _append(self, data: bytes) -> None:
-        """Opens the file each time, so that it can be rotated, and shared by processes."""
+        """Appends to the file, reopening it each time so it can be rotated and shared by
+        processes.
+        """
         flags = os.O_WRONLY | os.O_APPEND | os.O_CREAT
         with os.fdopen(os.open(self._path, flags, 0o600), "ab") as file:
             file.write(data)

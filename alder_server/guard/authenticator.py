@@ -1,4 +1,4 @@
-"""Finds out whom credentials prove, and tells that to the node to which a call is passed on."""
+"""Authenticates credentials, and encodes the caller for calls forwarded to another node."""
 
 import math
 from collections.abc import Sequence
@@ -20,7 +20,11 @@ A_NODE: Final = Principal("", NODE)
 
 
 class Authenticator:
-    """A token counts before a certificate, so users can share a connection with mutual TLS."""
+    """Maps credentials to a principal.
+
+    An access token takes precedence over a client certificate, so several users can share one
+    mutual TLS connection.
+    """
 
     def __init__(self, settings: AuthSettings, secrets: Sequence[str]) -> None:
         self._secrets = frozenset(map(tokens.digest_of, secrets))
@@ -30,7 +34,7 @@ class Authenticator:
         self._jwts = _jwts(settings.jwt) if settings.jwt.issuer else None
 
     async def principal_of(self, shown: Credentials, access: AccessList) -> Principal:
-        """Raises AlderError(UNAUTHENTICATED, UNAVAILABLE)."""
+        """Authenticates the credentials. Raises AlderError(UNAUTHENTICATED, UNAVAILABLE)."""
         if shown.token:
             digest = tokens.digest_of(shown.token)
             if digest in self._secrets:
@@ -50,17 +54,23 @@ class Authenticator:
         raise AlderError(
             Reason.UNAUTHENTICATED,
             "this server needs a token; set ALDER_TOKEN, or send `Authorization: Bearer TOKEN` "
-            "(`alder token create` makes one)",
+            "(`alder token create` creates one)",
         )
 
 
 def header_of(principal: Principal, roles: Sequence[str], client: str) -> bytes:
-    """Says whose call it is. ``roles``: the claimed ones that exist, since a header is small."""
+    """Encodes the header that identifies the original caller of a forwarded call.
+
+    ``roles`` has only those claimed roles that exist, because header size is limited.
+    """
     return orjson.dumps([principal.user, principal.proof, roles, principal.expires_s, client])
 
 
 def from_header(header: bytes) -> tuple[Principal, str]:
-    """The user and the client that a node has named. JSON has null for infinity."""
+    """Decodes the original caller and client host from the header of a forwarded call.
+
+    A null expiry means never, because JSON has no infinity.
+    """
     user, proof, roles, expires_s, client, *_ = orjson.loads(header)
     return Principal(user, proof, tuple(roles), expires_s or math.inf), client
 

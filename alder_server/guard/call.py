@@ -1,4 +1,4 @@
-"""One call whose caller is known: checks its requests, trims its answers, ends it if need be."""
+"""One authenticated call: authorizes its requests, filters its responses, and can abort it."""
 
 import asyncio
 import time
@@ -20,12 +20,15 @@ from alder_server.guard.rules import Rule
 
 T = TypeVar("T")
 _REQUEST_BYTES_MAX: Final = 4_096
-"""A larger request is not spelled out for the audit log."""
+"""The content of a larger request is not written to the audit log."""
 
 
 @dataclass(frozen=True, slots=True)
 class Rpc:
-    """``action``: its name in rules and in the audit log. ``path``: on the wire."""
+    """An RPC and its rule.
+
+    ``action`` is its name in rules and the audit log; ``path`` is its gRPC method path.
+    """
 
     action: str
     path: str
@@ -34,9 +37,9 @@ class Rpc:
 
 @dataclass(eq=False, slots=True)
 class Call:
-    """Implements :class:`alder.rpc.caller.GuardedCall`.
+    """The state of one authenticated call. Implements :class:`alder.rpc.caller.GuardedCall`.
 
-    ``is_audited``: the audit log has it as allowed, or need not.
+    ``is_audited`` is true if the call is already in the audit log or needs no entry.
     """
 
     rpc: Rpc
@@ -52,11 +55,11 @@ class Call:
 
     @property
     def path(self) -> str:
-        """Of the rpc."""
+        """The RPC's method path."""
         return self.rpc.path
 
     def on_behalf_of(self) -> bytes:
-        """Tells another node whose call it is."""
+        """Returns the header that identifies the caller when this call is forwarded to a node."""
         return header_of(self.principal, self._claimed_roles(), self.client)
 
     def admit(self, request: Any) -> None:
@@ -67,7 +70,8 @@ class Call:
         name = getattr(request, rule.field)[:TEXT_CHARACTERS_MAX] if rule.field else ALL
         if not name and self.names:
             return  # Later messages of a stream need not repeat the name.
-        name = name.partition("@")[0]  # An aggregator takes the rest for a version or an AS OF.
+        # Aggregators read the part after "@" as a version or an AS OF.
+        name = name.partition("@")[0]
         if rule.field:
             self.names.add(name)
         if self.identity.node:
@@ -78,14 +82,17 @@ class Call:
                 try:
                     rule.check(self.identity, other, request)
                 except AlderError:
-                    message = f"{self.identity.user} has no right on what {name!r} stands for"
+                    message = (
+                        f"{self.identity.user} lacks privileges on the collection that {name!r} "
+                        "refers to"
+                    )
                     raise AlderError(Reason.FORBIDDEN, message) from None
         if isinstance(request, catalog_pb2.DefineRequest):
             by = access_pb2.Publisher(user=self.identity.user, claimed_roles=self._claimed_roles())
             request.definition.publisher.CopyFrom(by)
 
     async def step(self, work: Callable[[], Awaitable[T]]) -> T:
-        """The next answer of the service, which works for the caller only meanwhile."""
+        """Awaits the service's next response, with the caller's identity set only for that time."""
         self._raise_if_ended()
         identity, call = IDENTITY.set(self.identity), GUARDED_CALL.set(self)
         task = self._waiting = asyncio.current_task()
@@ -95,21 +102,22 @@ class Call:
             self._waiting = None
             IDENTITY.reset(identity)
             GUARDED_CALL.reset(call)
-            # A review has cancelled the task. If nobody else has, it goes on with the reason.
+            # review() cancelled the task. Unless it was also cancelled from elsewhere, raise the
+            # review's error instead of CancelledError.
             if self._ended is not None and task is not None and not task.uncancel():
                 self._raise_if_ended()
 
     def trimmed(self, answer: T) -> T:
-        """What the caller may see of an answer, by its present rights."""
+        """Removes from a response what the caller's current privileges don't allow it to see."""
         if (trim := self.rpc.rule.trim) is not None and not self.identity.node:
             self.review()
             self._raise_if_ended()
-            answer = deepcopy(answer)  # All watchers get the same message.
+            answer = deepcopy(answer)  # All watchers share one message.
             trim(answer, self.identity)
         return answer
 
     def review(self) -> None:
-        """Ends the call if its token is no longer valid, or a right on its names is gone."""
+        """Aborts the call if its access token is no longer valid or it has lost a privilege."""
         if self._ended is not None:
             return
         try:
@@ -123,13 +131,17 @@ class Call:
                 self._waiting.cancel()
 
     def event(self, refusal: str) -> Event:
-        """For the audit log."""
+        """Builds the audit log entry for this call."""
         about = (self._detail or ",".join(sorted(self.names)))[:TEXT_CHARACTERS_MAX]
         who = self.principal
         return Event(who.user, who.proof, self.client, self.rpc.action, about, refusal)
 
     def refusal_in(self, error: AlderError) -> str:
-        """Empty if it is none. A caller may be told that what it can't see does not exist."""
+        """Returns the refusal reason to audit for an error, or "" if access was not refused.
+
+        Any error about an object that the caller may not see counts as a refusal, because the
+        service may report such an object as not existing.
+        """
         if error.reason in REFUSALS:
             return error.reason.value
         return "" if all(map(self.identity.sees, self.names)) else Reason.FORBIDDEN.value
@@ -149,7 +161,10 @@ class Call:
 
 
 def _also_meant(snapshot: Snapshot, name: str, collection_id: int) -> list[str]:
-    """What else a service may take a request to be about: some ignore case, some go by the id."""
+    """Returns the other collections that a request might refer to.
+
+    Some services match names case-insensitively, and some look up the collection id.
+    """
     named = snapshot.collections.get(name)
     if named is not None and collection_id in (0, named.collection_id):
         return []

@@ -1,4 +1,7 @@
-"""What each rpc asks of a user. Nodes may call all; an rpc without a rule is for nodes only."""
+"""The privileges that each RPC requires.
+
+Nodes may call every RPC. An RPC without a rule is for nodes only.
+"""
 
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
@@ -11,17 +14,21 @@ from alder.v1 import catalog_pb2, cluster_pb2
 from alder_server.guard import visible
 
 Check = Callable[[Identity, str, Any], None]
-"""Gets the caller, the name that a request is about, and the request. Raises FORBIDDEN."""
+"""An authorization check.
+
+It takes the caller, the name of the request's target, and the request, and raises
+AlderError(FORBIDDEN) to refuse.
+"""
 QUERY, APPEND, DEFINE, OPERATE = Right.QUERY, Right.APPEND, Right.DEFINE, Right.OPERATE
 
 
 @dataclass(frozen=True, slots=True)
 class Rule:
-    """How the guard treats one rpc.
+    """How the guard treats one RPC.
 
-    - ``field``: where a request has the name that it is about; without one it is about all.
-    - ``is_change``: each call gets a line of its own in the audit log.
-    - ``trim``: takes out of an answer what the caller may not see.
+    - ``field``: the request field that names the target. If empty, the RPC targets all collections.
+    - ``is_change``: each call gets its own line in the audit log.
+    - ``trim``: removes from a response what the caller may not see.
     """
 
     check: Check
@@ -46,8 +53,8 @@ def _any_right(caller: Identity, name: str, _: object) -> None:
 def _node(*_: object) -> None:
     raise AlderError(
         Reason.FORBIDDEN,
-        "only nodes may make this call; if this is one, check secret_file or node_certificate in "
-        "[auth] of both sides",
+        "only nodes may make this call; if the caller is a node, check secret_file or "
+        "node_certificate in [auth] on both sides",
     )
 
 
@@ -61,9 +68,14 @@ def _manage(caller: Identity, *_: object) -> None:
 
 
 def _check_sources(caller: Identity, urls: Sequence[str]) -> None:
-    """Who can make the server read a file can read its data and its secret, so no less will do."""
+    """Requires the admin role for adding sources.
+
+    A user who can make the server read any file can also read its data and its node secret.
+    """
     if urls:
-        _require_admin(caller, "name a source, since the server reads it with its own access")
+        _require_admin(
+            caller, "add a source, because the server reads sources with its own privileges"
+        )
 
 
 def _create(caller: Identity, name: str, request: catalog_pb2.CreateCollectionRequest) -> None:
@@ -99,10 +111,12 @@ def _describe_cluster(
 NODES_ONLY: Final = Rule(_node)
 ANY_USER: Final = Rule(_needs())
 _RECORDS: Final = _needs(QUERY, OPERATE)
-"""For records as they came, which have what a transformation drops and what was deleted."""
+"""The check for reading raw records, which still contain deleted rows and the fields that a
+transformation drops.
+"""
 
 RULES: Final[Mapping[str, Rule]] = {
-    # The aggregator checks these, since it alone knows what a statement reads and whose it is.
+    # The aggregator authorizes these: only it knows what a statement reads and who owns a query.
     "Query.Execute": ANY_USER,
     "Query.DescribeStatement": ANY_USER,
     "Query.DescribeCollection": Rule(_needs(), "name", trim=visible.collection),

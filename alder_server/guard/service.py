@@ -1,4 +1,7 @@
-"""The guard of one process. It also implements :class:`alder_server.gateways.backend.Login`."""
+"""The guard of one process: wraps its services with authentication, authorization and audit.
+
+It also implements :class:`alder_server.gateways.backend.Login`.
+"""
 
 import asyncio
 import time
@@ -26,9 +29,9 @@ from alder_server.guard.rules import NODES_ONLY, RULES
 T = TypeVar("T")
 Serve = Callable[..., Any]
 OthersHave = Callable[[int], bool]
-"""True if the other processes that users call have this revision of the catalog."""
+"""Returns true if all other user-facing processes have reached the given catalog revision."""
 REVIEW_S: Final = 0.5
-"""How often running streams are compared with the catalog and the clock."""
+"""How often open streams are checked for revoked privileges and expired access tokens."""
 _SPREAD_S_MAX: Final = 2.0
 _SPREAD_POLL_S: Final = 0.005
 _NO_CATALOG: Final = Snapshot()
@@ -36,10 +39,13 @@ _STRANGER: Final = Principal("", "")
 
 
 class Guard:
-    """Use between :meth:`start` and :meth:`close`, on one event loop."""
+    """Checks and audits calls.
+
+    Use it on one event loop, between :meth:`start` and :meth:`close`.
+    """
 
     def __init__(self, settings: AuthSettings, secrets: Sequence[str]) -> None:
-        """``secrets``: those of nodes. Raises AlderError if the keys for JWTs are wrong."""
+        """``secrets`` are the accepted node secrets. Raises AlderError for invalid JWT keys."""
         self._authenticator = Authenticator(settings, secrets)
         self._audit = AuditLog(settings.audit_file)
         self._follower: CatalogFollower | None = None
@@ -52,23 +58,26 @@ class Guard:
         await self._audit.start()
 
     async def close(self) -> None:
-        """Completes the audit log."""
+        """Stops checking open streams and flushes the audit log."""
         if self._next_review is not None:
             self._next_review.cancel()
         await self._audit.close()
 
     def follow(self, follower: CatalogFollower, others_have: OthersHave | None = None) -> None:
-        """Takes users, roles and tokens from this catalog; until then it knows none."""
+        """Sets the catalog that provides users, roles and access tokens.
+
+        Before this there are none.
+        """
         self._follower, self._others_have = follower, others_have
 
     def services(
         self, services: Mapping[ServiceDescriptor, object]
     ) -> dict[ServiceDescriptor, object]:
-        """:meth:`service` for each."""
+        """Wraps each of the services as :meth:`service` does."""
         return {service: self.service(service, one) for service, one in services.items()}
 
     def service(self, service: ServiceDescriptor, implementation: T) -> T:
-        """The rpcs of the implementation, each behind its rule, and nothing else of it."""
+        """Returns a wrapper that exposes only the service's RPCs, each checked by its rule."""
         calls = {}
         for method in methods(service):
             action = _action_of(method.path)
@@ -83,15 +92,16 @@ class Guard:
         return cast(T, SimpleNamespace(**calls))
 
     async def authenticate(self, action: str) -> Identity:
-        """Who calls. Raises AlderError(UNAUTHENTICATED); the audit log then names ``action``.
+        """Returns the caller's identity, or audits ``action`` and raises
+        AlderError(UNAUTHENTICATED).
 
-        Of a call that is passed on, that is the node: a controller that does not lead knows no
-        users, and has to answer that it does not lead.
+        For a forwarded call this is the forwarding node, not the user. A controller that is not the
+        leader has no user list, but must still be able to respond that it is not the leader.
         """
         return (await self._caller(action, b""))[1]
 
     def scram_verifier(self, user: str) -> ScramVerifier:
-        """An unknown user has one without keys."""
+        """Returns the user's SCRAM verifier. An unknown user gets a verifier without keys."""
         return self._snapshot().access.scram_verifier(user)
 
     async def _unary(
@@ -163,7 +173,9 @@ class Guard:
     async def _caller(
         self, action: str, on_behalf_of: bytes
     ) -> tuple[Principal, Identity, str, bool]:
-        """Who calls, its rights, its host, and whether a node has passed the call on."""
+        """Returns the caller's principal, privileges and host, and whether the call is
+        forwarded.
+        """
         shown, client, principal = CREDENTIALS.get(), _host_of(CALLER.get()), _STRANGER
         try:
             principal = await self._authenticator.principal_of(shown, self._snapshot().access)
@@ -200,7 +212,10 @@ class Guard:
             self._watch(call)
 
     async def _spread(self, revision: int) -> None:
-        """A change of access is to hold for the next call, whichever process gets that."""
+        """Waits briefly until all processes have the catalog revision with a privilege change.
+
+        The change then applies to the next call, whichever process receives it.
+        """
         for _ in range(round(_SPREAD_S_MAX / _SPREAD_POLL_S)):
             is_here = self._snapshot().revision >= revision
             if is_here and (self._others_have is None or self._others_have(revision)):
@@ -212,12 +227,15 @@ class Guard:
 
 
 def _action_of(path: str) -> str:
-    """``Log.Append`` for that rpc's path; any other text as it is."""
+    """Converts an RPC path to an action name such as ``Log.Append``.
+
+    Other strings are unchanged.
+    """
     rest = path.removeprefix("/alder.v1.")
     return path if rest == path else rest.replace("/", ".")
 
 
 def _host_of(address: str) -> str:
-    """Without the port, which differs for each connection."""
+    """Strips the port from a client address, because it differs for each connection."""
     host, _, port = address.rpartition(":")
     return host if port.isdigit() else address

@@ -1,4 +1,4 @@
-"""Answers without what their caller may not see. Each function changes its message in place."""
+"""Removes from responses what the caller may not see. Each function edits its message in place."""
 
 from collections.abc import Callable
 from typing import Any
@@ -10,7 +10,11 @@ from alder.v1 import catalog_pb2, cluster_pb2, query_pb2
 
 
 def snapshot(message: catalog_pb2.CatalogSnapshot, caller: Identity) -> None:
-    """The text of a view tells about what it hides, so its readers get only its name."""
+    """Filters a catalog snapshot.
+
+    A view's SQL reveals what the view hides, so it is removed for callers who may only read the
+    view.
+    """
     message.ClearField("access")
     _keep(message.collections, lambda one: caller.sees(one.name))
     _keep(message.definitions, lambda one: caller.sees(one.name))
@@ -26,7 +30,10 @@ def snapshot(message: catalog_pb2.CatalogSnapshot, caller: Identity) -> None:
 
 
 def status(message: query_pb2.StatusResponse, caller: Identity) -> None:
-    """Nodes stay; problems that belong to no collection are for operators."""
+    """Filters a status response.
+
+    All nodes remain visible. Only operators see problems that belong to no collection.
+    """
     snapshot(message.catalog, caller)
     _of_collections(message.lags, caller)
     _of_collections(message.problems, caller)
@@ -38,7 +45,7 @@ def status(message: query_pb2.StatusResponse, caller: Identity) -> None:
 
 
 def cluster(message: cluster_pb2.DescribeClusterResponse, caller: Identity) -> None:
-    """Others than operators get only problems."""
+    """Filters a cluster description. Only operators see the details of leaves and machines."""
     snapshot(message.catalog, caller)
     _of_collections(message.problems, caller)
     if not caller.may(Right.OPERATE):
@@ -47,12 +54,15 @@ def cluster(message: cluster_pb2.DescribeClusterResponse, caller: Identity) -> N
 
 
 def collection(message: Any, caller: Identity) -> None:
-    """For any answer that has a ``collection``."""
+    """Hides source credentials in any response that has a ``collection`` field."""
     _hide_logins(message.collection, caller)
 
 
 def _hide_logins(message: catalog_pb2.Collection, caller: Identity) -> None:
-    """Earlier releases took logins in URLs. Admins keep them, since `alder verify` reads there."""
+    """Removes credentials from source URLs, where earlier releases allowed them.
+
+    Admins still get them, because `alder verify` needs them to read the sources.
+    """
     if not caller.is_admin:
         for source in message.sources:
             source.url = Source(source.name, source.url).shown_url

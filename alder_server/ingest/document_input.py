@@ -1,7 +1,7 @@
-"""Reads documents from a file or stdin in batches, by the readers that sources of files have.
+"""Reads documents in batches from a file or stdin, using the same readers as file sources.
 
-JSON texts are passed on unchanged, rows of tables become JSON documents. If a part of a file can't
-be read, everything else is returned before the error is raised.
+JSON text is passed on unchanged, and table rows become JSON documents. If a part of a file can't be
+read, everything else is returned before the error is raised.
 """
 
 import io
@@ -48,7 +48,7 @@ _SAMPLE_BYTES: Final = 1 << 20
 
 
 class DamagedInputError(CommandError):
-    """Parts of a file can't be read; all others were returned."""
+    """Parts of a file can't be read. All readable parts were returned before this error."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -62,14 +62,14 @@ class Batch:
 class DocumentInput:
     """The documents of a file, or of stdin (``-``).
 
-    ``size_bytes`` is 0 for stdin. ``refused`` says why the first record that is no document was
-    given up; empty if there is none.
+    ``size_bytes`` is 0 for stdin. ``refused`` is the reason why the reader rejected its first
+    invalid record, or empty if it rejected none.
     """
 
     def __init__(self, name: str, options: ReadOptions = NO_OPTIONS) -> None:
-        """Raises CommandError and OSError if there is no such file."""
+        """Raises CommandError if ``name`` is a directory, and OSError if it does not exist."""
         if Path(name).is_dir():
-            raise CommandError(f"{name} is a directory; name its files")
+            raise CommandError(f"{name} is a directory; list the files in it instead")
         self.size_bytes = 0 if name == STDIN else Path(name).stat().st_size
         self.name = "stdin" if name == STDIN else name
         self.refused = ""
@@ -80,14 +80,14 @@ class DocumentInput:
 
     @property
     def notes(self) -> tuple[str, ...]:
-        """What was read by a default and may be meant otherwise, a line each."""
+        """One-line notes about ambiguous input that the reader interpreted by a default rule."""
         return () if self._format is None else self._format.notes
 
     def fingerprint(self) -> str | None:
-        """Differs if the file or the way to read it does; None for what can't be read again.
+        """Hashes the file and its read options. Returns None for input that can't be read twice.
 
-        Size and time can stay the same when a file is replaced, so content counts too: all of it up
-        to 64 MiB, evenly spread samples of a larger file.
+        A replaced file can keep its size and modification time, so the hash also covers content:
+        all of it up to 64 MiB, and evenly spaced samples of a larger file.
         """
         path = Path(self._path).resolve()
         if self._path == STDIN or not path.is_file():
@@ -103,17 +103,17 @@ class DocumentInput:
                 for position in range(0, status.st_size, step):
                     digest.update(os.pread(file.fileno(), _SAMPLE_BYTES, position))
         except OSError:
-            return None  # the reader says what is wrong
+            return None  # The reader reports the error later.
         return digest.hexdigest()
 
     def batches(self) -> Iterator[Batch]:
-        """All documents. Raises DamagedInputError after the last batch that could be read."""
+        """Yields all documents. Raises DamagedInputError after the last readable batch."""
         decoder = TableDecoder()
-        taken = "nothing of it was taken"
+        taken = "nothing from this file was ingested"
         for batch, position_bytes in self.records():
             if documents := self._documents(batch, decoder):
                 yield Batch(documents, position_bytes)
-                taken = "all before was ingested"
+                taken = "everything before that was ingested"
         if self._damages:
             more = len(self._damages) - _DAMAGES_NAMED
             named = "; ".join(self._damages[:_DAMAGES_NAMED])
@@ -121,7 +121,7 @@ class DocumentInput:
             raise DamagedInputError(f"{named} ({taken})")
 
     def records(self) -> Iterator[tuple[RawBatch, int]]:
-        """What the reader of the file returns, and how many bytes have been read so far."""
+        """Yields each raw batch of the file, with the number of bytes read so far."""
         if self._path != STDIN:
             yield from self._read(_LocalFile(self._path, self._path))
             return
@@ -138,7 +138,7 @@ class DocumentInput:
             )
             yield from ((batch, 0) for batch in self._format.batches(0))
             return
-        # Other formats are read more than once, or not from their beginning.
+        # Other formats need several passes or random access, so stdin is copied to a file.
         with tempfile.NamedTemporaryFile() as copy:
             copy.write(first)
             shutil.copyfileobj(pipe, copy)
@@ -151,7 +151,7 @@ class DocumentInput:
             yield batch, file.position_bytes
 
     def _documents(self, batch: RawBatch, decoder: TableDecoder) -> list[Document]:
-        """The records in their order, with those that the server has to put into quarantine."""
+        """Returns a batch's records in file order, including those the server will quarantine."""
         records = batch.records
         documents: list[Document] = (
             _rows(records, decoder) if isinstance(records, pa.Table) else records.to_pylist()
@@ -179,7 +179,7 @@ class DocumentInput:
 
 
 def _rows(table: pa.Table, decoder: TableDecoder) -> list[Document]:
-    """The rows of a table as documents, with the types that JSON lacks."""
+    """Converts table rows to documents, annotated with the column types that JSON lacks."""
     documents: list[Document] = []
     for batch in table.to_batches():
         texts = decoder.documents(pa.Table.from_batches([batch])).to_pylist()
@@ -189,7 +189,7 @@ def _rows(table: pa.Table, decoder: TableDecoder) -> list[Document]:
 
 
 class _LocalFile:
-    """A file under the name that messages call it by. Implements StoredFile."""
+    """A local file with a display name for messages. Implements StoredFile."""
 
     def __init__(self, name: str, path: str) -> None:
         self.name = name
@@ -205,7 +205,7 @@ class _LocalFile:
         return position
 
     def identity(self) -> str:
-        """``size:mtime_ns``."""
+        """Identifies the file's current version, as ``size:mtime_ns``."""
         return identity_of(os.stat(self._path))
 
     def open(self) -> pa.NativeFile:
@@ -215,9 +215,9 @@ class _LocalFile:
 
 
 class _Pipe:
-    """A pipe as a file that can be opened once. Implements StoredFile.
+    """Presents a pipe as a file that can be opened once. Implements StoredFile.
 
-    A read returns what is there, because the next data may take a long time.
+    A read returns the data that is available, because more data may take a long time to arrive.
     """
 
     def __init__(self, name: str, first: bytes, pipe: io.BufferedReader) -> None:
@@ -227,23 +227,23 @@ class _Pipe:
         self._position = 0
 
     def identity(self) -> str:
-        """Always the same."""
+        """Returns a constant, because a pipe has no versions."""
         return self.name
 
     def open(self) -> "_Pipe":
-        """The pipe itself."""
+        """Returns this object, because the pipe is already open."""
         return self
 
     def read(self, size: int) -> bytes:
-        """At most ``size`` bytes; none at the end."""
+        """Reads at most ``size`` bytes. Returns no bytes at the end of the input."""
         data = self._first[self._position : self._position + size]
         data = data or self._pipe.read1(size)
         self._position += len(data)
         return data
 
     def seek(self, position: int) -> None:
-        """Goes back within what was read before the pipe was opened."""
+        """Moves the read position. Works only within the buffered first bytes of the pipe."""
         self._position = position
 
     def close(self) -> None:
-        """Leaves the pipe as it is."""
+        """Does nothing: the pipe stays open."""

@@ -1,4 +1,4 @@
-"""The flags that say how a file is to be read, where it does not say so itself."""
+"""Command-line flags that specify how to read a file when that can't be detected from the file."""
 
 from collections.abc import Callable
 from dataclasses import replace
@@ -11,17 +11,20 @@ from alder.catalog.read_options import FORMATS, KINDS, ReadOptions
 
 _FLAGS: Final = {
     "encoding": ("NAME", "Encoding of the text, such as utf-8, utf-16 or windows-1252."),
-    "delimiter": ("SIGN", "What stands between two columns: a sign, or tab."),
+    "delimiter": ("SIGN", "Column separator: one character, or tab."),
     "skip": ("LINES", "Number of lines above the header."),
-    "decimal": ("SIGN", "What stands before the decimals of a number: comma or point."),
-    "thousands": ("SIGN", "What groups the digits of a number: comma, point, space, none."),
-    "dates": ("FORM", "What 01/02/2024 is: day-first, month-first, or a form like %d.%m.%Y."),
-    "sheet": ("SHEET", "Name or number of the sheet of a spreadsheet."),
+    "decimal": ("SIGN", "Decimal separator: comma or point."),
+    "thousands": ("SIGN", "Thousands separator: comma, point, space or none."),
+    "dates": (
+        "FORM",
+        "How to read dates like 01/02/2024: day-first, month-first, or a format such as %d.%m.%Y.",
+    ),
+    "sheet": ("SHEET", "Name or number of the spreadsheet sheet to read."),
 }
 
 
 def file_options(function: Callable[..., Any]) -> Callable[..., Any]:
-    """Adds the flags; the command gets them as ``options``."""
+    """Adds the file-reading flags to a command, which receives them as ``options``."""
 
     @wraps(function)
     def run(*args: Any, types: tuple[str, ...], header: bool | None, **given: Any) -> Any:
@@ -37,17 +40,17 @@ def file_options(function: Callable[..., Any]) -> Callable[..., Any]:
         "types",
         metavar="COLUMN=TYPE",
         multiple=True,
-        help=f"What a column holds: {', '.join(KINDS)}. May be given several times.",
+        help=f"Type of a column: {', '.join(KINDS)}. Repeatable.",
     )(command)
     for name, (metavar, text) in reversed(_FLAGS.items()):
         command = click.option(f"--{name}", metavar=metavar, help=text)(command)
     command = click.option(
-        "--header/--no-header", default=None, help="Whether a table begins with names of columns."
+        "--header/--no-header", default=None, help="Whether the first row has the column names."
     )(command)
     return click.option(
         "--format",
         type=click.Choice(FORMATS),
-        help="Format of the FILEs, where neither name nor content tells it.",
+        help="Format of the FILEs, if it can't be detected from name or content.",
     )(command)
 
 
@@ -57,7 +60,8 @@ def _types(given: tuple[str, ...]) -> dict[str, str]:
         column, equals, kind = text.rpartition("=")
         if not equals or kind not in KINDS:
             raise click.BadParameter(
-                f"{text!r} is not COLUMN=TYPE with one of {', '.join(KINDS)}", param_hint="--type"
+                f"{text!r} must be COLUMN=TYPE, where TYPE is one of {', '.join(KINDS)}",
+                param_hint="--type",
             )
         types[column] = kind
     return types

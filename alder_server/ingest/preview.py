@@ -48,18 +48,18 @@ def _print(name: str, records: pa.Array | pa.Table, refused: list[str]) -> None:
     reasons = [*refused, *decoded.rejected.reasons]
     if reasons:
         read = len(records) + len(refused)
-        click.echo(f"\nNot taken of the first {read:,} records: {len(reasons):,}; {reasons[0]}")
+        click.echo(f"\nRejected among the first {read:,} records: {len(reasons):,}; {reasons[0]}")
 
 
 def _types(decoded: Decoded, columns: Sequence[str]) -> list[tuple[str, str]]:
-    """Each path with its type in SQL, the ``columns`` of a table in their order."""
+    """Returns each field path with its SQL type. A table's ``columns`` come first, in order."""
     names = sorted(map(split_column_name, decoded.batch.column_names), key=lambda name: name[1])
     found = {
         path: sql_type(tag for tag, _ in group)
         for path, group in itertools.groupby(names, key=lambda name: name[1])
     }
     ordered = {name: found.pop(name, "") for name in columns}
-    # A column of objects is there as the paths in them.
+    # A column of objects is listed through its nested paths.
     nested = {path.partition(".")[0] for path in found}
     kept = {name: kind or "no values" for name, kind in ordered.items() if name not in nested}
     return list((kept | found).items())

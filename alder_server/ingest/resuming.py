@@ -1,8 +1,8 @@
-"""Lets ``alder ingest`` go on where an interrupted run ended.
+"""Lets ``alder ingest`` resume an interrupted run.
 
-Each file is sent by a producer whose name follows from the file and from how it is read. So the log
-itself knows how far a file has come, and nothing is stored on this machine. A run that comes to its
-end makes the log forget its producers; the next run then appends the files again.
+Each file is sent by a producer whose name is derived from the file and its read options. So the log
+itself tracks the progress of each file, and nothing is stored on this machine. A completed run
+deletes its producers from the log; the next run then appends the files again.
 """
 
 import fcntl
@@ -31,10 +31,10 @@ _FORGETTING_THREADS: Final = 16
 
 @dataclass(slots=True)
 class Upload:
-    """One file on its way into the log.
+    """The progress of appending one file to the log.
 
-    ``stored``: how many of its records are known to be there. ``earlier``: the token of those from
-    earlier runs. ``notice``: what the user has to know before it is sent.
+    ``stored``: how many of its records are known to be in the log. ``earlier``: the position token
+    of the records stored by earlier runs. ``notice``: a message to show before the file is sent.
     """
 
     name: str
@@ -53,7 +53,7 @@ class Upload:
         return documents[skipped:]
 
     def append(self, documents: list[Document]) -> Token:
-        """Stores what :meth:`missing` has returned."""
+        """Appends the documents that :meth:`missing` returned."""
         self.is_sending = True
         token = self.producer.append(documents, self.stored)
         self.stored += len(documents)
@@ -62,7 +62,7 @@ class Upload:
 
 
 class Uploads:
-    """The files of one run."""
+    """Tracks the uploads of all files in one run of ``alder ingest``."""
 
     def __init__(self, connection: Connection, collection: str, resumable: bool = True) -> None:
         self._connection = connection
@@ -73,43 +73,43 @@ class Uploads:
 
     @property
     def stored(self) -> int:
-        """How many records are known to be in the log, with those of earlier runs."""
+        """How many records are known to be in the log, including those of earlier runs."""
         return sum(upload.stored for upload in self._begun)
 
     def begin(self, source: DocumentInput) -> Upload:
-        """The next file, with what the log has of it."""
+        """Starts the upload of a file, after looking up how much of it the log already has."""
         self._begun.append(self._find(source))
         return self._begun[-1]
 
     def start_over(self, sources: Sequence[DocumentInput]) -> None:
-        """Forgets how far earlier runs have come."""
+        """Discards the progress of earlier runs, so that the files are sent from the beginning."""
         _forget([self._find(source) for source in sources])
         self._seen.clear()
 
     def finish(self) -> None:
-        """Ends the run. A failure is no error, because all documents are stored."""
+        """Marks the run as completed. A failure is only a warning: all documents are stored."""
         try:
             _forget(self._begun)
         except Error as error:
             click.echo(
-                f"all is stored, but the run still counts as interrupted "
+                "all events are stored, but the run could not be marked as completed "
                 f"({one_line(error.message)}); to append its files again, add --start-over",
                 err=True,
             )
 
     def how_far(self) -> str:
-        """What is stored, and what running the command again would do."""
-        told = f"{self.stored:,} events were stored before"
+        """Describes how much is stored, and what running the command again would do."""
+        told = f"{self.stored:,} events were stored so far"
         if self._begun and self._begun[-1].is_sending:
             told += f", and perhaps the next batch of {self._begun[-1].name}"
         again = [upload.name for upload in self._begun if not upload.can_resume]
         if not again:
-            return f"{told}; run the same command again to go on from there"
+            return f"{told}; run the same command again to resume"
         names = again[0] + (f" and {len(again) - 1:,} more" if again[1:] else "")
         return f"{told}; another run sends all of {names} again"
 
     def close(self) -> None:
-        """Lets other runs go on with the files."""
+        """Releases this run's file locks, so that other runs can resume the files."""
         if self._claims is not None:
             self._claims.close()
 
@@ -117,7 +117,8 @@ class Uploads:
         unnamed = Upload(source.name, self._connection.producer(self._collection))
         if self._claims is None or (fingerprint := source.fingerprint()) is None:
             return unnamed
-        # A file that is named twice is sent twice. Another version may find other records in it.
+        # A file that is listed twice is sent twice. The producer name includes Alder's version,
+        # because another version may split the file into records differently.
         self._seen[fingerprint] += 1
         name = f"ingest-{__version__}-{fingerprint}-{self._seen[fingerprint]}"
         producer = self._connection.producer(self._collection, name)
@@ -129,7 +130,7 @@ class Uploads:
             unnamed.notice = "another run is sending this file too; both append all of it"
             return unnamed
         if progress.documents:
-            # The count may be that of a run which came to its end just before the claim.
+            # Read it again: another run may have completed just before the lock was taken.
             progress = producer.progress()
         upload = Upload(source.name, producer, can_resume=True)
         if progress.documents:
@@ -142,17 +143,20 @@ class Uploads:
 
 
 def _forget(uploads: Sequence[Upload]) -> None:
-    """Many at a time, to keep the moment short in which only some files are forgotten."""
+    """Deletes the uploads' producers from the log.
+
+    They are deleted in parallel, to shorten the time in which only some files count as completed.
+    """
     producers = [upload.producer for upload in uploads if upload.can_resume and upload.stored]
     with ThreadPoolExecutor(_FORGETTING_THREADS) as threads:
         list(threads.map(Producer.forget, producers))
 
 
 class _Claims:
-    """Tells a run that is under way on this machine from one that was interrupted.
+    """Per-file locks that distinguish an ingest running on this machine from an interrupted one.
 
-    A claim is a lock on one byte of an empty file: any number of them need one descriptor, and they
-    end with the process. Where the file can't be had, every claim succeeds.
+    Each lock covers one byte of an empty file, so all locks share one descriptor and are released
+    when the process ends. If the lock file can't be opened, taking a lock always succeeds.
     """
 
     def __init__(self) -> None:
@@ -162,7 +166,7 @@ class _Claims:
             self._file = os.open(path, os.O_RDWR | os.O_CREAT | os.O_NOFOLLOW, 0o600)
 
     def take(self, name: str) -> bool:
-        """False if another process has the name."""
+        """Locks ``name``. Returns false if another process holds the lock."""
         if self._file is None:
             return True
         position = xxhash.xxh3_64_intdigest(name.encode()) >> 2
@@ -173,6 +177,6 @@ class _Claims:
         return True
 
     def close(self) -> None:
-        """Ends all claims."""
+        """Releases all locks."""
         if self._file is not None:
             os.close(self._file)

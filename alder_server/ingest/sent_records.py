@@ -1,8 +1,8 @@
-"""Counts the records that ``alder ingest`` sent from each file, and those that were not documents.
+"""Counts the records that ``alder ingest`` sent from each file, and how many were rejected.
 
-The log accepts every record; records that can't be decoded go to quarantine later. A user must
-learn at once if a file has the wrong format. So records that are not JSON objects are counted here,
-before they are sent. Other reasons are known only to the server, after it has read the records.
+The log accepts every record; records that can't be decoded go to quarantine later. To report a file
+with the wrong format immediately, records that are not JSON objects are counted on the client. Only
+the server detects other problems, after it has read the records.
 """
 
 from bisect import bisect_right
@@ -19,18 +19,18 @@ from alder.errors import AlderError, Reason
 
 _BRACES: Final = (ord("{"), ord("}"))
 _FORMATS: Final = (
-    "a file holds JSON documents or a table; --dry-run shows how it is read, and --format says "
-    "what it is"
+    "a file must contain JSON documents or a table; use --dry-run to see how it is read, and "
+    "--format to set its format"
 )
 
 
 @dataclass(slots=True)
 class SentFile:
-    """A file, and how far the log reached after its last record.
+    """Record counts for one sent file, and the log position after its last record.
 
-    ``refused``: how many of its records are or will be in quarantine. ``no_objects``: how many are
-    not JSON objects. ``reason``: why the first one was refused, if the reader of the file knows.
-    ``earlier``: how many an interrupted run has sent; the other counts are without them.
+    ``refused``: records that are or will be in quarantine. ``no_objects``: records that are not
+    JSON objects. ``reason``: why the first record was rejected, if the file reader reported it.
+    ``earlier``: records sent by an interrupted run, which the other counts exclude.
     """
 
     name: str
@@ -51,11 +51,11 @@ class SentFile:
 
     @property
     def failed(self) -> bool:
-        """True if no record became a document."""
+        """True if the file has records and all of them were rejected."""
         return 0 < self.records == self.refused and not self.earlier
 
     def report(self, collection: str) -> str:
-        """Says how many of its records are in quarantine, and what to do if it failed."""
+        """Describes how many of the file's records are in quarantine, with advice if all are."""
         listed = f"alder quarantine {collection} list"
         why = f"; {self.reason}" if self.reason else ""
         if not self.failed:
@@ -63,11 +63,11 @@ class SentFile:
             records = f"{self.refused:,} of {self.records:,} records"
             return f"{records} of {self.name} {verb} in quarantine: {listed}{why}"
         records = "its only record is" if self.records == 1 else f"its {self.records:,} records are"
-        found = f"nothing of {self.name} was taken, {records} in quarantine ({listed})"
+        found = f"nothing from {self.name} was ingested, {records} in quarantine ({listed})"
         if why:
             return found + why
         if self.no_objects < self.refused:
-            return f"{found}: the list says why of each, and what to mend"
+            return f"{found}: that list shows why each record was rejected and what to fix"
         return f"{found}: {_FORMATS}"
 
 
@@ -80,7 +80,7 @@ class Before:
 
     @classmethod
     def of(cls, connection: Connection, collection: str) -> "Before":
-        """The present state of a collection."""
+        """Reads the collection's current log end and quarantine size."""
         end = connection.log_end(collection).positions[collection]
         return cls(end, connection.status().quarantined(collection))
 
@@ -102,11 +102,11 @@ def count_refused(
     except AlderError as error:
         if error.reason is not Reason.FORBIDDEN:
             raise
-        # Without the list, only the sum is known.
+        # The user may not list the quarantine, so only the total is known.
         for file in files:
             file.refused = min(refused, file.records) if len(files) == 1 else file.no_objects
         if len(files) > 1:
-            click.echo(f"in all, {refused:,} records went to quarantine", err=True)
+            click.echo(f"in total, {refused:,} records went to quarantine", err=True)
 
 
 def _count_listed(

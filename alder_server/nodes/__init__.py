@@ -1,1 +1,1 @@
-"""Starts the nodes of a cluster, and holds what every server process needs."""
+"""Startup code for the nodes of a cluster, and the parts that all server processes share."""

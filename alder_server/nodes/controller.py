@@ -39,7 +39,7 @@ from controller.settings import ControllerSettings
 
 
 async def controller_node(stack: AsyncExitStack, config: NodeConfig) -> str:
-    """Starts a controller: the only one, or one of several that share a ``catalog``."""
+    """Starts a controller, either alone or as one of several that share a ``catalog``."""
     own, log_table = without_table("log", config)
     settings = settings_from(ControllerSettings, own, "settings")
     log_settings = settings_from(LogSettings, log_table, "settings.log")
@@ -94,7 +94,7 @@ async def control_plane(
     log_settings: LogSettings,
     log_url: str = "",
 ) -> tuple[Controller, EmbeddedLog]:
-    """Starts the log and the catalog over a directory."""
+    """Starts the log and the catalog in the data directory."""
     await _prepare_directory(data)
     log = log_of(data, log_url, log_settings)
     await start(stack, log.start, log.close)
@@ -102,10 +102,10 @@ async def control_plane(
     if not log_url and log.has_topics and not catalog.exists():
         raise AlderError(
             Reason.UNAVAILABLE,
-            f"{catalog} is missing, without which nothing of {data / 'log'} can be used; put it "
-            f"back, or run `alder backup restore STORE --data {data} --only catalog`; without a "
-            "backup, make an empty file of that name, delete the data of the leaves, and create "
-            "the collections again, which then take up their records in the log",
+            f"{catalog} is missing, and the log in {data / 'log'} can't be used without it; put "
+            f"the file back, or run `alder backup restore STORE --data {data} --only catalog`; "
+            "without a backup, create an empty file of that name, delete the data of the leaves, "
+            "and create the collections again, which then reload their records from the log",
         )
     return await _controller(stack, catalog, log, settings, log_url), log
 
@@ -115,8 +115,8 @@ async def _prepare_directory(data: Path) -> None:
     if (data / manifest.RESTORING).exists():
         raise AlderError(
             Reason.UNAVAILABLE,
-            f"a restore into {data} has not ended; wait for it or run it again, or delete "
-            f"{data / manifest.RESTORING} to start without it",
+            f"a restore into {data} has not finished; wait for it or run it again, or delete "
+            f"{data / manifest.RESTORING} to start anyway",
         )
 
 
@@ -137,7 +137,7 @@ async def _controller(
 async def control_checkpoints(
     stack: AsyncExitStack, data: Path, controller: Controller, log: EmbeddedLog
 ) -> Checkpoints:
-    """Starts what hands out copies of the catalog and the log."""
+    """Starts the service that provides checkpoints of the catalog and the log for backups."""
 
     async def take(_: backup_pb2.HoldCheckpointRequest, target: Path) -> backup_pb2.Checkpoint:
         snapshot = await controller.checkpoint(target / manifest.CATALOG_FILE)

@@ -1,6 +1,6 @@
-"""Starts one of several controllers: it always listens, and answers only while it leads.
+"""Starts one of several controllers. It always listens, but serves only while it is the leader.
 
-All that a leader runs is made anew for each term, so nothing is left of what it knew before.
+The leader's services are created again for each term, so no state survives from an earlier term.
 """
 
 import asyncio
@@ -42,19 +42,19 @@ from controller.election.term import RENEWALS_PER_LEASE, Term, read_record
 
 LEADER_LEASE_S_MIN: Final = 1.0
 START_TIMEOUT_S: Final = 10.0
-"""Of calls to the store before the election, when no lease is running out."""
+"""Timeout for calls to the catalog store before the election, when no lease can expire yet."""
 
 
 @dataclass(frozen=True, slots=True)
 class Leading:
-    """What runs in a controller while it leads."""
+    """The services and metric sources that a controller runs while it is the leader."""
 
     services: Mapping[ServiceDescriptor, object]
     keepers: Sequence[Keeper]
 
 
 class ElectedController:
-    """``lead`` starts what runs during a term."""
+    """A controller that takes part in leader election. ``lead`` starts its services for a term."""
 
     def __init__(
         self,
@@ -63,12 +63,13 @@ class ElectedController:
         lead: Callable[[AsyncExitStack, Term], Awaitable[Leading]],
         server: Server,
     ) -> None:
-        """Raises AlderError(INVALID_ARGUMENT) if the file does not suit several controllers."""
+        """Raises AlderError(INVALID_ARGUMENT) if the configuration does not allow an election."""
         if not config.log:
             raise AlderError(
                 Reason.INVALID_ARGUMENT,
-                "controllers that share a catalog can't use the embedded log, which is on the disk "
-                'of one; set log = "kafka://HOST:PORT/PREFIX", or run one without catalog',
+                "controllers that share a catalog can't use the embedded log, which is on one "
+                'controller\'s disk; set log = "kafka://HOST:PORT/PREFIX", or run a single '
+                "controller without the catalog setting",
             )
         LogUrl.parse(config.log)
         if not LEADER_LEASE_S_MIN <= lease_s < math.inf:
@@ -100,12 +101,12 @@ class ElectedController:
         return address
 
     def problems(self) -> list[common_pb2.Problem]:
-        """Only the leader knows of any."""
+        """Returns the current problems, or none if this controller is not the leader."""
         keepers = self._now[1].keepers if self._now else ()
         return [problem for keeper in keepers for problem in keeper.problems()]
 
     async def samples(self) -> list[Sample]:
-        """Only the leader has any."""
+        """Returns the current metric samples, or none if this controller is not the leader."""
         keepers = self._now[1].keepers if self._now else ()
         return [sample for keeper in keepers for sample in await keeper.samples()]
 

@@ -1,4 +1,4 @@
-"""Serves the users of a process with an aggregator: by gRPC, PostgreSQL's protocol and HTTP."""
+"""Serves users over gRPC, the PostgreSQL protocol and HTTP in a process that has an aggregator."""
 
 import logging
 import os
@@ -26,13 +26,13 @@ PG_PORT_VARIABLE: Final = "ALDER_PG_PORT"
 
 @dataclass(frozen=True, slots=True)
 class Listeners:
-    """The sockets of the gateways that are on. Query processes inherit them."""
+    """The listening sockets of the enabled gateways. Query processes inherit them."""
 
     postgres: socket.socket | None = None
     http: socket.socket | None = None
 
     def described(self, tls: TlsSettings) -> str:
-        """The end of the ready line."""
+        """Formats the gateway addresses for the end of the server's ready line."""
         scheme = "https" if tls.cert else "http"
         words = {"PostgreSQL on ": self.postgres, f"HTTP on {scheme}://": self.http}
         named = [text + _address(one) for text, one in words.items() if one]
@@ -43,7 +43,10 @@ class Listeners:
 def listening(
     listen: str, pg_port: int | str, http_port: int | str, metrics_port: int = 0
 ) -> Iterator[Listeners]:
-    """Opens ports on the host of ``listen``. Each is a number, "off", or empty for the default."""
+    """Opens the gateway ports on the host of ``listen``.
+
+    Each port is a number, "off", or empty for the default.
+    """
     host, _, grpc_port = listen.rpartition(":")
     promised = {int(grpc_port), metrics_port} - {0}
 
@@ -51,10 +54,12 @@ def listening(
         if port == "off":
             return None
         if not is_address(f"host:{port}", port_min=0):
-            message = f"{port!r} is no port; give a number up to 65535, 0 for any free one, or off"
+            message = (
+                f"invalid port {port!r}; give a number up to 65535, 0 for any free port, or off"
+            )
             raise AlderError(Reason.INVALID_ARGUMENT, message)
         if int(port) in promised:
-            message = f"port {port} is named twice; each protocol needs its own"
+            message = f"port {port} is configured twice; each protocol needs its own port"
             raise AlderError(Reason.INVALID_ARGUMENT, message)
         return sockets.enter_context(listening_socket(host, int(port)))
 
@@ -67,7 +72,7 @@ def listening(
                 postgres = opened("127.0.0.1", str(PG_PORT_DEFAULT))
             except AlderError as error:
                 postgres = None
-                logger.info("PostgreSQL's protocol is off until --pg-port names a port: %s", error)
+                logger.info("the PostgreSQL gateway is off; enable it with --pg-port: %s", error)
         yield Listeners(postgres, http)
 
 
@@ -79,7 +84,7 @@ async def serve_users(
     security: Security,
     shared_port: bool = False,
 ) -> str:
-    """Puts the guard before the services, and answers on all ports. Returns gRPC's address."""
+    """Serves the services, behind the guard, on all ports. Returns the gRPC address."""
     guarded: Any = security.services(services)
     tls = security.channels.tls
     backend = Backend(
@@ -92,7 +97,7 @@ async def serve_users(
         tls=tls.server_context if tls else None,
     )
     for name, listener in (("postgres", listeners.postgres), ("http", listeners.http)):
-        if listener:  # Only then, since every import costs a process time and memory.
+        if listener:  # Import only enabled gateways, to save startup time and memory.
             await import_module(f"alder_server.gateways.{name}.server").serve(
                 stack, backend, listener
             )
@@ -101,7 +106,7 @@ async def serve_users(
 
 @dataclass(frozen=True, slots=True)
 class WithWarnings:
-    """An aggregator whose status says what is unsafe: about itself, and about the other nodes."""
+    """Wraps an aggregator to add security warnings about this node and others to its status."""
 
     aggregator: Any
     own: Sequence[str]
@@ -114,7 +119,7 @@ class WithWarnings:
     async def status(
         self, request: query_pb2.StatusRequest, timeout_s: float | None = None
     ) -> query_pb2.StatusResponse:
-        """As :meth:`Aggregator.status`."""
+        """Returns :meth:`Aggregator.status` with the security warnings added."""
         response: query_pb2.StatusResponse = await self.aggregator.status(request, timeout_s)
         response.warnings.extend(self.own)
         nodes = self.follower.snapshot.nodes.values()

@@ -1,4 +1,4 @@
-"""Composes the log that the ``log`` of a node's file names: in Kafka, or else the controller's."""
+"""Creates the log that a node's ``log`` setting selects: Kafka, or the controller's disk."""
 
 import time
 from collections.abc import Callable
@@ -20,7 +20,10 @@ from alder_log.kafka.url import LogUrl, is_in_kafka, new_topic_id
 def log_of(
     data: Path, url: str, settings: LogSettings, leads: Callable[[], bool] = lambda: True
 ) -> EmbeddedLog:
-    """The log of a controller. To start one in Kafka ends the writes of all other controllers."""
+    """Creates a controller's log.
+
+    Starting a Kafka log fences the writes of all other controllers.
+    """
     if not url:
         return EmbeddedLog(data / manifest.LOG, _now_us, settings)
     place = KafkaPlace(LogUrl.parse(url), settings, leads)
@@ -30,7 +33,7 @@ def log_of(
 def with_kafka(
     stack: AsyncExitStack, url: str, controller: LogClient, follower: CatalogFollower
 ) -> LogClient:
-    """The log for a tailer or an aggregator."""
+    """Returns the log client for a tailer or aggregator: a Kafka client if ``url`` is set."""
     if not url:
         return controller
     client = KafkaLogClient(LogUrl.parse(url), controller, lambda: follower.snapshot)
@@ -39,16 +42,17 @@ def with_kafka(
 
 
 def check_kind(snapshot: Snapshot, url: str) -> None:
-    """Raises AlderError(INVALID_ARGUMENT) if a collection has the other kind of log."""
+    """Raises AlderError(INVALID_ARGUMENT) if a collection's log is not of the configured kind."""
     for name, collection in sorted(snapshot.collections.items()):
         if is_in_kafka(topic_of(collection)) != bool(url):
             where = "on the controller's disk" if url else "in Kafka"
-            back = "leave log out of" if url else "set log as it was in"
+            back = "remove the log setting from" if url else "restore the log setting in"
             raise AlderError(
                 Reason.INVALID_ARGUMENT,
-                f"the collection {name} has its log {where}, so {back} the controller's file. To "
-                "change the kind of log, start a new cluster and copy the documents to it, or "
-                "drop all collections first: see 'The log in Kafka' in the manual",
+                f"the collection {name} has its log {where}, so {back} the controller's "
+                "configuration file. To change the kind of log, start a new cluster and copy the "
+                "documents to it, or drop all collections first: see 'The log in Kafka' in the "
+                "manual",
             )
 
 

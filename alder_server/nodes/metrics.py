@@ -1,7 +1,7 @@
-"""The port for Prometheus, which also answers probes.
+"""The HTTP port for Prometheus metrics and health probes.
 
-Gauges are collected only when Prometheus asks for them. They come from the same source as the
-output of ``alder status``, so both always agree.
+Gauges are collected only when Prometheus scrapes them. They come from the same source as the output
+of ``alder status``, so both always agree.
 """
 
 import asyncio
@@ -48,22 +48,25 @@ from alder.v1 import common_pb2, tailer_pb2
 SCRAPE_S_MAX: Final = 5.0
 SHARE_EVERY_S: Final = 1.0
 PARTITIONS_MAX: Final = 1_024
-"""Each file is a partition. Further ones of a source share a series, so that series are bounded."""
+"""The most partitions per source that get their own series; the rest share one.
+
+Each file of a source is a partition, so the number of series needs a limit.
+"""
 TOKEN_BYTES_MIN: Final = 16
 _PIDS: Final = shared_cells(PROCESSES_MAX)
-"""Of the query processes, by their numbers."""
+"""The process ids of the query processes, indexed by process number."""
 _OF_PROCESSES: Final = {
     "process_resident_memory_bytes": metrics.PROCESS_MEMORY,
     "process_cpu_seconds_total": metrics.PROCESS_CPU,
     "process_open_fds": metrics.OPEN_FILES,
 }
 _NO_TOKEN: Final = (
-    "metrics need the header `Authorization: Bearer TOKEN`, with the token in the file that "
-    "metrics_token_file of [auth] names"
+    "metrics need the header `Authorization: Bearer TOKEN`, where TOKEN is the content of the "
+    "file set as metrics_token_file in [auth]"
 )
 _LABELS: Final = ("collection", "source", "partition")
 Probes = Mapping[str, Callable[[], Coroutine[None, None, list[str]]]]
-"""By their paths. Each returns why it fails; nothing if it does not."""
+"""Health probes by URL path. Each returns its failure reasons, or an empty list if it passes."""
 
 
 async def serve_metrics(
@@ -75,9 +78,10 @@ async def serve_metrics(
     probes: Probes | None = None,
     token_file: str | None = None,
 ) -> None:
-    """Serves HTTP on a port until the stack ends; nothing for port 0. Raises OSError, AlderError.
+    """Serves metrics and probes over HTTP until ``stack`` closes. Does nothing for port 0.
 
-    ``token_file``: None without authentication; if it is empty, nobody gets metrics.
+    ``token_file`` is None if metrics need no authentication. If it is an empty string, all requests
+    for metrics are refused. Raises OSError and AlderError.
     """
     if not port:
         return
@@ -99,14 +103,14 @@ async def serve_metrics(
 
 
 def share_metrics(stack: AsyncExitStack, port: int, samples: Callable[[], list[Sample]]) -> None:
-    """For a query process: keeps its figures where the process with the port finds them."""
+    """Periodically copies a query process's metrics to shared memory for the metrics port."""
 
     async def share_forever() -> None:
         counted: dict[tuple[str, ...], float] = {}
         while True:
             for metric, labels, value in samples():
                 assert isinstance(metric, Shared)
-                if metric.is_counter:  # It goes on from where an earlier process left it.
+                if metric.is_counter:  # Continue from the value that a previous process left.
                     metric.add(value - counted.get((metric.name, *labels), 0), *labels)
                     counted[metric.name, *labels] = value
                 else:
@@ -115,7 +119,7 @@ def share_metrics(stack: AsyncExitStack, port: int, samples: Callable[[], list[S
 
     if port:
         _PIDS[LATENCIES.process] = os.getpid()
-        metrics.ACTIVE_QUERIES.set(0)  # One that was killed has left its count.
+        metrics.ACTIVE_QUERIES.set(0)  # A killed process may have left a stale count.
         stack.callback(asyncio.create_task(share_forever()).cancel)
 
 
@@ -124,7 +128,7 @@ def _read_token(path: str) -> bytes:
     if len(token) < TOKEN_BYTES_MIN:
         raise AlderError(
             Reason.INVALID_ARGUMENT,
-            f"the token in {path} has fewer than {TOKEN_BYTES_MIN} characters; make one with "
+            f"the token in {path} has fewer than {TOKEN_BYTES_MIN} characters; create one with "
             "`openssl rand -hex 32`",
         )
     return token
@@ -132,7 +136,11 @@ def _read_token(path: str) -> bytes:
 
 @dataclass(frozen=True, slots=True, repr=False)
 class _Routes:
-    """Labels and the reasons of probes name collections, so strangers get neither."""
+    """The WSGI application for metrics and probes.
+
+    Metric labels and probe failure reasons contain collection names, so unauthenticated callers get
+    neither.
+    """
 
     metrics: WSGIApplication
     probes: Probes
@@ -165,14 +173,14 @@ class _Routes:
         try:
             return asked.result(SCRAPE_S_MAX)
         except TimeoutError:
-            return ["the process is too busy to answer"]
+            return ["the process is too busy to respond"]
 
 
 class LatencyMetrics(Collector):
-    """The histograms of all processes of this server."""
+    """Collects the latency histograms of all processes of this server."""
 
     def collect(self) -> Iterator[Metric]:
-        """One family for each kind of work, with its stages as labels."""
+        """Yields one histogram family for each kind of work, with its stages as labels."""
         bounds = [*(str(float(bound)) for bound in BOUNDS_S), "+Inf"]
         for work, stages in groupby(Timed, lambda one: one.name.lower().partition("_")[0]):
             by = "class" if work == "answer" else "stage"
@@ -187,14 +195,17 @@ class LatencyMetrics(Collector):
 
 
 class DeclaredMetrics(Collector):
-    """Those of :mod:`alder.runtime.metrics`."""
+    """Collects the metrics that are declared in :mod:`alder.runtime.metrics`."""
 
     def __init__(self, keepers: Sequence[Keeper], loop: asyncio.AbstractEventLoop) -> None:
         self._keepers = keepers
         self._loop = loop
 
     def collect(self) -> Iterator[Metric]:
-        """A family for each; without samples if this node has no such part."""
+        """Yields one family per metric.
+
+        It has no samples if the metric does not apply to this node.
+        """
         kept = asyncio.run_coroutine_threadsafe(self._of_keepers(), self._loop).result(SCRAPE_S_MAX)
         counted = (
             one
@@ -253,7 +264,7 @@ class TailerMetrics(Collector):
         self._loop = loop
 
     def collect(self) -> Iterator[Metric]:
-        """The present metrics. A tailer that does not answer is left out."""
+        """Yields the current metrics, omitting tailers that don't respond."""
         described = asyncio.run_coroutine_threadsafe(self._describe(), self._loop)
         yield from families(described.result(SCRAPE_S_MAX))
 
@@ -269,13 +280,15 @@ class TailerMetrics(Collector):
 
 
 def families(partitions: Iterable[tailer_pb2.PartitionProgress]) -> list[Metric]:
-    """The metrics of some partitions; unknown values are left out."""
+    """Builds the tailer metrics from partition progress reports, omitting unknown values."""
     behind = GaugeMetricFamily(
-        "alder_tailer_lag_records", "Records that not every shard has.", labels=_LABELS
+        "alder_tailer_lag_records",
+        "Records that at least one shard has not applied.",
+        labels=_LABELS,
     )
     lag = GaugeMetricFamily(
         "alder_tailer_lag_seconds",
-        "Every shard has all records that were appended longer ago.",
+        "Lag in seconds: every shard has all records that are older than this.",
         labels=_LABELS,
     )
     applied = GaugeMetricFamily(
@@ -284,7 +297,7 @@ def families(partitions: Iterable[tailer_pb2.PartitionProgress]) -> list[Metric]
         labels=_LABELS,
     )
     stalled = GaugeMetricFamily(
-        "alder_tailer_stalled", "1 where an error keeps the partition where it is.", labels=_LABELS
+        "alder_tailer_stalled", "1 if an error has stalled the partition.", labels=_LABELS
     )
     state = GaugeMetricFamily(
         "alder_tailer_state",
@@ -292,13 +305,19 @@ def families(partitions: Iterable[tailer_pb2.PartitionProgress]) -> list[Metric]
         labels=[*_LABELS, "state"],
     )
     held = GaugeMetricFamily(
-        "alder_tailer_held_bytes", "Rows that wait for a push or its answer.", labels=_LABELS
+        "alder_tailer_held_bytes",
+        "Bytes of rows that are waiting to be pushed or acknowledged.",
+        labels=_LABELS,
     )
     records = CounterMetricFamily(
-        "alder_tailer_records", "Records read since the tailer took it over.", labels=_LABELS
+        "alder_tailer_records",
+        "Records read since the tailer took over the partition.",
+        labels=_LABELS,
     )
     quarantined = CounterMetricFamily(
-        "alder_tailer_quarantined", "Those of them that went to quarantine.", labels=_LABELS
+        "alder_tailer_quarantined",
+        "Records quarantined since the tailer took over the partition.",
+        labels=_LABELS,
     )
     series = defaultdict(list)
     for one in partitions:

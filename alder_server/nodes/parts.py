@@ -1,4 +1,4 @@
-"""What all nodes are composed of: the catalog that they follow, and the server that they answer by.
+"""Building blocks of all nodes: the catalog follower, the gRPC server and the metrics port.
 
 Each part starts before the parts that use it and stops after them, so that no data is lost when the
 server stops.
@@ -57,14 +57,14 @@ CHECKPOINTS: Final = backup_pb2.DESCRIPTOR.services_by_name["Checkpoints"]
 
 
 def controllers_of(stack: AsyncExitStack, config: NodeConfig, security: Security) -> Controllers:
-    """The controllers that the file names."""
+    """Connects to the controllers that are listed in the node's configuration."""
     controllers = Controllers(config.controller, security.channels)
     stack.push_async_callback(controllers.close)
     return controllers
 
 
 def controller_clients(controllers: Controllers) -> tuple[CatalogClient, LogClient]:
-    """The catalog and the log of whichever leads."""
+    """Returns catalog and log clients that call whichever controller is the leader."""
     return controllers.client(CATALOG, catalog_client), controllers.client(LOG, log_client)
 
 
@@ -75,7 +75,7 @@ async def follow(
     lease: Lease | None = None,
     revision_in_use: Callable[[], int] | None = None,
 ) -> CatalogFollower:
-    """A follower that knows the catalog; ``node`` is registered in it."""
+    """Starts a catalog follower and waits for its first snapshot. Registers ``node``, if given."""
     follower = CatalogFollower(catalog, node, lease, revision_in_use)
     await start(stack, follower.start, follower.stop)
     begun_s = time.monotonic()
@@ -84,8 +84,8 @@ async def follow(
         if waited_s >= SNAPSHOT_S_MAX or IS_STOPPING.get()():
             raise AlderError(
                 Reason.UNAVAILABLE,
-                f"the controller did not answer within {waited_s:.0f} s; start it first, or see "
-                "above why it refuses this node",
+                f"the controller did not respond within {waited_s:.0f} s; start it first, or "
+                "check the log lines above for why it refuses this node",
             )
     return follower
 
@@ -96,7 +96,7 @@ async def join(
     security: Security,
     others_have: OthersHave | None = None,
 ) -> tuple[CatalogFollower, Directory]:
-    """Follows the catalog, from which a node learns of users and of the other nodes."""
+    """Follows the catalog, which gives this node the users and the addresses of other nodes."""
     follower = await follow(stack, catalog)
     security.follow(follower, others_have)
     directory = Directory(follower, security.channels.open_channel)
@@ -114,7 +114,7 @@ async def announce(
     generation: int = 0,
     revision_in_use: Callable[[], int] | None = None,
 ) -> None:
-    """Registers this node, which answers at ``address``, in the catalog."""
+    """Registers this node and its ``address`` in the catalog."""
     host, _, port = address.rpartition(":")
     address = f"{config.advertise or host}:{port}"
     node = Node(
@@ -131,7 +131,7 @@ async def announce(
 async def serve(
     stack: AsyncExitStack, listen: str, services: Services, server: Server | None = None
 ) -> str:
-    """Answers calls. Returns the address, with the port that was free where none is named."""
+    """Starts a gRPC server. Returns its address, with the actual port if port 0 was requested."""
     server = server or Server()
     for service, implementation in services.items():
         server.add(service, implementation)
@@ -146,7 +146,10 @@ async def _live() -> list[str]:
 
 
 LIVENESS: Final[Probes] = {"/live": _live}
-"""Passes if the event loop runs. Unlike gRPC's health service, it needs no credentials."""
+"""The liveness probe, which passes if the event loop runs.
+
+Unlike gRPC's health service, it needs no credentials.
+"""
 
 
 async def metrics(
@@ -156,7 +159,7 @@ async def metrics(
     keepers: Sequence[Keeper] = (),
     probes: Probes | None = None,
 ) -> None:
-    """Serves metrics where the file or the command names a port."""
+    """Serves metrics and probes if the node has a metrics port configured."""
     probes = {**LIVENESS, **(probes or {})}
     host, token_file = config.listen.rpartition(":")[0], metrics_token_file(auth_of(config))
     await serve_metrics(
@@ -169,22 +172,25 @@ async def start(
     begin: Callable[[], Awaitable[None]],
     close: Callable[[], Awaitable[None]],
 ) -> None:
-    """Starts a part, which closes with the stack."""
+    """Starts a component and registers it to be closed with ``stack``."""
     await begin()
     stack.push_async_callback(close)
 
 
 def data_of(config: NodeConfig) -> Path:
-    """The directory that a node needs."""
+    """Returns the node's data directory. Raises AlderError if none is configured."""
     if not config.data:
-        raise AlderError(Reason.INVALID_ARGUMENT, "data must be set to a directory for this node")
+        raise AlderError(
+            Reason.INVALID_ARGUMENT,
+            "this node needs a data directory; set data in its configuration, or give --data",
+        )
     return Path(config.data)
 
 
 def without_table(
     name: str, config: NodeConfig
 ) -> tuple[Mapping[str, object], Mapping[str, object]]:
-    """The settings without the table of this name, and that table."""
+    """Splits the node's settings into everything except the table ``name``, and that table."""
     table = config.settings.get(name, {})
     if not isinstance(table, Mapping):
         raise AlderError(Reason.INVALID_ARGUMENT, f"settings.{name} must be a table")

@@ -1,4 +1,4 @@
-"""Runs a server process: starts its parts, says when it is ready, and stops them on a signal."""
+"""Runs a server process: starts its parts, reports readiness, and stops the parts on a signal."""
 
 import asyncio
 import gc
@@ -26,9 +26,12 @@ Build = Callable[[AsyncExitStack], Awaitable[str]]
 """Starts all parts, puts their clean-up on the stack, and returns the text of the ready line."""
 
 SWITCH_INTERVAL_S: Final = 0.001
-"""The longest time that a thread with Python code keeps the event loop waiting."""
+"""The longest time for which a thread that runs Python code can block the event loop."""
 IS_STOPPING: Final[ContextVar[Callable[[], bool]]] = ContextVar("stopping", default=lambda: False)
-"""A signal does not interrupt a start, so a part that waits for long has to ask."""
+"""Returns true after a stop signal.
+
+Signals don't interrupt startup, so long waits must poll this.
+"""
 
 
 def run_until_signal(build: Build, warnings: Sequence[str] = ()) -> None:
@@ -40,7 +43,10 @@ def run_until_signal(build: Build, warnings: Sequence[str] = ()) -> None:
 
 
 def say_ready(warnings: Sequence[str], line: str) -> None:
-    """In one write, since a program may close the pipe once it has the ready line."""
+    """Prints the ready line and the warnings.
+
+    It uses a single write, because a reader may close the pipe after the ready line.
+    """
     for warning in warnings:
         logger.warning("%s", warning)
     print("".join([f"{line}\n", *(f"warning: {one}\n" for one in warnings)]), end="", flush=True)
@@ -48,9 +54,9 @@ def say_ready(warnings: Sequence[str], line: str) -> None:
 
 @contextmanager
 def server_process(log_format: str, log_level: str, node: str) -> Iterator[None]:
-    """Sets what holds for a whole process, and for those that it forks.
+    """Applies process-wide settings, such as logging, which forked processes inherit.
 
-    Where lines are JSON, so is the error that ends the server.
+    With the JSON log format, a fatal error is also logged as JSON.
     """
     configure_logs(log_format, log_level, node)
     allow_open_files()
@@ -62,12 +68,12 @@ def server_process(log_format: str, log_level: str, node: str) -> Iterator[None]
     except Exception as error:
         if log_format != "json" and not is_defect(error):
             raise
-        logger.critical("the server can't run", exc_info=error)
+        logger.critical("the server stopped because of a fatal error", exc_info=error)
         sys.exit(1)
 
 
 def run_parts(build: Build, ready: Callable[[str], None], signals: Sequence[int]) -> None:
-    """Starts the parts, tells ``ready`` the ready line, and stops them on one of the signals."""
+    """Starts the parts, calls ``ready`` with the ready line, and stops on any of ``signals``."""
     with exporting(), asyncio.Runner(loop_factory=uvloop.new_event_loop) as runner:
         runner.run(_run(build, ready, signals))
 
@@ -90,7 +96,7 @@ async def _run(build: Build, ready: Callable[[str], None], signals: Sequence[int
     async with AsyncExitStack() as stack:
         line = await build(stack)
         # Exclude modules and services from garbage collection, because they live as long as the
-        # process. Searching them would stop all threads for some ten milliseconds each time.
+        # process. Scanning them would pause all threads for tens of milliseconds each time.
         gc.collect()
         gc.freeze()
         logger.info("started, version %s: %s", __version__, line.partition("\n")[0])

@@ -1,8 +1,9 @@
-"""Whether a leaf has caught up, for whoever restarts leaves one after the other.
+"""Probes that report whether a leaf has caught up, for use in rolling restarts.
 
-A replica is measured against the other replicas of its shard, not against its sources: the question
-is whether it can take their place. So when a source, the tailers or the controller are away, or all
-are slow alike, no leaf turns unready. Nothing in Alder goes by the answer: an unready leaf is fed.
+A replica is compared with the other replicas of its shard, not with its sources, because what
+matters is whether it can replace them. So no leaf becomes unready when a source, the tailers or the
+controller are down, or when all replicas are equally slow. Alder itself ignores the probes: an
+unready leaf still receives rows.
 """
 
 import asyncio
@@ -25,26 +26,32 @@ Reports = Mapping[ShardKey, leaf_pb2.ReplicaReport]
 
 
 class Lead:
-    """Where the other replicas of a shard were seen to stand, and when."""
+    """The recent history of the positions of a shard's other replicas."""
 
     def __init__(self) -> None:
         self._seen: deque[tuple[float, PositionVector]] = deque()
 
     def saw(self, now_s: float, others: list[leaf_pb2.ReplicaReport]) -> None:
-        """Notes the furthest positions among those that can answer."""
+        """Records the highest positions among the replicas that can serve queries."""
         sound = [PositionVector.from_proto(one.positions) for one in others if not _fault(one)]
         if sound:
             self._seen.append((now_s, reduce(PositionVector.merged, sound)))
 
     def at(self, time_s: float) -> PositionVector:
-        """What was last seen by this time, or else first seen. It forgets what came before."""
+        """Returns the last positions recorded by ``time_s``, or else the oldest recorded ones.
+
+        Earlier entries are discarded.
+        """
         while len(self._seen) > 1 and self._seen[1][0] <= time_s:
             self._seen.popleft()
         return self._seen[0][1] if self._seen else PositionVector()
 
 
 class Readiness:
-    """The probes of a leaf. Each returns why it fails, and works only when it is asked."""
+    """A leaf's startup and readiness probes.
+
+    Each runs on request and returns its failure reasons.
+    """
 
     def __init__(
         self,
@@ -66,14 +73,15 @@ class Readiness:
     async def started(self) -> list[str]:
         """Fails until the leaf has caught up once.
 
-        Replicas that can't be opened don't count: a restart would not mend them, and stop the rest.
+        Replicas that can't be opened are ignored: a restart would not fix them, and would interrupt
+        the other replicas.
         """
         behind = [] if self._has_started else (await self._look())[0]
         self._has_started |= not behind
         return behind
 
     async def ready(self) -> list[str]:
-        """Fails while a serving replica lags or can't answer."""
+        """Fails while a serving replica lags or can't serve queries."""
         behind, faults = await self._look()
         return behind + faults
 
@@ -87,10 +95,10 @@ class Readiness:
         }
         peers = {leaf for _, leaves in shards.values() for leaf in leaves} - {self._node_id}
         answers = await asyncio.gather(*map(self._reports, peers))
-        # Asked last, so that what has come in meanwhile does not count as lag.
+        # Read this leaf's positions last, so that rows arriving meanwhile don't count as lag.
         own = await self._reports(self._node_id)
         if own is None:
-            return [f"{self._node_id} is not live in the catalog, or does not answer"], []
+            return [f"{self._node_id} is not live in the catalog, or does not respond"], []
         self._leads = {key: self._leads.get(key) or Lead() for key in shards}
         behind, faults = [], []
         for key, (name, _) in shards.items():
@@ -98,7 +106,7 @@ class Readiness:
             due = self._leads[key].at(now_s - self._lag_s)
             report = own.get(key, leaf_pb2.ReplicaReport())
             if report.open and not PositionVector.from_proto(report.positions).reaches(due):
-                behind.append(f"{name}: it is behind its other replicas")
+                behind.append(f"{name}: this replica is behind the other replicas")
             elif fault := _fault(report):
                 faults.append(f"{name}: {fault}")
         return behind, faults
@@ -116,4 +124,4 @@ class Readiness:
 
 
 def _fault(report: leaf_pb2.ReplicaReport) -> str:
-    return report.incomplete or ("" if report.open else "it is not open")
+    return report.incomplete or ("" if report.open else "the replica is not open")

@@ -1,4 +1,4 @@
-"""Authentication and TLS of one process, and what it says where they are missing."""
+"""Sets up authentication and TLS for one process, and warns when they are missing."""
 
 from collections.abc import Mapping
 from contextlib import AsyncExitStack
@@ -22,50 +22,51 @@ from alder_server.guard.service import Guard, OthersHave
 T = TypeVar("T")
 Services = Mapping[ServiceDescriptor, object]
 UNPROTECTED: Final = (
-    "whoever can reach {} may read, change and drop all data; start it with --auth required, or "
-    "listen on 127.0.0.1"
+    "anyone who can reach {} may read, change and drop all data; start it with --auth required, "
+    "or listen on 127.0.0.1"
 )
 
 
 @dataclass(frozen=True, slots=True)
 class Security:
-    """``channels``: for calls to other nodes. ``guard`` is None without authentication."""
+    """The security setup of one process.
+
+    ``channels`` secures calls to other nodes. ``guard`` is None if authentication is off.
+    """
 
     channels: ChannelSecurity
     guard: Guard | None
 
     def follow(self, follower: CatalogFollower, others_have: OthersHave | None = None) -> None:
-        """Says where users come from. Until then only nodes are let in."""
+        """Sets the catalog that provides the users. Before this, only nodes can authenticate."""
         if self.guard:
             self.guard.follow(follower, others_have)
 
     def service(self, service: ServiceDescriptor, implementation: T) -> T:
-        """The same service, which checks each call."""
+        """Wraps a service so that each call is checked, if authentication is on."""
         return self.guard.service(service, implementation) if self.guard else implementation
 
     def services(self, services: Services) -> Services:
-        """The same services, which check each call."""
+        """Wraps several services so that each call is checked, if authentication is on."""
         return self.guard.services(services) if self.guard else services
 
     def server(self, shared_port: bool = False) -> Server:
-        """A server that refuses strangers; rights are checked by :meth:`services`."""
+        """Creates a gRPC server that authenticates callers. :meth:`services` checks privileges."""
         return Server(
             shared_port, self.guard.authenticate if self.guard else None, self.channels.tls
         )
 
     def without_tls(self) -> "Security":
-        """For the sockets between the processes of one server."""
+        """Returns a copy without TLS, for the Unix sockets between the processes of one server."""
         return Security(ChannelSecurity(self.channels.token), self.guard)
 
 
 async def secure(
     stack: AsyncExitStack, auth: AuthSettings, tls: TlsSettings, data: Path | None = None
 ) -> Security:
-    """``data``: where a server that is no part of a cluster keeps its secret."""
+    """Sets up TLS and the guard. A standalone server keeps its node secret in ``data``."""
     if not tls.cert and tls != TlsSettings():
-        message = (
-            "a server needs its own certificate for TLS; name it with --tls-cert and --tls-key"
-        )
+        message = "a server needs its own certificate for TLS; set it with --tls-cert and --tls-key"
         raise AlderError(Reason.INVALID_ARGUMENT, message)
     files = TlsFiles(tls) if tls.cert else None
     secrets = node_secrets(auth, data)
@@ -77,27 +78,27 @@ async def secure(
 
 
 async def secure_node(stack: AsyncExitStack, config: NodeConfig) -> Security:
-    """Of a node of a cluster."""
+    """Sets up TLS and the guard for a cluster node from its configuration."""
     return await secure(stack, auth_of(config), config.tls)
 
 
 def auth_of(config: NodeConfig) -> AuthSettings:
-    """The table ``[auth]`` of a node."""
+    """Parses the ``[auth]`` table of a node's configuration."""
     return settings_from(AuthSettings, config.auth, "auth")
 
 
 def metrics_token_file(auth: AuthSettings) -> str | None:
-    """None if metrics are open to all."""
+    """Returns the path of the access token for metrics, or None if authentication is off."""
     return auth.metrics_token_file if auth.required else None
 
 
 def is_unprotected(listen: str, auth: AuthSettings, tls: TlsSettings) -> bool:
-    """True if strangers on other machines get in."""
+    """True if unauthenticated callers on other machines have access."""
     return not (auth.required or tls.mutual or is_loopback(listen))
 
 
 def warnings_of(listen: str, auth: AuthSettings, tls: TlsSettings) -> list[str]:
-    """What is unsafe about these settings, with the cure."""
+    """Returns warnings about insecure settings, each with its remedy."""
     if is_unprotected(listen, auth, tls):
         return [UNPROTECTED.format(listen)]
     if not (tls.cert or is_loopback(listen)):

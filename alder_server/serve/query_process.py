@@ -1,4 +1,4 @@
-"""Starts a query process: an aggregator, and shards that follow those of the applying process."""
+"""Starts a query process: an aggregator, and read-only shards that follow the writer process."""
 
 import asyncio
 from collections.abc import AsyncIterator, Iterator, Sequence
@@ -42,22 +42,25 @@ UPDATES: Final = "updates"
 
 @dataclass(frozen=True, slots=True)
 class Siblings:
-    """How the processes of a server find each other. ``names``: of those that answer queries."""
+    """How the processes of a server reach each other. ``names`` lists the query processes."""
 
     sockets: Path
     names: Sequence[str]
     watermark: Watermark
     revisions: Watermark
-    """With authentication, the revision of the catalog that each of ``names`` has."""
+    """The catalog revision that each query process has reached.
+
+    Tracked only with authentication.
+    """
 
     def address(self, name: str) -> str:
-        """Where a process or a leaf takes calls of the others."""
+        """Returns the Unix socket address on which a process or leaf accepts internal calls."""
         return f"unix:{self.sockets / name}"
 
     def channel(
         self, stack: AsyncExitStack, name: str, security: ChannelSecurity = PLAIN
     ) -> grpc.aio.Channel:
-        """A channel to that address, which closes with the stack."""
+        """Opens a channel to the process or leaf ``name``. It is closed with ``stack``."""
         channel = security.open_channel(self.address(name))
         stack.push_async_callback(channel.close)
         return channel
@@ -66,7 +69,7 @@ class Siblings:
 async def query_process(
     server: Standalone, siblings: Siblings, number: int, stack: AsyncExitStack
 ) -> str:
-    """Starts the query process of a number, from 1 on. It listens once it has the shards."""
+    """Starts query process ``number``, counted from 1. It listens once it has loaded the shards."""
     name, settings = siblings.names[number - 1], server.settings
     remove_leftovers(server.data, name)
     stack.callback(remove_leftovers, server.data, name)
@@ -126,20 +129,28 @@ async def _note_revisions(follower: CatalogFollower, revisions: Watermark, place
 
 @contextmanager
 def _passing_on() -> Iterator[None]:
-    """Says which process is away. An unreachable leaf would be avoided, with the shards here."""
+    """Converts connection errors into an error that says the writer process is down.
+
+    Otherwise the aggregator would avoid the leaf as unreachable, although this process can still
+    read its shards.
+    """
     try:
         yield
     except Unreachable as error:
         raise AlderError(
             Reason.UNAVAILABLE,
-            "the server's applying process is being started again; try again in a moment, and see "
-            "the server's output if this lasts",
+            "the server's writer process is restarting; try again in a moment, and check the "
+            "server's output if this persists",
         ) from error
 
 
 @dataclass(frozen=True, slots=True)
 class CaughtUp:
-    """An aggregator that answers from shards as new as the watermark, or says that they aren't."""
+    """Wraps an aggregator so that each call first waits for the shards to reach the watermark.
+
+    The watermark is the newest snapshot version that any client has seen. If the shards can't catch
+    up, query results are marked as stale.
+    """
 
     aggregator: Aggregator
     leaves: FollowingLeaves
@@ -153,7 +164,7 @@ class CaughtUp:
     async def execute(
         self, request: query_pb2.ExecuteRequest, timeout_s: float | None = None
     ) -> AsyncIterator[query_pb2.ExecuteResponse]:
-        """As :meth:`Aggregator.execute`; the trailer says if the shards are stale."""
+        """Catches up and runs :meth:`Aggregator.execute`. The trailer reports any staleness."""
         await self._catch_up()
         stale_us = round(self.leaves.subscriber.stale_s * 1e6)
         async with aclosing(self.aggregator.execute(request, timeout_s)) as responses:
@@ -166,21 +177,21 @@ class CaughtUp:
     async def describe_statement(
         self, request: query_pb2.DescribeStatementRequest, timeout_s: float | None = None
     ) -> query_pb2.DescribeStatementResponse:
-        """As :meth:`Aggregator.describe_statement`."""
+        """Catches up with the writer process, then runs :meth:`Aggregator.describe_statement`."""
         await self._catch_up()
         return await self.aggregator.describe_statement(request, timeout_s)
 
     async def describe_collection(
         self, request: query_pb2.DescribeCollectionRequest, timeout_s: float | None = None
     ) -> query_pb2.DescribeCollectionResponse:
-        """As :meth:`Aggregator.describe_collection`."""
+        """Catches up with the writer process, then runs :meth:`Aggregator.describe_collection`."""
         await self._catch_up()
         return await self.aggregator.describe_collection(request, timeout_s)
 
     async def status(
         self, request: query_pb2.StatusRequest, timeout_s: float | None = None
     ) -> query_pb2.StatusResponse:
-        """As :meth:`Aggregator.status`."""
+        """Catches up with the writer process, then runs :meth:`Aggregator.status`."""
         await self._catch_up()
         return await self.aggregator.status(request, timeout_s)
 

@@ -1,7 +1,7 @@
-"""A server as several processes: one applies, the others answer.
+"""Runs a server as one writer process and one or more query processes.
 
-Query processes share the server's port. They pass appends and changes of the catalog on to the
-applying process, which has the log, the catalog, the tailer and the stores.
+Query processes share the server's port. They forward appends and catalog changes to the writer
+process, which runs the log, the catalog, the tailer and the shard stores.
 """
 
 import socket
@@ -36,7 +36,7 @@ from leaf.following.watermark import Watermark
 
 
 def run_separated(server: Standalone, processes: int) -> None:
-    """Runs a server with so many query processes until SIGTERM or SIGINT."""
+    """Runs a server with ``processes`` query processes until SIGTERM or SIGINT."""
     with (
         _reserved(server.listen) as listen,
         TemporaryDirectory(prefix="alder-") as sockets,
@@ -69,7 +69,7 @@ async def _applying_process(server: Standalone, siblings: Siblings, stack: Async
 
     @contextmanager
     def telling() -> Iterator[None]:
-        """What a call has changed or reports is to hold for the next query."""
+        """Publishes a snapshot after a call, so the next query sees what it changed or reported."""
         yield
         siblings.watermark.raise_to(0, publisher.publish())
 
@@ -94,9 +94,10 @@ async def _applying_process(server: Standalone, siblings: Siblings, stack: Async
 
 @contextmanager
 def _reserved(listen: str) -> Iterator[str]:
-    """Holds a port for the query processes; gives the address, with a free port for port 0.
+    """Reserves a port for the query processes and yields its address. Port 0 picks a free port.
 
-    It is taken alone before it is shared, or a second server would get half of the connections.
+    The port is first bound exclusively. Otherwise a second server could share it and receive half
+    of the connections.
     """
     host, _, port = listen.rpartition(":")
     try:
@@ -107,7 +108,8 @@ def _reserved(listen: str) -> Iterator[str]:
         held.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEPORT, 1)
         held.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
         held.bind(address)
-        # Connections that an earlier server left are no obstacle; from here on this socket is one.
+        # SO_REUSEADDR allowed binding despite connections left by an earlier server. Turning it off
+        # now keeps other servers from binding the port.
         held.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 0)
     except OSError as error:
         raise address_taken(listen) from error

@@ -1,6 +1,6 @@
-"""Starts all parts of a server in one process, and connects them directly.
+"""Starts all parts of a server in one process, and connects them by direct calls.
 
-A node of a cluster uses gRPC clients instead; there is no other difference.
+The only difference from a cluster is that cluster nodes use gRPC clients.
 """
 
 import shutil
@@ -57,7 +57,7 @@ TAILER_ID: Final = "tailer-0"
 
 @dataclass(frozen=True, slots=True)
 class StandaloneSettings:
-    """The file of ``alder serve --config``, with one table for each kind of node."""
+    """The contents of the ``alder serve --config`` file, with one table for each component."""
 
     leaf: LeafSettings = field(default_factory=LeafSettings)
     tailer: TailerSettings = field(default_factory=TailerSettings)
@@ -70,7 +70,7 @@ class StandaloneSettings:
 
 @dataclass(frozen=True, slots=True)
 class Standalone:
-    """The server that ``alder serve`` was asked for."""
+    """The configuration of a server started by ``alder serve``."""
 
     data: Path
     listen: str
@@ -81,34 +81,35 @@ class Standalone:
 
     @property
     def leaf_ids(self) -> list[str]:
-        """The names of its leaves, which are those of their directories."""
+        """The names of the leaves, which are also the names of their directories."""
         return [f"leaf-{index}" for index in range(self.leaves)]
 
     @property
     def warnings(self) -> list[str]:
-        """What is unsafe about it."""
+        """Warnings about insecure settings of this server."""
         return warnings_of(self.listen, self.settings.auth, self.settings.tls)
 
     async def security(self, stack: AsyncExitStack) -> Security:
-        """Starts that of one of its processes."""
+        """Sets up authentication and TLS for one of the server's processes."""
         return await secure(stack, self.settings.auth, self.settings.tls, self.data)
 
     def ready_line(self, address: str) -> str:
-        """What it prints once it answers."""
+        """Returns the line that the server prints when it is ready for requests."""
         count = "1 leaf" if self.leaves == 1 else f"{self.leaves} leaves"
         gateways = self.listeners.described(self.settings.tls)
         line = f"alder ready on {address} (data in {self.data}, {count}){gateways}"
         if self.settings.auth.required:
             secret = self.settings.auth.secret_file or self.data / SECRET_FILE
             line += (
-                f"\nfor a first token: alder token create NAME --role admin --secret-file {secret}"
+                "\nto create the first access token: alder token create NAME --role admin "
+                f"--secret-file {secret}"
             )
         return line
 
 
 @dataclass(frozen=True, slots=True)
 class IngestParts:
-    """All of a server but the aggregator."""
+    """All components of a server except the aggregator."""
 
     controller: Controller
     log: EmbeddedLog
@@ -205,6 +206,9 @@ async def ingest_parts(stack: AsyncExitStack, server: Standalone) -> IngestParts
 
 
 def remove_leftovers(data: Path, process: str = "") -> None:
-    """Removes the files of a query process, or of all. Only for a server that has the directory."""
+    """Removes the temporary files of one query process, or of all if ``process`` is empty.
+
+    Call it only after this server has taken ownership of the data directory.
+    """
     for folder in (data / SPILL, *data.glob(f"leaf-*/{LINKS}")):
         shutil.rmtree(folder / process, ignore_errors=True)

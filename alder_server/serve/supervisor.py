@@ -1,7 +1,7 @@
-"""Forks the processes of a server, starts again those that die, and stops them in order.
+"""Forks the processes of a server, restarts those that exit, and stops them in order.
 
-They are forked after all imports, so they share that memory and start in a moment. The supervisor
-itself never starts gRPC or a thread, neither of which survives a fork.
+The processes are forked after all imports, so they share that memory and start quickly. The
+supervisor itself never starts gRPC or a thread, neither of which survives a fork.
 """
 
 import gc
@@ -24,13 +24,13 @@ from alder_server.nodes.process import Build, run_parts
 
 logger = logging.getLogger(__name__)
 RESTART_S: Final = 1.0
-"""The least time between two starts of a process, so that one that can't start does not spin."""
+"""The minimum time between two starts of a process, which prevents a tight crash loop."""
 _FORK: Final = multiprocessing.get_context("fork")
 _SIGNALS: Final = (signal.SIGTERM, signal.SIGINT)
 
 
 class Child:
-    """A process of the server, over all its starts."""
+    """A supervised server process. The same object is reused across restarts."""
 
     def __init__(self, number: int, name: str, build: Build) -> None:
         self.name = name
@@ -38,10 +38,10 @@ class Child:
         self._build = build
 
     def start(self) -> None:
-        """Forks it; returns at once."""
+        """Forks the process, without waiting until it is ready."""
         self._report, reporting = _FORK.Pipe(duplex=False)
         self.process = _FORK.Process(target=self._run, args=(reporting,), name=self.name)
-        # A signal for the child must not meet the handlers that it inherits.
+        # Block signals until the child has replaced the handlers that it inherits.
         signal.pthread_sigmask(signal.SIG_BLOCK, _SIGNALS)
         self.process.start()
         signal.pthread_sigmask(signal.SIG_UNBLOCK, _SIGNALS)
@@ -50,22 +50,22 @@ class Child:
         logger.info("%s is process %d", self.name, self.process.pid, extra=ALWAYS)
 
     def wait_until_ready(self) -> None:
-        """Raises what kept it from starting."""
+        """Waits until the process is ready. Raises its startup error if it failed."""
         try:
             told = self._report.recv()
         except EOFError:
-            told = AlderError(Reason.UNAVAILABLE, f"{self.name} ended before it was ready")
+            told = AlderError(Reason.UNAVAILABLE, f"{self.name} exited before it was ready")
         if isinstance(told, Exception):
             raise told
 
     def ending(self) -> str:
-        """How it has ended, as a sentence."""
+        """Waits for the process to exit, and returns a message that says why it did."""
         self.process.join()
         with suppress(EOFError):
             while self._report.poll():
                 if isinstance(told := self._report.recv(), Exception):
                     return f"{self.name} failed: {told}"
-        return f"{self.name} ended with code {self.process.exitcode}"
+        return f"{self.name} exited with code {self.process.exitcode}"
 
     def _run(self, reporting: Connection) -> None:
         signal.set_wakeup_fd(-1)
@@ -84,7 +84,7 @@ class Child:
 
 
 class Supervisor:
-    """Runs groups of processes: each starts after the one before it, and stops before it."""
+    """Runs groups of processes. Groups start in order and stop in reverse order."""
 
     def __init__(self) -> None:
         self._groups: list[Sequence[Child]] = []
@@ -93,11 +93,11 @@ class Supervisor:
         signal.set_wakeup_fd(self._signalling.fileno())
         for number in _SIGNALS:
             signal.signal(number, lambda *_: None)
-        # The collector writes to the objects that it visits, after which they are shared no more.
+        # The garbage collector writes to the objects it visits, which would unshare their pages.
         gc.freeze()
 
     def start(self, group: Sequence[Child]) -> None:
-        """Returns when all of a group are ready. Raises what kept one from it."""
+        """Starts a group and waits until all its processes are ready. Raises any startup error."""
         for child in group:
             child.start()
         self._groups.append(group)
@@ -105,7 +105,7 @@ class Supervisor:
             child.wait_until_ready()
 
     def run_until_signal(self) -> None:
-        """Starts processes again that end, until SIGTERM or SIGINT."""
+        """Restarts processes that exit, until SIGTERM or SIGINT."""
         children = [child for group in self._groups for child in group]
         while True:
             ended = wait([self._signalled, *(child.process.sentinel for child in children)])
@@ -115,13 +115,13 @@ class Supervisor:
                 (one for one in children if one.process.sentinel in ended),
                 key=lambda one: one.started_s,
             )
-            logger.error("%s; it is started again", child.ending(), extra=ALWAYS)
+            logger.error("%s; restarting it", child.ending(), extra=ALWAYS)
             if wait([self._signalled], child.started_s + RESTART_S - time.monotonic()):
                 return
             child.start()
 
     def close(self) -> None:
-        """Drains all processes."""
+        """Stops all processes gracefully, the last group first."""
         for group in reversed(self._groups):
             for child in group:
                 child.process.terminate()

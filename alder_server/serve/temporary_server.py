@@ -1,8 +1,8 @@
-"""A server that lasts as long as the process that asked for it, however that one ends.
+"""A temporary server that stops when its parent process exits, even if the parent is killed.
 
-A small process, the keeper, runs this module. It starts the server and waits for the end of its own
-stdin, which comes even if its parent is killed. Then it stops the server and removes the directory.
-It has a session of its own, so Ctrl-C at the prompt reaches neither it nor the server.
+A small helper process, the keeper, runs this module. It starts the server and waits for EOF on its
+own stdin, which comes however the parent exits. Then it stops the server and removes the directory.
+The keeper has its own session, so Ctrl-C at the prompt reaches neither it nor the server.
 """
 
 import os
@@ -30,7 +30,7 @@ _SERVE: Final = "alder serve --listen 127.0.0.1:0 --http-port 0 --pg-port off --
 
 @dataclass(frozen=True, slots=True)
 class TemporaryServer:
-    """Where its data, its gRPC port and its web page are."""
+    """The data directory, gRPC address and web console URL of a temporary server."""
 
     directory: Path
     address: str
@@ -39,7 +39,10 @@ class TemporaryServer:
 
 @contextmanager
 def temporary_server(kept: Path | None) -> Iterator[TemporaryServer]:
-    """A server that is ready, with its data in ``kept``, or else in a directory that is removed."""
+    """Starts a server and yields it when ready.
+
+    Its data is in ``kept``, or else in a temporary directory that is removed afterwards.
+    """
     directory = kept or Path(tempfile.mkdtemp(prefix="alder-dev-"))
     directory.mkdir(parents=True, exist_ok=True)
     with (
@@ -62,7 +65,8 @@ def temporary_server(kept: Path | None) -> Iterator[TemporaryServer]:
 
 def _keep(directory: str, afterwards: str) -> None:
     for number in (signal.SIGTERM, signal.SIGHUP):
-        # Whoever ends all of the user's processes ends the parent too, and that is the sign.
+        # Ignore these signals. If all of the user's processes are terminated, the parent exits too,
+        # and EOF on stdin triggers the cleanup.
         signal.signal(number, lambda *_: None)
     command = [*_PYTHON, *_SERVE.split(), f"--data={directory}"]
     server = subprocess.Popen(command, stdin=subprocess.DEVNULL, process_group=0)

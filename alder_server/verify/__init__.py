@@ -1,4 +1,4 @@
-"""Verification: builds a collection again from its log and compares it with the serving one.
+"""Verification: rebuilds a collection from its log and compares it with the serving one.
 
-In this package "log" is the new copy and "serving" the collection that answers queries.
+In this package, "log" means the rebuilt copy and "serving" means the collection that users query.
 """

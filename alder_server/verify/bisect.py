@@ -1,8 +1,8 @@
-"""Finds the rows in which two copies of a shard differ, by comparing checksums of ranges.
+"""Finds the rows in which two copies of a shard differ, by comparing checksums of offset ranges.
 
-A range with different checksums is divided into parts, until it is so short that its rows can be
-compared one by one. Only a limited number of ranges is followed; the others are counted. This
-module only decides what to ask next; it does no I/O.
+A range whose checksums differ is split repeatedly, until it is short enough to compare row by row.
+Only a limited number of ranges is examined; the others are only counted. This module only decides
+what to request next; it does no I/O.
 """
 
 from collections.abc import Mapping, Sequence
@@ -18,13 +18,13 @@ PARTS: Final = 32
 OFFSETS_SINGLE_MAX: Final = 64
 """Ranges with no more offsets than this are compared row by row."""
 RANGES_FOLLOWED_MAX: Final = 32
-"""The most ranges that are followed at the same time, so that one answer has only few rows."""
+"""The most differing ranges that are examined per step, which keeps responses small."""
 
 
 def cut_up(one: Range, parts: int, offsets_min: int = 1) -> list[Range]:
-    """Divides a range into at most ``parts`` parts of about the same size.
+    """Splits a range into at most ``parts`` parts of about the same size.
 
-    Each has at least ``offsets_min`` offsets.
+    Each part has at least ``offsets_min`` offsets.
     """
     count = max(1, min(parts, one.offsets // offsets_min))
     bounds = [one.begin + one.offsets * part // count for part in range(count + 1)]
@@ -48,12 +48,14 @@ def same(a: proof_pb2.RangeDigest, b: proof_pb2.RangeDigest, deaths: bool) -> bo
 
 @dataclass(frozen=True, slots=True)
 class Step:
-    """What to ask next: the checksums of ``ranges``, and all rows of ``single``."""
+    """What to request next: the checksums of ``ranges``, and all rows of the ranges in
+    ``single``.
+    """
 
     ranges: tuple[Range, ...] = ()
     single: tuple[Range, ...] = ()
     left_over: int = 0
-    """The number of ranges with differences that are not followed."""
+    """The number of differing ranges that are not examined further."""
 
 
 def next_step(
@@ -62,7 +64,7 @@ def next_step(
     serving: Sequence[proof_pb2.RangeDigest],
     deaths: bool,
 ) -> Step:
-    """Decides what to ask next, from the checksums of the ranges asked before."""
+    """Decides what to request next, from the checksums of the ranges in ``asked``."""
     pairs = zip(asked, log, serving, strict=True)
     differing = [one for one, a, b in pairs if not same(a, b, deaths)]
     followed = differing[:RANGES_FOLLOWED_MAX]
@@ -119,7 +121,10 @@ def _finding(
     elif log.digest != serving.digest:
         kind, detail = _OTHER[bool(some.quarantined)]
     elif deaths and list(log.killers) != list(serving.killers):
-        kind, detail = Kind.DEATHS, f"by the log {_died(log)}, in what serves {_died(serving)}"
+        kind, detail = (
+            Kind.DEATHS,
+            f"according to the log {_died(log)}, in the serving shard {_died(serving)}",
+        )
     else:
         return None
     where = f"{some.source}/{some.partition}/{some.offset}"
@@ -137,14 +142,20 @@ def _finding(
 
 
 _MISSING: Final = {
-    (False, False): (Kind.LOST, "the log has this row, what serves does not"),
-    (False, True): (Kind.EXTRA, "what serves has this row, by the log it has none"),
-    (True, False): (Kind.QUARANTINE, "by the log this record is in quarantine, it is not there"),
-    (True, True): (Kind.QUARANTINE, "this record is in quarantine, by the log it is not"),
+    (False, False): (Kind.LOST, "the row is in the log but not in the serving shard"),
+    (False, True): (Kind.EXTRA, "the row is in the serving shard but not in the log"),
+    (True, False): (
+        Kind.QUARANTINE,
+        "the record should be in quarantine according to the log, but is not",
+    ),
+    (True, True): (
+        Kind.QUARANTINE,
+        "the record is in quarantine, but should not be according to the log",
+    ),
 }
 _OTHER: Final = {
-    False: (Kind.ALTERED, "the document that serves is not that of the log"),
-    True: (Kind.QUARANTINE, "the record in quarantine, or its reason, is not that of the log"),
+    False: (Kind.ALTERED, "the served document differs from the one in the log"),
+    True: (Kind.QUARANTINE, "the quarantined record or its reason differs from the log"),
 }
 
 
@@ -164,7 +175,9 @@ def _is_unreadable(row: proof_pb2.StoredRow, unreadable: Sequence[proof_pb2.Dama
 
 
 def _died(row: proof_pb2.StoredRow) -> str:
-    return f"it died at {', '.join(row.killers)}" if row.killers else "it is alive"
+    return (
+        f"it was replaced or deleted at {', '.join(row.killers)}" if row.killers else "it is live"
+    )
 
 
 def _document(row: proof_pb2.StoredRow) -> str:

@@ -1,8 +1,8 @@
-"""Compares the newly built shards with the serving ones, as of the same positions in the log.
+"""Compares the rebuilt shards with the serving ones, as of the same positions in the log.
 
-The serving shards continue to receive rows, so every request names these positions. They may also
-delete old rows meanwhile. So a serving shard is always asked first, and its answer says from where
-on the new shard has to be compared.
+The serving shards continue to receive rows, so every request specifies these positions. They may
+also delete old rows meanwhile. So the serving shard is always queried first, and its response
+determines where the comparison with the rebuilt shard starts.
 """
 
 import asyncio
@@ -30,14 +30,14 @@ FINDINGS_MAX: Final = 100
 """The most differences of a shard that are listed; further ones are only counted."""
 CONDITIONS_AT_ONCE: Final = 16
 PATIENCE_S: Final = 60.0
-"""How long to wait for a serving shard that is unavailable or has not read far enough."""
+"""How long to wait for a serving shard that is unavailable or has not caught up."""
 PAUSE_S: Final = 0.2
 _WAITS: Final = frozenset({Reason.UNAVAILABLE, Reason.NOT_OWNER})
 
 
 @dataclass(frozen=True, slots=True)
 class Limits:
-    """How many conditions to compare, and the time limit of one answer."""
+    """The random seed, the number of conditions to compare, and the timeout of one request."""
 
     seed: int
     conditions: int
@@ -45,7 +45,7 @@ class Limits:
 
 
 async def patiently(call: Callable[[], Awaitable[T]], patience_s: float = PATIENCE_S) -> T:
-    """Repeats a call while a shard is unavailable. At the end of the time it raises the error."""
+    """Retries a call while a shard is unavailable. Raises the last error after ``patience_s``."""
     end_s = time.monotonic() + patience_s
     while True:
         try:
@@ -57,7 +57,7 @@ async def patiently(call: Callable[[], Awaitable[T]], patience_s: float = PATIEN
 
 
 class ShardComparison:
-    """The comparison of one replica of a shard."""
+    """Compares one serving replica of a shard with the rebuilt shard."""
 
     def __init__(
         self,
@@ -69,7 +69,7 @@ class ShardComparison:
         limits: Limits,
         leaf: str = "",
     ) -> None:
-        """``leaf`` has the replica; empty for any."""
+        """``leaf`` selects the replica to compare; if it is empty, any replica is used."""
         self._leaf = leaf
         self._collection = collection
         self._shard = shard
@@ -81,7 +81,7 @@ class ShardComparison:
         self._more = 0
 
     async def run(self) -> ShardProof:
-        """Compares the shard. Raises AlderError if the shard does not answer."""
+        """Compares the shard. Raises AlderError if the shard does not respond."""
         asked = [
             part
             for one in self._coverage.ranges
@@ -98,7 +98,7 @@ class ShardComparison:
         for what in stored.damage:
             self._add(Finding(Kind.DAMAGED, self._shard, what))
         if self._more:
-            detail = f"and {self._more:,} more differences, which are not followed"
+            detail = f"and {self._more:,} more differences, which are not listed"
             kind = Kind.ALTERED if sound else Kind.UNREADABLE
             self._findings.append(Finding(kind, self._shard, detail))
         return ShardProof(
@@ -116,10 +116,10 @@ class ShardComparison:
 
     @property
     def _answers_compare(self) -> bool:
-        """True if answers to conditions can be compared.
+        """True if the results of filter conditions can be compared.
 
-        They can't for a sample of a collection with a retention period: the newest row decides
-        which rows are too old, and the sample may not include it.
+        They can't for a sample of a collection with a retention period: the newest row determines
+        which rows have expired, and the sample may not include it.
         """
         sampled = bool(self._coverage.sampled) and not self._collection.keyed
         return self._coverage.deaths and not (sampled and self._collection.settings.retain_us)
@@ -127,7 +127,7 @@ class ShardComparison:
     async def _digests(
         self, ranges: Sequence[Range], rows: bool = False
     ) -> tuple[proof_pb2.DigestResponse, proof_pb2.DigestResponse]:
-        """The checksums of the serving shard and of the new one."""
+        """Fetches the checksums of the ranges from the serving shard and from the rebuilt one."""
         request = proof_pb2.DigestRequest(
             collection=self._collection.name,
             collection_id=self._collection.collection_id,
@@ -145,7 +145,7 @@ class ShardComparison:
         return serving, await self._log.digest(request)
 
     def _built_to(self) -> PositionVector:
-        """The positions of the new shard: without the partitions that can't be read."""
+        """Returns the positions of the rebuilt shard, which omit unreadable partitions."""
         keys = {one.key for one in self._coverage.ranges}
         offsets = self._coverage.at.offsets
         return PositionVector({key: at for key, at in offsets.items() if key in keys})
@@ -155,8 +155,8 @@ class ShardComparison:
     ) -> bool:
         """Compares the checksums of all rows that the shards ever received.
 
-        False if that is impossible: one of the shards has already read further, or a split or merge
-        could not count rows that had been removed.
+        Returns false if that is impossible: one of the shards has already read further, or a split
+        or merge could not count rows that had been removed.
         """
         if not totals_compare(self._collection):
             return False
@@ -166,8 +166,9 @@ class ShardComparison:
             return False
         if (serving.total_digest, serving.rows_born) != (log.total_digest, log.rows_born):
             detail = (
-                f"of the log come {log.rows_born:,} rows with digest {log.total_digest}, what "
-                f"serves has taken in {serving.rows_born:,} with digest {serving.total_digest}"
+                f"the log yields {log.rows_born:,} rows with digest {log.total_digest}, but the "
+                f"serving shard has received {serving.rows_born:,} with digest "
+                f"{serving.total_digest}"
             )
             self._add(Finding(Kind.TOTAL, self._shard, detail))
         return True
@@ -194,7 +195,7 @@ class ShardComparison:
             serving, log = await self._digests(asked)
 
     async def _compare_answers(self) -> int:
-        """Compares the answers of both shards to the same conditions. Returns their number."""
+        """Runs the same filter conditions on both shards. Returns how many were compared."""
         key = (self._collection.collection_id, self._shard)
         made = await self._log.conditions(
             self._collection.name, key, self._limits.seed, self._limits.conditions
@@ -226,7 +227,8 @@ class ShardComparison:
         request.scan = True
         log = await self._log.probe(request)
         if serving.oldest_us > log.oldest_us and self._collection.next_shard:
-            # Until its next row, a shard from a split has the later time of the one that was split.
+            # Until its next row arrives, a shard created by a split keeps its parent's later
+            # retention cutoff.
             return 0
         compared = 0
         for one, a, b in zip(conditions, log.answers, serving.answers, strict=True):
@@ -234,8 +236,11 @@ class ShardComparison:
                 continue
             compared += 1
             if (a.rows, a.digest) != (b.rows, b.digest):
-                found = "other rows" if a.rows == b.rows else f"{b.rows:,} rows"
-                detail = f"{one.path} {one.description} finds {found}, a scan of the log {a.rows:,}"
+                found = "different rows" if a.rows == b.rows else f"{b.rows:,} rows"
+                detail = (
+                    f"{one.path} {one.description} finds {found}, but a scan of the log finds "
+                    f"{a.rows:,}"
+                )
                 self._add(Finding(Kind.ANSWER, self._shard, detail))
         return compared
 
@@ -269,6 +274,6 @@ def _damaged(shard: int, damage: proof_pb2.DamagedRows) -> Finding:
         f"{one.source}/{one.partition}/{one.begin_offset} to {one.end_offset - 1}"
         for one in damage.births
     )
-    where = f"between {births}" if births else "which ones can't be read either"
+    where = f"between {births}" if births else "their offsets are unreadable too"
     detail = f"{damage.rows:,} rows can't be read ({where}): {damage.what}"
     return Finding(Kind.UNREADABLE, shard, detail)

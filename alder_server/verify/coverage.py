@@ -1,11 +1,11 @@
 """Decides which part of a collection is compared: everything, or only a sample.
 
-In a collection without keys, rows don't depend on each other. So a sample can be some ranges of
-offsets. With keys, a row may replace any earlier one. So a sample is some of the shards, each built
+In a collection without keys, rows don't depend on each other, so a sample is a set of offset
+ranges. With keys, a row may replace any earlier one, so a sample is a set of shards, each rebuilt
 from the whole log.
 
-If the log has lost its beginning, the rows from there can't be checked. With keys, it is then also
-unknown which version of a key should be the last one.
+If the log no longer has its oldest records, their rows can't be checked. With keys, it is then also
+unknown which version of a key should be the latest.
 """
 
 from collections.abc import Mapping, Sequence
@@ -18,7 +18,7 @@ from alder.catalog.positions import PartitionKey, PositionVector
 from alder_server.verify.model import Coverage, Range, Refusal
 
 BLOCK_OFFSETS: Final = 4096
-"""So many consecutive rows without a key are in the same slot, so a block belongs to one shard."""
+"""This many consecutive keyless rows hash to the same slot, so each block belongs to one shard."""
 BLOCKS_PER_PARTITION_MAX: Final = 1024
 OFFSETS_FULL_MAX: Final = 5_000_000
 """By default everything is compared up to this number of offsets, and a sample above it."""
@@ -26,7 +26,7 @@ OFFSETS_FULL_MAX: Final = 5_000_000
 
 @dataclass(frozen=True, slots=True)
 class Wanted:
-    """The wishes of the user. Without a ``fraction``, :data:`OFFSETS_FULL_MAX` decides."""
+    """What the user asked to compare. Without a ``fraction``, :data:`OFFSETS_FULL_MAX` applies."""
 
     fraction: float | None = None
     shards: tuple[int, ...] = ()
@@ -82,18 +82,18 @@ def _left(
 
 
 def _without_beginning(coverage: Coverage, collection: Collection) -> Coverage:
-    """What can be compared in a collection with keys if the log has lost its beginning.
+    """Reduces the coverage for a keyed collection whose log no longer has its oldest records.
 
-    It is unknown which rows are replaced or deleted, so only documents can be compared. If the
-    collection removes old rows, not even these.
+    It is unknown which rows were replaced or deleted, so only documents can be compared. If the
+    collection also removes old rows, nothing can be compared.
     """
     kept = collection.settings
     if kept.history_us or kept.retain_us:
-        why = "which rows were dead when they were removed depends on what can't be read any more"
+        why = "which rows should have been removed depends on records that can no longer be read"
         refusal = Refusal("all rows", why)
         return replace(coverage, ranges=(), refusals=(*coverage.refusals, refusal))
-    why = "which version of a key is its last one depends on what can't be read any more"
-    refusal = Refusal("which rows are dead, and answers", why)
+    why = "the latest version of each key depends on records that can no longer be read"
+    refusal = Refusal("deletions and query results", why)
     return replace(coverage, deaths=False, refusals=(*coverage.refusals, refusal))
 
 
@@ -114,7 +114,7 @@ def _sampled(
 
 
 def _some(one: Range, fraction: float, chance: Random) -> list[Range]:
-    """Chooses some blocks of a range by chance, and always the last one. Neighbours are joined.
+    """Picks random blocks of a range, always including the last one. Adjacent blocks are merged.
 
     A file must be read from its beginning, so it is compared completely or not at all.
     """

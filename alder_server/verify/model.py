@@ -44,10 +44,11 @@ class Range:
 
 @dataclass(frozen=True, slots=True)
 class Finding:
-    """A difference or a damage.
+    """One difference or piece of damage that verification found.
 
-    If it concerns one row, ``row`` is source/partition/offset, and ``log`` and ``serving`` are its
-    documents in the new copy and in the serving collection; None if one has no such row.
+    If it concerns one row, ``row`` is source/partition/offset. ``log`` and ``serving`` are then the
+    row's documents in the rebuilt copy and the serving collection, or None where the row is
+    missing.
     """
 
     kind: Kind
@@ -79,10 +80,10 @@ class ShardProof:
     conditions: int
     blocks: int
     taken_in: bool
-    """True if the checksums of all rows ever received, even removed ones, were compared, too."""
+    """True if the checksums of all rows ever received, including removed ones, were compared."""
     findings: tuple[Finding, ...] = ()
     leaf: str = ""
-    """Where the replica is, if the shard has several."""
+    """The leaf that has the replica. Empty if the shard has only one replica."""
 
     @property
     def damaged(self) -> bool:
@@ -94,9 +95,9 @@ class ShardProof:
 class Coverage:
     """Which part of a collection is compared, as of the positions ``at``.
 
-    ``ranges``: the records to read from the log and other sources. ``whole``: True if these are all
-    records before ``at``. ``deaths``: True if it can also be compared which rows are replaced or
-    deleted.
+    ``ranges``: the records to read from the log and other sources. ``whole``: true if the ranges
+    include all records before ``at``. ``deaths``: true if replacements and deletions can be
+    compared too.
     """
 
     at: PositionVector
@@ -134,12 +135,12 @@ class Report:
 
     @property
     def all_findings(self) -> list[Finding]:
-        """The differences in shards, then the others."""
+        """The findings of all shards, followed by the findings of the index check."""
         return [*(one for shard in self.shards for one in shard.findings), *self.findings]
 
     @property
     def exit_code(self) -> int:
-        """0: all that was compared is equal; 3: something differs; 4: a part can't be proven."""
+        """0 if everything compared is equal, 3 if something differs, 4 if a part is unverified."""
         if self.all_findings:
             return EXIT_DIFFERS
         return EXIT_NOT_PROVEN if self.coverage.refusals or self.absent else EXIT_EQUAL

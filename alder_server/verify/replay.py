@@ -1,8 +1,7 @@
-"""Builds shards again from a collection's log, with a tailer and a leaf inside this process.
+"""Rebuilds shards from a collection's log, with a tailer and a leaf inside this process.
 
-Both use a catalog that never changes. In it, the shards to compare are on this leaf. All other
-shards are on a pretended leaf, which accepts rows and throws them away. Logs and topics seem to end
-at the positions of the comparison.
+Both use a fixed catalog, which places the shards to compare on this leaf. All other shards are on a
+stub leaf that discards its rows. Logs and topics appear to end at the positions of the comparison.
 """
 
 import asyncio
@@ -48,9 +47,9 @@ DISCARDING_LEAF: Final = "elsewhere"
 """The leaf of the shards that are not compared."""
 POLL_S: Final = 0.1
 STALL_S_MAX: Final = 120.0
-"""The replay fails if no row has arrived for this time."""
+"""The replay fails if no row has arrived for this long."""
 ERROR_S_MAX: Final = 10.0
-"""The same if the tailer reports an error."""
+"""The replay fails if no row has arrived for this long and the tailer reports an error."""
 TAILER_SETTINGS: Final = TailerSettings(audit_interval_s=5.0)
 SETTINGS: Final = LeafSettings(
     merge_factor=0,
@@ -62,8 +61,10 @@ SETTINGS: Final = LeafSettings(
     write_buffers_bytes=64 << 20,
     query_threads=2,
 )
-"""Settings for a short life: segments are not merged, and caches are small, because no query is
-repeated."""
+"""Settings for a short-lived leaf.
+
+Segments are not merged, and caches are small because no query is repeated.
+"""
 Progress = Callable[[int], None]
 """Called with the number of offsets that have been built."""
 NO_FILES: Final = "file://"
@@ -91,7 +92,7 @@ async def replayed(
     size_bytes_max: int,
     progress: Progress,
 ) -> AsyncIterator[ProofCalls]:
-    """Builds the shards of a coverage again from the log, and gives access to compare them.
+    """Rebuilds the shards in ``coverage`` from the log, and yields their verification service.
 
     Raises AlderError: LIMIT if they need more than ``size_bytes_max`` on disk, or the error that
     stops the tailer.
@@ -121,9 +122,9 @@ async def replayed(
 
 
 class LogRanges:
-    """A log that has only some ranges of the real one. Implements LogReader.
+    """A view of the log that has only the ranges to compare. Implements LogReader.
 
-    Offsets between two ranges seem not to exist. A read at the end waits and returns nothing.
+    Offsets between two ranges appear not to exist. A read at the end waits and returns nothing.
     """
 
     def __init__(self, log: LogReader, coverage: Coverage) -> None:
@@ -139,7 +140,7 @@ class LogRanges:
     async def read(
         self, request: log_pb2.ReadRequest, timeout_s: float | None = None
     ) -> ReadFields:
-        """Records of the first range that ends after the offset."""
+        """Reads records from the first range that ends after the requested offset."""
         one = self._next(request.partition, request.offset)
         if one is None or self.failure is not None:
             await asyncio.sleep(request.wait_ms / 1_000)
@@ -147,7 +148,7 @@ class LogRanges:
             return Read(request.offset, b"", end)
         inner = log_pb2.ReadRequest()
         inner.CopyFrom(request)
-        # It would belong to the end of the range before.
+        # The request's log generation may belong to the end of the previous range.
         inner.ClearField("generation")
         inner.offset = max(one.begin, request.offset)
         try:
@@ -166,7 +167,7 @@ class LogRanges:
 
 
 def _up_to(response: ReadFields, end: int) -> ReadFields:
-    """The records before an offset."""
+    """Truncates a read response to the records before the offset ``end``."""
     table: pa.Table = from_bytes(response.records)
     if response.offset + table.num_rows <= end:
         return response
@@ -175,7 +176,10 @@ def _up_to(response: ReadFields, end: int) -> ReadFields:
 
 
 class _TopicUpTo:
-    """A Kafka topic that seems to end at an offset. Implements PartitionSource of the tailer."""
+    """A Kafka partition that appears to end at an offset.
+
+    Implements the tailer's PartitionSource.
+    """
 
     finite = False
 
@@ -184,7 +188,7 @@ class _TopicUpTo:
         self._end = end
 
     async def read(self, offset: int, wait_ms: int, leader_epoch: int = -1) -> RawBatch:
-        """Records before the end; at the end it waits and returns nothing."""
+        """Reads records before the end offset. At the end it waits and returns an empty batch."""
         if offset >= self._end:
             await asyncio.sleep(wait_ms / 1_000)
             return empty_batch(offset, source_end=self._end)
@@ -194,7 +198,7 @@ class _TopicUpTo:
         return batch.before(self._end)
 
     def close(self) -> None:
-        """Closes the topic."""
+        """Closes the underlying Kafka reader."""
         self._inner.close()
 
 
@@ -219,7 +223,7 @@ def _opened(
 
 
 class _DiscardingLeaf:
-    """A pretended leaf that accepts rows and throws them away. Implements PushClient."""
+    """A stub leaf that accepts rows and discards them. Implements PushClient."""
 
     def __init__(self, shards: list[int]) -> None:
         self._shards = shards
@@ -242,7 +246,7 @@ class _DiscardingLeaf:
     async def positions(
         self, request: leaf_pb2.PositionsRequest, timeout_s: float | None = None
     ) -> leaf_pb2.PositionsResponse:
-        """For every shard, the end of the rows that have arrived."""
+        """Reports the end offsets of the received rows as the positions of every shard."""
         vector = PositionVector(self._positions).to_proto()
         shards = [leaf_pb2.ShardPositions(shard=n, positions=vector) for n in self._shards]
         return leaf_pb2.PositionsResponse(shards=shards)
@@ -255,14 +259,14 @@ class _DiscardingLeaf:
 
 
 class _Leaves:
-    """Finds the leaf of a shard. Implements PushDirectory."""
+    """Resolves leaf names for the replay's tailer. Implements PushDirectory."""
 
     def __init__(self, here: Leaf, elsewhere: list[int]) -> None:
         self._here = here
         self._elsewhere = _DiscardingLeaf(elsewhere)
 
     def leaf(self, node_id: str) -> PushClient:
-        """The real leaf, or the pretended one."""
+        """Returns the real leaf or the stub, depending on ``node_id``."""
         return self._here if node_id == KEEPING_LEAF else self._elsewhere
 
 
@@ -273,7 +277,7 @@ class _UnchangingCatalog:
         self.snapshot = snapshot
 
     async def changed(self) -> None:
-        """Waits for ever."""
+        """Never returns, because this catalog never changes."""
         await asyncio.Event().wait()
 
 
@@ -283,7 +287,11 @@ def _snapshot(collection: Collection) -> Snapshot:
 
 
 def _placed(collection: Collection, coverage: Coverage) -> Collection:
-    """The collection with its shards on the two leaves, and only the partitions to read."""
+    """Returns the collection for the replay's catalog.
+
+    Its shards are placed on the real leaf or the stub, and its sources have only the partitions to
+    read.
+    """
     read = {one.key for one in coverage.ranges}
     shards = tuple(
         replace(
@@ -312,7 +320,7 @@ def _placed(collection: Collection, coverage: Coverage) -> Collection:
 
 
 def _without_discovery(source: Source) -> str:
-    """The URL of a source, but of files one that finds none: those to read are known."""
+    """Returns the source's URL, changed for a file source so that no new files are discovered."""
     if source.url == LOG_SOURCE or source.is_topic:
         return source.url
     return str(replace(FileUrl.parse(source.url), pattern=NO_FILES))
@@ -332,7 +340,10 @@ class _Replay:
     progress: Progress
 
     async def wait(self) -> None:
-        """Waits for the end. Raises AlderError if the shards can't be built or are too large."""
+        """Waits until the replay is done.
+
+        Raises AlderError if it fails or the shards get too large.
+        """
         best, moved_s = -1, time.monotonic()
         while True:
             missing, built_offsets = await self._missing()
@@ -362,13 +373,13 @@ class _Replay:
         if size_bytes > self.size_bytes_max:
             raise AlderError(
                 Reason.LIMIT,
-                f"the shards that are built take more than {self.size_bytes_max >> 20} MiB in "
-                f"{self.directory.parent}; allow more with --scratch-mb, or take a --sample",
+                f"the rebuilt shards take more than {self.size_bytes_max >> 20} MiB in "
+                f"{self.directory.parent}; raise --scratch-mb, or use --sample",
             )
         described = await self.tailer.describe(tailer_pb2.DescribeTailerRequest())
         errors = [entry.error for entry in described.partitions if entry.error]
         if still_s > STALL_S_MAX or (errors and still_s > ERROR_S_MAX):
-            why = errors[0] if errors else "nothing more came of the log"
+            why = errors[0] if errors else "no more records arrived from the log"
             raise AlderError(
                 Reason.UNAVAILABLE, f"{missing[0]} could not be built from the log: {why}"
             )

@@ -1,4 +1,4 @@
-"""Runs a verification: chooses positions and a part to compare, builds it again and compares."""
+"""Runs a verification: chooses what to compare, rebuilds it from the log, and compares it."""
 
 import asyncio
 import time
@@ -45,15 +45,15 @@ class ProofSettings:
     conditions: int
     timeout_s: float
     kafka_config_file: str | None = None
-    """The file with the logins for Kafka brokers, in the same format as for tailers."""
+    """The file with Kafka broker credentials, in the same format as for tailers."""
 
 
 Tell = Callable[[str], None]
-"""Called with messages about the progress, for the waiting user."""
+"""A callback that shows progress messages to the user."""
 
 
 async def prove(settings: ProofSettings, tell: Tell) -> Report:
-    """Builds a collection again and compares it with the serving one. Raises AlderError."""
+    """Rebuilds a collection and compares it with the serving one. Raises AlderError."""
     channel = credentials_for(settings.server).open_channel(settings.server)
     try:
         return await _Proof(
@@ -115,7 +115,7 @@ class _Proof:
             break
         raise AlderError(
             Reason.UNKNOWN_COLLECTION,
-            f"there is no collection {name!r}; `alder collection list` shows those there are",
+            f"there is no collection {name!r}; `alder collection list` lists the collections",
         )
 
     async def _coverage(self, collection: Collection) -> Coverage:
@@ -124,14 +124,17 @@ class _Proof:
         if unknown:
             raise AlderError(
                 Reason.INVALID_ARGUMENT,
-                f"{collection.name} has no shard {unknown[0]}; `alder shards` shows those it has",
+                f"{collection.name} has no shard {unknown[0]}; `alder shards` lists its shards",
             )
         at = self._settings.at or await self._reached(collection)
         begins, unreadable = await self._sources(collection)
         return coverage_of(collection, at, begins, unreadable, self._settings.wanted)
 
     async def _reached(self, collection: Collection) -> PositionVector:
-        """For each partition, the furthest position of any shard; the others soon reach it, too."""
+        """Returns each partition's highest position on any shard.
+
+        The other shards soon catch up.
+        """
         reached = PositionVector()
         for shard in collection.shards:
             request = proof_pb2.DigestRequest(
@@ -152,7 +155,7 @@ class _Proof:
     async def _sources(
         self, collection: Collection
     ) -> tuple[dict[PartitionKey, int], dict[PartitionKey, str]]:
-        """The first offset of each partition, and why some partitions can't be read."""
+        """Returns the first offset of each partition, and the reason for each unreadable one."""
         begins: dict[PartitionKey, int] = {}
         unreadable: dict[PartitionKey, str] = {}
         for source in collection.sources:
@@ -172,15 +175,15 @@ class _Proof:
                 lost = unaccepted_losses(collection, bound)
                 begins[key] = max([bound.begin_offset, *(one.end for one in lost)])
                 if bounds.topic_id != source.topic_id:
-                    unreadable[key] = f"the log of {collection.name} is another one by now"
+                    unreadable[key] = f"the log of {collection.name} has been replaced"
         return begins, unreadable
 
     def _reach(self, source: Source) -> list[Reach]:
-        """The records that a source still has. If the broker does not answer, it counts as lost."""
+        """Returns the offsets that a source still has. If the broker is down, all count as lost."""
         try:
             if not source.is_topic or not self._kafka.is_compacted(TopicUrl.parse(source.url)):
                 return list(reach_of(source, self._kafka))
-            why = "its topic is compacted: what is not there any more may have been replaced"
+            why = "its topic is compacted, so older records may have been removed"
         except AlderError as error:
             why = error.message
         return [Reach(source.name, one.partition, lost=why) for one in source.partitions]
@@ -214,7 +217,9 @@ class _Proof:
             return proofs
 
     def _leaves_to_ask(self, shard: Shard) -> list[str]:
-        """The leaves of its replicas; notes those that are down. An only one is waited for."""
+        """Returns the live leaves that have a replica of the shard, and records the others as
+        absent. For a shard with one replica it returns [""], so the comparison waits for that leaf.
+        """
         if len(shard.leaves) == 1:
             return [""]
         for leaf in sorted(self._down.intersection(shard.leaves)):
@@ -222,10 +227,10 @@ class _Proof:
         return sorted(set(shard.leaves) - self._down)
 
     async def _check_index(self, coverage: Coverage) -> tuple[int, list[Finding]]:
-        """Checks the indexes of the serving shards: how many were checked, and the wrong ones."""
+        """Runs CHECK INDEX on the serving shards. Returns the number of checks and the failures."""
         if not self._settings.conditions:
             return 0, []
-        self._tell("checking the indexes of what serves")
+        self._tell("checking the indexes of the serving shards")
         rows = await asyncio.to_thread(self._checked_indexes)
         mine = [row for row in rows if row[0] in coverage.shards]
         faults = [
@@ -261,7 +266,7 @@ class _Progress:
         self._begun_s = self._told_s = time.monotonic()
 
     def built(self, offsets: int) -> None:
-        """Takes the number of offsets that have been built."""
+        """Reports the number of offsets built so far, if a progress message is due."""
         now_s = time.monotonic()
         if now_s - self._told_s >= PROGRESS_S or offsets == self._offsets:
             self._told_s = now_s
