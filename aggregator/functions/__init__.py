@@ -1,1 +1,1 @@
-"""Lists of SQL functions, and the languages of text queries and shapes."""
+"""Lists of SQL functions, and parsers for full-text queries and WKT polygons."""

@@ -1,4 +1,4 @@
-"""Names of SQL functions, by how the aggregator handles them."""
+"""Names of SQL functions, grouped by how the aggregator handles them."""
 
 from typing import Final
 
@@ -17,7 +17,9 @@ CHANGING_ROWS: Final = frozenset(
     | {"geomean", "geometric_mean", "wavg", "weighted_avg", "variant_group_array"}
     | {"json_group_array", "json_group_object", "json_group_structure"}
 )
-"""UNNEST, and the engine's macros around it or an aggregate: they change the number of rows."""
+"""Functions that change the number of rows: UNNEST, and DuckDB macros that expand to UNNEST or to
+an aggregate.
+"""
 
 NUMERIC: Final = frozenset(
     {
@@ -50,7 +52,7 @@ NUMERIC: Final = frozenset(
         "variance",
     }
 )
-"""Aggregates over DOUBLE only: leaves cast their arguments first."""
+"""Aggregates that accept only DOUBLE, so leaves cast their arguments first."""
 
 EXPORTED: Final = NUMERIC | frozenset(
     {
@@ -84,7 +86,7 @@ EXPORTED: Final = NUMERIC | frozenset(
         "sum",
     }
 )
-"""Aggregates whose states leaves can send, so that the combined result is exact."""
+"""Aggregates whose partial states leaves can send, and the aggregator can combine exactly."""
 
 DISTINCT: Final = frozenset(
     {

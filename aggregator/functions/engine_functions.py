@@ -1,4 +1,4 @@
-"""The engine's own catalog of functions."""
+"""Lists the functions that are built into DuckDB."""
 
 from functools import cache
 from typing import NamedTuple
@@ -7,7 +7,7 @@ from alder.runtime import duckdb_engine
 
 
 class EngineFunction(NamedTuple):
-    """One form of a function. A parameter or a result without a type can have any."""
+    """One overload of a DuckDB function. A parameter or result type of None means any type."""
 
     name: str
     kind: str
@@ -18,7 +18,7 @@ class EngineFunction(NamedTuple):
 
 @cache
 def engine_functions() -> tuple[EngineFunction, ...]:
-    """All functions, with names in lower case. They never change, and take long to list."""
+    """Returns all DuckDB functions, with lowercase names. Cached, because listing them is slow."""
     with duckdb_engine.connect() as connection:
         rows = connection.execute(
             "SELECT lower(function_name), function_type, parameter_types, varargs, return_type "

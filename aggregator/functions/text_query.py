@@ -1,4 +1,4 @@
-"""The language of text queries: what the second argument of `match` says.
+"""Parser for full-text queries, the second argument of `match`.
 
     query   = either
     either  = both ("OR" both)*
@@ -6,9 +6,9 @@
     part    = ("-" | "NOT") part | "(" either ")" | words
     words   = word ["*"] | '"' anything but a quote '"' ["*"]
 
-Words are split, lowered and freed of accents as texts are; what is written as one and holds several
-words (`e-mail`, a quoted phrase) means these words in a row. A `*` lets the last word go on. The
-operators are upper case, so that "and" is a word.
+Query text is tokenized, lowercased and stripped of accents in the same way as indexed text. A term
+that yields several words (`e-mail`, or a quoted phrase) matches those words in sequence. A trailing
+`*` makes the last word a prefix. Operators are uppercase, so "and" is an ordinary word.
 """
 
 import re
@@ -28,7 +28,7 @@ _TOKEN: Final = re.compile(
 
 @dataclass(frozen=True, slots=True)
 class Words:
-    """Words that must follow each other; with ``prefix``, the last one may be continued."""
+    """A word or phrase to search for. With ``prefix``, the last word matches as a prefix."""
 
     words: tuple[str, ...]
     prefix: bool = False
@@ -36,33 +36,37 @@ class Words:
 
 @dataclass(frozen=True, slots=True)
 class Both:
-    """All of at least two parts."""
+    """The AND of two or more subqueries."""
 
     parts: "tuple[Query, ...]"
 
 
 @dataclass(frozen=True, slots=True)
 class Either:
-    """Any of at least two parts."""
+    """The OR of two or more subqueries."""
 
     parts: "tuple[Query, ...]"
 
 
 @dataclass(frozen=True, slots=True)
 class Not:
-    """The opposite of a part."""
+    """The negation of a subquery."""
 
     part: "Query"
 
 
 Query = Words | Both | Either | Not
 Tokeniser = Callable[[Sequence[str]], Sequence[Sequence[str]]]
-"""The words of each text."""
+"""Splits each of the given strings into words."""
 
 
 @dataclass(frozen=True, slots=True)
 class _Token:
-    """``kind`` is one of ``( ) - AND OR NOT``, or ``words`` with their text."""
+    """A token of a text query.
+
+    ``kind`` is one of ``( ) - AND OR NOT``, or ``words`` for a search term, which is then in
+    ``text``.
+    """
 
     kind: str
     text: str = ""
@@ -73,14 +77,15 @@ def parse(text: str, tokeniser: Tokeniser) -> Query:
     """Parses a text query. Raises AlderError: SYNTAX, LIMIT."""
     if len(text) > CHARACTERS_MAX:
         raise AlderError(
-            Reason.LIMIT, f"a text query has at most {CHARACTERS_MAX} characters, not {len(text)}"
+            Reason.LIMIT,
+            f"a text query may have at most {CHARACTERS_MAX} characters, not {len(text)}",
         )
     tokens = list(_tokens(text))
     texts = [token.text for token in tokens if token.kind == "words"]
     if len(texts) > PARTS_MAX:
         raise AlderError(
             Reason.LIMIT,
-            f"a text query has at most {PARTS_MAX} words and phrases, not {len(texts)}",
+            f"a text query may have at most {PARTS_MAX} words and phrases, not {len(texts)}",
         )
     return _Parser(text, tokens, tokeniser(texts)).query()
 
@@ -90,7 +95,7 @@ def _tokens(text: str) -> Iterator[_Token]:
     while place < len(text):
         found = _TOKEN.match(text, place)
         if found is None:
-            raise _malformed(text, "a quotation mark has no other end")
+            raise _malformed(text, "a quotation mark is not closed")
         place = found.end()
         word, phrase = found["word"], found["phrase"]
         if found["sign"] or found["minus"] or word in {"AND", "OR", "NOT"}:
@@ -105,7 +110,7 @@ def _tokens(text: str) -> Iterator[_Token]:
 
 
 class _Parser:
-    """Recursive descent over the tokens, each of which is read once."""
+    """A recursive descent parser that reads each token once."""
 
     def __init__(self, text: str, tokens: list[_Token], words: Sequence[Sequence[str]]) -> None:
         self._text = text
@@ -114,12 +119,12 @@ class _Parser:
         self._place = 0
 
     def query(self) -> Query:
-        """The whole text."""
+        """Parses the whole text query."""
         if not self._tokens:
             raise _malformed(self._text, "it is empty")
         found = self._either(0)
         if self._kind():
-            raise _malformed(self._text, f"{self._kind()} has no beginning")
+            raise _malformed(self._text, f"{self._kind()} has no matching (")
         return found
 
     def _either(self, depth: int) -> Query:
@@ -141,7 +146,9 @@ class _Parser:
 
     def _part(self, depth: int) -> Query:
         if depth > DEPTH_MAX:
-            raise AlderError(Reason.LIMIT, f"a text query is at most {DEPTH_MAX} levels deep")
+            raise AlderError(
+                Reason.LIMIT, f"a text query may be nested at most {DEPTH_MAX} levels deep"
+            )
         kind = self._kind()
         token = self._tokens[self._place] if kind else None
         self._place += 1
@@ -151,17 +158,17 @@ class _Parser:
             case "(":
                 found = self._either(depth + 1)
                 if self._kind() != ")":
-                    raise _malformed(self._text, "a parenthesis has no end")
+                    raise _malformed(self._text, "a parenthesis is not closed")
                 self._place += 1
                 return found
             case "words" if token is not None:
                 words = tuple(next(self._words))
                 if not words:
                     raise _malformed(
-                        self._text, f"{token.text!r} holds no letter or digit to search for"
+                        self._text, f"{token.text!r} has no letter or digit to search for"
                     )
                 return Words(words, token.prefix)
-        after = self._tokens[self._place - 2].kind if self._place > 1 else "its beginning"
+        after = self._tokens[self._place - 2].kind if self._place > 1 else "the start of the query"
         raise _malformed(self._text, f"a word is missing after {after}")
 
     def _kind(self) -> str:
@@ -176,12 +183,12 @@ def _inside(part: Query, kind: type[Both] | type[Either]) -> tuple[Query, ...]:
 def _malformed(text: str, why: str) -> AlderError:
     shown = text if len(text) <= 80 else text[:79] + "…"
     return AlderError(
-        Reason.SYNTAX, f"the text query {shown!r} can't be read: {why}; see `match` in the README"
+        Reason.SYNTAX, f"invalid text query {shown!r}: {why}; see `match` in the manual"
     )
 
 
 def written(query: Query) -> str:
-    """The text of a query; parsing it gives the same query."""
+    """Formats a query as text that parses back to the same query."""
     match query:
         case Words(words, prefix):
             text = words[0] if len(words) == 1 else f'"{" ".join(words)}"'
@@ -199,7 +206,7 @@ def _grouped(query: Query) -> str:
 
 
 def wanted(query: Query) -> tuple[Words, ...]:
-    """The words and phrases that are not negated, each once."""
+    """Returns the distinct words and phrases of a query that are not negated."""
     match query:
         case Words():
             return (query,)

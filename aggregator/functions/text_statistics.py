@@ -11,10 +11,10 @@ from alder.sql import text_search
 
 @dataclass(frozen=True, slots=True)
 class Statistic:
-    """A statistic about a field.
+    """Identifies one statistic about a text field, which `score` needs.
 
-    With ``words``: the number of texts that contain them. Without: the numbers of texts and of
-    their words.
+    With ``words``, it is the number of rows whose field contains them. Without, it is the number of
+    rows that have the field, and the total number of words in it.
     """
 
     collection: str
@@ -23,7 +23,7 @@ class Statistic:
 
     @property
     def sql(self) -> str:
-        """The query for it, which gives one row of numbers."""
+        """The SQL query that computes this statistic as one row of two numbers."""
         field, source = quote(self.path), f"FROM {quote(self.collection)}"
         if self.words is None:
             counted = f"count({field}), sum(len({text_search.words_sql(field)}))"
@@ -32,11 +32,11 @@ class Statistic:
 
 
 Statistics = Mapping[Statistic, tuple[int, int]]
-"""The number of texts, and the number of words in them."""
+"""The value of each statistic: a number of rows, and a total number of words."""
 MissingStatistics = tuple[Statistic, ...]
 
 
 def statistics(collection: str, path: str, query: Query) -> list[Statistic]:
-    """The statistics for the score of a text query: first of all texts, then of each term."""
+    """Lists the statistics needed to score a text query: the field totals, then one per term."""
     texts = Statistic(collection, path)
     return [texts, *(Statistic(collection, path, one) for one in wanted(query))]

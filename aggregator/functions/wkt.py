@@ -1,10 +1,10 @@
-"""Reads polygons in well-known text (OGC Simple Feature Access, ISO 19125).
+"""Parses polygons in well-known text (OGC Simple Feature Access, ISO 19125).
 
     POLYGON((lon lat, lon lat, ...), (a hole), ...)
     MULTIPOLYGON(((...)), ((...)), ...)
 
-The result is a list of rings. A point is inside if an odd number of rings enclose it. GEOS parses
-the text, whose length is limited first, because the parsed shape takes as much memory.
+The result is a list of rings. A point is inside if an odd number of rings enclose it. The length of
+the text is checked before GEOS parses it, because the parsed shape's memory grows with it.
 """
 
 import math
@@ -21,19 +21,19 @@ _CORNERS_MIN: Final = 3
 Corner = tuple[float, float]
 """Longitude and latitude."""
 Ring = tuple[Corner, ...]
-"""Corners; the last one is equal to the first."""
+"""The vertices of a closed ring. The last one equals the first."""
 
 
 def rings(text: str) -> list[Ring]:
-    """The rings of a polygon, or of several. Raises AlderError: SYNTAX, LIMIT."""
+    """Returns the rings of a polygon or multipolygon. Raises AlderError: SYNTAX, LIMIT."""
     if len(text) > CHARACTERS_MAX:
-        raise AlderError(Reason.LIMIT, f"a shape has at most {CHARACTERS_MAX} characters")
+        raise AlderError(Reason.LIMIT, f"a WKT shape may have at most {CHARACTERS_MAX} characters")
     with np.errstate(all="ignore"):
         shape = shapely.from_wkt(text, on_invalid="fix")
     if not isinstance(shape, shapely.Polygon | shapely.MultiPolygon) or shape.is_empty:
         raise _malformed(text, "it is not of the form POLYGON((lon lat, lon lat, ...))")
     if shapely.get_num_coordinates(shape) > CORNERS_MAX:
-        raise AlderError(Reason.LIMIT, f"a polygon has at most {CORNERS_MAX} corners")
+        raise AlderError(Reason.LIMIT, f"a polygon may have at most {CORNERS_MAX} corners")
     polygons = shape.geoms if isinstance(shape, shapely.MultiPolygon) else (shape,)
     return [_ring(text, ring) for one in polygons for ring in (one.exterior, *one.interiors)]
 
@@ -41,12 +41,12 @@ def rings(text: str) -> list[Ring]:
 def _ring(text: str, ring: shapely.LinearRing) -> Ring:
     corners = tuple((float(lon), float(lat)) for lon, lat, *_ in ring.coords)
     if not all(math.isfinite(lon) and math.isfinite(lat) for lon, lat in corners):
-        raise _malformed(text, "a corner is not finite")
+        raise _malformed(text, "a coordinate is not finite")
     if len(set(corners)) < _CORNERS_MIN:
-        raise _malformed(text, "a ring has three corners at least")
+        raise _malformed(text, "a ring needs at least three corners")
     return corners
 
 
 def _malformed(text: str, why: str) -> AlderError:
     shown = text if len(text) <= 80 else text[:79] + "…"
-    return AlderError(Reason.SYNTAX, f"the shape {shown!r} can't be read: {why}")
+    return AlderError(Reason.SYNTAX, f"invalid shape {shown!r}: {why}")

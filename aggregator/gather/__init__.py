@@ -1,1 +1,1 @@
-"""Asks the leaves, and puts together what they answer."""
+"""Scatter-gather: sends requests to the leaves and combines their responses."""

@@ -1,4 +1,4 @@
-"""What leaves answered to one fragment."""
+"""The responses of leaves to one fragment, and statistics about them."""
 
 from collections.abc import Sequence
 from dataclasses import dataclass
@@ -12,12 +12,13 @@ from alder.v1 import leaf_pb2
 
 @dataclass(frozen=True, slots=True)
 class LeafAnswer:
-    """One leaf's part in a fragment, with its own time and the time until its answer arrived.
+    """Statistics about one leaf's response to a fragment.
 
-    ``groups_worst``: some groups were left out, and none of them comes before this value in the
-    order. ``sealed_...``: see FragmentTrailer in ``leaf.proto``. ``unfinished``: the leaf is in
-    this process and handed over the rows that the fragment reads instead of its result.
-    ``overtaken_by``: the leaf was late, and this one answered for these shards instead.
+    ``elapsed_us``: the time spent on the leaf. ``waited_us``: the time until the response arrived.
+    ``groups_worst``: if set, the leaf omitted some groups, and none of them ranks below this value.
+    ``sealed_...``: see FragmentTrailer in ``leaf.proto``. ``unfinished``: the leaf is in this
+    process and returned the fragment's input rows instead of its result. ``overtaken_by``: the leaf
+    that won a hedged request for these shards.
     """
 
     leaf: str
@@ -36,12 +37,12 @@ class LeafAnswer:
 
 @dataclass(frozen=True, slots=True)
 class Gathered:
-    """The answers of all leaves to one fragment.
+    """The combined responses of all leaves to one fragment.
 
-    ``finished`` has the results, in the order of ``leaves``; ``pending`` has rows over which the
-    fragment must still run. ``notes``: sentences for EXPLAIN ANALYZE about further calls.
-    ``input_bytes``: what was sent along with the fragment. ``joined``: how the shards of a
-    collection were read that leaves joined themselves.
+    ``finished``: the results, in the order of ``leaves``. ``pending``: input rows over which the
+    fragment must still run. ``notes``: lines for EXPLAIN ANALYZE about additional requests.
+    ``input_bytes``: the size of the data sent with the fragment. ``joined``: scan statistics of a
+    second collection that the leaves joined locally.
     """
 
     finished: pa.Table | None
@@ -54,20 +55,22 @@ class Gathered:
 
     @property
     def rows(self) -> pa.Table:
-        """The results, if no leaf handed over unfinished rows."""
+        """The result rows. Valid only if every leaf ran the fragment itself."""
         if self.finished is None or self.pending:
-            raise AssertionError("leaves have left the fragment to the caller")
+            raise AssertionError(
+                "some leaves returned input rows, so the caller must still run the fragment"
+            )
         return self.finished
 
 
 Answer = tuple[FragmentAnswer, LeafAnswer]
-"""What a leaf sent, and the figures about it."""
+"""A leaf's response, and the statistics about it."""
 
 
 def leaf_answer(
     leaf: str, shards: Sequence[int], answer: FragmentAnswer, waited_us: int
 ) -> LeafAnswer:
-    """The figures about an answer."""
+    """Extracts the statistics from a leaf's response."""
     trailer = answer.trailer
     return LeafAnswer(
         leaf,
@@ -85,7 +88,7 @@ def leaf_answer(
 
 
 def gathered(answers: Sequence[Answer], sql: str) -> Gathered:
-    """Puts the answers of leaves to the fragment ``sql`` together."""
+    """Combines the responses of leaves to the fragment ``sql``."""
     finished = _alike([one.rows for one, _ in answers if not one.projection])
     return Gathered(
         pa.concat_tables(finished) if finished else None,
@@ -101,7 +104,7 @@ def gathered(answers: Sequence[Answer], sql: str) -> Gathered:
 
 
 def _alike(tables: Sequence[pa.Table]) -> Sequence[pa.Table]:
-    """The tables with only those columns that all of them have."""
+    """Reduces the tables to the columns that all of them have."""
     names = tables[0].column_names if tables else []
     if all(table.column_names == names for table in tables):
         return tables

@@ -1,13 +1,13 @@
-"""Which replicas a query can still ask, and which shards its answer covers (I5). No I/O.
+"""Tracks which replicas a query can still use, and which shards its result covers (invariant I5).
 
-If a replica fails, the whole query is prepared and run again without it. So all reads of a
-collection have the same shards. A shard is missing once all its replicas have failed, which the
-policy of the query must allow.
+If a replica fails, the whole query is prepared and run again without it, so all reads of a
+collection use the same shards. A shard is missing once all its replicas have failed; the query then
+fails unless its coverage policy allows missing shards.
 
-A leaf is only doubted if it seems to hang, or answers for several shards with an error. Other
-leaves come first then, and each shard that is left to it is asked for by itself, as if it had a
-leaf of its own, so that one damaged shard does not take the others with it. Every attempt rules out
-a replica or doubts a leaf, so the attempts end.
+A leaf that seems to hang, or that returns one error for several shards, is marked as suspect
+(``doubted``) instead of being excluded. Other leaves are then preferred. Each shard that must still
+be read there gets a separate request, so that one damaged shard does not fail the others. Every
+attempt excludes a replica or marks a leaf as suspect, so the number of attempts is finite.
 """
 
 from collections.abc import Mapping, Set
@@ -20,18 +20,20 @@ from alder.catalog.slots import SLOTS
 from alder.errors import AlderError, Reason
 
 WAIT_SHARE: Final = 0.5
-"""The share of the remaining time that a leaf may take if it may be missing. The rest is for
-another attempt."""
+"""The fraction of the remaining time that a leaf gets if the policy allows missing shards.
+
+The rest is reserved for another attempt.
+"""
 
 
 _SHARD_SEPARATOR: Final = " shard "
-"""Separates the name of a leaf from the one shard that it is asked for."""
+"""Separates the leaf name from the shard number in the names that :func:`name_for` builds."""
 
 
 class LeafError(AlderError):
-    """The failure of a leaf on some shards of a collection.
+    """A failed request to a leaf for some shards of a collection.
 
-    ``answered``: the leaf itself sent the error; otherwise it did not answer.
+    ``answered`` is true if the leaf itself returned the error, and false if it did not respond.
     """
 
     def __init__(
@@ -53,16 +55,16 @@ class LeafError(AlderError):
 
 
 class LeafHangs(LeafError):
-    """A leaf was given up before the deadline, because others have its shards."""
+    """A request to a stalled leaf was abandoned before the deadline, to try other replicas."""
 
     def __init__(self, collection: Collection, leaf: str, shards: list[int]) -> None:
-        error = AlderError(Reason.UNAVAILABLE, "it hangs or is overloaded")
+        error = AlderError(Reason.UNAVAILABLE, "the leaf is unresponsive or overloaded")
         super().__init__(error, collection, leaf, shards, answered=False)
 
 
 @dataclass(frozen=True, slots=True)
 class Missing:
-    """A shard that is missing in the answer, and why."""
+    """A shard that is missing from the result, and the reason."""
 
     shard: int
     leaf: str
@@ -71,19 +73,19 @@ class Missing:
 
 @dataclass(slots=True)
 class Coverage:
-    """What has failed a query; it grows from attempt to attempt."""
+    """The leaves and replicas that have failed during a query, accumulated over its attempts."""
 
     policy: Policy = field(default_factory=Policy)
     doubted: set[str] = field(default_factory=set)
     failed: dict[int, dict[tuple[int, str], str]] = field(default_factory=dict)
-    """Why replicas are ruled out: by collection id, then by shard and leaf."""
+    """The error of each excluded replica, by collection id and then by shard and leaf."""
     died: set[str] = field(default_factory=set)
     """Leaves whose connection broke while they ran a fragment of the query."""
     unreachable: set[str] = field(default_factory=set)
-    """Other leaves to which there was no connection."""
+    """Leaves that could not be reached, apart from those in ``died``."""
 
     def continue_without(self, error: LeafError, collection: Collection) -> bool:
-        """Rules out what failed; False if the policy then allows no answer."""
+        """Records a failure for the next attempt. Returns false if the query can't be retried."""
         hit = [one for one in collection.shards if one.shard in error.shards]
         spared = any(one.other_leaves for one in hit) and error.reason is not Reason.DEADLINE
         if not (spared or self.policy.tolerant):
@@ -99,17 +101,17 @@ class Coverage:
         return self.policy.tolerant or not self.of(collection)
 
     def leave_out(self, collection_id: int, missing: Missing) -> None:
-        """Rules out the replica of a shard on a leaf from now on."""
+        """Excludes a shard's replica on one leaf from all further attempts."""
         self.failed.setdefault(collection_id, {})[missing.shard, missing.leaf] = missing.why
 
     def readmit(self, leaves: Set[str]) -> None:
-        """Lets unreachable leaves be asked again."""
+        """Allows the given unreachable leaves to be tried again."""
         self.unreachable.difference_update(leaves)
         for key, failed in self.failed.items():
             self.failed[key] = {one: why for one, why in failed.items() if one[1] not in leaves}
 
     def explained(self, error: LeafError) -> AlderError:
-        """The error of the last replica, with those of the others."""
+        """Returns the error with the earlier errors of the shards' other replicas appended."""
         others = {
             f"; before that, leaf {leaf}: {why}"
             for (shard, leaf), why in self.failed.get(error.collection_id, {}).items()
@@ -119,9 +121,9 @@ class Coverage:
         return AlderError(error.reason, message, error.retry_s, **error.metadata)
 
     def covered(self, collection: Collection) -> Collection:
-        """The collection with only the shards and replicas that the query can read.
+        """Returns the collection with only the shards and replicas that the query can still read.
 
-        Raises AlderError(UNAVAILABLE) if they are too few for the policy.
+        Raises AlderError(UNAVAILABLE) if too few shards remain for the coverage policy.
         """
         failed = self.failed.get(collection.collection_id)
         if not failed:
@@ -139,13 +141,13 @@ class Coverage:
             )
             raise AlderError(
                 Reason.UNAVAILABLE,
-                f"{self.policy} can't be had: {100 * share:.1f} % of {collection.name} "
-                f"would answer; missing are {listed}",
+                f"coverage policy {self.policy} not met: only {100 * share:.1f} % of "
+                f"{collection.name} is available; missing are {listed}",
             )
         return covered
 
     def of(self, collection: Collection) -> Mapping[int, Missing]:
-        """The missing shards of a collection, by number."""
+        """Returns the missing shards of a collection, by shard number."""
         failed = self.failed.get(collection.collection_id, {})
         missing = {}
         for one in collection.shards if failed else ():
@@ -157,16 +159,16 @@ class Coverage:
 
 
 def share_of(collection: Collection) -> float:
-    """The share of all hash slots that the shards of a collection have."""
+    """Returns the fraction of all hash slots that the collection's shards cover."""
     return sum(one.slot_end - one.slot_begin for one in collection.shards) / SLOTS
 
 
 def name_for(leaf: str, shard: int) -> str:
-    """The name under which a leaf is asked for one shard by itself."""
+    """Returns an alias for a leaf, so that one of its shards gets a separate request."""
     return f"{leaf}{_SHARD_SEPARATOR}{shard}"
 
 
 def leaf_of(name: str) -> str:
-    """The leaf behind a name that :func:`name_for` may have made for one shard."""
+    """Returns the real leaf name for a leaf name or an alias from :func:`name_for`."""
     leaf, _, _ = name.partition(_SHARD_SEPARATOR)
     return leaf

@@ -1,6 +1,6 @@
-"""Decisions about a query without I/O: the cut, and whether an answer is complete.
+"""Pure functions that choose a query's cut and check that its result is complete.
 
-They keep three invariants: a query reads one cut of the log (I4), no answer is partial silently
+They enforce three invariants: a query reads one cut of the log (I4), no result is silently partial
 (I5), and a query reads one version of the shard map (I6). The simulation in ``tests/sim`` calls
 these functions too.
 """
@@ -13,12 +13,12 @@ from alder.catalog.positions import PositionVector, cut
 from alder.errors import AlderError, Reason
 
 ATTEMPTS_MAX: Final = 5
-"""Of a query that leaves refuse for its schema or shard map."""
+"""The most attempts for a query that leaves reject because its schema or shard map is outdated."""
 
 
 @dataclass(frozen=True, slots=True)
 class Behind:
-    """A partition in which a shard has not reached the position that was asked for."""
+    """A partition in which a shard has not reached the requested position."""
 
     shard: int
     source: str
@@ -28,7 +28,7 @@ class Behind:
 
 
 def choose_cut(asked: Iterable[int], positions: Mapping[int, PositionVector]) -> PositionVector:
-    """The latest positions that every asked shard has reached.
+    """Returns the latest positions that all shards in ``asked`` have reached.
 
     Raises AlderError(UNAVAILABLE) if a shard did not report its positions.
     """
@@ -38,20 +38,24 @@ def choose_cut(asked: Iterable[int], positions: Mapping[int, PositionVector]) ->
 
 
 def check_answers(asked: Iterable[int], answered: Iterable[int]) -> None:
-    """Raises AlderError(UNAVAILABLE) unless exactly the asked shards answered, once each."""
+    """Raises AlderError(UNAVAILABLE) unless exactly the requested shards responded, once each."""
     wanted, got = sorted(asked), sorted(answered)
     if wanted == got:
         return
     missing = sorted(set(wanted) - set(got))
     extra = sorted(set(got) - set(wanted)) or sorted({one for one in got if got.count(one) > 1})
-    what = f"no answer from shards {missing}" if missing else f"unasked answers of shards {extra}"
+    what = (
+        f"no response from shards {missing}"
+        if missing
+        else f"unexpected responses from shards {extra}"
+    )
     raise AlderError(
-        Reason.UNAVAILABLE, f"the answer would not be complete: {what}; try again in a moment"
+        Reason.UNAVAILABLE, f"the result would be incomplete: {what}; try again in a moment"
     )
 
 
 def behind(wanted: PositionVector, positions: Mapping[int, PositionVector]) -> list[Behind]:
-    """Where shards have not reached the wanted positions, the furthest behind first."""
+    """Lists where shards have not reached the ``wanted`` positions, largest lag first."""
     found = [
         Behind(shard, source, partition, vector[source, partition], offset)
         for shard, vector in positions.items()
@@ -62,17 +66,17 @@ def behind(wanted: PositionVector, positions: Mapping[int, PositionVector]) -> l
 
 
 def not_reached(collection: str, entries: Sequence[Behind]) -> AlderError:
-    """The error for positions that were not reached in time."""
+    """Builds the error for positions that were not reached in time."""
     if not entries:
         return AlderError(
             Reason.DEADLINE,
-            f"{collection} did not reach the positions asked for in time; allow a longer timeout",
+            f"{collection} did not reach the requested positions in time; use a longer timeout",
         )
     worst = entries[0]
     return AlderError(
         Reason.DEADLINE,
-        f"{collection} did not reach the positions asked for in time: shard {worst.shard} is at "
+        f"{collection} did not reach the requested positions in time: shard {worst.shard} is at "
         f"{worst.next_offset} of {worst.wanted_offset} in partition {worst.partition} of source "
-        f"{worst.source}; ask with a longer timeout, unless `alder status` shows that it is "
-        "paused or stands still",
+        f"{worst.source}; use a longer timeout, unless `alder status` shows that the source is "
+        "paused or stalled",
     )

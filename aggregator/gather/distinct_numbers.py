@@ -1,11 +1,10 @@
-"""Distinct values as 64-bit hashes, so that sets from several leaves are united by sorting numbers.
+"""Represents distinct values as 64-bit hashes, so that sets from leaves merge by sorting integers.
 
-The results are exact, not probable. An integer is its own hash. A text is split into words of eight
-bytes. Its hash begins with its length, and each word is mixed in by steps that can be undone (XOR,
-a multiplication by an odd number, a shift XORed in). So if two texts have equal hashes, equal
-lengths and equal words except for the last one, their last words are equal as well. Comparing the
-hashes, lengths and other words therefore compares the whole texts, and a collision is always
-noticed.
+The results are exact, not approximate. An integer is its own hash. A string is split into words of
+eight bytes. Its hash starts from its length, and each word is mixed in by invertible steps (XOR,
+multiplication by an odd number, xorshift). So if two strings have equal hashes, equal lengths and
+equal words except for the last one, their last words are equal as well. Comparing the hashes,
+lengths and other words therefore compares the whole strings, and a collision is always detected.
 
 Source of the steps: the finaliser of SplitMix64 (Steele, Lea, Flood, "Fast Splittable Pseudorandom
 Number Generators", OOPSLA 2014), with other constants.
@@ -30,16 +29,16 @@ Column = NDArray[np.uint8 | np.uint64]
 
 
 class NotHashableError(Exception):
-    """Hashes can't tell these values apart: a type or length without support, or a collision."""
+    """Hashing can't be used: a type or string length is unsupported, or two values collided."""
 
 
 @dataclass(frozen=True, slots=True)
 class HashedValues:
-    """A set of distinct values: their hashes in ascending order, and the other data to compare.
+    """A set of distinct values, stored as sorted hashes plus the data to detect collisions.
 
-    Equal values have equal hashes. Values are equal only if all ``columns`` are equal as well: the
-    length, and the words but the last one. A set of shorter texts has fewer columns; the others
-    count as zeros.
+    Two values are equal only if their hashes and all ``columns`` are equal. For strings, the
+    columns hold the length and every 8-byte word except the last. A set of shorter strings has
+    fewer columns; the absent ones count as zeros.
     """
 
     hashes: NDArray[np.uint64]
@@ -59,7 +58,7 @@ NOTHING: Final = HashedValues(np.empty(0, dtype=np.uint64), ())
 
 
 def hashed(values: pa.Array) -> HashedValues:
-    """The distinct values of an array without NULL. Raises NotHashableError."""
+    """Hashes the distinct non-NULL values of an array. Raises NotHashableError."""
     values = values.drop_null()
     if pa.types.is_string(values.type):
         hashes, columns = _of_texts(values)
@@ -84,7 +83,7 @@ def union_of(sets: Sequence[HashedValues]) -> HashedValues:
 
 
 def count_new(known: HashedValues, others: HashedValues) -> int:
-    """How many of the other values are not in the known set. Raises NotHashableError."""
+    """Counts the values in ``others`` that are not in ``known``. Raises NotHashableError."""
     if not len(known) or not len(others):
         return len(others)
     places = np.searchsorted(known.hashes, others.hashes)
@@ -131,7 +130,7 @@ def _of_numbers(values: pa.Array) -> NDArray[np.uint64]:
 
 
 def _of_texts(values: pa.Array) -> tuple[NDArray[np.uint64], tuple[Column, ...]]:
-    """Hashes; then as columns the lengths, and the words of each text but its last one."""
+    """Hashes strings. Also returns columns with their lengths and all their words but the last."""
     if not len(values):
         return np.empty(0, dtype=np.uint64), ()
     _, offsets_buffer, data_buffer = values.buffers()

@@ -1,7 +1,8 @@
-"""Hedged calls: what a leaf is late with is asked of other replicas too. The first answer counts.
+"""Hedged requests: a late request is also sent to other replicas, and the first response wins.
 
-Not every call can be hedged: the budget may be spent, or the plan needs all its shards on one leaf
-and no other has them. Then the leaf is watched, and if it hangs, the query starts again elsewhere.
+Not every request can be hedged: the budget may be spent, or the plan needs all its shards on one
+leaf and no other leaf has them all. The leaf is then probed, and if it hangs, the query restarts on
+other replicas.
 """
 
 import asyncio
@@ -25,11 +26,12 @@ T = TypeVar("T")
 
 @dataclass(frozen=True, slots=True)
 class Call(Generic[T]):
-    """A call that any replica can answer.
+    """A request that any replica can serve.
 
-    ``send`` makes it to a leaf, for some shards. Calls of one ``kind`` take about equally long.
-    ``cheap``: it needs no work. ``fits``: True if these leaves together may stand in for one.
-    ``delay_s_max``: it is late after this time, whatever is known of its kind.
+    ``send`` sends it to a leaf for some shards. Requests of one ``kind`` have similar latency.
+    ``cheap``: it needs almost no work on the leaf. ``fits``: returns true if the given leaves
+    together can replace the original leaf. ``delay_s_max``: the request counts as late after this
+    time, regardless of the latency of its kind.
     """
 
     send: Callable[[str, list[int]], Awaitable[T]]
@@ -40,7 +42,7 @@ class Call(Generic[T]):
 
 
 class Hedger:
-    """Makes calls to replicas. Belongs to one event loop."""
+    """Sends requests to replicas, hedging the late ones. Use it on one event loop only."""
 
     def __init__(self, router: Router, surveyor: Surveyor, budget: HedgeBudget) -> None:
         self._router = router
@@ -48,7 +50,7 @@ class Hedger:
         self._budget = budget
 
     async def ask_all(self, route: Route, call: Call[T]) -> list[T]:
-        """Answers that have each shard of a route once. Raises AlderError."""
+        """Returns responses that cover each shard of the route exactly once. Raises AlderError."""
         by_leaf = route.collection.shards_by_leaf()
         if not route.replicas:
             return await gather([call.send(*asked) for asked in by_leaf.items()])
@@ -56,7 +58,7 @@ class Hedger:
         return [answer for answers in found for answer in answers]
 
     async def ask(self, route: Route, leaf: str, shards: list[int], call: Call[T]) -> list[T]:
-        """The answer of a leaf, or those of the leaves that overtook it. Raises AlderError."""
+        """Returns the leaf's response, or those of the replicas that beat it. Raises AlderError."""
         if not all(route.spares(shard, leaf) for shard in shards):
             return [await call.send(leaf, shards)]
         begun_s = time.monotonic()
@@ -86,23 +88,24 @@ class Hedger:
     async def _hedge(
         self, route: Route, leaf: str, shards: list[int], call: Call[T], wait_s: float
     ) -> list[T]:
-        """The answers of other replicas, asked in ``wait_s``. Raises only LeafHangs."""
+        """Sends the request to other replicas after ``wait_s``. Raises only LeafHangs."""
         collection = route.collection
         well = partial(self._router.is_well, collection.collection_id)
         overdue = False
         while True:
             detour = self._router.around(route, leaf, shards)
             others = detour.collection.shards_by_leaf()
-            # Quick positions of a replica that is behind would give the query an old cut.
+            # A fast positions response from a lagging replica would give the query an old cut.
             staler = call.cheap and well({leaf: shards}) and not well(others)
             due = wait_s <= 0 and not staler and call.fits(list(others))
-            # A replica that is no longer fed keeps a call for positions waiting, and does not hang.
+            # A replica that no longer receives rows can block a positions request without hanging,
+            # so an overdue cheap request is hedged regardless of the budget.
             if (call.cheap and overdue) or (due and self._budget.take()):
                 HEDGES.add(1)
                 try:
                     answers = await self.ask_all(detour, call)
                 except AlderError as error:
-                    wait_s = math.inf  # It may have killed the leaf; one is enough.
+                    wait_s = math.inf  # The request may have crashed that leaf; don't risk another.
                     if isinstance(error, LeafError):
                         self._router.shun(error.collection_id, error.leaf, error.shards)
                 else:
@@ -115,7 +118,7 @@ class Hedger:
             wait_s, overdue = wait_s - HANGS_S, True
 
     async def _hangs(self, leaf: str, shards: list[int], detour: Route) -> bool:
-        """True if a leaf does not even tell positions, while those of the detour do."""
+        """True if the leaf ignores even a positions request, while the other replicas respond."""
         ask = partial(self._surveyor.positions, detour.collection, timeout_s=HANGS_S)
         if await ask(leaf, shards):
             return False
@@ -124,6 +127,6 @@ class Hedger:
 
 
 def _drop_error(task: asyncio.Task[T]) -> None:
-    """Nobody waits for the loser, so asyncio would log its error."""
+    """Retrieves the error of a request that lost the race, so that asyncio does not log it."""
     if not task.cancelled():
         task.exception()

@@ -1,6 +1,6 @@
-"""Calls to leaves, all at once.
+"""Helpers for concurrent calls to leaves.
 
-An error gets the name of its leaf, and sets its circuit breaker.
+Each error is labelled with the leaf's name and reported to the leaf's circuit breaker.
 """
 
 import asyncio
@@ -15,15 +15,15 @@ from alder.errors import AlderError, Reason, Silent, Unreachable
 
 T = TypeVar("T")
 HANGS_S: Final = 0.5
-"""A sound leaf answers a call that needs no work well within this time."""
+"""A healthy leaf responds to a trivial request well within this time."""
 _OF_THE_LEAF: Final = frozenset(
     {Reason.UNAVAILABLE, Reason.INTERNAL, Reason.CORRUPT, Reason.DEADLINE, Reason.NOT_OWNER}
 )
-"""Reasons of errors that are the leaf's fault, not the statement's."""
+"""Error reasons that are the leaf's fault, not the statement's."""
 
 
 async def gather(calls: Sequence[Awaitable[T]]) -> list[T]:
-    """The results of all calls; the first failure cancels the others and is raised."""
+    """Runs the calls concurrently. The first failure cancels the others and is raised."""
     if len(calls) == 1:
         return [await calls[0]]
     tasks = [asyncio.ensure_future(call) for call in calls]
@@ -37,9 +37,9 @@ async def gather(calls: Sequence[Awaitable[T]]) -> list[T]:
 
 
 class LeafCall:
-    """The context of a call to a leaf: it names the leaf in errors and informs its circuit breaker.
+    """Wraps one call to a leaf: adds its name to errors and updates its circuit breaker.
 
-    ``runs``: the call does work that may take long, so a timeout says nothing about the leaf.
+    ``runs``: the call may legitimately take long, so a timeout does not count against the leaf.
     ``died`` is called with the name of the leaf if its connection breaks.
     """
 
@@ -87,11 +87,11 @@ class LeafCall:
     def _too_late(self) -> AlderError:
         waited_s = time.monotonic() - self._begun_s
         advice = (
-            "ask with a longer timeout, unless `alder status` says that the leaf does not answer"
+            "use a longer timeout, unless `alder status` shows that the leaf does not respond"
             if self._runs or waited_s < HANGS_S
-            else "it hangs or is overloaded: see `alder status` and the leaf's output"
+            else "the leaf is unresponsive or overloaded: see `alder status` and the leaf's output"
         )
         return AlderError(
             Reason.DEADLINE,
-            f"the deadline passed after {waited_s:.1f} s without its answer; {advice}",
+            f"the deadline passed after {waited_s:.1f} s without a response; {advice}",
         )

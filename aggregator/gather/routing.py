@@ -1,8 +1,8 @@
-"""Chooses the replica of each shard that a query reads. No I/O.
+"""Chooses which replica of each shard a query reads. This module does no I/O.
 
-Each shard has a home: the leaf that is asked as long as nothing speaks against it, so that its
-caches stay warm. Homes are spread evenly, and stay when other shards move. A replica that is unwell
-comes last, but is never ruled out here: what is known of it may be out of date.
+Each shard has a home leaf, which is used while it is healthy so that its caches stay warm. Homes
+are spread evenly, and stay the same when other shards move. An unhealthy replica is ranked last but
+never excluded here, because its health information may be out of date.
 """
 
 import enum
@@ -19,13 +19,13 @@ from alder.catalog.model import Collection, Shard, Snapshot
 from alder.catalog.positions import PositionVector
 
 BUSY_CALLS: Final = 2
-"""A shard is read elsewhere if its home has so many more calls in flight."""
+"""A shard is read elsewhere if its home leaf has at least this many more calls in flight."""
 SHUNNED_S: Final = 2.0
-"""For so long, a replica that failed or was overtaken comes after the others."""
+"""How long a replica that failed or lost a hedged request is ranked after the others."""
 
 
 class Unwell(enum.IntEnum):
-    """What a survey found of a replica; the higher, the later it is asked."""
+    """A replica's problem, as found by polling. Replicas with higher values are tried later."""
 
     BEHIND = 2
     UNAVAILABLE = 4
@@ -33,12 +33,12 @@ class Unwell(enum.IntEnum):
 
 @dataclass(frozen=True, slots=True)
 class Route:
-    """Where a query reads a collection.
+    """The leaves from which a query reads a collection.
 
-    ``collection`` has the shards that are read, each on one leaf. ``replicas``, by shard: all
-    leaves that could answer for it; empty if there is no choice. ``missing``: the other shards.
-    ``doubted`` leaves have a name of their own for each shard. ``told``: where the chosen replicas
-    stood, once they were asked and if there is a choice.
+    ``collection``: the shards that are read, each on one chosen leaf. ``replicas``: all leaves that
+    could serve each shard; empty if there is no choice. ``missing``: the shards that are not read.
+    ``doubted``: suspect leaves, which get a separate request per shard. ``told``: the positions
+    that the chosen replicas reported; set only if there is a choice.
     """
 
     collection: Collection
@@ -48,11 +48,11 @@ class Route:
     told: Mapping[int, PositionVector] = field(default_factory=dict)
 
     def spares(self, shard: int, leaf: str) -> tuple[str, ...]:
-        """The leaves that can answer for a shard in the place of this one."""
+        """Returns the other leaves that can serve ``shard`` instead of ``leaf``."""
         return tuple(one for one in self.replicas.get(shard, ()) if one != leaf_of(leaf))
 
     def moved(self, leaves: Mapping[int, str]) -> "Route":
-        """The route of only these shards, on these leaves."""
+        """Returns a route that reads only the shards in ``leaves``, each from the given leaf."""
         shards = tuple(
             Shard(one.shard, one.slot_begin, one.slot_end, self.name(leaves[one.shard], one.shard))
             for one in self.collection.shards
@@ -61,13 +61,13 @@ class Route:
         return replace(self, collection=replace(self.collection, shards=shards))
 
     def name(self, leaf: str, shard: int) -> str:
-        """The name under which a leaf is asked for a shard."""
+        """Returns the leaf's name for requests: a per-shard alias if the leaf is suspect."""
         return name_for(leaf, shard) if leaf in self.doubted else leaf
 
 
 @dataclass(slots=True)
 class _Known:
-    """What is known of the replicas of one collection; ``homes`` were chosen for ``shards``."""
+    """Routing state of one collection. ``shards`` is the shard map that ``homes`` is based on."""
 
     shards: tuple[Shard, ...] = ()
     homes: Mapping[int, str] = field(default_factory=dict)
@@ -76,7 +76,7 @@ class _Known:
 
 
 class Router:
-    """Ranks replicas. Callers count their calls to each leaf in ``in_flight``."""
+    """Ranks replicas by health and load. Callers count their calls per leaf in ``in_flight``."""
 
     def __init__(self, snapshot: Callable[[], Snapshot], clock_s: Callable[[], float]) -> None:
         self._snapshot = snapshot
@@ -85,12 +85,13 @@ class Router:
         self.in_flight: Counter[str] = Counter()
 
     def routes(self, collections: Iterable[Collection], coverage: Coverage) -> dict[int, Route]:
-        """The routes of one query, by collection id; alike where possible, so that leaves can join.
+        """Chooses a route for each collection of a query, keyed by collection id.
 
-        Raises AlderError(UNAVAILABLE) if too few shards are left for the policy.
+        Collections use the same leaves where possible, so that leaves can join them locally. Raises
+        AlderError(UNAVAILABLE) if too few shards remain for the coverage policy.
         """
         routes: dict[int, Route] = {}
-        # Those with the least choice go first.
+        # Collections with the fewest alternatives choose first.
         for whole in sorted(collections, key=lambda one: (one.replicas, len(one.shards))):
             if not (coverage.failed or coverage.doubted or is_replicated(whole)):
                 routes[whole.collection_id] = Route(whole)
@@ -105,7 +106,7 @@ class Router:
         return routes
 
     def around(self, route: Route, leaf: str, shards: Sequence[int]) -> Route:
-        """The route of some shards without a leaf, over few others. Each must have a spare."""
+        """Routes the shards to as few other leaves as possible. Each must have another replica."""
         spares = {shard: route.spares(shard, leaf) for shard in shards}
         best = {shard: self.fittest(route, shard, leaves) for shard, leaves in spares.items()}
         has = Counter(one for leaves in best.values() for one in leaves)
@@ -116,7 +117,7 @@ class Router:
         return replace(route, replicas=spares).moved(chosen)
 
     def with_spares(self, route: Route) -> dict[str, list[int]]:
-        """The shards by leaf: those of a route, and their other replicas that seem to answer."""
+        """Returns shards by leaf for the route's replicas and all other available replicas."""
         unwell = self._known[route.collection.collection_id].unwell
         by_leaf = route.collection.shards_by_leaf()
         for one in route.collection.shards:
@@ -126,12 +127,12 @@ class Router:
         return by_leaf
 
     def is_well(self, collection_id: int, by_leaf: Mapping[str, Sequence[int]]) -> bool:
-        """True if the newest survey found nothing against these replicas."""
+        """True if the latest poll found all these replicas healthy."""
         unwell = self._known[collection_id].unwell
         return not any((one, leaf_of(leaf)) in unwell for leaf in by_leaf for one in by_leaf[leaf])
 
     def fittest(self, route: Route, shard: int, leaves: Sequence[str]) -> list[str]:
-        """Those of the leaves against whose replica the least is known."""
+        """Returns those of ``leaves`` whose replicas of the shard are the healthiest."""
         known = self._known[route.collection.collection_id]
         nodes, now_s = self._snapshot().nodes, self._clock_s()
         faults = [
@@ -144,17 +145,17 @@ class Router:
         return [leaf for leaf, own in zip(leaves, faults, strict=True) if own == min(faults)]
 
     def shun(self, collection_id: int, leaf: str, shards: Iterable[int]) -> None:
-        """Prefers other replicas of these shards for a while."""
+        """Ranks the leaf's replicas of these shards after the other replicas for a while."""
         known, now_s = self._known[collection_id], self._clock_s()
         still = {key: until_s for key, until_s in known.shunned_until_s.items() if until_s > now_s}
         known.shunned_until_s = still | {(shard, leaf): now_s + SHUNNED_S for shard in shards}
 
     def surveyed(self, collection_id: int, unwell: Mapping[tuple[int, str], Unwell]) -> None:
-        """Takes the findings of the newest survey, by shard and leaf."""
+        """Stores the unhealthy replicas that the latest poll found, by shard and leaf."""
         self._known[collection_id].unwell = unwell
 
     def keep(self, collection_ids: Set[int]) -> None:
-        """Forgets all collections but these."""
+        """Drops the routing state of all collections except the given ones."""
         for key in self._known.keys() - collection_ids:
             del self._known[key]
 
@@ -170,7 +171,7 @@ class Router:
         }
         for other in others:
             alike = _alike(covered.shards, best, other.collection)
-            # A small collection on one leaf must not draw all work of a large one there.
+            # A small collection on one leaf must not pull all the work of a large one to that leaf.
             if len(alike) == len(best) and len({*alike.values()}) >= len({*chosen.values()}):
                 chosen = alike
                 break
@@ -188,7 +189,10 @@ def is_replicated(collection: Collection) -> bool:
 
 
 def homes_of(shards: Sequence[Shard], before: Mapping[int, str]) -> dict[int, str]:
-    """A leaf for each shard. It keeps the one that it had, unless another has two homes fewer."""
+    """Assigns each shard a home leaf, balancing the number of homes per leaf.
+
+    A shard keeps its previous home unless another of its leaves has at least two homes fewer.
+    """
     homes = {one.shard: before[one.shard] for one in shards if before.get(one.shard) in one.leaves}
     counts = Counter(homes.values())
     for shard in sorted(shards, key=lambda one: (one.shard in homes, one.slot_begin)):
@@ -205,7 +209,10 @@ def homes_of(shards: Sequence[Shard], before: Mapping[int, str]) -> dict[int, st
 def _alike(
     shards: Sequence[Shard], leaves: Mapping[int, Sequence[str]], other: Collection
 ) -> dict[int, str]:
-    """By shard: the one of its ``leaves`` that reads all its slots of the other collection."""
+    """Maps each shard to the candidate leaf from which ``other`` reads all the same hash slots.
+
+    Shards without such a leaf are omitted.
+    """
     ranges = slots_of(other)
     found = {}
     for one in shards if ranges else ():

@@ -1,7 +1,7 @@
-"""Scatter and gather: asks all leaves of a collection at once and takes all answers or none.
+"""Scatter-gather: calls all leaves of a collection concurrently, and needs all their responses.
 
-If a leaf fails, the call fails with the name and the shards of that leaf, so no answer is partial
-silently (I5). The bytes that a query gathers over all leaves are limited.
+If a leaf fails, the call fails with the name and the shards of that leaf, so no result is silently
+partial (I5). The total bytes that a query gathers from all leaves are limited.
 """
 
 import re
@@ -33,7 +33,7 @@ from alder.errors import AlderError, Reason
 from alder.v1 import leaf_pb2
 
 LATE_SHARE: Final = 1 / 3
-"""Any fragment is late after this share of its time."""
+"""A fragment always counts as late, and can be hedged, after this fraction of its timeout."""
 _LITERAL: Final = re.compile(r"'[^']*'|\b\d+")
 _KIND_CHARACTERS_MAX: Final = 1_000
 _SEVERITY: Final = {
@@ -45,13 +45,13 @@ _SEVERITY: Final = {
 
 @dataclass(slots=True)
 class Budget:
-    """The bytes that a query may still gather; ``progress`` counts those it has gathered."""
+    """How many more bytes a query may gather. ``progress`` counts the bytes gathered so far."""
 
     left_bytes: int
     progress: Progress
 
     def take(self, size_bytes: int) -> None:
-        """Raises AlderError(LIMIT) once the budget is spent."""
+        """Subtracts bytes from the budget. Raises AlderError(LIMIT) once it is exceeded."""
         self.left_bytes -= size_bytes
         self.progress.size_bytes_gathered += size_bytes
         if self.left_bytes < 0:
@@ -70,7 +70,10 @@ class _Told:
 
 
 class Scatter:
-    """Calls the leaves of collections. ``served`` is by collection id."""
+    """Sends requests to a collection's leaves.
+
+    ``served`` has the positions already served, by collection id.
+    """
 
     def __init__(
         self, directory: NodeDirectory, snapshot: Callable[[], Snapshot], hedging: HedgeSettings
@@ -84,7 +87,7 @@ class Scatter:
         self._hedger = Hedger(self.router, self.surveyor, HedgeBudget(hedging))
 
     def keep(self, collection_ids: Set[int]) -> None:
-        """Forgets all collections but these."""
+        """Drops the cached state of all collections except the given ones."""
         for part in (self.schemas, self.router, self.surveyor):
             part.keep(collection_ids)
         for key in self.served.keys() - collection_ids:
@@ -93,9 +96,10 @@ class Scatter:
     async def state(
         self, route: Route, wanted: PositionVector, timeout_s: float, wait_s: float = 0.0
     ) -> tuple[Route, State]:
-        """Positions and schema of shards once they have reached ``wanted``, and who told them.
+        """Fetches the shards' positions and schema once they have reached ``wanted``.
 
-        Raises AlderError: UNAVAILABLE, DEADLINE (not reached within ``wait_s``).
+        Also returns the route of the replicas that responded. Raises AlderError: UNAVAILABLE, or
+        DEADLINE if ``wanted`` is not reached within ``wait_s``.
         """
         collection = route.collection
 
@@ -147,7 +151,7 @@ class Scatter:
                 return _Told(leaf, answer, known)
 
     def shares_memory(self, collection: Collection) -> bool:
-        """True if all leaves of a collection are in this process and hand over tables."""
+        """True if all leaves of a collection are in this process and pass tables by reference."""
         try:
             leaves = [self._directory.leaf(leaf_of(leaf)) for leaf in collection.shards_by_leaf()]
         except AlderError:
@@ -165,12 +169,12 @@ class Scatter:
         unfinished: bool = False,
         joined: Route | None = None,
     ) -> Gathered:
-        """Runs a fragment on all shards; ``request.shards`` is set here, per leaf.
+        """Runs a fragment on all shards. ``request.shards`` is set here, per leaf.
 
-        ``leaves``: only these are asked; None for all. ``died`` is called with each leaf whose
-        connection breaks meanwhile. ``unfinished``: leaves in this process may hand over rows
-        instead of running the fragment. ``joined``: a collection that the leaves join; each reads
-        the shards of it that it has.
+        ``leaves``: call only these leaves; None for all. ``died`` is called with each leaf whose
+        connection breaks meanwhile. ``unfinished``: leaves in this process may return input rows
+        instead of running the fragment. ``joined``: a second collection that each leaf joins from
+        its local shards.
         """
         joined_shards = {} if joined is None else joined.collection.shards_by_leaf()
         routed = route.collection.shards_by_leaf()
@@ -193,7 +197,7 @@ class Scatter:
                 own.joined.shards.extend(joined_shards[first])
             hedge = leaf != first
             take: Take = partial(count, first)
-            if hedge:  # Its bytes count only if it wins, and then in the place of the loser's.
+            if hedge:  # A hedge's bytes count only if it wins, and then they replace the loser's.
                 take = Budget(budget.left_bytes + taken[first], Progress()).take
             note = None if hedge else died
             async with LeafCall(self.circuits, route.collection, leaf, shards, True, note):
@@ -231,9 +235,11 @@ class Scatter:
     async def check_index(
         self, route: Route, seed: int, timeout_s: float
     ) -> list[leaf_pb2.IndexCheck]:
-        """What leaves find when they compare indexes with scans, by shard and access path.
+        """Has the leaves compare their indexes with scans. Returns results by shard and access
+        path.
 
-        Each replica has indexes of its own, so all that are well are checked; the worst counts.
+        Each replica has its own indexes, so all available replicas are checked and the worst result
+        is returned.
         """
         collection = route.collection
 
@@ -264,14 +270,17 @@ class Scatter:
 
 
 def _kind(request: leaf_pb2.FragmentRequest) -> Hashable:
-    """The same for fragments that differ in literals alone."""
+    """Returns a latency class that is equal for fragments that differ only in literals."""
     fragment = request.fragment
     shape = _LITERAL.sub("?", fragment.sql[:_KIND_CHARACTERS_MAX])
     return request.collection_id, shape, tuple(one.path for one in fragment.columns)
 
 
 def _check_as_new(scans: Sequence[leaf_pb2.ShardScan], told: Mapping[int, PositionVector]) -> None:
-    """Only the positions that were told are known to be new enough for the query."""
+    """Rejects a hedged response that is older than the positions the original replica reported.
+
+    Only those positions are known to be fresh enough for the query.
+    """
     if not all(PositionVector.from_proto(one.positions).reaches(told[one.shard]) for one in scans):
         raise AlderError(Reason.UNAVAILABLE, "the other replica is behind")
 
@@ -283,13 +292,13 @@ def _may_stand_in(
     leaf: str,
     others: list[str],
 ) -> bool:
-    """True if the answers of the other leaves together mean the same as that of the one."""
+    """True if the combined responses of ``others`` are equivalent to the response of ``leaf``."""
     if request.joined.latest:
-        return False  # Their newest rows may be older than the query allows.
+        return False  # The other replicas may be staler than the query allows.
     if joined is not None:
         shards = joined.collection.shards_by_leaf()[leaf]
         return len(others) == 1 and all(others[0] in joined.spares(one, leaf) for one in shards)
-    # A sole leaf finishes groups, and the search for the first groups keeps its bounds by leaf.
+    # A sole leaf returns final groups, and the top-N search keeps its bounds per leaf.
     return len(others) == 1 or not (sole or request.fragment.aggregation.HasField("top"))
 
 

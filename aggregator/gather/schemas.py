@@ -1,8 +1,9 @@
-"""The schemas that leaves sent, so that they send one again only if it has changed.
+"""Caches the schemas that leaves sent, so that a leaf resends its schema only after a change.
 
-The version that a leaf tells counts changes, so it means something only for the same shards on the
-same leaf, until one is reopened. The schema of a collection gets a version of its own here, which
-stays as long as its columns do, whichever replicas are asked. Plans are cached by it.
+A leaf's schema version is a change counter. It is meaningful only for the same shards on the same
+leaf, and only until one of them is reopened. So this module gives each collection's schema its own
+version, which changes only when the columns do, whichever replicas are read. The plan cache is
+keyed by that version.
 """
 
 import itertools
@@ -17,21 +18,22 @@ from alder.runtime.lru import Recent
 from alder.v1 import leaf_pb2
 
 ROUTES_MAX: Final = 8
-"""Sets of shards of a leaf, and sets of leaves, whose schemas are kept."""
+"""The size of each schema cache: shard sets per leaf, and leaf combinations per collection."""
 
 
 @dataclass(frozen=True, slots=True, eq=False)
 class LeafSchema:
-    """The schema of some shards of a leaf, and the openings of their replicas."""
+    """The schema of some shards on a leaf. ``openings`` changes when a replica is reopened."""
 
     schema: Schema
     openings: tuple[int, ...]
 
 
 def schema_in(answer: leaf_pb2.PositionsResponse, known: LeafSchema | None) -> LeafSchema | None:
-    """The schema of an answer to a call that named the version of ``known``.
+    """Returns the schema for a positions response, using the cached ``known`` if it is current.
 
-    None if the leaf left it out, though its version may mean another schema by now.
+    Returns None if the leaf omitted the schema but a replica has been reopened, because the same
+    version number may then mean a different schema.
     """
     openings = tuple(one.opening for one in answer.shards)
     sent = answer.schema
@@ -52,14 +54,14 @@ class _Known:
 
 
 class Schemas:
-    """The schemas by collection id. Belongs to one event loop."""
+    """The schema caches of all collections. Use it on one event loop only."""
 
     def __init__(self) -> None:
         self._known: defaultdict[int, _Known] = defaultdict(_Known)
         self._versions = itertools.count(1)
 
     def of_leaf(self, collection_id: int, leaf: str) -> Recent[tuple[int, ...], LeafSchema]:
-        """The cache of what a leaf sent, by the shards that it was asked for."""
+        """Returns the cache of a leaf's schemas, keyed by the requested shards."""
         return self._known[collection_id].by_leaf[leaf]
 
     def union(self, collection_id: int, parts: Sequence[LeafSchema]) -> Schema:
@@ -75,7 +77,7 @@ class Schemas:
         return union
 
     def keep(self, collection_ids: Set[int]) -> None:
-        """Forgets all collections but these."""
+        """Drops the cached schemas of all collections except the given ones."""
         for key in self._known.keys() - collection_ids:
             del self._known[key]
 

@@ -1,10 +1,10 @@
-"""Remembers at which positions slots were read, so that later answers never go back (I8). No I/O.
+"""Remembers the positions at which slots were read, so that later results are never older (I8).
 
-They are kept by slots, which outlast moves, splits and merges. A replica only goes back when it is
-reopened: after a crash that lost its latest writes, or with an older copy of its disk. So positions
-are compared only then, and when another replica is asked. What a replica answered to other
-aggregators is remembered by its leaf (:mod:`leaf.shard.completeness`), except for what a crash
-took.
+Positions are kept per slot range, because slots outlast moves, splits and merges. A replica can
+only lose data when it is reopened: after a crash that lost its latest writes, or from an older copy
+of its disk. So positions are compared only after a reopen, or when a different replica is read. The
+leaf itself remembers what a replica served to other aggregators (:mod:`leaf.shard.completeness`),
+except for what a crash erased.
 """
 
 from collections.abc import Mapping
@@ -26,31 +26,31 @@ _ALL: Final = (0, SLOTS)
 
 @dataclass(frozen=True, slots=True)
 class Served:
-    """What was answered of one collection. Its methods take the collection of a route.
+    """The positions already served for one collection. Methods take a route's collection.
 
-    ``cuts``: the furthest positions, by range of slots. ``reached_by``, by shard: leaf and opening
-    of a replica that is known to have them.
+    ``cuts``: the highest served positions, by slot range. ``reached_by``: for each shard, the leaf
+    and opening number of a replica that is known to have reached them.
     """
 
     cuts: Mapping[Slots, PositionVector] = field(default_factory=dict)
     reached_by: Mapping[int, tuple[str, int]] = field(default_factory=dict)
 
     def with_cut(self, collection: Collection, state: State, cut: PositionVector) -> "Served":
-        """After an answer of these shards at a cut."""
+        """Returns a copy updated for a result that read these shards at ``cut``."""
         if state.missing:
             return self._with(collection, state, {_slots(one): cut for one in collection.shards})
         return self._with(collection, state, {_ALL: cut})
 
     def with_scans(self, collection: Collection, state: State, answer: Gathered) -> "Served":
-        """After an answer with the newest rows of each shard."""
+        """Returns a copy updated for a result that read the newest rows of each shard."""
         read = {scan.shard: PositionVector.from_proto(scan.positions) for scan in answer.scans}
         cuts = {_slots(one): read[one.shard] for one in collection.shards}
         served = self._with(collection, state, cuts)
-        # A hedge may have read further than the replicas of the route have.
+        # A hedged request may have read further than the route's replicas have reached.
         return Served(served.cuts) if any(one.overtaken_by for one in answer.leaves) else served
 
     def behind(self, collection: Collection, state: State) -> dict[int, PositionVector]:
-        """By shard: the positions that were answered and that its replica has not reached."""
+        """Returns, by shard, the served positions that the chosen replica has not reached."""
         behind = {}
         for one in collection.shards:
             if self.reached_by.get(one.shard) != _replica(one, state):
@@ -65,17 +65,17 @@ class Served:
         return behind
 
     def check(self, collection: Collection, state: State) -> None:
-        """Raises LeafError(UNAVAILABLE) for a replica that is incomplete, or behind an answer."""
+        """Raises LeafError(UNAVAILABLE) if a replica is incomplete or behind a served result."""
         why = dict(state.incomplete)
         for shard, cut in self.behind(collection, state).items():
             here = state.positions[shard]
             key, offset = next(one for one in cut.offsets.items() if here[one[0]] < one[1])
             why.setdefault(
                 shard,
-                f"stands at offset {here[key]} of {key[0]}/{key[1]}, and had answered up "
-                f"to {offset}; it is filled again from there. See alder status if it does not "
-                "move; where the source itself was put back to an older copy, restart the "
-                "aggregators to go on with what it has",
+                f"is at offset {here[key]} of {key[0]}/{key[1]}, but had served results up to "
+                f"{offset}; it is being refilled. Check `alder status` if it does not advance. If "
+                "the source itself was rolled back to an older copy, restart the aggregators to "
+                "continue with its current data",
             )
         for one in collection.shards:
             if one.shard in why:
@@ -99,7 +99,7 @@ class Served:
 
 
 def unavailable(collection: Collection, shard: Shard, why: str) -> LeafError:
-    """The error for a replica that must not answer yet."""
+    """Builds the error for a replica that must not serve queries yet."""
     error = AlderError(Reason.UNAVAILABLE, f"shard {shard.shard} {why}")
     return LeafError(error, collection, leaf_of(shard.leaf), [shard.shard], answered=True)
 

@@ -1,9 +1,9 @@
-"""Gathers the reads of a plan, in stages if what one read gives can save much of another one.
+"""Runs the reads of a plan, in stages if the result of one read can shrink another.
 
-First the rows of each read are counted, if there may be many.
-:mod:`aggregator.planning.join_strategy` decides from the counts. Then each stage runs the reads
-whose inputs are there: values of a column are sent along with a read as a filter, and whole tables
-as inputs of its fragment. All stages read the same cut.
+If the reads may be large, their rows are counted first, and
+:mod:`aggregator.planning.join_strategy` chooses a strategy from the counts. Each stage then runs
+the reads whose inputs are ready. An input is either the values of a column, sent as a semi-join
+filter, or a whole table that is broadcast with the fragment. All stages read the same cut.
 """
 
 from collections.abc import Awaitable, Callable, Mapping, Sequence, Set
@@ -26,14 +26,17 @@ from alder.contract.plan_classes import PlanClass
 from alder.v1 import leaf_pb2
 
 Call = Callable[[Read, Read | None, bool], Awaitable[Gathered]]
-"""Runs a read on the leaves. They may join it with the rows of the second one; the third argument
-says whether they may hand over unfinished rows."""
+"""Runs a read on the leaves.
+
+The second argument is a read to join locally, if any. The third says whether leaves may return
+input rows instead of running the fragment.
+"""
 TERMS_MAX: Final = 1000
-"""Up to so many values of a filter are looked up in indexes one by one."""
+"""The most semi-join filter values that are looked up individually in indexes."""
 SHARED_ROWS_MAX: Final = 4 << 20
-"""Up to so many rows, leaves in this process hand over a collection as it is."""
+"""Up to this many rows, leaves in this process pass a collection without join optimization."""
 KEY_BYTES_MAX: Final = 8 << 20
-"""Bytes of the values that may be sent along with one read."""
+"""The most bytes of semi-join filter values that are sent with one read."""
 _LISTED: Final = frozenset({"VARCHAR", "BIGINT"})
 _WIDE_BYTES: Final = 32
 _NARROW_BYTES: Final = 8
@@ -42,7 +45,7 @@ _NARROW: Final = frozenset({"BIGINT", "INTEGER", "DOUBLE", "BOOLEAN", "DATE", "T
 
 @dataclass(frozen=True, slots=True)
 class StagedAnswers:
-    """The answers to the reads of ``plan``, in their order, and notes on what was decided."""
+    """The results of the reads of ``plan``, in order, and EXPLAIN notes on the join strategy."""
 
     plan: Plan
     answers: tuple[Gathered, ...]
@@ -60,8 +63,8 @@ async def gathered_in_stages(
     """Runs all reads of a plan, or of an alternative plan for the same statement.
 
     ``bounds``: an upper bound for the rows of each collection. ``forced``: the name of a join
-    strategy, or "". ``shares_memory``: rows need not travel, so saving them pays only if there are
-    very many. Raises AlderError.
+    strategy, or "". ``shares_memory``: rows are passed by reference, so reducing them pays off only
+    if there are very many. Raises AlderError.
     """
     join_strategy.check_strategy(forced)
     at_most = {read.table: bounds[read.collection] for read in plan.reads}
@@ -90,7 +93,7 @@ async def gathered_in_stages(
 def _joined_on_leaves(
     plan: Plan, sizes: Mapping[str, Size], limits: JoinLimits, forced: str
 ) -> Plan | None:
-    """The plan in which leaves join the largest table, if the others are small enough."""
+    """Returns a broadcast or colocated join plan if the table sizes allow one, else None."""
     for big, other in sorted(plan.broadcasts, key=lambda one: -sizes[one[0]].rows):
         small = [read.table for read in other.reads if read.table != big]
         if join_strategy.may_broadcast(big, small, sizes, limits, forced):
@@ -103,7 +106,7 @@ def _joined_on_leaves(
 
 
 class _StagedGather:
-    """The stages of one query, with the answers so far by table."""
+    """Runs the stages of one query, and keeps the results so far by table."""
 
     def __init__(
         self, call: Call, chosen: Sequence[Reduction], limits: JoinLimits, notes: list[str]
@@ -115,23 +118,27 @@ class _StagedGather:
         self._answers: dict[str, Gathered] = {}
 
     async def gather_inputs(self, plan: Plan) -> bool:
-        """Gathers the tables that a plan sends to leaves; False if they are too large."""
+        """Gathers the tables that a plan broadcasts. Returns false if they are too large."""
         inputs = {table for read in plan.reads for table in read.inputs}
         await self._gather(plan, inputs, finished=True)
         size_bytes: int = sum(self._answers[table].rows.nbytes for table in inputs)
         if size_bytes <= self._limits.broadcast_bytes_max:
             return True
-        self._notes.append(f"no broadcast: {size_bytes} bytes are too many to go along")
+        self._notes.append(f"no broadcast: {size_bytes} bytes are too many to send")
         return False
 
     async def gather_rest(self, plan: Plan) -> StagedAnswers:
-        """Gathers all other tables."""
+        """Gathers the remaining tables, and returns the results of all reads."""
         await self._gather(plan, {read.table for read in plan.reads}, finished=False)
         answers = tuple(self._answers[read.table] for read in plan.reads)
         return StagedAnswers(plan, answers, tuple(self._notes))
 
     async def _gather(self, plan: Plan, wanted: Set[str], finished: bool) -> None:
-        """``finished``: no table may come unfinished, not only those that other reads need."""
+        """Gathers the ``wanted`` tables in dependency order.
+
+        With ``finished``, leaves must run every fragment themselves. Otherwise they must run only
+        the fragments whose results other reads need.
+        """
         reads = {read.table: read for read in plan.reads}
         colocated = {read.joined: read.table for read in plan.reads if read.joined}
         partial = {table for table, read in reads.items() if read.read_class is PlanClass.PARTIALS}
@@ -175,7 +182,7 @@ async def _count(call: Call, read: Read, fragment: leaf_pb2.Fragment) -> int:
 
 
 def _colocated_answer(read: Read, answer: Gathered) -> Gathered:
-    """The answer to a read whose rows stayed on the leaves: only how its shards were read."""
+    """Returns the result of a read that was joined on the leaves: scan statistics, but no rows."""
     return Gathered(pa.table({name: pa.nulls(0) for name, _ in read.columns}), answer.joined, ())
 
 
@@ -190,7 +197,7 @@ def _prepared(
     answers: Mapping[str, Gathered],
     plan: Plan,
 ) -> tuple[Read, list[str]]:
-    """A read with the filters and tables that are sent along, and notes about them."""
+    """Attaches semi-join filters and broadcast tables to a read. Also returns EXPLAIN notes."""
     if not chosen and not read.inputs and not read.joined:
         return read, []
     fragment = leaf_pb2.Fragment()
@@ -220,23 +227,22 @@ def _prepared(
         )
         left_bytes -= keys.nbytes
         if left_bytes < 0:
-            sentences.append(f"not reduced: {what} are too large to go along")
+            sentences.append(f"not reduced: {what} are too large to send")
             continue
         _add_filter(fragment, one.column, keys)
         sentences.append(
-            f"reduce: {what} go along as those that {user_names[one.column]} of {_name(read)} "
-            "may have"
+            f"reduce: {what} are sent as a filter on {user_names[one.column]} of {_name(read)}"
         )
     return replace(read, fragment=fragment), sentences
 
 
 def _keys(column: pa.ChunkedArray) -> pa.Array:
-    """The distinct values of a column without NULL."""
+    """Returns the distinct non-NULL values of a column."""
     return column.unique().drop_null()
 
 
 def _add_filter(fragment: leaf_pb2.Fragment, column: str, keys: pa.Array) -> None:
-    """Adds a filter by keys to a fragment, and terms for indexes if the keys are few."""
+    """Adds a semi-join filter to a fragment, and index terms for it where possible."""
     [binding] = [one for one in fragment.columns if one.name == column]
     table = pa.table({"k": keys})
     fragment.key_filters.add(column=column, sql_type=binding.sql_type, keys=to_bytes(table))

@@ -1,7 +1,7 @@
-"""Asks all replicas of a collection where they stand, for as long as queries read it.
+"""Polls the positions of all replicas of a collection, for as long as queries read it.
 
-A query sees only the replicas that it reads. It could not tell that they have fallen behind the
-others, nor that one which it avoids is well again. Surveys need no controller.
+A query sees only the replicas that it reads. Without polling, it could not detect that they have
+fallen behind the others, or that a replica it avoids has recovered. Polling needs no controller.
 """
 
 import asyncio
@@ -23,21 +23,21 @@ from alder.v1 import leaf_pb2
 EVERY_S: Final = 0.5
 TIMEOUT_S: Final = 1.0
 OUTDATED_S: Final = 3.0
-"""A query waits for a new survey if the last one began longer ago."""
+"""A query waits briefly for a new poll if the last one began longer ago than this."""
 WAIT_S_MAX: Final = 0.02
 _NOTHING: Final = PositionVector()
 
 
 @dataclass(slots=True)
 class _Survey:
-    """The newest survey of a collection. ``front``: the furthest positions of each shard."""
+    """The latest poll of a collection. ``front`` has each shard's highest positions."""
 
     begun_s: float = -math.inf
     front: Mapping[int, PositionVector] = field(default_factory=dict)
 
 
 class Surveyor:
-    """Tells the router which replicas are unwell. Belongs to one event loop."""
+    """Polls replicas and reports unhealthy ones to the router. Use it on one event loop only."""
 
     def __init__(self, directory: NodeDirectory, router: Router, circuits: Circuits) -> None:
         self._directory = directory
@@ -47,7 +47,7 @@ class Surveyor:
         self._running: dict[int, asyncio.Task[None]] = {}
 
     async def refresh(self, collections: Iterable[Collection]) -> None:
-        """Starts the surveys that are due, and waits a moment where nothing recent is known."""
+        """Starts the polls that are due, and waits briefly if the last results are outdated."""
         needed = []
         for collection in filter(is_replicated, collections):
             key, now_s = collection.collection_id, time.monotonic()
@@ -64,14 +64,14 @@ class Surveyor:
             await asyncio.wait(needed, timeout=WAIT_S_MAX)
 
     async def finished(self, collection_id: int) -> None:
-        """Waits for the survey that runs, if any."""
+        """Waits for the collection's running poll, if there is one."""
         if task := self._running.get(collection_id):
             await asyncio.wait([task])
 
     async def positions(
         self, collection: Collection, leaf: str, shards: Sequence[int], timeout_s: float
     ) -> dict[int, PositionVector]:
-        """Where those of the shards stand that a leaf can answer for; none if it is silent."""
+        """Fetches the positions of a leaf's complete replicas. Empty if the request fails."""
         request = leaf_pb2.PositionsRequest(
             collection=collection.name,
             collection_id=collection.collection_id,
@@ -87,11 +87,11 @@ class Surveyor:
         return {one.shard: PositionVector.from_proto(one.positions) for one in complete}
 
     def keep(self, collection_ids: Set[int]) -> None:
-        """Forgets all collections but these."""
+        """Drops the poll results of all collections except the given ones."""
         self._newest = {key: one for key, one in self._newest.items() if key in collection_ids}
 
     async def close(self) -> None:
-        """Ends the surveys that run."""
+        """Cancels the running polls."""
         for task in self._running.values():
             task.cancel()
         await asyncio.gather(*self._running.values(), return_exceptions=True)
@@ -100,7 +100,7 @@ class Surveyor:
         self, collection: Collection, leaf: str, shards: Sequence[int]
     ) -> dict[int, PositionVector]:
         found = await self.positions(collection, leaf, shards, TIMEOUT_S)
-        if not found and len(shards) > 1:  # One shard that is closed fails the call for all.
+        if not found and len(shards) > 1:  # One closed shard fails the whole request.
             alone = (self.positions(collection, leaf, [one], TIMEOUT_S) for one in shards)
             for answer in await asyncio.gather(*alone):
                 found |= answer
@@ -109,7 +109,11 @@ class Surveyor:
     async def _run(
         self, collection: Collection, survey: _Survey, before: Mapping[int, PositionVector] | None
     ) -> None:
-        """To reach the front ``before`` is enough: no push arrives at all replicas at once."""
+        """Polls all replicas of a collection and reports the unhealthy ones to the router.
+
+        A replica is current if it reached the previous poll's positions (``before``), because a
+        push never arrives at all replicas at the same moment.
+        """
         by_leaf = collection.shards_by_leaf()
         try:
             answers = await asyncio.gather(

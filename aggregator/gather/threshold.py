@@ -1,18 +1,18 @@
-"""Finds the first groups by an aggregate over several leaves without fetching all groups. No I/O.
+"""Finds the top-N groups by an aggregate across leaves, without fetching all groups.
 
-Each leaf sends its first groups. What a group has on a leaf that did not send it lies between two
-bounds, so each group that was sent has a lower and an upper bound for its total. The n-th best
-lower bound is the threshold. A group that no leaf sent can reach it only if some leaf has a fair
-share of it, so leaves are asked for all groups with such a share. Finally all leaves are asked for
-the groups whose upper bound reaches the threshold. Their totals are then exact, and no other group
-can come before or tie with the last of them.
+Each leaf sends its local top-N groups. A group's value on a leaf that did not send it lies between
+two bounds, so each group that was sent has a lower and an upper bound for its total. The N-th best
+lower bound is the threshold. A group that no leaf sent can reach the threshold only if some leaf
+has at least an equal share of it, so the second round fetches all groups with such a share. The
+last round fetches, from all leaves, the groups whose upper bound reaches the threshold. Their
+totals are then exact, and no other group can beat or tie with the last of them.
 
 Source: P. Cao, Z. Wang, "Efficient Top-K Query Calculation in Distributed Networks", PODC 2004
-(TPUT), for sums of numbers that are not negative; with the lower bounds of J. Jestes, K. Yi, F. Li,
-"Building Wavelet Histograms on Large Data in MapReduce", VLDB 2011, for sums of any integers. For a
-largest or smallest value, the first groups of every leaf already name the groups.
+(TPUT), for sums of non-negative numbers; with the lower bounds of J. Jestes, K. Yi, F. Li,
+"Building Wavelet Histograms on Large Data in MapReduce", VLDB 2011, for sums of any integers. For
+max and min, the local top-N groups already include the global ones.
 
-:mod:`aggregator.gather.top_groups` asks the leaves and passes their answers on. All are of one cut.
+This module does no I/O: :mod:`aggregator.gather.top_groups` sends the requests, all at one cut.
 """
 
 from collections.abc import Mapping
@@ -26,16 +26,16 @@ from numpy.typing import NDArray
 from aggregator.reads.distribution import TopSearch
 
 CANDIDATES_MAX: Final = 1 << 16
-"""If more groups than this may be first, leaves send all groups instead."""
+"""If there are more top-N candidates than this, leaves send all groups instead."""
 _SUM_MAX: Final = 1 << 53
 Numbers = NDArray[np.int64 | np.float64]
 
 
 @dataclass(frozen=True, slots=True)
 class LeafGroups:
-    """The groups that a leaf sent, at least its first ones.
+    """The groups that a leaf sent, which include its local top-N.
 
-    ``left_out``: it has others, and none of them is better than ``worst``.
+    ``left_out``: the leaf has more groups, and none of them ranks below ``worst``.
     """
 
     groups: pa.Table
@@ -45,7 +45,7 @@ class LeafGroups:
 
 @dataclass(frozen=True, slots=True)
 class NextRound:
-    """The next request: leaves send the groups from a threshold on, or those of some keys."""
+    """The next request: ``leaves`` send the groups that reach ``threshold``, or match ``keys``."""
 
     leaves: tuple[str, ...]
     threshold: int | None = None
@@ -53,14 +53,15 @@ class NextRound:
 
 
 class TooManyCandidates(Exception):
-    """The search would save nothing, so leaves must send all groups."""
+    """The top-N search would save nothing, so leaves must send all groups."""
 
 
 @dataclass(frozen=True, slots=True)
 class _SentRows:
-    """The rows that leaves sent, where they have a value: leaf, group, value (larger is better).
+    """The received rows with a non-NULL value, as arrays of leaf, group and value.
 
-    ``firsts``: for each group, the place of one of its rows among all rows.
+    A larger value is better. ``firsts``: for each group, the index of one of its rows among all
+    received rows.
     """
 
     leaves: NDArray[np.intp]
@@ -70,7 +71,11 @@ class _SentRows:
 
 
 class ThresholdSearch:
-    """One search. All leaves send their first groups, then those that :meth:`next_round` names."""
+    """The state of one top-N search.
+
+    Leaves first send their local top-N groups, and then the groups that :meth:`next_round`
+    requests.
+    """
 
     def __init__(self, search: TopSearch) -> None:
         self._search = search
@@ -80,11 +85,11 @@ class ThresholdSearch:
         self._keys: pa.Table | None = None
 
     def take(self, parts: Mapping[str, LeafGroups]) -> None:
-        """Takes the answers to the last round."""
+        """Records the leaves' responses to the last round."""
         self._parts |= parts
 
     def next_round(self) -> NextRound | None:
-        """The next request; None once the groups are known. Raises TooManyCandidates."""
+        """Returns the next request, or None when the search is done. Raises TooManyCandidates."""
         open_leaves = [leaf for leaf, part in self._parts.items() if part.left_out]
         if not open_leaves or self._keys is not None:
             return None
@@ -114,7 +119,7 @@ class ThresholdSearch:
         return NextRound(asked, keys=self._keys) if asked else None
 
     def groups(self) -> pa.Table:
-        """All that the leaves have of the groups that may be first."""
+        """Returns the partial aggregates from all leaves for the top-N candidates."""
         tables = [part.groups for part in self._parts.values()]
         if self._keys is None:
             return pa.concat_tables(tables)
@@ -165,7 +170,7 @@ class ThresholdSearch:
         return min(0, worst) if part.left_out else 0
 
     def _unsent_max(self, leaf: str, sent_rows: _SentRows) -> int:
-        """The most that a group which this leaf did not send can have there."""
+        """Returns an upper bound for the leaf's value of any group that it did not send."""
         if not self._parts[leaf].left_out:
             return 0
         own = sent_rows.numbers[sent_rows.leaves == list(self._parts).index(leaf)]
@@ -174,7 +179,7 @@ class ThresholdSearch:
 
 
 def _as_numbers(column: pa.ChunkedArray) -> tuple[Numbers, NDArray[np.bool_]]:
-    """A column as int64 or float64, and where it has a value.
+    """Converts a column to int64 or float64, and returns it with its non-NULL mask.
 
     Raises TooManyCandidates for numbers that can't be added or compared exactly.
     """
@@ -201,14 +206,14 @@ def _least(numbers: Numbers) -> float | int:
 
 
 def _nth_best(numbers: Numbers, rows: int) -> float | int:
-    """The n-th largest number, or the smallest if there are fewer."""
+    """Returns the ``rows``-th largest number, or the smallest if there are fewer numbers."""
     place = max(len(numbers) - rows, 0)
     found: float | int = np.partition(numbers, place)[place].item()
     return found
 
 
 def _numbered(keys: pa.Table) -> NDArray[np.int64]:
-    """A number for each row, equal for rows with equal keys; NULL equals NULL."""
+    """Assigns each row a group number, equal for rows with equal keys. NULL equals NULL."""
     numbers = np.zeros(keys.num_rows, dtype=np.int64)
     for column in keys.columns:
         encoded = column.combine_chunks().dictionary_encode(null_encoding="encode")

@@ -1,8 +1,8 @@
-"""Asks leaves for the first groups by an aggregate, in as many rounds as it takes.
+"""Fetches the top-N groups by an aggregate from the leaves, in as many rounds as needed.
 
-:mod:`aggregator.gather.threshold` decides what the next round asks for. All rounds must read one
-cut. If leaves answer with their newest rows instead, which change between rounds, or if the search
-would save nothing, one round asks for all groups.
+:mod:`aggregator.gather.threshold` decides what each round requests. All rounds must read one cut. A
+single round fetches all groups instead if the query reads the newest rows, which change between
+rounds, or if the search would save nothing.
 """
 
 from collections.abc import Awaitable, Callable, Container, Mapping
@@ -18,11 +18,11 @@ from alder.v1 import leaf_pb2
 _ALL: Final = leaf_pb2.WantedGroups(all=True)
 _FIRST: Final = leaf_pb2.WantedGroups()
 Call = Callable[[leaf_pb2.WantedGroups, Container[str] | None], Awaitable[Gathered]]
-"""Asks some leaves (None: all) for their first groups and for others."""
+"""Requests the local top-N and the wanted groups from some leaves, or from all if None."""
 
 
 async def first_groups(call: Call, search: TopSearch, one_cut: bool) -> Gathered:
-    """The rows of all groups that may be first, from all leaves. Raises AlderError."""
+    """Gathers the partial aggregates of all top-N candidates from all leaves. Raises AlderError."""
     if not one_cut:
         return await call(_ALL, None)
     rounds = ThresholdSearch(search)
@@ -35,7 +35,9 @@ async def first_groups(call: Call, search: TopSearch, one_cut: bool) -> Gathered
             next_round = rounds.next_round()
         except TooManyCandidates:
             whole = await call(_ALL, None)
-            return replace(whole, notes=(*notes, "then all groups, since too many could be first"))
+            return replace(
+                whole, notes=(*notes, "then all groups, since there are too many top-N candidates")
+            )
         if next_round is None:
             break
         answers = await call(_wanted(next_round), next_round.leaves)
@@ -60,7 +62,7 @@ def _wanted(next_round: NextRound) -> leaf_pb2.WantedGroups:
 
 
 def _together(before: LeafAnswer, after: LeafAnswer) -> LeafAnswer:
-    """The figures of one leaf over two rounds."""
+    """Adds up one leaf's statistics from two rounds."""
     return replace(
         after,
         elapsed_us=before.elapsed_us + after.elapsed_us,
@@ -75,5 +77,5 @@ def _sentence(next_round: NextRound, answers: Gathered) -> str:
     leaves = "1 leaf" if len(next_round.leaves) == 1 else f"{len(next_round.leaves)} leaves"
     what = f"groups from {next_round.threshold} on"
     if next_round.keys is not None:
-        what = f"the {next_round.keys.num_rows} groups that can be first"
+        what = f"the {next_round.keys.num_rows} top-N candidate groups"
     return f"then {leaves} for {what}: {answers.rows.num_rows} groups"

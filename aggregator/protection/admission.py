@@ -1,23 +1,23 @@
-"""Admission control: some queries run, some wait, and all others are refused.
+"""Admission control: some queries run, some are queued, and all others are refused.
 
-The queries of one client are served first come, first served, and clients take turns, so a client
-that sends many delays itself first. A query that would wait beyond its deadline is refused as well,
-because it would take the turn of one that can still be answered. A refusal says when to ask again,
-estimated from how long queries took lately. Nothing of a statement is parsed before it is admitted.
+Each client's queries are served in arrival order, and clients take turns, so a client that sends
+many queries mostly delays itself. A query that would wait beyond its deadline is refused too,
+because it would take the turn of one that can still finish in time. A refusal says when to retry,
+estimated from recent query durations. A statement is not parsed until it is admitted.
 
-**New calls go before waiting queries.** One event loop accepts calls and works on queries. gRPC
-needs several iterations of the loop to accept a call, and accepts one call after the other. The
-more queries run, the longer an iteration takes. If every free place were filled at once, calls
-would pile up, and by the time they are accepted their deadlines would be over. So a waiting query
-gets a free place only after some iterations without a new call. While many clients ask, fewer
-queries run, and what is too much is refused at once.
+**New calls have priority over queued queries.** One event loop both accepts calls and works on
+queries. gRPC needs several loop iterations to accept a call, and accepts calls one at a time. The
+more queries run, the longer an iteration takes. If every free execution slot were filled at once,
+calls would pile up and expire before they are accepted. So a queued query gets a free slot only
+after some iterations without a new call. Under heavy load, fewer queries run and the excess is
+refused immediately.
 
-**Long queries lock nobody out.** A query that waits is tried in an express lane
-(:mod:`alder.runtime.lanes`). So while long queries hold all places, none is refused for its
-deadline, and a client that has no query waiting may add one to a full queue.
+**Long queries don't block short ones.** A queued query is tried in an express lane
+(:mod:`alder.runtime.lanes`). So while long queries hold all slots, no query is refused because of
+its deadline, and a client with no queued query may add one to a full queue.
 
-:class:`Admission` decides, and is given the time and the iterations of the loop; :class:`Gate` does
-the waiting.
+:class:`Admission` makes the decisions from the times and loop iterations that it is given;
+:class:`Gate` does the waiting.
 """
 
 import asyncio
@@ -33,29 +33,31 @@ from alder.runtime.lanes import TRIAL_S, ExpressLane
 
 T = TypeVar("T")
 NEWEST_SHARE: Final = 0.1
-"""Weight of the newest duration in the moving average."""
+"""The weight of the newest duration in the moving average."""
 RETRY_S_MIN: Final = 0.05
 RETRY_S_MAX: Final = 60.0
 QUIET_TURNS: Final = 6
-"""gRPC needs five iterations of the loop from one call to the next; after one more there is no
-call."""
+"""After this many event loop iterations without a new call, no call is pending. gRPC needs five
+iterations from one call to the next.
+"""
 PLACE_FREE_S_MAX: Final = 0.005
-"""After this time a free place is given away even while calls keep coming, so that some queries run
-under any load."""
+"""After this time a free execution slot is assigned even if calls keep arriving, so that some
+queries run under any load.
+"""
 
 
 @dataclass(frozen=True, slots=True)
 class AdmissionSettings:
-    """How many queries run and wait; ``running_max`` is at least 1."""
+    """The limits for running and queued queries. ``running_max`` is at least 1."""
 
     running_max: int = 8
     waiting_max: int = 64
 
 
 class Admission:
-    """Decides which queries run and which wait.
+    """Decides which queries run and which are queued.
 
-    Callers number the queries: these are the tickets.
+    The caller identifies each query by a unique number, its ticket.
     """
 
     def __init__(self, settings: AdmissionSettings) -> None:
@@ -71,13 +73,16 @@ class Admission:
 
     @property
     def awaits_quiet(self) -> bool:
-        """True while a query waits although a place is free: :meth:`turn` must be called."""
+        """True while a query is queued although a slot is free; :meth:`turn` must then be
+        called.
+        """
         return bool(self._clients) and len(self._running) < self._settings.running_max
 
     def ask(self, ticket: int, client: str, left_s: float, now_s: float) -> bool:
-        """True if the query runs at once, False if it waits; ``left_s``: until its deadline.
+        """Admits a query. Returns true if it runs at once, and false if it is queued.
 
-        Raises AlderError(OVERLOADED) if as many wait as may, or if its turn would come too late.
+        ``left_s`` is the time until its deadline. Raises AlderError(OVERLOADED) if the queue is
+        full, or if the expected wait exceeds the deadline.
         """
         self._quiet_turns = 0
         if not self._clients and len(self._running) < self._settings.running_max:
@@ -86,9 +91,9 @@ class Admission:
         held_up = self._is_held_up(now_s)
         newcomer = held_up and client not in self._waiting
         if len(self._clients) >= self._settings.waiting_max * (2 if newcomer else 1):
-            raise self._refusal("which is all that may", now_s)
+            raise self._refusal("query queue full", now_s)
         if not held_up and self._count_ahead(client) * self._turn_s(now_s) > left_s:
-            raise self._refusal("too many for its deadline", now_s)
+            raise self._refusal("query queue too long for the deadline", now_s)
         if not self._clients:
             self._gap_s, self._left_s = 0.0, None
         self._clients[ticket] = client
@@ -96,7 +101,7 @@ class Admission:
         return False
 
     def turn(self, now_s: float) -> int | None:
-        """To be called after each iteration of the loop; the ticket of a query that may run now."""
+        """Call after each event loop iteration. Returns the ticket of a query that may run now."""
         self._quiet_turns += 1
         overdue = now_s - self._place_since_s >= PLACE_FREE_S_MAX
         if not self.awaits_quiet or (self._quiet_turns < QUIET_TURNS and not overdue):
@@ -106,7 +111,7 @@ class Admission:
         return self._next(now_s)
 
     def leave(self, ticket: int, now_s: float) -> None:
-        """Removes a query that has ended or does not wait any more."""
+        """Removes a query that has ended or stopped waiting."""
         begun_s = self._running.pop(ticket, None)
         if begun_s is not None:
             self._place_since_s = now_s
@@ -126,23 +131,23 @@ class Admission:
         return min(max((len(self._clients) + 1) * self._turn_s(now_s), RETRY_S_MIN), RETRY_S_MAX)
 
     def _is_held_up(self, now_s: float) -> bool:
-        """True if long queries have all places."""
+        """True if all execution slots are held by long-running queries."""
         full = len(self._running) >= self._settings.running_max
         return full and now_s - max(self._running.values()) >= TRIAL_S
 
     def _turn_s(self, now_s: float) -> float:
-        """The estimated time until one more of the waiting queries may run.
+        """Estimates the time until the next queued query can start.
 
-        It is the recent time between two queries that ended while others waited. Without one, it is
-        the average duration divided by the number of places. It is at least what follows from how
-        long the running queries have taken so far.
+        The estimate is the recent interval between query completions while others were queued. If
+        that is unknown, it is the average duration divided by the number of slots. The elapsed time
+        of the running queries gives a lower bound.
         """
         so_far_s = sum(now_s - begun_s for begun_s in self._running.values())
         so_far_s /= max(len(self._running), 1) * self._settings.running_max
         return max(self._gap_s or self._mean_s / self._settings.running_max, so_far_s)
 
     def _count_ahead(self, client: str) -> int:
-        """How many waiting queries get their turn before the next one of a client."""
+        """Counts the queued queries that would run before a new query of this client."""
         own = len(self._waiting.get(client, ()))
         return sum(
             min(len(tickets), own + (name != client)) for name, tickets in self._waiting.items()
@@ -162,19 +167,19 @@ class Admission:
         retry_s = self.retry_s(now_s)
         return AlderError(
             Reason.OVERLOADED,
-            f"{len(self._running)} queries run here and {len(self._clients)} wait, {why}; "
-            f"ask again in {retry_s:.2f} s",
+            f"{why} ({len(self._running)} running, {len(self._clients)} queued); retry in "
+            f"{retry_s:.2f} s",
             retry_s,
         )
 
 
 def _mean(mean_s: float, newest_s: float) -> float:
-    """The moving average with a new value; the first value is its own average."""
+    """Updates the moving average with a new value. The first value becomes the average."""
     return mean_s + (newest_s - mean_s) * (NEWEST_SHARE if mean_s else 1.0)
 
 
 class Gate:
-    """Lets queries in as :class:`Admission` decides. Belongs to one event loop."""
+    """Makes queries wait until :class:`Admission` lets them run. Use it on one event loop only."""
 
     def __init__(self, settings: AdmissionSettings, clock_s: Callable[[], float]) -> None:
         self._admission = Admission(settings)
@@ -185,7 +190,7 @@ class Gate:
         self._express = ExpressLane()
 
     def place(self, client: str, left_s: float) -> "Place":
-        """A place for a query, which may have to wait for its turn.
+        """Reserves an execution slot or a queue position for a query.
 
         Raises AlderError(OVERLOADED).
         """
@@ -202,12 +207,12 @@ class Gate:
             await turn
 
     async def run(self, ticket: int, query: Callable[[], Awaitable[T]]) -> T:
-        """Runs a query at its turn, or before in the express lane."""
+        """Runs a query when its turn comes, or earlier in the express lane."""
         turn = self._waiting.get(ticket)
         return await (query() if turn is None else self._express.run(turn, query))
 
     def leave(self, ticket: int) -> None:
-        """Frees the place of a query, or its place in the queue."""
+        """Frees a query's execution slot or queue position."""
         self._waiting.pop(ticket, None)
         self._admission.leave(ticket, self._clock_s())
         self._count_turns()
@@ -227,7 +232,7 @@ class Gate:
 
 
 class Place:
-    """The place that a query holds from its begin to its end, or waits for."""
+    """A query's execution slot or queue position, released when the ``with`` block ends."""
 
     def __init__(self, gate: Gate, ticket: int) -> None:
         self._gate = gate
@@ -249,5 +254,8 @@ class Place:
         await self._gate.turn_of(self._ticket)
 
     async def run(self, query: Callable[[], Awaitable[T]]) -> T:
-        """The result of a query, which may be tried and stopped while it waits for its turn."""
+        """Runs the query and returns its result.
+
+        While queued, it may be started and stopped in the express lane.
+        """
         return await self._gate.run(self._ticket, query)

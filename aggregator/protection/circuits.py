@@ -1,9 +1,9 @@
-"""A circuit breaker per leaf: a leaf that keeps not answering is no longer waited for.
+"""A circuit breaker per leaf, so that queries don't wait for a leaf that repeatedly times out.
 
-gRPC fails at once where a connection is refused. But a process that hangs, or a host that is gone,
-holds every call until its deadline. After a few such calls in a row, calls to the leaf fail at
-once, except for one probe after each back-off, which doubles. The first answer closes the circuit
-again. The methods take the time as an argument.
+gRPC fails at once if a connection is refused. But a hung process or an unreachable host holds every
+call until its deadline. After a few such calls in a row, calls to the leaf fail at once, except for
+one probe after each exponential back-off. The first response closes the circuit again. The methods
+take the current time as an argument.
 """
 
 from dataclasses import dataclass
@@ -24,30 +24,30 @@ class _Failing:
 
 
 class Circuits:
-    """The leaves that did not answer lately."""
+    """The circuit breakers of the leaves that recently failed to respond."""
 
     def __init__(self) -> None:
         self._failing: dict[str, _Failing] = {}
 
     def check(self, leaf: str, now_s: float) -> None:
-        """Raises Unreachable for a leaf that must not be called now."""
+        """Raises Unreachable if the leaf's circuit is open and no probe is due."""
         state = self._failing.get(leaf)
         if state is None or state.failures < FAILURES_MAX:
             return
         if now_s < state.probe_at_s:
             raise Unreachable(
                 Reason.UNAVAILABLE,
-                f"it did not answer {state.failures} times in a row, and is asked again in "
-                f"{state.probe_at_s - now_s:.1f} s; check that it runs",
+                f"the leaf failed to respond {state.failures} times in a row, and is retried in "
+                f"{state.probe_at_s - now_s:.1f} s; check that it is running",
             )
         self._back_off(state, now_s)
 
     def answered(self, leaf: str) -> None:
-        """Notes an answer of the leaf, which may be an error."""
+        """Closes the leaf's circuit after any response, even an error."""
         self._failing.pop(leaf, None)
 
     def failed(self, leaf: str, now_s: float) -> None:
-        """Notes a call that the leaf did not answer."""
+        """Records a call to which the leaf did not respond."""
         state = self._failing.setdefault(leaf, _Failing())
         state.failures += 1
         if state.failures == FAILURES_MAX:

@@ -1,4 +1,4 @@
-"""When a call is late enough to be sent to another replica as well, and how many may be. No I/O.
+"""Decides when a request is late enough to hedge, and limits how many requests are hedged.
 
 See J. Dean, L. A. Barroso, "The Tail at Scale", Communications of the ACM 56 (2), 2013.
 """
@@ -16,19 +16,26 @@ SAMPLES_MIN: Final = 20
 SAMPLES_MAX: Final = 100
 KINDS_MAX: Final = 512
 BURST: Final = 20.0
-"""Hedges that can be saved up: when a leaf stops, all calls to it are late at once."""
+"""The capacity of the token bucket.
+
+It allows a burst because, when a leaf stops, all requests to it become late at once.
+"""
 
 
 @dataclass(frozen=True, slots=True)
 class HedgeSettings:
-    """``share_max``: of all calls, so that an overloaded cluster gets little more work."""
+    """Limits for hedged requests.
+
+    ``share_max`` is the largest fraction of requests to hedge, so that an overloaded cluster gets
+    little extra work. ``after_s_min`` is the minimum delay before a hedge.
+    """
 
     share_max: float = 0.1
     after_s_min: float = 0.02
 
 
 class HedgeBudget:
-    """The recent latencies of each kind of call, and a token bucket that calls fill."""
+    """Tracks recent latencies per kind of request, and a token bucket that limits hedging."""
 
     def __init__(self, settings: HedgeSettings) -> None:
         self._settings = settings
@@ -36,7 +43,10 @@ class HedgeBudget:
         self._tokens = BURST if settings.share_max else 0.0
 
     def delay_s(self, kind: Hashable, cheap: bool) -> float:
-        """After how long a call is late; never, if nobody knows how much work it is."""
+        """Returns the time after which a request is late.
+
+        It is infinite for an expensive request whose kind has no latency history.
+        """
         samples = self._latencies_s.get(kind)
         if samples is None:
             return self._settings.after_s_min if cheap else math.inf
@@ -47,7 +57,7 @@ class HedgeBudget:
         return max(usual_s, self._settings.after_s_min)
 
     def answered(self, kind: Hashable, latency_s: float) -> None:
-        """Notes a call that was answered."""
+        """Records the latency of a completed request, and adds to the token bucket."""
         samples = self._latencies_s.get(kind)
         if samples is None:
             samples = deque(maxlen=SAMPLES_MAX)
@@ -56,7 +66,7 @@ class HedgeBudget:
         self._tokens = min(self._tokens + self._settings.share_max, BURST)
 
     def take(self) -> bool:
-        """True if one more call may be hedged."""
+        """Takes a token for one hedged request. Returns false if none is left."""
         if self._tokens < 1:
             return False
         self._tokens -= 1

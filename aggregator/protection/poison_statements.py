@@ -1,13 +1,15 @@
-"""Refuses statements that kill leaves: a statement is refused for a while after two deaths.
+"""Temporarily refuses a statement that was running during two leaf crashes.
 
-A leaf that dies can't say why. So every statement that had a fragment on it is a suspect, unless
-other replicas then answered it. Statements that differ in literals alone count as one. Calls that
-break off together are one death: a leaf can only die again after it has answered again.
+A crashed leaf can't report the cause. So every statement that had a fragment on it is a suspect,
+unless other replicas then completed it. Statements that differ only in literals count as one. Calls
+that break together count as one crash: a new crash is counted only after the leaf has responded
+again.
 
-A statement that ran during two deaths within an hour is refused. It may be innocent, so after some
-time one query of it runs as a trial, while others are still refused. If the trial ends without a
-death, the statement is free again; if a leaf dies, it is refused for twice as long. A fragment is
-never sent again to a leaf that died while it ran it. The methods take the time as an argument.
+A statement that ran during two crashes within an hour is refused. It may be harmless, so after some
+time one execution is allowed as a trial, while others are still refused. If the trial ends without
+a crash, the statement is allowed again; otherwise it is refused for twice as long. A fragment is
+never resent to a leaf that crashed while running it. The methods take the current time as an
+argument.
 """
 
 import hashlib
@@ -29,7 +31,7 @@ _LISTS: Final = re.compile(r"\?(?: , \?)+")
 
 
 def fingerprint(sql: str) -> str:
-    """The same 16 hexadecimal digits for all statements that differ in literals alone."""
+    """Hashes a statement to 16 hex digits, equal for statements that differ only in literals."""
     words = " ".join(
         "?" if token.kind in _LITERALS else token.text.lower() for token in tokens(sql)
     )
@@ -39,7 +41,7 @@ def fingerprint(sql: str) -> str:
 
 @dataclass(slots=True)
 class Suspect:
-    """A statement that ran when leaves died. Times are in seconds of the clock that callers use."""
+    """A statement that was running when leaves crashed. Times are seconds on the caller's clock."""
 
     statement: str
     sql: str
@@ -50,7 +52,7 @@ class Suspect:
 
 
 class PoisonStatements:
-    """The statements that ran when leaves died. With ``refused_s`` 0 none is refused."""
+    """Tracks statements that were running when leaves crashed. ``refused_s`` 0 disables refusal."""
 
     def __init__(self, refused_s: float) -> None:
         self._refused_s = refused_s
@@ -59,11 +61,11 @@ class PoisonStatements:
         self._dead: set[str] = set()
 
     def answered(self, leaves: Iterable[str]) -> None:
-        """Notes that leaves are alive: the next call that breaks off there is another death."""
+        """Records that the leaves are up, so their next broken connection counts as a new crash."""
         self._dead.difference_update(leaves)
 
     def died(self, leaf: str, sql: str, now_s: float) -> None:
-        """Notes that the connection to a leaf broke while it ran a fragment of the statement."""
+        """Records that the connection to a leaf broke while it ran a fragment of the statement."""
         if leaf not in self._dead:
             self._dead.add(leaf)
             self._deaths[leaf] = self._deaths.get(leaf, 0) + 1
@@ -89,7 +91,8 @@ class PoisonStatements:
     def check(self, sql: str, now_s: float) -> bool:
         """Raises AlderError(QUARANTINED) for a statement that is refused.
 
-        True if the statement runs as a trial; the caller then calls :meth:`tried` at its end.
+        Returns true if the statement runs as a trial; the caller must then call :meth:`tried` when
+        it ends.
         """
         suspect = self._suspect(sql)
         if suspect is None or suspect.refused_until_s is None:
@@ -100,13 +103,13 @@ class PoisonStatements:
         left_s = max(suspect.refused_until_s - now_s, 1.0)
         raise AlderError(
             Reason.QUARANTINED,
-            f"leaves died twice while they ran statements like this one, so it is refused "
-            f"for {left_s:.0f} s; change it, or lift this by RELEASE '{suspect.statement}'",
+            "leaves crashed twice while running statements like this one, so it is refused for "
+            f"{left_s:.0f} s; change the statement, or allow it with RELEASE '{suspect.statement}'",
             left_s,
         )
 
     def tried(self, sql: str, ended_well: bool) -> None:
-        """Notes the end of a trial."""
+        """Records the end of a trial run. After a successful trial the statement is allowed."""
         suspect = self._suspect(sql)
         if suspect is not None and suspect.on_trial:
             suspect.on_trial = False
@@ -118,8 +121,8 @@ class PoisonStatements:
         if statement not in {suspect.statement for suspect in self.refused()}:
             raise AlderError(
                 Reason.INVALID_ARGUMENT,
-                f"no statement {statement!r} is refused here; SHOW QUARANTINED STATEMENTS lists "
-                "those that are",
+                f"statement {statement!r} is not quarantined here; SHOW QUARANTINED STATEMENTS "
+                "lists those that are",
             )
         del self._suspects[statement]
 

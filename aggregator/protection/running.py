@@ -1,6 +1,6 @@
-"""The queries that run here: what SHOW QUERIES lists and CANCEL ends.
+"""The registry of running queries, for SHOW QUERIES and CANCEL.
 
-For a caller without the right to operate, the queries of other users do not exist.
+A caller without the operate privilege can't see or cancel the queries of other users.
 """
 
 import asyncio
@@ -18,11 +18,11 @@ from alder.v1 import query_pb2
 
 SIBLING_S_MAX: Final = 10.0
 SQL_CHARACTERS_MAX: Final = 4_000
-"""Longer texts of queries are cut off in the list."""
+"""Longer SQL text is truncated in the list of queries."""
 
 
 class Stage(enum.StrEnum):
-    """How far a query is."""
+    """The execution stage of a query."""
 
     WAITING = "waiting"
     PLANNING = "planning"
@@ -33,11 +33,11 @@ class Stage(enum.StrEnum):
 
 @dataclass(slots=True)
 class Progress:
-    """How far a query is, and how much leaves have sent for it so far.
+    """The progress of a query, including how much data leaves have sent for it so far.
 
-    ``revision``: that of the catalog when it began; it uses no older one. ``lag_us``: asks how
-    far its cut is behind the sources, which takes calls that few queries need. ``concealed``: its
-    rows and bytes are not told, since they include some that a view hides.
+    ``revision``: the catalog revision when the query began; it uses no older one. ``lag_us``:
+    fetches how far its cut is behind the sources; it is lazy because it needs extra calls.
+    ``concealed``: hide the row and byte counts, because they include rows that a view hides.
     """
 
     stage: Stage = Stage.WAITING
@@ -51,13 +51,13 @@ class Progress:
     lag_us: Callable[[], Awaitable[int | None]] | None = None
 
     def begin_attempt(self) -> None:
-        """Forgets the shards of an earlier attempt, some of which will never answer."""
+        """Resets the shard and row counters, because an earlier attempt may never complete."""
         self.shards_done = self.shards_total = self.rows_read = 0
 
 
 @dataclass(slots=True)
 class RunningQuery:
-    """A query that runs. ``started_us`` is microseconds since 1970 UTC."""
+    """A running query. ``started_us`` is microseconds since 1970 UTC."""
 
     query_id: str
     sql: str
@@ -69,24 +69,24 @@ class RunningQuery:
     _deadline: asyncio.Timeout | None = field(default=None)
 
     def runs_until(self, deadline: asyncio.Timeout | None) -> None:
-        """Sets the timeout that :meth:`cancel` brings forward; None once only rows are sent."""
+        """Sets the timeout that :meth:`cancel` triggers; None once only sending rows remains."""
         self._deadline = deadline
         if self._cancelled:
             self.cancel()
 
     def cancel(self) -> None:
-        """Ends the query now, in the same way as its deadline would."""
+        """Cancels the query by making its deadline expire now."""
         self._cancelled = True
         if self._deadline is not None:
             self._deadline.reschedule(asyncio.get_running_loop().time())
 
     def check(self) -> None:
-        """Raises AlderError(CANCELLED) once it is cancelled."""
+        """Raises AlderError(CANCELLED) if the query has been cancelled."""
         if self._cancelled:
             raise AlderError(Reason.CANCELLED, f"query {self.query_id} was cancelled by CANCEL")
 
     def to_proto(self) -> query_pb2.RunningQuery:
-        """The query as a message."""
+        """Converts the query to its protobuf message, without the counts that must be hidden."""
         counted = Progress() if self.progress.concealed else self.progress
         return query_pb2.RunningQuery(
             query_id=self.query_id,
@@ -104,7 +104,7 @@ class RunningQuery:
 
 
 class Running:
-    """The queries that run in this process. Belongs to one event loop."""
+    """The queries that are running in this process. Use it on one event loop only."""
 
     def __init__(self, wall_clock_us: Callable[[], int], siblings: Sequence[QueryService]) -> None:
         """``siblings`` are the other query processes of the server."""
@@ -116,7 +116,7 @@ class Running:
     def listed(
         self, query_id: str, sql: str, client: str, progress: Progress
     ) -> Iterator[RunningQuery]:
-        """Lists a query for as long as the context lasts."""
+        """Registers a query as running for the duration of the ``with`` block."""
         sql = without_secrets(sql)
         text = sql if len(sql) <= SQL_CHARACTERS_MAX else sql[: SQL_CHARACTERS_MAX - 1] + "…"
         query = RunningQuery(
@@ -132,21 +132,21 @@ class Running:
         return query_id in self._queries
 
     def all(self) -> list[RunningQuery]:
-        """The queries, the oldest first."""
+        """Returns the running queries, oldest first."""
         return list(self._queries.values())
 
     def cancel(self, query_id: str) -> None:
-        """Cancels a query. Raises AlderError(INVALID_ARGUMENT) if none of that id runs here."""
+        """Cancels a query. Raises AlderError(INVALID_ARGUMENT) if it is not running here."""
         query = self._queries.get(query_id)
         if query is None or not _is_visible(query.user):
             raise AlderError(
                 Reason.INVALID_ARGUMENT,
-                f"no query {query_id!r} runs here (any more); SHOW QUERIES lists those that do",
+                f"query {query_id!r} is not running here; SHOW QUERIES lists the running queries",
             )
         query.cancel()
 
     async def of_process(self, query_id: str = "") -> list[query_pb2.RunningQuery]:
-        """The queries of this process, the oldest first; or that of one id, with its lag."""
+        """Lists this process's queries, oldest first, or only ``query_id`` with its lag."""
         if not query_id:
             return [query.to_proto() for query in self.all() if _is_visible(query.user)]
         query = self._queries.get(query_id)
@@ -158,14 +158,14 @@ class Running:
         return [found]
 
     async def of_server(self, query_id: str = "") -> list[query_pb2.RunningQuery]:
-        """As :meth:`of_process`, for all processes that answer."""
+        """Like :meth:`of_process`, but for all query processes of the server that respond."""
         found = await self.of_process(query_id)
         for sibling in self._siblings:
             found += await _of_sibling(sibling, query_id)
         return sorted(found, key=lambda query: query.started_us)
 
     async def cancel_on_server(self, query_id: str) -> None:
-        """Cancels a query in whichever process it runs. Raises as :meth:`cancel`."""
+        """Cancels a query in whichever process it runs. Raises the errors of :meth:`cancel`."""
         request = query_pb2.CancelQueryRequest(query_id=query_id, this_process=True)
         for sibling in () if query_id in self._queries else self._siblings:
             if any(one.query_id == query_id for one in await _of_sibling(sibling, "")):
@@ -175,7 +175,10 @@ class Running:
 
 
 async def _of_sibling(sibling: QueryService, query_id: str) -> list[query_pb2.RunningQuery]:
-    """A sibling is asked by this process, not by the user, so its answer is filtered here."""
+    """Lists another query process's queries that the current user may see.
+
+    They are filtered here, because the request to that process does not carry the user's identity.
+    """
     request = query_pb2.ListQueriesRequest(this_process=True, query_id=query_id)
     try:
         answer = await sibling.list_queries(request, SIBLING_S_MAX)

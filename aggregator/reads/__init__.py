@@ -1,1 +1,1 @@
-"""What leaves are asked for one table of a statement."""
+"""Builds the request that leaves get for each table that a statement reads."""

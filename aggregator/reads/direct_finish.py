@@ -1,9 +1,9 @@
-"""Finishes a statement without the engine if only sorting and limiting are left to do.
+"""Finishes a statement without DuckDB if only sorting and limiting remain.
 
-If one leaf has all rows and sends one row per group, its states already are the results of count,
-min, max and sum. With an ORDER BY over aggregates and a LIMIT, the leaf needs to send only the best
-groups, together with the value that orders them. If the select list has only keys, aggregates and
-that value, sorting and limiting them gives the result.
+If one leaf has all rows and sends one row per group, its partial states for count, min, max and sum
+are already the final results. With an ORDER BY over aggregates and a LIMIT, the leaf needs to send
+only the top-N groups and their sort value. If the select list has only keys, aggregates and that
+value, sorting and limiting the groups gives the result.
 """
 
 from collections.abc import Mapping, Sequence
@@ -35,9 +35,10 @@ class Constant:
 
 @dataclass(frozen=True, slots=True)
 class DirectFinish:
-    """How rows become the result: columns with their names in it, order, offset and limit.
+    """The projection, order, offset and limit that turn gathered rows into the result.
 
-    ``constants``: columns that have the same value in every row.
+    ``columns``: pairs of input column and result name. ``constants``: columns that have the same
+    value in every row.
     """
 
     columns: tuple[tuple[str, str], ...]
@@ -49,7 +50,7 @@ class DirectFinish:
 
 @dataclass(frozen=True, slots=True)
 class FinalSelect:
-    """Select list, order and limit over a table of finished groups; ``limit`` None: all rows."""
+    """The select list, order and limit over a table of final groups. ``limit`` may be None."""
 
     groups: str
     items: Sequence[tree.Node]
@@ -59,7 +60,7 @@ class FinalSelect:
 
 
 def final_select(outer: tree.Node, groups: str) -> FinalSelect | None:
-    """The last SELECT over ``groups``; None if it does more than order and limit."""
+    """Describes the outer SELECT over ``groups``. None if it does more than sort and limit."""
     if outer["where_clause"] or outer["having"] or outer["qualify"]:
         return None
     if any(part.get("class") == "WINDOW" for part in tree.walk(outer)):
@@ -84,10 +85,10 @@ def final_select(outer: tree.Node, groups: str) -> FinalSelect | None:
 def top(
     end: FinalSelect, aggregates: Mapping[str, str], parser: Parser, result: str
 ) -> leaf_pb2.TopGroups | None:
-    """The groups that leaves must send; None if they must send all.
+    """Describes the top-N groups that leaves must send. Returns None if they must send all.
 
-    ``aggregates``: the function of each column. ``result``: the column for the value that orders
-    the groups, if that is not just an aggregate.
+    ``aggregates``: the aggregate function of each column. ``result``: the column name for the sort
+    value, used if that value is an expression rather than a plain aggregate.
     """
     if end.limit is None or not end.orders:
         return None
@@ -116,10 +117,10 @@ def top(
 def direct_finish(
     end: FinalSelect, names: Sequence[str], results: Mapping[str, str], ordering: str = ""
 ) -> DirectFinish | None:
-    """How the result is made of the groups alone; None where something is to be computed.
+    """Plans how to build the result directly from the groups. None if it needs computation.
 
-    ``results`` are the columns that hold results, with the functions that made them, "" for keys.
-    ``ordering`` is a column that holds what the groups are ordered by first, "" for none.
+    ``results`` maps each result column to its aggregate function, or to "" for a group key.
+    ``ordering`` is the column that holds the first sort key, or "" if there is none.
     """
     first = explicit(end.orders[0]["expression"], list(end.items)) if ordering else None
     computed = None if first is None else tree.identity(first)
@@ -158,7 +159,10 @@ def direct_finish(
 
 
 def selected(columns: Sequence[str], modifiers: Sequence[tree.Node]) -> leaf_pb2.Selection | None:
-    """What a SELECT of columns of `rows` says in its modifiers; None where it isn't simple."""
+    """Describes a SELECT's columns, order and limit so that leaves can run it without DuckDB.
+
+    Returns None if its modifiers are not simple enough.
+    """
     selection = leaf_pb2.Selection(columns=columns)
     for entry in modifiers:
         if entry["type"] == "DISTINCT_MODIFIER":
@@ -179,10 +183,10 @@ def selected(columns: Sequence[str], modifiers: Sequence[tree.Node]) -> leaf_pb2
 
 
 def finished(plan: DirectFinish, types: Sequence[str], groups: pa.Table) -> pa.Table | None:
-    """The result over its rows or groups; ``types`` are the SQL types of its columns.
+    """Builds the result from the gathered rows or groups. ``types`` are its SQL column types.
 
-    None where a column was not computed, or where the engine would sort otherwise: it puts NaN
-    above every number.
+    Returns None if a column is missing, or if Arrow would sort differently from DuckDB, which puts
+    NaN above every number.
     """
     there = {*groups.column_names, *plan.constants}
     if not all(name in there for name, _ in (*plan.columns, *plan.orders)):
@@ -214,7 +218,7 @@ def _group_column(node: tree.Node, groups: str) -> str | None:
 
 
 def _constant(node: tree.Node) -> Constant | None:
-    """A literal of a type that is sure; None for any other expression."""
+    """Converts a literal whose SQL type is certain. Returns None for any other expression."""
     match tree.literal(node):
         case "BOOLEAN", text:
             return Constant("BOOLEAN", pa.scalar(text == "true"))

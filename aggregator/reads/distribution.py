@@ -1,13 +1,13 @@
-"""How the rows of a collection are distributed over leaves, and what aggregates gain by it.
+"""Describes how a collection's rows are distributed over leaves, to optimize aggregates.
 
-A leaf that has all rows of a group can finish the group. Then the first groups of all are among the
-first ones of each leaf, and distinct values are counted once. This holds if one leaf has the whole
-collection, or if rows are sharded by a group key. Rows without a value are sharded by something
-else, so a group of NULL may be on several leaves. If rows are sharded by the values that are
-counted, each value is counted on one leaf, and the counts can be added up.
+A leaf that has all rows of a group can compute the group's final value. The global top-N groups are
+then among the leaves' local top-N groups, and distinct values are counted once. This holds if one
+leaf has the whole collection, or if rows are sharded by a group key. Rows without a value for that
+key are sharded by something else, so the NULL group may span several leaves. If rows are sharded by
+the column whose distinct values are counted, the leaves' counts can be added up.
 
-Rows are sharded by the text of a value. Equal values have equal texts only if all are of one type
-with one spelling for each value, which is not so for floats.
+Rows are sharded by the text form of a value. Equal values have the same text only if the field has
+a single type with one representation per value, which excludes floats.
 """
 
 from collections.abc import Callable, Iterable, Mapping
@@ -28,10 +28,10 @@ _COUNTS: Final = frozenset({"count", "count_star"})
 
 @dataclass(frozen=True, slots=True)
 class TopSearch:
-    """The search for the first ``rows`` groups by the column ``order``; NULL comes last.
+    """A search for the top ``rows`` groups by the column ``order``, with NULL last.
 
-    ``adds``: the value of a group is the sum of the values of all leaves, which are integers.
-    Otherwise it is the largest one, or the smallest if the smallest come first.
+    With ``adds``, a group's value is the sum of its integer values on all leaves. Otherwise it is
+    their maximum, or their minimum for ascending order.
     """
 
     keys: tuple[str, ...]
@@ -49,11 +49,11 @@ def _no_field(name: str) -> Field | None:
 class Distribution:
     """How the rows of a collection are distributed over leaves.
 
-    ``sole``: all are on one leaf. ``sharded_by``: the path by whose values rows are sharded ("": by
-    something else). ``keyed``: every row has such a value. ``slots``: leaf, begin and end of the
-    ranges of hash slots. ``rules``: the version of the collection's rules for the text that is
-    hashed. ``whole_key``: a group key of which each value is on one leaf, except for NULL, unless
-    ``never_null``.
+    ``sole``: all rows are on one leaf. ``sharded_by``: the path of the sharding field, or "" if
+    there is none. ``keyed``: every row has a value in that field. ``slots``: the leaf, begin and
+    end of each range of hash slots. ``rules``: the version of the rules that turn a value into the
+    text to hash. ``whole_key``: a group key whose groups are each on one leaf; this includes the
+    NULL group only if ``never_null`` is set.
     """
 
     sole: bool = False
@@ -67,13 +67,13 @@ class Distribution:
 
     @property
     def groups_whole(self) -> bool:
-        """True if all rows of each group are on one leaf, except for groups of NULL."""
+        """True if all rows of each group are on one leaf, except for groups with a NULL key."""
         return self.sole or bool(self.whole_key)
 
     def over(
         self, keys: Iterable[tuple[str, tree.Node]], conditions: Iterable[tree.Node]
     ) -> "Distribution":
-        """The distribution with ``whole_key`` for these group keys and conditions."""
+        """Returns a copy with ``whole_key`` and ``never_null`` set for these keys and filters."""
         whole = [name for name, node in keys if self._sharding(node) is not None]
         known = {term.path for term in terms(conditions, self.field_of) if term.operator != "null"}
         never_null = self.keyed or self.sharded_by in known
@@ -85,11 +85,12 @@ class Distribution:
         return self.sole or by_group or self._sharding(argument) is not None
 
     def together(self, column: str, other: "Distribution", other_column: str) -> bool:
-        """True if rows with equal values in a column of each collection are on one leaf.
+        """True if rows of two collections with equal values in the given columns share a leaf.
 
-        Either both collections are on one leaf. Or they are sharded by these columns, equal values
-        are spelled alike, and both have the same slots on the same leaves. Keys are hashed as they
-        are, other strings in quotes; strings also by the rules of their collection.
+        That holds if both collections are on the same single leaf. It also holds if they are
+        sharded by these columns, hash equal values alike, and have the same slots on the same
+        leaves. Strings hash alike only if both collections have the same ``rules`` and ``keyed``,
+        because key strings are hashed as they are and other strings in quotes.
         """
         if not self.slots or self.slots != other.slots:
             return False
@@ -103,7 +104,7 @@ class Distribution:
         return alike or own.types != ("string",)
 
     def _sharding(self, node: tree.Node) -> Field | None:
-        """The field of an expression if that is just the column by which rows are sharded."""
+        """Returns the sharding field if the expression is exactly that column, else None."""
         if not self.sharded_by or node.get("type") != "COLUMN_REF":
             return None
         entry = self.field_of(node["column_names"][-1])
@@ -113,7 +114,7 @@ class Distribution:
 
 
 def slots_of(collection: Collection) -> tuple[tuple[str, int, int], ...]:
-    """The ranges of hash slots by leaf; neighbouring ranges are merged."""
+    """Returns the leaf, begin and end of each range of hash slots, merging adjacent ranges."""
     ranges: list[tuple[str, int, int]] = []
     for shard in sorted(collection.shards, key=lambda one: one.slot_begin):
         if ranges and ranges[-1][0] == shard.leaf and ranges[-1][2] == shard.slot_begin:
@@ -128,7 +129,7 @@ NO_DISTRIBUTIONS: Final[Mapping[str, Distribution]] = MappingProxyType({})
 
 
 def searched(top: leaf_pb2.TopGroups, functions: dict[str, str]) -> bool:
-    """True if the first groups over several leaves can be found in rounds."""
+    """True if the multi-round threshold search can find these top-N groups across leaves."""
     if top.sql or len(top.columns) != 1:
         return False
     function = functions[top.columns[0]]

@@ -1,7 +1,7 @@
-"""Makes fragments: the queries that leaves run over one reference, which they see as table `rows`.
+"""Builds fragments: the queries that leaves run over one table reference, which is named `rows`.
 
-A fragment names the columns that it reads and has terms, which are conditions for indexes. If it is
-simple enough, it also has a form that leaves can run without the engine.
+A fragment lists the columns that it reads and has terms, which are conditions for indexes. If it is
+simple enough, it also has a form that leaves can run without DuckDB.
 """
 
 from collections.abc import Container, Iterable, Sequence
@@ -29,7 +29,7 @@ def rows(
     modifiers: Sequence[tree.Node] = (),
     wanted: Container[str] | None = None,
 ) -> Read:
-    """A read that gives rows; ``wanted``: the columns that the statement needs (None: all)."""
+    """Builds a read that returns rows. ``wanted`` lists the needed columns; None means all."""
     columns = [
         (name, entry.sql_type)
         for entry, name in reference.columns.items()
@@ -57,7 +57,7 @@ def rows(
 def count(
     parser: Parser, bindings: Bindings, reference: Reference, conditions: list[tree.Node]
 ) -> leaf_pb2.Fragment:
-    """A fragment that counts the rows of a reference which meet the conditions."""
+    """Builds a fragment that counts the rows of a table reference that meet the conditions."""
     call = {**tree.function("count_star"), "export_state": True}
     query = tree.select(
         [tree.named(call, COUNT_COLUMN)],
@@ -80,7 +80,7 @@ def fragment(
     conditions: Sequence[tree.Node],
     read: Container[str] | None = None,
 ) -> leaf_pb2.Fragment:
-    """A fragment; ``read``: the columns that its SQL reads (None: all of the reference)."""
+    """Builds a fragment from SQL. ``read`` lists the columns that it reads; None means all."""
     plain = barriers.unguarded(conditions)
     return leaf_pb2.Fragment(
         sql=sql,
@@ -106,7 +106,7 @@ def fragment(
 
 
 def names_in(nodes: Iterable[tree.Node]) -> frozenset[str]:
-    """The columns that expressions read."""
+    """Returns the names of the columns that the expressions read."""
     return frozenset(
         part["column_names"][-1]
         for node in nodes

@@ -1,7 +1,7 @@
-"""Terms: the simple conditions of a fragment, with which the indexes of leaves leave out rows.
+"""Extracts terms: the simple conditions of a fragment that leaves can look up in indexes.
 
-A condition becomes a term only if comparing the stored values gives the same as SQL does on this
-column's type. A missing term costs time, but never changes the rows (I3).
+A condition becomes a term only if comparing the stored values gives the same result as SQL does for
+the column's type. A missing term costs time, but never changes the result (I3).
 """
 
 import re
@@ -30,7 +30,7 @@ _ELEMENTS: Final[Mapping[str, str]] = {
     **dict.fromkeys(["list_has_any", "array_has_any", "&&"], "has any"),
     **dict.fromkeys(["list_has_all", "array_has_all", "@>"], "has all"),
 }
-"""Functions of a list and an element, or a list of some."""
+"""The term operator for each SQL function that tests whether a list contains elements."""
 _PREFIX: Final = frozenset({"starts_with", "prefix", "^@"})
 _PRESENCE: Final[Mapping[str, str]] = {
     "OPERATOR_IS_NULL": "null",
@@ -40,7 +40,7 @@ _LIST: Final = "[]"
 _PREFIX_PATTERN: Final = re.compile(r"[^%_]+%\Z", re.DOTALL)
 _EXACT_IN_DOUBLE: Final = 1 << 53
 _DIGITS_IN_DOUBLE: Final = 15
-"""Digits up to which a decimal literal is the same DOUBLE however it is computed."""
+"""The most digits for which a decimal literal converts to the same DOUBLE by any method."""
 _DATE: Final = re.compile(r"\d{4}-\d\d-\d\d\Z")
 _STRING_ESCAPES: Final = {ord('"'): '\\"', ord("\\"): "\\\\"}
 
@@ -48,7 +48,7 @@ _STRING_ESCAPES: Final = {ord('"'): '\\"', ord("\\"): "\\\\"}
 def terms(
     conditions: Iterable[tree.Node], field_of: Callable[[str], Field | None]
 ) -> list[leaf_pb2.Term]:
-    """The terms among conditions that must all hold."""
+    """Extracts the index terms from conditions that are combined by AND."""
     found: list[leaf_pb2.Term] = []
     for condition in conditions:
         found += _of_condition(condition, field_of)
@@ -56,10 +56,10 @@ def terms(
 
 
 def exact(condition: tree.Node, field_of: Callable[[str], Field | None]) -> list[leaf_pb2.Term]:
-    """Terms that together mean the same as a condition; none if there are no such terms."""
+    """Returns terms that together are equivalent to the condition, or [] if there are none."""
     found = _of_condition(condition, field_of)
     if found and condition["type"] == "FUNCTION" and len(_of_function(condition, field_of)) > 1:
-        return []  # Of the elements that a list must have, only literals have become terms.
+        return []  # Only the literal elements of a "has all" test become terms.
     whole = len(found) == _TERMS_PER_CONDITION.get(str(condition.get("type")), 1)
     return found if whole else []
 
@@ -87,7 +87,7 @@ def _of_condition(node: tree.Node, field_of: Callable[[str], Field | None]) -> l
 def _of_function(
     node: tree.Node, field_of: Callable[[str], Field | None]
 ) -> list[tuple[tree.Node, str, list[tree.Node]]]:
-    """The columns, operators and values for a function of a column and a value."""
+    """Translates a function of a column and a value into (column, operator, values) triples."""
     name, (column, value) = str(node["function_name"]).lower(), tree.arguments(node)
     if name == "~~":
         literal = tree.literal(value)
@@ -140,7 +140,7 @@ def _term(
 
 
 def _json_value(node: tree.Node, sql_type: str) -> str | None:
-    """A literal as JSON; None if it does not compare exactly with values of the type."""
+    """Formats a literal as JSON. None if it does not compare exactly with ``sql_type`` values."""
     found = _time(node) if sql_type == "TIMESTAMP" else tree.literal(node)
     if found is None:
         return None
@@ -161,7 +161,7 @@ def _json_value(node: tree.Node, sql_type: str) -> str | None:
 
 
 def _time(node: tree.Node) -> tuple[str, str] | None:
-    """The literal of a time, also inside a cast; a date means its midnight."""
+    """Extracts a timestamp literal, which may be inside a cast. A date means midnight."""
     if node.get("type") != "OPERATOR_CAST" or node["try_cast"]:
         return tree.literal(node)
     if node["type_expr"].get("children"):

@@ -1,15 +1,15 @@
-"""Finds semi-joins: rows that leaves need not send, because no row of another table matches them.
+"""Finds semi-join reductions, which let leaves skip rows that have no match in another table.
 
-If a row can only reach the answer when one of its columns equals a column of another table, rows
-with other values can stay on the leaves. Such an equation may be:
+If a row can affect the result only when one of its columns equals a column of another table, rows
+with other values can stay on the leaves. Such an equality may be:
 
 1. a term of a WHERE, for tables that no outer join fills with NULLs. The other column may belong to
-   a table beside it or to a query around it;
+   another table of the same FROM, or to an outer query;
 2. a term of an ON, for the sides of the join whose rows need a match;
 3. an ``IN (SELECT ...)``.
 
-Leaving out such rows of one table does not change the answer, so the other table may have been
-reduced before. Both columns must have the same type, so that leaves compare as SQL does.
+Skipping such rows does not change the result, so the other table may itself be reduced first. Both
+columns must have the same type, so that leaves compare them as SQL does.
 """
 
 from collections import Counter
@@ -30,7 +30,9 @@ _RIGHT_NEEDS_PARTNER: Final = frozenset({"INNER", "LEFT", "SEMI", "ANTI"})
 
 @dataclass(frozen=True, slots=True)
 class Reduction:
-    """Only rows of ``target`` matter whose column has a value that a column of ``source`` has."""
+    """A semi-join: only rows of ``target`` whose ``column`` matches a value in ``source``
+    matter.
+    """
 
     target: str
     column: str
@@ -39,9 +41,9 @@ class Reduction:
 
 
 def reductions(query: tree.Node, bindings: Bindings) -> tuple[Reduction, ...]:
-    """All reductions that are possible in a bound statement.
+    """Finds all possible reductions in a bound statement.
 
-    A table that the statement reads in two places is never reduced.
+    A table that the statement reads more than once is never reduced.
     """
     finder = _Finder(bindings)
     found: dict[Reduction, None] = {}
@@ -68,7 +70,7 @@ class _Finder:
         self.aliases = {reference.alias for reference in bindings.references}
 
     def needing_partners(self, join: tree.Node) -> set[str]:
-        """The tables of a join whose rows matter only if its condition holds for them."""
+        """Returns the tables of a join whose rows affect the result only if they have a match."""
         found: set[str] = set()
         if join["join_type"] in _LEFT_NEEDS_PARTNER:
             found |= kept_whole(join["left"], self.aliases)
@@ -77,7 +79,9 @@ class _Finder:
         return found
 
     def of_condition(self, condition: tree.Node, whole: set[str]) -> Iterator[Reduction]:
-        """The reductions from a condition that all rows of the tables ``whole`` must meet."""
+        """Yields the reductions from a condition that every row of the tables ``whole`` must
+        meet.
+        """
         if condition.get("type") == "COMPARE_EQUAL":
             yield from self._of_pair(condition["left"], condition["right"], whole)
             yield from self._of_pair(condition["right"], condition["left"], whole)

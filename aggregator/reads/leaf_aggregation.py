@@ -1,4 +1,4 @@
-"""Describes an aggregate to leaves in a form that they can run without the engine.
+"""Describes an aggregation to leaves in a form that they can run without DuckDB.
 
 Each key, argument and condition is described with the columns that it reads. If it reads one
 column, leaves can evaluate it over the distinct values of that column instead of over its rows. If
@@ -20,7 +20,7 @@ _FUNCTIONS: Final = frozenset({"avg", "count", "max", "mean", "min", "sum"})
 
 
 class _NotSimple(Exception):
-    """A part can't be described: it reads no column, or the protocol has no name for it."""
+    """Part of an aggregation can't be described: it reads no column, or the protocol lacks it."""
 
 
 def described(
@@ -30,7 +30,7 @@ def described(
     parser: Parser,
     field_of: Callable[[str], Field | None],
 ) -> leaf_pb2.Aggregation | None:
-    """The description of an aggregate over `rows`; None if there is none."""
+    """Describes an aggregation over the leaf's table `rows`. None if it is not simple enough."""
     try:
         return leaf_pb2.Aggregation(
             keys=[leaf_pb2.GroupKey(name=name, value=_value(node, parser)) for name, node in keys],

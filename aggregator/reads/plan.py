@@ -13,19 +13,19 @@ from alder.contract.plan_classes import PlanClass
 from alder.v1 import leaf_pb2
 
 COUNT_COLUMN: Final = "n"
-"""The only column of a fragment that counts rows; its aggregate state is the count itself."""
+"""The only column of a fragment that counts rows. Its aggregate state is the count itself."""
 
 
 @dataclass(frozen=True, slots=True)
 class Read:
-    """What leaves are asked for one reference to a collection.
+    """The request to the leaves for one reference to a collection.
 
-    ``table``: the name of the gathered table; ``columns``: names and SQL types of its columns ("":
-    as they arrive). ``whole_key``: all rows with equal values in this column are on one leaf.
-    ``search``: how the first groups are found over several leaves. ``distinct_column``: only the
+    ``table``: the name of the gathered table. ``columns``: its column names and SQL types, where ""
+    keeps the received type. ``whole_key``: all rows with equal values in this column are on one
+    leaf. ``search``: how to find the top-N groups across leaves. ``distinct_column``: only the
     number of distinct values of this column is needed. ``count``: a fragment that counts the rows,
-    to choose a join strategy. ``inputs``: gathered tables that are sent along. ``joined``: the
-    table that the leaves join with rows that they have already.
+    to choose a join strategy. ``inputs``: gathered tables to broadcast with the fragment.
+    ``joined``: a colocated table that each leaf joins from its own shards.
     """
 
     collection: str
@@ -43,16 +43,15 @@ class Read:
 
 @dataclass(frozen=True, slots=True)
 class Plan:
-    """The reads of a statement, and the SQL that finishes it over the gathered tables.
+    """The reads of a statement, and the SQL that computes its result from the gathered tables.
 
-    ``user_names``: the paths behind column names of the plan. ``direct``: how the result is
-    finished without the engine, and the SQL types of its columns; in class `partials` only if
-    leaves gave one row per group. ``constant``: the statement reads nothing and always gives the
-    same rows.
+    ``user_names``: the field path for each internal column name. ``direct``: how to finish without
+    DuckDB, and the result's SQL types; in class `partials` it applies only if leaves returned one
+    row per group. ``constant``: the statement reads no collection and always returns the same rows.
 
-    ``reductions``: those that are possible. ``broadcasts`` and ``colocated``: alternative plans by
-    the table whose leaves join the others; in the latter the leaves have the rows of one more
-    collection.
+    ``reductions``: the possible semi-joins. ``broadcasts`` and ``colocated``: alternative plans,
+    keyed by the table whose leaves run the join. In a colocated plan those leaves also read a
+    second collection locally.
     """
 
     plan_class: PlanClass
@@ -70,9 +69,8 @@ class Plan:
 class State:
     """What leaves reported about a collection: positions by shard, and the union of the schemas.
 
-    ``missing``: shards that were not asked, because the query leaves them out. ``rows_stored``: an
-    upper bound for the rows of any cut. ``openings`` and ``incomplete``, by shard: see
-    ShardPositions in ``leaf.proto``.
+    ``missing``: shards that the query skips. ``rows_stored``: an upper bound for the number of rows
+    at any cut. ``openings`` and ``incomplete``, by shard: see ShardPositions in ``leaf.proto``.
     """
 
     positions: Mapping[int, PositionVector]

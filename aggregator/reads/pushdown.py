@@ -1,11 +1,10 @@
-"""Finds the conditions that leaves can apply while they read a table.
+"""Predicate pushdown: finds the conditions that leaves can apply while they read a table.
 
-A condition can be pushed down if it reads that table alone, always gives the same value, and no row
-that fails it can reach the answer. So it must be in the WHERE of the SELECT that reads the table,
-on a side of the joins that no outer join fills with NULLs; or in the ON of a join where such a row
-finds no match. Then it does not matter whether the statement keeps the condition. If a disjunction
-reads several tables, what all its branches demand of one table is pushed down, and the disjunction
-stays.
+A condition can be pushed down if it reads only that table, is deterministic, and no row that fails
+it can affect the result. So it must be in the WHERE of the SELECT that reads the table, on a side
+of the joins that no outer join fills with NULLs; or in the ON of a join that drops unmatched rows
+of that table. The statement then no longer needs the condition. If an OR reads several tables, the
+conditions that all its branches put on one table are pushed down, and the OR stays.
 """
 
 from collections.abc import Mapping
@@ -25,14 +24,14 @@ _DROPPED_BY_ON: Final[Mapping[str, tuple[bool, bool]]] = {
     "SEMI": (True, True),
     "ANTI": (False, True),
 }
-"""By kind of join: whether its ON can leave out rows of the left and of the right table."""
+"""For each join type, whether its ON can drop rows of the left table and of the right table."""
 
 
 @dataclass(frozen=True, slots=True)
 class Pushed:
-    """A statement without the conditions that were pushed down, and these by alias of their table.
+    """A statement without its pushed-down conditions, and those conditions by table alias.
 
-    The conditions are over the table `rows`.
+    The conditions refer to the leaf's table `rows`.
     """
 
     rest: tree.Node
@@ -42,7 +41,7 @@ class Pushed:
 def pushed(query: tree.Node, bindings: Bindings, only_where: bool = False) -> Pushed:
     """Separates the conditions that can be pushed down from the statement.
 
-    ``only_where``: only terms of a WHERE that read one table.
+    With ``only_where``, only WHERE terms that read a single table are pushed down.
     """
     aliases = {reference.alias for reference in bindings.references}
     found: dict[str, list[tree.Node]] = {alias: [] for alias in aliases}
@@ -63,7 +62,7 @@ def pushed(query: tree.Node, bindings: Bindings, only_where: bool = False) -> Pu
 def _rest_of_where(
     node: tree.Node, aliases: set[str], found: Mapping[str, list[tree.Node]]
 ) -> list[tree.Node]:
-    """The terms of a WHERE that stay; the others are added to ``found``."""
+    """Adds the WHERE terms that can be pushed down to ``found``, and returns the others."""
     alone = node["from_table"]["type"] == "BASE_TABLE"
     reachable = kept_whole(node["from_table"], aliases)
     rest = []
@@ -84,7 +83,9 @@ def _push_of_branches(
     aliases: set[str],
     found: Mapping[str, list[tree.Node]],
 ) -> None:
-    """Adds what all branches of a disjunction demand of one table."""
+    """For each OR whose branches all filter one table, adds the OR of those filters to
+    ``found``.
+    """
     for condition in conditions:
         if condition.get("type") != "CONJUNCTION_OR" or is_volatile(condition):
             continue
@@ -101,7 +102,7 @@ def _push_of_branches(
 def _without_terms_of_on(
     join: tree.Node, aliases: set[str], found: Mapping[str, list[tree.Node]]
 ) -> tree.Node:
-    """A join without the terms of its ON that are pushed down, which go to ``found``."""
+    """Moves the ON terms that can be pushed down to ``found``, and returns the remaining join."""
     left, right = _DROPPED_BY_ON.get(join["join_type"], (False, False))
     reachable = kept_whole(join["left"], aliases) if left else set()
     reachable |= kept_whole(join["right"], aliases) if right else set()
@@ -143,7 +144,7 @@ def _lambda_parameters(within: tree.Node) -> set[str]:
 
 
 def over_rows(expression: tree.Node) -> tree.Node:
-    """A bound expression over one table, rewritten for the leaf's table `rows`."""
+    """Rewrites a bound expression over one table to refer to the leaf's table `rows`."""
 
     def change(node: tree.Node) -> tree.Node:
         if node.get("type") == "COLUMN_REF" and len(node["column_names"]) == 2:
@@ -154,9 +155,9 @@ def over_rows(expression: tree.Node) -> tree.Node:
 
 
 def lone_reference(query: tree.Node, bindings: Bindings) -> Reference | None:
-    """The reference if a query reads one table and nothing else; None for any other query.
+    """Returns the table reference of a deterministic query that reads exactly one table.
 
-    A query that may give something else on every run counts as another one.
+    Returns None for any other query.
     """
     if query.get("type") != "SELECT_NODE" or query["from_table"]["type"] != "BASE_TABLE":
         return None
@@ -170,7 +171,10 @@ def lone_reference(query: tree.Node, bindings: Bindings) -> Reference | None:
 
 
 def kept_whole(node: tree.Node, aliases: set[str]) -> set[str]:
-    """The tables of a FROM of which all rows reach the WHERE."""
+    """Returns the tables of a FROM for which a WHERE condition can be applied before the joins.
+
+    This excludes sampled tables, and tables that an outer join fills with NULLs.
+    """
     if node["type"] in {"BASE_TABLE", "SUBQUERY"} and node["alias"] in aliases:
         return {node["alias"]} if node["sample"] is None else set()
     if node["type"] != "JOIN" or node["ref_type"] == "POSITIONAL":

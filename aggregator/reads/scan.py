@@ -1,8 +1,8 @@
-"""Class `rows`: a SELECT without aggregates over one collection.
+"""The plan class `rows`: a SELECT without aggregates over one collection.
 
-If it has an order and a limit, the best rows of all leaves are among the best ones of each. So
-leaves order and limit as well. This also works with DISTINCT ON: the row that it takes is the first
-of its kind on its leaf, too, and no more such rows come before it there than over all leaves.
+With ORDER BY and LIMIT, the global top-N rows are among the leaves' local top-N rows, so leaves
+sort and limit as well. This also works with DISTINCT ON: the row chosen for a key is also the first
+for that key on its leaf, and its rank there is no worse than its global rank.
 """
 
 from aggregator.binding.binder import Bound
@@ -15,7 +15,7 @@ from aggregator.statement.scope import Reference
 
 
 class _NotKnown(Exception):
-    """Leaves can't find out which rows come first."""
+    """Leaves can't compute the top-N rows for this statement."""
 
 
 def is_scan(node: tree.Node, aggregates: frozenset[str]) -> bool:
@@ -37,7 +37,7 @@ def is_scan(node: tree.Node, aggregates: frozenset[str]) -> bool:
 
 
 def picks_rows(node: tree.Node, aggregates: frozenset[str]) -> bool:
-    """True for a scan, also with DISTINCT ON."""
+    """Like :func:`is_scan`, but also true for a scan with DISTINCT ON."""
     distinct = tree.modifier(node, "DISTINCT_MODIFIER")
     if distinct is not None and distinct["distinct_on_targets"]:
         node = {**node, "modifiers": [one for one in node["modifiers"] if one is not distinct]}
@@ -45,7 +45,7 @@ def picks_rows(node: tree.Node, aggregates: frozenset[str]) -> bool:
 
 
 def top(node: tree.Node, alias: str) -> list[tree.Node] | None:
-    """DISTINCT ON, order and limit for the leaves; None if leaves can't apply them.
+    """Returns the DISTINCT ON, ORDER BY and LIMIT for leaves, or None if they can't apply them.
 
     The list is empty if the statement needs all rows.
     """
@@ -72,7 +72,7 @@ def top(node: tree.Node, alias: str) -> list[tree.Node] | None:
 
 
 def _term(term: tree.Node, node: tree.Node, alias: str) -> tree.Node:
-    """A term of an ORDER BY or DISTINCT ON over the leaf's rows. Raises _NotKnown."""
+    """Rewrites an ORDER BY or DISTINCT ON term for the leaf's table `rows`. Raises _NotKnown."""
     found = explicit(term, node["select_list"])
     if found is None or pushdown.only_alias(found, {alias}) is None:
         raise _NotKnown
@@ -80,7 +80,7 @@ def _term(term: tree.Node, node: tree.Node, alias: str) -> tree.Node:
 
 
 def _first(limit: tree.Node) -> tree.Node:
-    """The limit for a leaf: with the offset, since the skipped rows may all be on one leaf."""
+    """Returns a leaf's LIMIT. It includes the offset, as all skipped rows may be on one leaf."""
     count = _rows(limit["limit"])
     offset = 0 if limit["offset"] is None else _rows(limit["offset"])
     if limit["limit_type"] != "ROW_COUNT" or count is None or offset is None:
@@ -91,7 +91,7 @@ def _first(limit: tree.Node) -> tree.Node:
 def finished_rows(
     bound: Bound, reference: Reference
 ) -> tuple[DirectFinish, tuple[str, ...]] | None:
-    """How rows become the result without the engine; None if more is to be computed."""
+    """Plans how to build the result without DuckDB. None if it needs more computation."""
     end = final_select(bound.node, reference.alias)
     if end is None or bound.columns is None:
         return None
