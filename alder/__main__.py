@@ -1,4 +1,4 @@
-"""``python -m alder``: the command ``alder``, where its script is not on the path."""
+"""Runs the ``alder`` command as ``python -m alder``, for when its script is not on PATH."""
 
 from alder.cli.main import main
 

@@ -20,40 +20,40 @@ from alder.defaults import SERVER_VARIABLE as SERVER_VARIABLE
 from alder.errors import AlderError, Reason
 
 SYSTEM_CA: Final = "system"
-"""In the place of a file of authorities: the public ones."""
+"""The value that selects the system's public CAs instead of a CA file."""
 WITHOUT_EFFECT: Final[Mapping[str, Mapping[str, str]]] = {
     "LeafSettings": {
         "merge_retry_s": "a merge that failed is always tried again after a minute",
-        "rows_per_push_max": "tailers bound their pushes with batch_rows_max",
-        "quarantine_list_max": "lists are read page by page, however long they are",
-        "quarantine_listed_bytes_max": "alder quarantine NAME show has the whole record",
+        "rows_per_push_max": "batch_rows_max of the tailers limits the size of a push",
+        "quarantine_list_max": "quarantine lists are paged, so they need no limit",
+        "quarantine_listed_bytes_max": "alder quarantine NAME show prints the whole record",
         "check_values_max": "how much is checked depends on check_time_s_max",
     },
     "TailerSettings": {
-        "redrive_records_max": "records are redriven page by page, however many they are",
-        "read_timeout_s": "a read of the log always has 10 s beyond its wait",
+        "redrive_records_max": "records are redriven in pages, so they need no limit",
+        "read_timeout_s": "a read of the log always times out 10 s after its wait time",
     },
     "AggregatorSettings": {
         "plans_max": "the cache of query plans needs no tuning",
-        "quarantine_records_max": "lists are read page by page, however long they are",
+        "quarantine_records_max": "quarantine lists are paged, so they need no limit",
     },
     "ControllerSettings": {
-        "leaf_wait_s_default": "the deadline of the call says how long to wait for a leaf",
+        "leaf_wait_s_default": "the deadline of the call limits the wait for a leaf",
         "cluster_by_max": "the limit is always 8",
         "index_settings_max": "the limit is always 1,000",
         "skipped_ranges_max": "the limit is always 1,000",
         "text_characters_max": "the limit is always 4,096",
     },
     "LogSettings": {
-        "read_bytes_max": "readers say how much they take, up to what fits into a message",
-        "wait_s_max": "readers say how long they wait",
-        "topics_max": "collections_max of the controller bounds the topics, too",
-        "retention_check_s": "expired records are always looked for once a minute",
+        "read_bytes_max": "each reader sets its own limit, up to the maximum message size",
+        "wait_s_max": "each reader sets its own wait time",
+        "topics_max": "collections_max of the controller also limits the number of topics",
+        "retention_check_s": "the log always checks for expired records once a minute",
     },
 }
-"""Settings of earlier releases that have no effect any more, and why: by class, then by name.
+"""Obsolete settings and the reason why each has no effect, by class and name.
 
-Files with these names are still accepted, so that an update does not need a change of the file.
+They are still accepted, so that an upgrade does not require changes to settings files.
 """
 logger = logging.getLogger(__name__)
 
@@ -82,12 +82,12 @@ def check_listen(address: str) -> None:
 
 @dataclass(frozen=True, slots=True)
 class TlsSettings:
-    """The table ``[tls]``. Files are in PEM format.
+    """The table ``[tls]`` of a settings file. Files are in PEM format.
 
-    - ``cert``, ``key``: what this process shows, as a server and as a client.
-    - ``ca``: the authorities that it trusts; by default the public ones.
-    - ``mutual``: whoever connects has to show a certificate of ``ca``.
-    - ``peer_name``: the name in the certificates of other nodes, if that is not their host.
+    - ``cert``, ``key``: the certificate that this process presents, as server and as client.
+    - ``ca``: the CAs that it trusts; by default the public ones.
+    - ``mutual``: every client must present a certificate signed by ``ca``.
+    - ``peer_name``: the name in the certificates of other nodes, if that is not their host name.
     """
 
     cert: str = ""
@@ -98,16 +98,16 @@ class TlsSettings:
 
     def __post_init__(self) -> None:
         if bool(self.cert) != bool(self.key):
-            message = "TLS needs a certificate and its key together; name both files"
+            message = "TLS needs both a certificate and its key; specify both files"
             raise AlderError(Reason.INVALID_ARGUMENT, message)
         if self.mutual and self.ca in ("", SYSTEM_CA):
-            message = "mutual TLS needs the file of an authority of your own; name it with --tls-ca"
+            message = "mutual TLS needs your own CA; specify its certificate file with --tls-ca"
             raise AlderError(Reason.INVALID_ARGUMENT, message)
 
 
 @dataclass(frozen=True, slots=True)
 class NodeConfig:
-    """The file of ``alder leaf|tailer|aggregator|controller``.
+    """The settings file of ``alder leaf|tailer|aggregator|controller``.
 
     - ``listen``: the address to listen on; port 0 means any free port.
     - ``advertise``: the host name that other nodes use; by default the host in ``listen``.
@@ -115,12 +115,12 @@ class NodeConfig:
     - ``data``: the directory for the data of a leaf or the controller.
     - ``metrics_port``: the port for Prometheus; 0 for none.
     - ``settings``: the settings of this kind of node.
-    - ``zone``: nodes of one zone may fail together, so replicas are kept apart.
-    - ``catalog``: where several controllers keep the catalog; by default one has it in ``data``.
-    - ``log``: the Kafka brokers that keep appended records; by default the controller does.
-    - ``checkpoints``: where leaves keep checkpoints, from which new replicas start.
-    - ``pg_port``, ``http_port``: of an aggregator's gateways; a number, or ``"off"``.
-    - ``auth``, ``tls``: who may call it, and how connections are encrypted.
+    - ``zone``: the failure domain; replicas are spread over zones.
+    - ``catalog``: the store that several controllers share; a single controller uses ``data``.
+    - ``log``: the Kafka brokers that store appended records; by default the controller does.
+    - ``checkpoints``: where leaves store checkpoints, from which new replicas start.
+    - ``pg_port``, ``http_port``: the ports of an aggregator's gateways, or ``"off"``.
+    - ``auth``, ``tls``: authentication and encryption.
     """
 
     node_id: str
@@ -144,15 +144,18 @@ class NodeConfig:
 
 
 def load_node(path: Path | None, **options: object) -> NodeConfig:
-    """Reads a node's file, if it has one; ``options`` take precedence over it.
+    """Reads a node's settings file, if there is one. ``options`` override its values.
 
-    Raises AlderError(INVALID_ARGUMENT) with the mistake and its place.
+    Raises AlderError(INVALID_ARGUMENT) with the mistake and its location.
     """
     return settings_from(NodeConfig, load_with_options(path, options), str(path or "options"))
 
 
 def load_with_options(path: Path | None, options: Mapping[str, object]) -> dict[str, object]:
-    """A file with options in the place of its values; ``tls_ca`` stands for ``ca`` in ``[tls]``."""
+    """Reads a settings file and overrides its values with command-line options.
+
+    An option such as ``tls_ca`` sets ``ca`` in the table ``[tls]``.
+    """
     table = load_table(path) if path else {}
     for option, value in options.items():
         if value in (None, ""):

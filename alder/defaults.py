@@ -1,4 +1,4 @@
-"""What commands need before they load anything else. It imports nothing that takes time."""
+"""Constants that commands need at startup. This module must have no slow imports."""
 
 from typing import Final
 

@@ -85,11 +85,14 @@ _REASONS_OF_CODES: Final[Mapping[grpc.StatusCode, Reason]] = {
 }
 _REASONS: Final[Mapping[str, Reason]] = {reason.value: reason for reason in Reason}
 DROPPED_RETRY_S: Final = 0.1
-"""When to try again if the server refused a call unread and so could not give a time."""
+"""The retry delay for a call that the server dropped unread, and so without suggesting a delay."""
 MESSAGE_BYTES_MAX: Final = 1_500
 METADATA_BYTES_MAX: Final = 200
-"""The most bytes of a value in an error's metadata. gRPC drops an error if its trailing metadata is
-larger than 8 KiB. This also has the message twice, once with up to three bytes for each byte."""
+"""The maximum size of a value in an error's metadata.
+
+gRPC drops an error whose trailing metadata exceeds 8 KiB. The trailing metadata also contains the
+message twice, once percent-encoded with up to three bytes per byte.
+"""
 
 
 class AlderError(Exception):
@@ -111,9 +114,9 @@ class AlderError(Exception):
         }
 
     def __reduce__(self) -> tuple[object, ...]:
-        """Keeps the class and all fields when the error is sent to another process.
+        """Keeps the class and all fields when the error is pickled for another process.
 
-        By default an exception is made again by a call of its class with the message alone.
+        By default, pickle would call the class with only the message.
         """
         return _unfilled, (type(self), self.args), self.__dict__
 
@@ -143,16 +146,16 @@ class Unreachable(AlderError):
 
 
 class Silent(Unreachable):
-    """The server hangs or is cut off. One that died would have closed the connection."""
+    """The server hangs or the network is partitioned. A crash would have closed the connection."""
 
 
 def _unfilled(kind: type[AlderError], args: tuple[object, ...]) -> AlderError:
-    """An error to which pickle adds the fields. Its ``__init__`` may need more than these."""
+    """Creates an error for pickle to fill, without calling ``__init__``, whose arguments vary."""
     return kind.__new__(kind, *args)
 
 
 def without_secrets(text: str) -> str:
-    """The text without JWTs and passwords in URLs, and with each token cut off after its id."""
+    """Redacts JWTs, passwords in URLs, and the secret part of access tokens."""
     return _SECRET.sub(r"\1\2\3…", text)
 
 
@@ -176,13 +179,13 @@ def from_rpc_error(error: grpc.RpcError) -> AlderError:
 
 
 def from_code(code: grpc.StatusCode, details: str) -> AlderError:
-    """The error for a call that failed in gRPC: by the connection, the time limit or a limit."""
+    """The error for a call that failed in gRPC itself: connection, deadline or size limit."""
     reason = _REASONS_OF_CODES.get(code, Reason.INTERNAL)
     if code is grpc.StatusCode.CANCELLED:
         return AlderError(
             reason,
-            f"the server dropped the call ({details}): too many wait, or it is being stopped; "
-            f"ask again in {DROPPED_RETRY_S:g} s",
+            f"the server dropped the call ({details}) because it is overloaded or shutting down; "
+            f"try again in {DROPPED_RETRY_S:g} s",
             DROPPED_RETRY_S,
         )
     if reason is Reason.UNAVAILABLE:
@@ -191,7 +194,9 @@ def from_code(code: grpc.StatusCode, details: str) -> AlderError:
             f"the server can't be reached ({details}); check that it runs at this address",
         )
     if reason is Reason.DEADLINE:
-        details = "the deadline passed before the answer was complete; ask with a longer timeout"
+        details = (
+            "the deadline passed before the response was complete; try again with a longer timeout"
+        )
     return AlderError(reason, details)
 
 

@@ -1,4 +1,4 @@
-"""The name under which programs of the first release import :class:`IndexSetting`."""
+"""Re-exports :class:`IndexSetting` for programs written against the first release."""
 
 from alder.catalog.index_settings import IndexSetting
 

@@ -1,1 +1,1 @@
-"""The control plane: the catalog of collections, shards and nodes, and the embedded log."""
+"""The control plane: the catalog of collections, shards and nodes, and replica placement."""

@@ -28,22 +28,22 @@ Decision = Callable[[CatalogState], Sequence[Change]]
 
 
 class Store(Protocol):
-    """Where the catalog lasts. Methods raise AlderError; commits come one at a time."""
+    """Durable storage for the catalog. Methods raise AlderError; commits are serialized."""
 
     async def load(self) -> CatalogState:
-        """The newest state."""
+        """Reads the newest state."""
         ...
 
     async def commit(self, expected: CatalogState, changes: Sequence[Change]) -> CatalogState:
-        """The state after the changes, once it is durable. CONFLICT: load, and try again."""
+        """Commits the changes durably and returns the new state. On CONFLICT, load and retry."""
         ...
 
     async def checkpoint(self, target: Path) -> CatalogState:
-        """Makes a new SQLite file a copy of the catalog; returns what it has."""
+        """Copies the catalog to a new SQLite file, and returns the state that was copied."""
         ...
 
     async def close(self) -> None:
-        """Ends its use."""
+        """Closes the store."""
         ...
 
 
@@ -72,12 +72,12 @@ class _FileStore:
 
 
 class Catalog:
-    """Use between :meth:`begin` and :meth:`close`, on one event loop."""
+    """The live catalog. Use it on one event loop, between :meth:`begin` and :meth:`close`."""
 
     def __init__(
         self, store: Path | Store, snapshot_bytes_max: int, live: Callable[[str], bool]
     ) -> None:
-        """``store`` may be a file; ``live`` tells whether the node with an id is live."""
+        """``store`` may be the path of a SQLite file. ``live`` checks if a node id is live."""
         self._store = _FileStore(store) if isinstance(store, Path) else store
         self._committing = asyncio.Lock()
         self._snapshot_bytes_max = snapshot_bytes_max
@@ -88,7 +88,7 @@ class Catalog:
         self._changed = Signal()
         self._changes: set[asyncio.Task[object]] = set()
         self.is_open = False
-        """True from :meth:`begin` to :meth:`close`: changes are committed."""
+        """True from :meth:`begin` to :meth:`close`, while changes can be committed."""
         self._takes_requests = False
 
     @property
@@ -112,12 +112,12 @@ class Catalog:
         self.is_open = self._takes_requests = True
 
     async def checkpoint(self, target: Path) -> Snapshot:
-        """Makes a new file a copy of the catalog; returns what it has."""
+        """Copies the catalog to a new file, and returns the snapshot that was copied."""
         self.check_open()
         return (await self._store.checkpoint(target)).snapshot
 
     def drain(self) -> None:
-        """Ends every watch, and refuses further requests of users."""
+        """Ends every watch, and rejects further user requests."""
         self._takes_requests = False
         self._changed.notify()
 
@@ -139,7 +139,8 @@ class Catalog:
     async def watch(
         self, revision: int, timeout_s: float | None
     ) -> AsyncIterator[catalog_pb2.CatalogSnapshot]:
-        """Gives the newest snapshot if it is newer than ``revision``, then newer ones as they come.
+        """Yields the newest snapshot if it is newer than ``revision``, then newer ones as they
+        come.
 
         A slow watcher misses snapshots in between, never the newest. All watchers share the
         messages, so don't modify them. Ends with :meth:`drain`. Raises AlderError(DEADLINE) after
@@ -173,7 +174,7 @@ class Catalog:
         return await self.uninterrupted(in_turn())
 
     async def uninterrupted(self, work: Coroutine[None, None, _Result]) -> _Result:
-        """Does ``work`` to its end even if the caller is cancelled: memory and disk must agree."""
+        """Runs ``work`` to completion even if the caller is cancelled, so memory and disk agree."""
         task = asyncio.create_task(work)
         self._changes.add(task)
         task.add_done_callback(self._changes.discard)
@@ -203,7 +204,7 @@ class Catalog:
             raise AlderError(
                 Reason.LIMIT,
                 f"the catalog would have {size_bytes} bytes, the limit is "
-                f"{self._snapshot_bytes_max}; drop collections, or join small files",
+                f"{self._snapshot_bytes_max}; drop collections, or combine small source files",
             )
 
     def _publish(self, state: CatalogState) -> None:

@@ -1,4 +1,4 @@
-"""The changes that a commit to the catalog can have, and the state after them. Without I/O."""
+"""The kinds of change in a catalog commit, and how they produce the next state. Does no I/O."""
 
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
@@ -54,7 +54,7 @@ class RemoveJob:
 
 @dataclass(frozen=True, slots=True)
 class PutAutoBalance:
-    """Sets what the controller balances by itself."""
+    """Replaces the settings for automatic rebalancing."""
 
     auto_balance: cluster_pb2.AutoBalance
 
@@ -75,7 +75,7 @@ class RemoveDefinition:
 
 @dataclass(frozen=True, slots=True)
 class NewOrigin:
-    """The ids of later collections have a new origin (see :mod:`alder.catalog.origins`)."""
+    """Sets the origin for the ids of later collections (see :mod:`alder.catalog.origins`)."""
 
     origin: int
 
@@ -104,7 +104,7 @@ Change = (
 
 @dataclass(frozen=True, slots=True)
 class CatalogState:
-    """A snapshot, and what only controllers need to know."""
+    """A catalog snapshot plus the state that only controllers need, such as jobs."""
 
     snapshot: Snapshot
     next_collection_id: int = 1
@@ -159,7 +159,7 @@ class CatalogState:
         return CatalogState(snapshot, next_collection_id, jobs, auto_balance)
 
     def with_liveness(self, live: Callable[[str], bool]) -> "CatalogState":
-        """The loaded state, in which a node is live if ``live`` says so for its id.
+        """Returns a copy of a loaded state in which ``live`` decides which nodes are live.
 
         The number of the last assignment of partitions to tailers is not stored. It was never
         higher than the stored revision, so the revision plus one is newer than every assignment.

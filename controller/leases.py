@@ -28,7 +28,9 @@ class Leases:
         return Leases(self.lease_s, {k: v for k, v in self.ends_s.items() if v > now_s})
 
     def postponed(self, by_s: float) -> "Leases":
-        """A copy in which all leases end later, after the controller could get no heartbeats."""
+        """A copy with all leases extended, for after a pause in which no heartbeats
+        were received.
+        """
         return Leases(self.lease_s, {k: v + by_s for k, v in self.ends_s.items()})
 
     def holds(self, node_id: str) -> bool:

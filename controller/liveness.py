@@ -33,7 +33,7 @@ class Liveness:
         return self._leases.holds(node_id)
 
     def renew(self, node_ids: Iterable[str]) -> None:
-        """Lets the leases of these nodes begin again now."""
+        """Renews the leases of these nodes."""
         self._leases = self._leases.renewed(node_ids, self._monotonic_s())
 
     def end(self, node_id: str) -> None:
@@ -62,8 +62,8 @@ class Liveness:
     async def run_forever(self, catalog: Catalog) -> None:
         """Expires leases regularly.
 
-        If the event loop was blocked, it could get no heartbeats: all leases are extended by that
-        time.
+        While the event loop is blocked it receives no heartbeats, so all leases are then extended
+        by that time.
         """
         pause_s = self._lease_s / SWEEPS_PER_LEASE
         before_s = self._monotonic_s()
@@ -77,4 +77,4 @@ class Liveness:
             try:
                 await self.expire(catalog)
             except AlderError as error:
-                logger.error("the catalog could not be told of expired leases: %s", error)
+                logger.error("expired leases could not be recorded in the catalog: %s", error)

@@ -1,4 +1,4 @@
-"""The changes that nodes, and requests about them, make in the catalog. Without I/O."""
+"""Computes the catalog changes for heartbeats and for requests about nodes. Does no I/O."""
 
 from collections.abc import Sequence
 from dataclasses import replace
@@ -11,7 +11,10 @@ from controller.collections.requests import TEXT_CHARACTERS_MAX
 
 
 def announced(snapshot: Snapshot, node: Node, nodes_max: int) -> Sequence[Change]:
-    """What a heartbeat changes. Raises AlderError(INVALID_ARGUMENT, LIMIT, UNSUPPORTED)."""
+    """The catalog changes for a heartbeat.
+
+    Raises AlderError(INVALID_ARGUMENT, LIMIT, UNSUPPORTED).
+    """
     if not node.node_id or not node.role:
         raise AlderError(Reason.INVALID_ARGUMENT, "a node needs an id and a role")
     if max(map(len, (node.node_id, node.address, node.zone))) > TEXT_CHARACTERS_MAX:
@@ -19,14 +22,14 @@ def announced(snapshot: Snapshot, node: Node, nodes_max: int) -> Sequence[Change
     if not node.protocol and node.live and has_replicas(snapshot):
         raise AlderError(
             Reason.UNSUPPORTED,
-            f"{node.node_id} runs a release that knows of no replicas, and this cluster has some; "
-            "upgrade it",
+            f"{node.node_id} runs a release that does not support replicas, and this cluster has "
+            "some; upgrade it",
         )
     known = snapshot.nodes.get(node.node_id)
     if known is None:
         if len(snapshot.nodes) >= nodes_max:
             raise AlderError(
-                Reason.LIMIT, f"the catalog knows {len(snapshot.nodes)} nodes, the limit"
+                Reason.LIMIT, f"the catalog has {len(snapshot.nodes)} nodes, which is the limit"
             )
         return (PutNode(replace(node, drained=False)),)
     # Nodes of earlier versions send no generation. Keep the known one: leaves need it to
@@ -36,7 +39,7 @@ def announced(snapshot: Snapshot, node: Node, nodes_max: int) -> Sequence[Change
 
 
 def changed(state: CatalogState, request: cluster_pb2.ChangeNodeRequest) -> Sequence[Change]:
-    """Undrains or forgets a node. Raises AlderError(INVALID_ARGUMENT, CONFLICT)."""
+    """Undrains or removes a node. Raises AlderError(INVALID_ARGUMENT, CONFLICT)."""
     name = request.node_id
     for job in state.jobs.values():
         leaves = {one.leaf for operation in job.operations for one in operation.replicas}
@@ -45,12 +48,15 @@ def changed(state: CatalogState, request: cluster_pb2.ChangeNodeRequest) -> Sequ
         )
         if not job.has_ended and name in in_the_way:
             raise AlderError(
-                Reason.CONFLICT, f"job {job.job_id} is at {name}; wait for it or cancel it first"
+                Reason.CONFLICT,
+                f"job {job.job_id} is working on {name}; wait for it or cancel it first",
             )
     if request.change == cluster_pb2.NODE_CHANGE_UNDRAIN:
         return (PutNode(replace(found_leaf(state.snapshot, name), drained=False)),)
     if request.change != cluster_pb2.NODE_CHANGE_REMOVE:
-        raise AlderError(Reason.INVALID_ARGUMENT, f"say what to do with {name}")
+        raise AlderError(
+            Reason.INVALID_ARGUMENT, f"the request must say whether to undrain or remove {name}"
+        )
     return _removed(state.snapshot, name)
 
 
@@ -73,7 +79,7 @@ def _removed(snapshot: Snapshot, name: str) -> Sequence[Change]:
 
 
 def has_replicas(snapshot: Snapshot) -> bool:
-    """True if a shard has more than one replica, or one is on its way."""
+    """True if a shard has more than one replica, or a replica is being added or removed."""
     return any(
         one.in_transit or any(shard.other_leaves for shard in one.shards)
         for one in snapshot.collections.values()
@@ -81,16 +87,16 @@ def has_replicas(snapshot: Snapshot) -> bool:
 
 
 def check_upgraded(snapshot: Snapshot) -> None:
-    """Raises AlderError(UNSUPPORTED) while a node runs that would not feed or keep replicas."""
+    """Raises AlderError(UNSUPPORTED) if a live node runs a release without replica support."""
     if old := [name for name, one in snapshot.nodes.items() if one.live and not one.protocol]:
         raise AlderError(
             Reason.UNSUPPORTED,
-            f"{min(old)} runs a release that knows of no replicas; upgrade all nodes first",
+            f"{min(old)} runs a release that does not support replicas; upgrade all nodes first",
         )
 
 
 def found_leaf(snapshot: Snapshot, name: str) -> Node:
-    """Raises AlderError(INVALID_ARGUMENT) if there is no such leaf."""
+    """Looks up a leaf. Raises AlderError(INVALID_ARGUMENT) if there is no such leaf."""
     node = snapshot.nodes.get(name)
     if node is None or node.role != catalog_pb2.NODE_ROLE_LEAF:
         raise AlderError(Reason.INVALID_ARGUMENT, f"there is no leaf {name!r}; see `alder nodes`")
@@ -103,6 +109,6 @@ def check_takes_replicas(snapshot: Snapshot, name: str) -> None:
     if node.drained or not node.live:
         raise AlderError(
             Reason.CONFLICT,
-            f"{name} is {'drained' if node.live else 'down'}, and takes no replicas; see "
+            f"{name} is {('drained' if node.live else 'down')}, so it can't take replicas; see "
             "`alder nodes`",
         )

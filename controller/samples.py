@@ -1,4 +1,4 @@
-"""The catalog as samples of metrics."""
+"""Prometheus samples that describe the catalog."""
 
 from collections.abc import Iterator
 
@@ -8,7 +8,10 @@ from controller.changes import CatalogState
 
 
 def catalog_samples(state: CatalogState) -> Iterator[metrics.Sample]:
-    """A drained leaf that has no replica left may be stopped, so it is left out."""
+    """Yields the catalog's metrics.
+
+    Drained leaves without replicas may be stopped, so are omitted.
+    """
     snapshot = state.snapshot
     yield metrics.REVISION.of(snapshot.revision)
     for name, collection in snapshot.collections.items():

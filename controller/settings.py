@@ -20,7 +20,7 @@ class PlacementSettings:
 
 @dataclass(frozen=True, slots=True)
 class ControllerSettings:
-    """Times in seconds. The limits keep a snapshot well within one gRPC message."""
+    """The controller's settings. The limits keep a snapshot well within one gRPC message."""
 
     lease_s: float = 3.0
     leader_lease_s: float = 3.0

@@ -1,12 +1,12 @@
-"""The catalog on disk: SQLite, one row per collection, definition, node and job; one revision.
+"""The catalog on disk: a SQLite file with one row per collection, definition, node and job.
 
 A commit is one transaction. It succeeds only if the store still has the revision that the changes
-were made for, so if two writers begin with the same revision, the second one has to try again. The
-revision never goes back, not even after a restart. Whether a node is live is not stored: after a
-start, the controller waits for its heartbeat.
+were made for, so if two writers begin with the same revision, the second one has to retry. The
+revision never decreases, even across restarts. Liveness is not stored: after a start, the
+controller waits for each node's heartbeat.
 
-SQLite has no checksums of its own, so each commit stores one of all rows. It uses a rollback
-journal: a write-ahead log that is damaged would take commits back without a word.
+SQLite has no checksums, so each commit stores a checksum of all rows. The file uses a rollback
+journal, because a damaged write-ahead log would silently undo commits.
 """
 
 import sqlite3
@@ -44,8 +44,11 @@ from controller.changes import (
 )
 
 CATALOG_FORMAT: Final = 4
-"""SQLite's ``user_version``. Opening adds what earlier formats lack: the first, which has 0 there,
-a checksum; the second the tables of jobs; the third the table of users, roles and tokens."""
+"""The format version, stored as SQLite's ``user_version``.
+
+Opening an older file adds what it lacks: the checksum (version 0), the job tables (up to version
+2), and the table of users, roles and tokens (up to version 3).
+"""
 FIRST_REVISION: Final = 1
 """Not 0, because a new watcher asks for snapshots newer than revision 0."""
 _HEADER_BYTES: Final = 100
@@ -174,7 +177,7 @@ class CatalogStore:
         return following
 
     def fill(self, state: CatalogState) -> None:
-        """Gives a new file this state."""
+        """Writes a whole state to a new file."""
         everything: list[Change] = [
             *map(PutCollection, state.snapshot.collections.values()),
             *map(PutNode, state.snapshot.nodes.values()),
@@ -188,7 +191,7 @@ class CatalogStore:
             self._write(everything, state)
 
     def checkpoint(self, target: Path) -> CatalogState:
-        """Makes a new file a copy of the catalog; returns what it has."""
+        """Copies the catalog to a new file, and returns the state that was copied."""
         state = self.load()
         with self._translated():
             target.parent.mkdir(parents=True, exist_ok=True)
@@ -219,8 +222,8 @@ class CatalogStore:
         if version not in (0, 2, 3, CATALOG_FORMAT):
             raise AlderError(
                 Reason.UNSUPPORTED,
-                f"{self._path} is stored in format {version}, this program knows formats up to "
-                f"{CATALOG_FORMAT}; run the version that wrote it, or else {self._cure}",
+                f"{self._path} is stored in format {version}, but this version reads formats up "
+                f"to {CATALOG_FORMAT}; run the version that wrote it, or else {self._cure}",
             )
         execute("PRAGMA journal_mode = PERSIST")
         execute("PRAGMA synchronous = FULL")
@@ -241,7 +244,7 @@ class CatalogStore:
             raise sqlite3.DatabaseError("its checksum does not match")
 
     def _checksum(self) -> int:
-        """It is the XOR of those of the rows, so a commit needs only the rows that it changes."""
+        """Computes the XOR of all row checksums, which a commit can update incrementally."""
         checksum = 0
         for table, key in _KEYS.items():
             for row in self._connection.execute(f"SELECT * FROM {table} ORDER BY {key}"):
@@ -259,7 +262,7 @@ class CatalogStore:
         )
 
     def _put(self, table: str, key: str | int, values: _Values | None) -> int:
-        """Replaces or removes a row. Returns by what that changes the checksum."""
+        """Replaces or removes a row. Returns the value to XOR into the checksum."""
         where = f"FROM {table} WHERE {_KEYS[table]} = ?"
         before = self._connection.execute(f"SELECT * {where}", (key,)).fetchone()
         change = 0 if before is None else _row_checksum(table, before)
@@ -291,7 +294,7 @@ class CatalogStore:
     def _translated(self) -> Iterator[None]:
         try:
             yield
-        # Damaged rows have values of any type, and texts that are not UTF-8.
+        # Damaged rows can have values of any type, and strings that are not UTF-8.
         except (OSError, sqlite3.Error, DecodeError, TypeError, UnicodeError) as error:
             if (
                 isinstance(error, OSError)
@@ -307,7 +310,7 @@ class CatalogStore:
 
 
 def _check_header(path: Path) -> None:
-    """Finds the damage that SQLite would take for an empty file, or for one that is read-only."""
+    """Detects header damage that SQLite would mistake for an empty or a read-only file."""
     with suppress(FileNotFoundError), path.open("rb") as file:
         header = file.read(_HEADER_BYTES)
         if header and (len(header) < _HEADER_BYTES or header[_WRITE_VERSION_AT] > 2):

@@ -1,4 +1,4 @@
-"""The users, roles and tokens of one catalog, and what follows from them. Without I/O."""
+"""Derives identities and privileges from a catalog's users, roles and tokens. Does no I/O."""
 
 import hmac
 import math
@@ -34,7 +34,11 @@ _IDENTITIES_MAX: Final = 10_000
 
 @dataclass(frozen=True)
 class AccessList:
-    """It stays a message, so that a new snapshot costs no work per token. Don't modify it."""
+    """The users, roles and access tokens of one catalog snapshot.
+
+    The data stays in its protobuf message, so that loading a snapshot costs no work per token.
+    Don't modify the message.
+    """
 
     message: access_pb2.AccessList = field(default_factory=access_pb2.AccessList, repr=False)
     _identities: dict[tuple[str, tuple[str, ...]], Identity] = field(
@@ -43,7 +47,7 @@ class AccessList:
 
     @classmethod
     def copy_of(cls, message: access_pb2.AccessList) -> "AccessList":
-        """A part of a snapshot's message would keep the whole of it in memory."""
+        """Copies the message, because a reference to it would keep the whole snapshot in memory."""
         copy = access_pb2.AccessList()
         copy.CopyFrom(message)
         return cls(copy)
@@ -52,7 +56,7 @@ class AccessList:
         return bool(self.message.users or self.message.roles)
 
     def principal_of_token(self, token: str) -> Principal:
-        """Whom one of Alder's tokens proves. Raises AlderError(UNAUTHENTICATED)."""
+        """Authenticates an Alder access token. Raises AlderError(UNAUTHENTICATED)."""
         token_id = tokens.id_of(token)
         known = self.message.tokens.get(token_id)
         if known is None or not hmac.compare_digest(known.hashes.sha256, tokens.digest_of(token)):
@@ -60,22 +64,28 @@ class AccessList:
         return self.principal_of_id(token_id)
 
     def principal_of_id(self, token_id: str) -> Principal:
-        """Likewise, for a token that the caller has proved to know."""
+        """Returns the principal of an access token that the caller has already proved to know.
+
+        Raises AlderError(UNAUTHENTICATED) if no token has this id.
+        """
         known = self.message.tokens.get(token_id)
         if known is None:
             raise not_accepted()
         return Principal(known.user, token_id, (), known.expires_us / 1e6 or math.inf)
 
     def identity_of(self, principal: Principal, now_s: float) -> Identity:
-        """Raises AlderError(UNAUTHENTICATED) if what proved it is no longer valid."""
+        """Returns the current identity of an authenticated principal.
+
+        Raises AlderError(UNAUTHENTICATED) if its credentials are no longer valid.
+        """
         if principal.proof == NODE:
             return UNRESTRICTED
         if principal.proof == CERTIFICATE:
             if principal.user not in self.message.users:
                 raise AlderError(
                     Reason.UNAUTHENTICATED,
-                    "the client certificate names no user; send a token, or ask for a role for the "
-                    "certificate's common name (`alder user assign`)",
+                    "the client certificate does not match any user; send a token, or have a "
+                    "role assigned to the certificate's common name (`alder user assign`)",
                 )
         elif principal.proof != JWT and principal.proof not in self.message.tokens:
             raise not_accepted()
@@ -84,7 +94,7 @@ class AccessList:
         return self.rights_of(principal)
 
     def rights_of(self, who: Publisher | Principal) -> Identity:
-        """What a user may do now: nothing, if it was dropped and claims no roles."""
+        """Returns a user's current privileges. A dropped user has only the roles a JWT claims."""
         key = who.user, who.claimed_roles
         identity = self._identities.get(key)
         if identity is None:
@@ -97,11 +107,10 @@ class AccessList:
         return identity
 
     def has_role(self, role: str) -> bool:
-        """True if there is a role of this name."""
         return role == ADMIN or role in self.message.roles
 
     def scram_verifier(self, user: str) -> ScramVerifier:
-        """An unknown user has one without keys."""
+        """Returns a user's SCRAM verifier. An unknown user gets a verifier without keys."""
         salt = tokens.salt_of(user, self.message.salt_seed)
         return ScramVerifier(salt, tokens.SCRAM_ITERATIONS, tuple(self._keys.get(user, ())))
 
@@ -118,7 +127,10 @@ class AccessList:
 
 
 def is_name(text: object) -> bool:
-    """True if it can name a user or a role. Issuers of JWTs use all kinds of characters."""
+    """True if ``text`` is a valid user or role name.
+
+    The rules are loose because JWT issuers use all kinds of characters.
+    """
     return (
         isinstance(text, str)
         and 0 < len(text) <= NAME_CHARACTERS_MAX
@@ -128,15 +140,15 @@ def is_name(text: object) -> bool:
 
 
 def expired() -> AlderError:
-    """Only for a caller who has shown a genuine token."""
+    """The error for an expired token. Use it only after the token is verified as genuine."""
     return AlderError(Reason.UNAUTHENTICATED, "the token has expired; get a new one")
 
 
 def grants_from(messages: Iterable[access_pb2.Grant]) -> tuple[Grant, ...]:
-    """The grants in a message."""
+    """Converts protobuf messages to grants."""
     return tuple(Grant(Right(one.right), one.pattern) for one in messages)
 
 
 def grant_messages(grants: Iterable[Grant]) -> list[access_pb2.Grant]:
-    """The grants for a message, sorted."""
+    """Converts grants to protobuf messages, in sorted order."""
     return [access_pb2.Grant(right=one.right.value, pattern=one.pattern) for one in sorted(grants)]

@@ -1,4 +1,4 @@
-"""The public keys of an issuer of JWTs: read from a file or a URL, and again when they get old."""
+"""Loads the public keys of a JWT issuer from a file or URL, and refreshes them periodically."""
 
 import asyncio
 import logging
@@ -22,9 +22,9 @@ logger = logging.getLogger(__name__)
 Key = RSAKey | ECKey | OKPKey
 REFRESH_S: Final = 300.0
 PAUSE_S: Final = 10.0
-"""The least time between two reads, however many tokens name an unknown key."""
+"""Minimum time between two reads of the keys, even if many tokens name an unknown key."""
 STALE_S: Final = 86_400.0
-"""So long keys stay in use while they can't be read again."""
+"""How long cached keys stay in use while refreshing them fails."""
 _READ_S_MAX: Final = 5.0
 _BYTES_MAX: Final = 1 << 20
 _KINDS: Final[dict[str, type[Key]]] = {"RSA": RSAKey, "EC": ECKey, "OKP": OKPKey}
@@ -32,10 +32,13 @@ _LOOPBACK: Final = ("localhost", "127.0.0.1", "::1")
 
 
 class IssuerKeys:
-    """Use on one event loop."""
+    """A cache of one issuer's public keys. Use it from a single event loop."""
 
     def __init__(self, place: str, monotonic_s: Callable[[], float] = time.monotonic) -> None:
-        """Raises AlderError for a bad file. An issuer that is down does not prevent a start."""
+        """Reads a key file at once, and raises AlderError if the file is invalid.
+
+        A URL is fetched later, so that the server can start while the issuer is down.
+        """
         self._place = place
         self._monotonic_s = monotonic_s
         self._keys: tuple[Key, ...] = ()
@@ -47,18 +50,23 @@ class IssuerKeys:
             self._keys, self._read_s = _read(place), monotonic_s()
 
     def current(self) -> tuple[Key, ...]:
-        """The keys at hand. Old ones are read again in the background."""
+        """Returns the cached keys, and starts a background refresh if they are old."""
         age_s = self._monotonic_s() - self._read_s
         if age_s > REFRESH_S:
             self._begin_reading()
         return self._keys if age_s < STALE_S else ()
 
     async def newest(self) -> tuple[Key, ...]:
-        """The keys after another read, if one is due. Raises AlderError(UNAVAILABLE) for none."""
+        """Refreshes the keys unless that was just tried, and returns them.
+
+        Raises AlderError(UNAVAILABLE) if there are no usable keys.
+        """
         await asyncio.wait([self._begin_reading()], timeout=_READ_S_MAX)
         if keys := self.current():
             return keys
-        message = "the server can't check JWTs now, its log says why; try again later"
+        message = (
+            "the server can't check JWTs now (see the server's log for the cause); try again later"
+        )
         raise AlderError(Reason.UNAVAILABLE, message, PAUSE_S)
 
     def _begin_reading(self) -> asyncio.Task[None]:
@@ -78,7 +86,7 @@ class IssuerKeys:
 
 
 class _NoRedirects(urllib.request.HTTPRedirectHandler):
-    """A redirect could lead away from TLS."""
+    """Refuses HTTP redirects, because one could lead to a URL without TLS."""
 
     def redirect_request(self, *_: Any, **__: Any) -> None:
         return None
@@ -90,7 +98,7 @@ def _check_url(url: str) -> None:
         is_local = parts.scheme == "http" and parts.hostname in _LOOPBACK
         if (parts.scheme == "https" or is_local) and "@" not in parts.netloc:
             return
-    message = "auth.jwt.keys must be a file, or an https:// URL without a login"
+    message = "auth.jwt.keys must be a file, or an https:// URL without a user name or password"
     raise AlderError(Reason.INVALID_ARGUMENT, message)
 
 
@@ -106,13 +114,16 @@ def _read(place: str) -> tuple[Key, ...]:
         message = f"can't read the keys for JWTs at {place} ({error}); check auth.jwt.keys"
         raise AlderError(Reason.INVALID_ARGUMENT, message) from error
     if not keys:
-        message = f"{place} has no public key for JWTs; it must be a JWK Set, or one key as PEM"
+        message = (
+            f"{place} has no public key for JWTs; it must be a JWK Set, or a single key in PEM "
+            "format"
+        )
         raise AlderError(Reason.INVALID_ARGUMENT, message)
     return keys
 
 
 def keys_in(data: bytes) -> tuple[Key, ...]:
-    """The keys of a JWK Set or a PEM file, without those of unknown or symmetric kinds."""
+    """Parses the keys of a JWK Set or PEM file. Skips symmetric keys and unknown key types."""
     try:
         entries = [(one["kty"], one) for one in orjson.loads(data)["keys"]]
     except (ValueError, KeyError, TypeError):

@@ -1,4 +1,4 @@
-"""Checks the JWTs of one issuer. Import it late: its cryptography takes a while to load."""
+"""Verifies the JWTs of one issuer. Import it lazily: its cryptography library loads slowly."""
 
 import logging
 from collections.abc import Mapping, Sequence
@@ -18,7 +18,7 @@ from alder.runtime.lru import Recent
 logger = logging.getLogger(__name__)
 CHARACTERS_MAX: Final = 16_384
 CLOCK_SKEW_S: Final = 60
-"""How far the issuer's clock may be ahead. Expiry gets no such grace."""
+"""How far the issuer's clock may be ahead of ours. This tolerance does not apply to expiry."""
 _VERIFIED_MAX: Final = 1_000
 _LAST_SECOND: Final = 2**53
 _REGISTRY: Final = jws.JWSRegistry(
@@ -34,7 +34,7 @@ _MALFORMED: Final = (JoseError, ValueError, TypeError, KeyError, AttributeError,
 
 
 class Jwts:
-    """Checks the signature of a token once, and again when the keys were read anew."""
+    """Verifies JWTs, and caches each result until the issuer's keys are refreshed."""
 
     def __init__(self, settings: JwtSettings, keys: IssuerKeys) -> None:
         self._settings = settings
@@ -48,7 +48,10 @@ class Jwts:
         )
 
     async def principal_of(self, token: str) -> Principal:
-        """Whom it proves, and until when. Raises AlderError(UNAUTHENTICATED, UNAVAILABLE)."""
+        """Verifies a JWT and returns its user, roles and expiry time.
+
+        Raises AlderError(UNAUTHENTICATED, UNAVAILABLE).
+        """
         keys = self._keys.current()
         known = self._verified.get(token)
         if known is not None and known[0] is keys:
@@ -69,7 +72,7 @@ class Jwts:
             raise _refused(error.description) from None
         user = _claim(claims, self._settings.user_claim)
         if not is_name(user):
-            raise _refused(f"its claim {self._settings.user_claim} names no user")
+            raise _refused(f"its claim {self._settings.user_claim} is not a valid user name")
         claimed = _claim(claims, self._settings.roles_claim)
         roles = filter(is_name, claimed if isinstance(claimed, list) else [claimed])
         return Principal(user, JWT, tuple(roles), min(claims["exp"], _LAST_SECOND))
@@ -87,11 +90,11 @@ def _signed_claims(token: str, key_id: object, keys: Sequence[Key]) -> dict[str,
         if key_id is None or key.kid in (None, key_id):
             with suppress(*_MALFORMED):
                 return jwt.decode(token, key, registry=_REGISTRY).claims
-    raise _refused("no key of auth.jwt.keys has signed it")
+    raise _refused("it is not signed by any key in auth.jwt.keys")
 
 
 def _claim(claims: object, name: str) -> Any:
-    """Dots lead into objects, unless a claim has the whole name, as one that is a URL does."""
+    """Looks up a claim by its exact name (which may be a URL), or else as a dotted path."""
     if not name or not isinstance(claims, Mapping):
         return None
     outer, _, inner = name.partition(".")
@@ -99,6 +102,6 @@ def _claim(claims: object, name: str) -> Any:
 
 
 def _refused(why: str) -> AlderError:
-    """The operator is told why, the caller is not."""
+    """Logs the reason for the operator, and returns an error that hides it from the caller."""
     logger.info("a JWT was refused: %s", why)
     return not_accepted()

@@ -1,4 +1,4 @@
-"""Credentials, the identity that they prove, and its rights."""
+"""The data types of access control: credentials, identities and privileges."""
 
 import enum
 import math
@@ -10,11 +10,11 @@ from alder.errors import AlderError, Reason
 
 ALL: Final = "*"
 ADMIN: Final = "admin"
-"""The built-in role, which has every right on all names."""
+"""The built-in role that has every privilege on all names."""
 
 
 class Right(enum.StrEnum):
-    """What can be granted. None includes another."""
+    """A privilege that can be granted. No privilege implies another."""
 
     QUERY = "query"
     APPEND = "append"
@@ -24,7 +24,7 @@ class Right(enum.StrEnum):
 
 @dataclass(frozen=True, slots=True, order=True)
 class Grant:
-    """A right on the collections, views and saved queries whose names match a pattern."""
+    """A privilege on the collections, views and saved queries whose names match a pattern."""
 
     right: Right
     pattern: str = ALL
@@ -35,7 +35,7 @@ EVERY_GRANT: Final = frozenset(map(Grant, Right))
 
 @dataclass(frozen=True, slots=True)
 class Identity:
-    """A caller whose credentials were accepted. ``node``: it is a process of the cluster."""
+    """An authenticated caller and its privileges. ``node`` is True for a cluster process."""
 
     user: str
     grants: frozenset[Grant] = frozenset()
@@ -43,42 +43,42 @@ class Identity:
     node: bool = False
 
     def may(self, right: Right, name: str = ALL) -> bool:
-        """True if it has the right on this name; without a name, on all."""
-        name = name.partition("#")[0]  # What a rebuild makes of x is called x#next.
+        """True if the caller has the privilege on ``name`` (by default, on all names)."""
+        name = name.partition("#")[0]  # A rebuild of x creates a collection x#next.
         return self.node or any(
             one.right is right and fnmatchcase(name, one.pattern) for one in self.grants
         )
 
     @property
     def is_admin(self) -> bool:
-        """True if it has every right on all names."""
+        """True if the caller has every privilege on all names."""
         return all(map(self.may, Right))
 
     def sees(self, name: str) -> bool:
-        """True if it may know whether something of this name exists."""
+        """True if the caller may learn whether an object with this name exists."""
         return any(self.may(right, name) for right in Right)
 
     def require(self, right: Right, name: str = ALL) -> None:
-        """Raises AlderError(FORBIDDEN) unless it has the right."""
+        """Raises AlderError(FORBIDDEN) unless the caller has the privilege on ``name``."""
         if not self.may(right, name):
             raise AlderError(
                 Reason.FORBIDDEN,
-                f"{self.user} lacks the right {right} on {name!r}; ask an operator to grant it",
+                f"{self.user} lacks the privilege {right} on {name!r}; ask an operator to grant it",
             )
 
 
 UNRESTRICTED: Final = Identity("", node=True)
-"""Every caller of a server without authentication, and work that a process does by itself."""
+"""The identity of internal work, and of every caller when authentication is off."""
 
 
 @dataclass(frozen=True, slots=True)
 class Credentials:
-    """What a caller has shown. It is checked anew at each call, so that revoking works at once.
+    """The credentials of a call. They are checked on every call, so revocation is immediate.
 
-    - ``token``: one of Alder's, or a JWT.
+    - ``token``: an Alder access token or a JWT.
     - ``certificate``: the common name of a client certificate that TLS has verified.
-    - ``proven_token_id``: the id of a token that the caller has proved by SCRAM to know.
-    - ``on_behalf_of``: from a node that passes a call on, whose call it is.
+    - ``proven_token_id``: the id of an access token that the caller authenticated with by SCRAM.
+    - ``on_behalf_of``: the original caller, when a node forwards a call.
     """
 
     token: str = field(default="", repr=False)
@@ -92,7 +92,10 @@ NO_CREDENTIALS: Final = Credentials()
 
 @dataclass(frozen=True, slots=True)
 class Publisher:
-    """With whose rights a view or saved query runs. ``claimed_roles``: those that a JWT named."""
+    """The user with whose privileges a view or saved query runs.
+
+    ``claimed_roles`` are the roles that the user's JWT listed.
+    """
 
     user: str
     claimed_roles: tuple[str, ...] = ()
@@ -100,9 +103,10 @@ class Publisher:
 
 @dataclass(frozen=True, slots=True)
 class Principal:
-    """What credentials have proved. Its rights follow from the catalog, so they may change.
+    """An authenticated user. Privileges are looked up in the catalog, because they may change.
 
-    ``proof``: the id of a token, or one of :data:`JWT`, :data:`CERTIFICATE` and :data:`NODE`.
+    ``proof`` says how the user was authenticated: the id of an access token, or one of :data:`JWT`,
+    :data:`CERTIFICATE` and :data:`NODE`.
     """
 
     user: str
@@ -117,7 +121,11 @@ NODE: Final = "node"
 
 
 def not_accepted() -> AlderError:
-    """The same for wrong, revoked and foreign tokens, so that a stranger learns nothing."""
+    """The error for an invalid token.
+
+    Wrong tokens, revoked tokens and tokens of other servers all get the same message, so that an
+    unauthenticated caller learns nothing.
+    """
     return AlderError(
         Reason.UNAUTHENTICATED,
         "the token is not valid here; check that it is complete and for this server, or ask for a "
@@ -127,7 +135,7 @@ def not_accepted() -> AlderError:
 
 @dataclass(frozen=True, slots=True)
 class ScramKeys:
-    """What SCRAM-SHA-256 (RFC 5802) stores of one token."""
+    """The keys that SCRAM-SHA-256 (RFC 5802) stores for one access token."""
 
     token_id: str
     stored_key: bytes = field(repr=False)
@@ -136,7 +144,11 @@ class ScramKeys:
 
 @dataclass(frozen=True, slots=True)
 class ScramVerifier:
-    """The tokens of a user share a salt, since it is sent before the client proves any of them."""
+    """The data needed to verify a user's SCRAM login.
+
+    All tokens of a user share one salt, because the server sends the salt before it knows which
+    token the client has.
+    """
 
     salt: bytes
     iterations: int

@@ -1,4 +1,4 @@
-"""The secret by which nodes prove themselves. Whoever can read it may do everything."""
+"""The shared secret that nodes authenticate with. Anyone who can read it has full access."""
 
 import logging
 import os
@@ -19,9 +19,9 @@ _FILE_BYTES_MAX: Final = 4_096
 
 
 def node_secrets(settings: AuthSettings, data: Path | None) -> tuple[str, ...]:
-    """The secrets that a process accepts; it sends the first. Raises AlderError.
+    """Returns the secrets that a process accepts; it sends the first one. Raises AlderError.
 
-    ``data``: the directory of a server that is all nodes at once, and so can make its own.
+    ``data`` is the data directory of a standalone server, which can generate its own secret.
     """
     if settings.secret_file:
         return read_secrets(Path(settings.secret_file))
@@ -32,20 +32,21 @@ def node_secrets(settings: AuthSettings, data: Path | None) -> tuple[str, ...]:
     if settings.required and not settings.node_certificate:
         raise AlderError(
             Reason.INVALID_ARGUMENT,
-            "with authentication, nodes have to prove themselves to each other; give all the same "
-            "secret_file in [auth] (`alder certs dev` makes one), or set node_certificate",
+            "authentication is required, but the nodes have no credentials for each other; give "
+            "all nodes the same secret_file in [auth] (`alder certs dev` creates one), or set "
+            "node_certificate",
         )
     return ()
 
 
 def read_secrets(path: Path) -> tuple[str, ...]:
-    """The lines of the file: it has two while a secret is replaced. Raises AlderError."""
+    """Reads one secret per line; the file has two during a rotation. Raises AlderError."""
     try:
         with path.open("rb") as file:
             lines = file.read(_FILE_BYTES_MAX).split()
             mode = os.fstat(file.fileno()).st_mode
     except OSError as error:
-        # Without the path, since the secret itself may have been given in its place.
+        # Don't show the path: the user may have given the secret itself by mistake.
         message = f"can't read the file with the nodes' secret ({error.strerror}); check its path"
         raise AlderError(Reason.INVALID_ARGUMENT, message) from None
     if not lines or not all(map(_SECRET.fullmatch, lines)):
@@ -60,7 +61,7 @@ def read_secrets(path: Path) -> tuple[str, ...]:
 
 
 def new_secret_file(path: Path) -> None:
-    """Writes a new secret, for its owner alone. Raises OSError."""
+    """Writes a new secret to a file that only its owner can read. Raises OSError."""
     path.parent.mkdir(parents=True, exist_ok=True)
     with NamedTemporaryFile("w", dir=path.parent, prefix=f".{path.name}", delete=False) as file:
         print(secrets.token_hex(32), file=file, flush=True)

@@ -10,7 +10,7 @@ MODES: Final = ("off", "required")
 
 @dataclass(frozen=True, slots=True)
 class JwtSettings:
-    """Whose JWTs are accepted. ``keys``: a file or URL with the issuer's public keys."""
+    """Which JWTs are accepted. ``keys`` is a file or URL with the issuer's public keys."""
 
     issuer: str = ""
     audience: str = ""
@@ -27,12 +27,13 @@ class JwtSettings:
 
 @dataclass(frozen=True, slots=True)
 class AuthSettings:
-    """How a process tells who calls.
+    """How a process authenticates callers.
 
-    - ``secret_file``: has the secret by which nodes prove themselves to each other.
-    - ``node_certificate``: client certificates whose common name matches this pattern are nodes.
-    - ``audit_file``: takes the audit log, which otherwise is a part of the process's own.
-    - ``metrics_token_file``: has the token that Prometheus sends; it opens nothing else.
+    - ``secret_file``: the file with the secret that nodes use to authenticate to each other.
+    - ``node_certificate``: a client certificate whose common name matches this pattern is a node's.
+    - ``audit_file``: the file for the audit log. By default it is part of the process's log.
+    - ``metrics_token_file``: the file with the token that Prometheus sends. It is valid for metrics
+      only.
     """
 
     mode: str = "off"
@@ -49,5 +50,5 @@ class AuthSettings:
 
     @property
     def required(self) -> bool:
-        """True if every caller has to prove who it is."""
+        """True if every caller must authenticate."""
         return self.mode == "required"

@@ -1,7 +1,7 @@
-"""The checkpoints of one node: takes them, hashes their files, and hands out their chunks.
+"""Takes checkpoints on one node, hashes their files, and serves the files in chunks.
 
-A checkpoint is a directory of hard links to a store's files. It keeps their room on the disk in
-use, so it lasts only as long as the call that asked for it.
+A checkpoint is a directory of hard links to a store's files. It keeps their disk space in use, so
+it is removed when the call that requested it ends.
 """
 
 import asyncio
@@ -29,19 +29,23 @@ from alder.v1.backup_pb2 import (
 )
 
 CHECKPOINTS: Final = "checkpoints"
-"""The folder in a node's directory."""
+"""The name of the folder for checkpoints in a node's directory."""
 CHUNK_BYTES: Final = 4 << 20
-"""Small enough for one message and one request to a store, so that nothing is sent in parts."""
+"""A chunk fits in one gRPC message and one S3 request, so it is never split."""
 HELD_MAX: Final = 8
 HASHED_PARTS_MAX: Final = 4_096
 READ_S_MAX: Final = 300.0
 
 Take = Callable[[HoldCheckpointRequest, Path], Coroutine[Any, Any, Checkpoint]]
-"""Puts the parts of a checkpoint into a directory, and says which they are."""
+"""A callback that writes the parts of a checkpoint to a directory and describes them."""
 SoundIn = Callable[[Path], Coroutine[Any, Any, str]]
-"""Gives ``sound_in`` (``backup.proto``) for the parts in a directory; empty if it is not sure."""
+"""A callback that scrubs the checkpoint in a directory.
+
+It returns the value for ``sound_in`` (see ``backup.proto``), or "" if it can't confirm that the
+data is intact.
+"""
 _Hashes = dict[tuple[str, int, int, int], list[FileChunk]]
-"""The chunks of files, by name, inode, size and time. All hard links to a file share these."""
+"""The chunks of each file, keyed by name, inode, size and mtime, which hard links share."""
 
 
 @dataclass(slots=True)
@@ -56,7 +60,7 @@ class Checkpoints:
     """Implements :class:`alder.contract.checkpoints.CheckpointClient` for a node."""
 
     def __init__(self, directory: Path, take: Take, scrub: SoundIn | None = None) -> None:
-        """``directory`` is the node's own."""
+        """``directory`` is the node's data directory."""
         self._directory = directory / CHECKPOINTS
         self._take = take
         self._scrub = scrub
@@ -66,12 +70,15 @@ class Checkpoints:
         self._removals: set[asyncio.Task[None]] = set()
 
     async def start(self) -> None:
-        """Removes what a killed process left, and nothing else: the folder may be a store, too."""
+        """Removes checkpoints left by a killed process.
+
+        Other files stay, because the folder may also be used as a backup store.
+        """
         for path in await asyncio.to_thread(list, self._directory.glob("[0-9a-f]" * 16)):
             await asyncio.to_thread(shutil.rmtree, path, ignore_errors=True)
 
     async def close(self) -> None:
-        """Waits until the checkpoints of calls that have ended are removed."""
+        """Waits until the checkpoints of finished calls are removed."""
         await asyncio.gather(*self._removals)
 
     async def hold(
@@ -79,12 +86,13 @@ class Checkpoints:
     ) -> AsyncGenerator[HoldCheckpointResponse, None]:
         """Takes a checkpoint, describes it, and keeps it until the call ends.
 
-        Raises AlderError: OVERLOADED, UNAVAILABLE, and why a store can't be copied.
+        Raises AlderError: OVERLOADED, UNAVAILABLE, or the error that prevents copying a store.
         """
         if len(self._held) >= HELD_MAX:
             raise AlderError(
                 Reason.OVERLOADED,
-                f"{HELD_MAX} checkpoints are held, the limit; try again when one has ended",
+                f"{HELD_MAX} checkpoints are in use, which is the limit; try again when a backup "
+                "or copy has finished",
             )
         name = secrets.token_hex(8)
         held = self._held[name] = _Held(self._directory / name)
@@ -116,12 +124,12 @@ class Checkpoints:
     async def read_chunk(
         self, request: ReadChunkRequest, timeout_s: float | None = None
     ) -> ReadChunkResponse:
-        """Raises AlderError(UNAVAILABLE) unless a checkpoint that is held has this chunk."""
+        """Reads a chunk of a held checkpoint. Raises AlderError(UNAVAILABLE) if it is gone."""
         held = self._held.get(request.checkpoint_id)
         if held is None or request.sha256 not in held.places:
             raise AlderError(
                 Reason.UNAVAILABLE,
-                "no checkpoint has this chunk any more: the node was started again, or the "
+                "the checkpoint with this chunk is gone because the node restarted or the "
                 "connection to it broke; take the backup again",
             )
         with self._disk_errors():
@@ -133,7 +141,7 @@ class Checkpoints:
         return await self._take(request, directory)
 
     async def _remove(self, name: str, taking: asyncio.Task[Checkpoint]) -> None:
-        # A thread that still takes the checkpoint would add files after their removal.
+        # Wait for the thread that takes the checkpoint, or it could add files after the removal.
         await asyncio.gather(taking, return_exceptions=True)
         if scrubbing := self._held[name].scrubbing:
             scrubbing.cancel()
@@ -148,7 +156,8 @@ class Checkpoints:
             status = path.stat()
             key = path.name, status.st_ino, status.st_size, status.st_mtime_ns
             chunks = known.get(key) or _chunks_of(path)
-            # The inode of a copied file is free for another one once the checkpoint is removed.
+            # Cache only hard links: the inode of a copied file can be reused after the checkpoint
+            # is removed.
             if status.st_nlink > 1:
                 hashes[key] = chunks
             for number, chunk in enumerate(chunks):
@@ -171,7 +180,10 @@ class Checkpoints:
 
 @dataclass(frozen=True, slots=True)
 class CheckpointRouter:
-    """Passes each call on to the node that it names. ``node`` gives None for an unknown one."""
+    """Routes each checkpoint call to the node named in the request.
+
+    ``node`` returns the client for a node id, or None if the id is unknown.
+    """
 
     node: Callable[[str], CheckpointClient | None]
 
@@ -190,27 +202,29 @@ class CheckpointRouter:
     def _named(self, node_id: str) -> CheckpointClient:
         found = self.node(node_id)
         if found is None:
-            raise AlderError(Reason.UNAVAILABLE, f"this server runs no {node_id}; see alder status")
+            raise AlderError(
+                Reason.UNAVAILABLE, f"this server has no node {node_id}; see alder status"
+            )
         return found
 
 
 async def checked_chunk(
     nodes: CheckpointClient, node_id: str, checkpoint_id: str, path: Path, chunk: FileChunk
 ) -> bytes:
-    """The bytes of a chunk of the file ``path`` in a held checkpoint. Raises AlderError."""
+    """Fetches a chunk of the file ``path`` and verifies its checksum. Raises AlderError."""
     request = ReadChunkRequest(node_id=node_id, checkpoint_id=checkpoint_id, sha256=chunk.sha256)
     data = (await nodes.read_chunk(request, READ_S_MAX)).data
     if (await asyncio.to_thread(hashlib.sha256, data)).hexdigest() != chunk.sha256:
         raise AlderError(
             Reason.CORRUPT,
-            f"its file {path} does not have the checksum that it had; check its disk, and "
+            f"the checksum of its file {path} changed during the copy; check the node's disk, and "
             "run alder verify",
         )
     return data
 
 
 def chunk_of(data: bytes) -> FileChunk:
-    """The name and the size of the chunk with these bytes."""
+    """Describes a chunk by the SHA-256 and size of its bytes."""
     return FileChunk(sha256=hashlib.sha256(data).hexdigest(), size_bytes=len(data))
 
 

@@ -1,9 +1,10 @@
 """Keeps chunks from being deleted while a backup or checkpoint that needs them is being written.
 
-A writer first stores a claim that names its chunks, then looks for notices of deletion, and waits
-while one names any of them. A pruner first stores such a notice, then looks for claims, and spares
-their chunks. Whichever comes second sees the other. The store needs no conditional writes for that,
-only listings that show what was written. What a killed process left expires by the store's clock.
+A writer first stores a claim that lists its chunks. It then looks for deletion notices, and waits
+while any of them lists one of its chunks. A pruner first stores a deletion notice, then looks for
+claims, and keeps the claimed chunks. Whichever of the two comes second sees the other. This needs
+no conditional writes, only listings that include all completed writes. Claims and notices left by a
+killed process expire by the store's clock.
 """
 
 import asyncio
@@ -24,7 +25,10 @@ POLL_S: Final = 0.5
 
 
 class Notice:
-    """A list of chunks in one of these folders. Methods block, and raise as the objects do."""
+    """A claim or a deletion notice: a stored list of chunks.
+
+    Methods block, and raise the same errors as ``Objects``.
+    """
 
     def __init__(self, objects: Objects, folder: str, chunks: Iterable[str]) -> None:
         self.chunks = frozenset(chunks)
@@ -33,24 +37,29 @@ class Notice:
         self._name = secrets.token_hex(8)
 
     def post(self) -> None:
-        """Stores it, or renews it."""
+        """Stores the notice, or renews it."""
         self._objects.put(f"{self._folder}/{self._name}", "\n".join(self.chunks).encode())
 
     def withdraw(self) -> None:
-        """Removes it. If that fails, it expires."""
+        """Removes the notice. If that fails, the notice expires later."""
         with suppress(AlderError, OSError):
             self._objects.delete(f"{self._folder}/{self._name}")
 
     def posted_s(self) -> float:
-        """When it was posted. Raises AlderError(CONFLICT) if it is gone."""
+        """Returns when the notice was stored. Raises AlderError(CONFLICT) if it is gone."""
         if listed := self._objects.listing(self._folder).get(self._name):
             return listed.written_s
         raise AlderError(
-            Reason.CONFLICT, "the work in the store took so long that it has expired; try again"
+            Reason.CONFLICT,
+            "the operation took so long that its lock on chunks in the backup store expired; "
+            "try again",
         )
 
     def contested(self, folder: str) -> frozenset[str]:
-        """Its chunks that notices in the other folder name; expired ones count a last time."""
+        """Returns the chunks of this notice that a notice in ``folder`` also lists.
+
+        Expired notices are counted one last time and then deleted.
+        """
         named: set[str] = set()
         others = self._objects.listing(folder)
         oldest_s = self.posted_s() - VALID_S[folder] if others else 0.0
@@ -70,7 +79,10 @@ async def claimed(
     tell: Tell,
     threads: Executor | None = None,
 ) -> AsyncIterator[None]:
-    """Within this, none of the chunks is deleted. ``complete`` stores the manifest at its end."""
+    """Protects the chunks from deletion during the ``with`` block.
+
+    At the end of the block, ``complete`` is called to store the manifest.
+    """
     claim, run = Notice(objects, CLAIMS, chunks), asyncio.get_running_loop().run_in_executor
     await run(threads, claim.post)
     try:
@@ -84,7 +96,7 @@ async def claimed(
         try:
             await asyncio.shield(completing)
         finally:
-            # The manifest must not appear after the claim has gone.
+            # The manifest must not be written after the claim is withdrawn.
             await asyncio.wait([completing])
     finally:
         await run(threads, claim.withdraw)

@@ -1,9 +1,9 @@
-"""Takes a backup of a running server.
+"""Takes a backup of a running server, without pausing it.
 
-Nothing is stopped for it. Shards are copied first, then the catalog and the log, so the log has all
-that a shard has: as after a crash, restored shards read the rest from it.
+Shards are copied first, then the catalog and the log, so the log contains every record that a shard
+has. Restored shards read the rest from the log, as they do after a crash.
 
-One replica of each shard is copied, and listed for every leaf that serves the shard.
+One replica of each shard is copied. The manifest lists it for every leaf that serves the shard.
 """
 
 import asyncio
@@ -41,14 +41,14 @@ ATTEMPTS_MAX: Final = 5
 class _Held:
     node_id: str
     shards: Sequence[tuple[int, int]]
-    """Collection id and number of each part."""
+    """The collection id and shard number of each part of the checkpoint."""
     checkpoint: Checkpoint
     parts: AsyncIterator[HoldCheckpointResponse]
 
 
 @dataclass(frozen=True, slots=True)
 class Backup:
-    """The work of one backup. ``catalog`` gives the controller's newest snapshot."""
+    """Takes one backup. ``catalog`` returns the controller's newest snapshot."""
 
     catalog: Callable[[], Awaitable[Snapshot]]
     nodes: CheckpointClient
@@ -56,7 +56,7 @@ class Backup:
     tell: Tell
 
     async def create(self) -> BackupManifest:
-        """Takes the backup. After an AlderError or OSError the store has no new one."""
+        """Takes the backup. If it raises AlderError or OSError, the store has no new backup."""
         backup_id = await asyncio.to_thread(self.store.next_id)
         for _ in range(ATTEMPTS_MAX):
             manifest = BackupManifest(backup_id=backup_id, created_us=time.time_ns() // 1_000)
@@ -66,13 +66,16 @@ class Backup:
                     return manifest
         raise AlderError(
             Reason.CONFLICT,
-            f"during each of {ATTEMPTS_MAX} attempts a collection was being created, dropped, "
-            "rebuilt, split, merged or redriven, or was missing in the log; see alder status, and "
-            "try again",
+            f"the backup failed {ATTEMPTS_MAX} times because a collection was being created, "
+            "dropped, rebuilt, split, merged or redriven, or was missing in the log; see alder "
+            "status, and try again",
         )
 
     async def _hold_all(self, stack: AsyncExitStack) -> list[_Held]:
-        """Checkpoints of all leaves, then of the controller; none if they may not fit."""
+        """Takes checkpoints of all leaves, then of the controller.
+
+        Returns an empty list if the checkpoints may be inconsistent with each other.
+        """
         before, begun_s = await self.catalog(), time.monotonic()
         try:
             held = await self._hold_shards(stack, before)
@@ -81,7 +84,7 @@ class Backup:
             if _placement(await self.catalog()) != _placement(before):
                 return []
             raise
-        # A redrive may take a record from a shard that is copied later to one that was copied.
+        # A redrive may move a record from a shard that is not yet copied to one that already is.
         if any(leaf.checkpoint.since_redrive_s <= time.monotonic() - begun_s for leaf in held[:-1]):
             return []
         control = held[-1].checkpoint
@@ -95,7 +98,10 @@ class Backup:
         return held
 
     async def _hold_shards(self, stack: AsyncExitStack, snapshot: Snapshot) -> list[_Held]:
-        """Asks leaves for a complete replica of each shard; the last one may give what it has."""
+        """Takes a checkpoint of a complete replica of each shard, trying its leaves in turn.
+
+        The last leaf that is tried may supply an incomplete replica.
+        """
         down = {name for name, node in snapshot.nodes.items() if not node.live}
         left = {
             key: [leaf for leaf in leaves if leaf not in down] or list(leaves)
@@ -169,7 +175,7 @@ class Backup:
 
 
 def _on(leaf: str, shard: CheckpointPart, copied_from: str, catalog: Snapshot) -> CheckpointPart:
-    """The part of a manifest that gives a leaf its replica."""
+    """Returns the manifest entry for ``leaf``'s replica of a shard that was copied."""
     part = copy(shard)
     part.directory = f"{leaf_folder(leaf)}/{shard.directory}"
     if leaf != copied_from:
@@ -178,13 +184,13 @@ def _on(leaf: str, shard: CheckpointPart, copied_from: str, catalog: Snapshot) -
 
 
 def _placement(snapshot: Snapshot) -> dict[tuple[int, int], tuple[str, ...]]:
-    """The leaves that serve each shard, by collection id and number."""
+    """The leaves that serve each shard, keyed by collection id and shard number."""
     collections = snapshot.collections.values()
     return {(one.collection_id, at.shard): at.leaves for one in collections for at in one.shards}
 
 
 def _layout(snapshot: Snapshot) -> object:
-    """What must not change while checkpoints are taken. Replicas may move."""
+    """The collections and shards, which must not change during a backup. Replicas may move."""
     names = {name: one.collection_id for name, one in snapshot.collections.items()}
     return names, set(_placement(snapshot))
 
@@ -202,8 +208,8 @@ def _check_log_is_ahead(held: Sequence[_Held], catalog: Snapshot) -> None:
                 if sought.get(positions[key], positions[key]) > end[key]:
                     raise AlderError(
                         Reason.CONFLICT,
-                        f"{leaf.node_id} has read more of {part.topic} than the log has, which "
-                        f"ends at {end}; see alder status, and take the backup when that is mended",
+                        f"{leaf.node_id} is ahead of the log of {part.topic}, which ends at "
+                        f"{end}; see alder status, and take the backup after that is fixed",
                     )
 
 
@@ -216,9 +222,11 @@ def _naming(node_id: str) -> Iterator[None]:
     try:
         yield
     except AlderError as error:
-        # These are gRPC's words; nodes that pass the error on keep them.
+        # This text comes from gRPC. Nodes that forward the error keep it.
         outdated = "Method not found" in error.message
         why = (
-            "the server's version has no backups; upgrade all nodes" if outdated else error.message
+            "the server's version does not support backups; upgrade all nodes"
+            if outdated
+            else error.message
         )
         raise AlderError(error.reason, f"{_name(node_id)} can't be backed up: {why}") from error

@@ -1,4 +1,4 @@
-"""The manifest of a backup as it is stored: JSON with a version and a checksum. Without I/O."""
+"""Encodes and decodes backup manifests: JSON with a format version and a checksum."""
 
 import hashlib
 import re
@@ -18,14 +18,14 @@ LOG: Final = "log"
 CATALOG: Final = "catalog"
 CATALOG_FILE: Final = "catalog.sqlite"
 RESTORING: Final = "restoring"
-"""The folder in which a restore builds. No server starts on a directory that has it."""
+"""The staging folder of a restore. A server refuses to start on a directory that has it."""
 _TAKEN: Final = frozenset({LOG, CATALOG, CATALOG_FILE, RESTORING, CHECKPOINTS, ".", ".."})
 _NAME: Final = re.compile(r"(?!\.\.?\Z)[^/\0]+")
 SHA256: Final = re.compile(r"[0-9a-f]{64}")
 
 
 def encode(manifest: BackupManifest) -> bytes:
-    """The bytes to store."""
+    """Serializes a manifest for the backup store."""
     content = json_format.MessageToDict(manifest, preserving_proto_field_name=True)
     return orjson.dumps({"format": BACKUP_FORMAT, "sha256": _checksum(content), "backup": content})
 
@@ -37,8 +37,8 @@ def decode(data: bytes, where: str) -> BackupManifest:
         if stored["format"] > BACKUP_FORMAT:
             raise AlderError(
                 Reason.UNSUPPORTED,
-                f"{where} has the format {stored['format']}, and this version of Alder reads "
-                f"{BACKUP_FORMAT}; use the version that wrote it",
+                f"{where} has format version {stored['format']}, but this version of Alder reads "
+                f"only up to {BACKUP_FORMAT}; use the version that wrote it",
             )
         if stored["sha256"] != _checksum(stored["backup"]):
             raise ValueError("its checksum is wrong")
@@ -53,23 +53,23 @@ def decode(data: bytes, where: str) -> BackupManifest:
 
 
 def leaf_folder(node_id: str) -> str:
-    """The folder of a leaf in a restored directory: its id, wherever that can name one."""
+    """The folder name of a leaf in a restored directory: its id, escaped where necessary."""
     name = quote(node_id, safe=":@+")
     return f"leaf={name}" if name in _TAKEN else name
 
 
 def owner(part: CheckpointPart) -> str:
-    """What a part of a manifest belongs to: the log, the catalog or the folder of a leaf."""
+    """Returns what a part of a manifest belongs to: the log, the catalog or a leaf's folder."""
     return part.directory.partition("/")[0] or CATALOG
 
 
 def chunks_of(parts: Iterable[CheckpointPart]) -> Iterator[FileChunk]:
-    """The chunks of all files."""
+    """Yields the chunks of all files in the parts."""
     return (chunk for part in parts for file in part.files for chunk in file.chunks)
 
 
 def size_bytes(parts: Iterable[CheckpointPart]) -> int:
-    """The size of all files."""
+    """The total size of all files in the parts."""
     return sum(chunk.size_bytes for chunk in chunks_of(parts))
 
 
@@ -78,12 +78,12 @@ def _checksum(content: object) -> str:
 
 
 def _check_names(manifest: BackupManifest) -> None:
-    """Whoever can write to a store must not make a restore read or write anywhere else."""
+    """Rejects path traversal: a forged manifest must not make a restore touch other files."""
     for part in manifest.parts:
         folders = part.directory.split("/") if part.directory else []
         for name in (*folders, *(file.name for file in part.files)):
             if not _NAME.fullmatch(name):
-                raise ValueError(f"{name!r} can't name a file")
+                raise ValueError(f"{name!r} is not a valid file name")
     for chunk in chunks_of(manifest.parts):
         if not SHA256.fullmatch(chunk.sha256):
-            raise ValueError(f"{chunk.sha256!r} can't name a chunk")
+            raise ValueError(f"{chunk.sha256!r} is not a valid chunk name")

@@ -1,4 +1,4 @@
-"""Named bytes in a directory or in an S3-compatible store. Everything here blocks."""
+"""Object storage for backups, in a directory or an S3-compatible store. All calls block."""
 
 import errno
 import os
@@ -17,38 +17,44 @@ _UNFINISHED: Final = ".unfinished"
 
 
 class Listed(NamedTuple):
-    """An object. ``written_s``: seconds since 1970, by the clock of the store."""
+    """An entry of a listing. ``written_s`` is the Unix time of the write, by the store's clock."""
 
     size_bytes: int
     written_s: float
 
 
 class Objects(Protocol):
-    """Keys are ``folder/name``. Methods raise OSError or AlderError."""
+    """An object store with keys of the form ``folder/name``.
+
+    Methods raise OSError or AlderError.
+    """
 
     def listing(self, folder: str) -> dict[str, Listed]:
-        """All objects below a folder, by their keys from there on."""
+        """Lists all objects below a folder, keyed by their paths relative to it."""
         ...
 
     def size(self, key: str) -> int | None:
-        """None if there is no such object."""
+        """Returns the size of an object in bytes, or None if it does not exist."""
         ...
 
     def delete(self, key: str) -> None:
-        """Removes an object if it is there."""
+        """Removes an object if it exists."""
         ...
 
     def get(self, key: str) -> bytes:
-        """Raises FileNotFoundError if there is no such object."""
+        """Reads an object. Raises FileNotFoundError if it does not exist."""
         ...
 
     def put(self, key: str, data: bytes) -> None:
-        """Stores an object durably: whole, or not at all."""
+        """Stores an object durably and atomically."""
         ...
 
 
 def objects_at(location: str, retries: int) -> Objects:
-    """Opens a path or ``s3://bucket/prefix``. Raises AlderError(INVALID_ARGUMENT) for others."""
+    """Opens a directory or ``s3://bucket/prefix``.
+
+    Raises AlderError(INVALID_ARGUMENT) otherwise.
+    """
     scheme, is_url, rest = location.partition("://")
     if location and not is_url:
         return DirectoryObjects(Path(location))
@@ -59,12 +65,12 @@ def objects_at(location: str, retries: int) -> Objects:
         return S3Objects(bucket, prefix.strip("/"), retries)
     raise AlderError(
         Reason.INVALID_ARGUMENT,
-        f"{location!r} is no place for backups; name a directory, or s3://BUCKET/PREFIX",
+        f"{location!r} is not a valid backup location; use a directory or s3://BUCKET/PREFIX",
     )
 
 
 class DirectoryObjects:
-    """Files. The local store of obstore has no way to sync them."""
+    """Stores objects as local files. obstore's local store is not used because it can't fsync."""
 
     def __init__(self, root: Path) -> None:
         self._root = root
@@ -93,7 +99,7 @@ class DirectoryObjects:
         return None
 
     def delete(self, key: str) -> None:
-        """As :meth:`Objects.delete`. An inner folder goes with its last object."""
+        """Removes an object if it exists, and its subfolder if that is then empty."""
         (self._root / key).unlink(missing_ok=True)
         if key.count("/") > 1:
             with suppress(OSError):
@@ -119,7 +125,7 @@ class DirectoryObjects:
 
 
 class S3Objects:
-    """Objects below a prefix. Endpoint, region and credentials come from the environment."""
+    """Stores objects below a prefix in an S3 bucket."""
 
     def __init__(self, bucket: str, prefix: str, retries: int) -> None:
         self._url = f"s3://{bucket}"
@@ -169,7 +175,7 @@ class S3Objects:
 
 
 def make_directory(path: Path) -> None:
-    """Makes a directory and those above it, so that they outlast a loss of power."""
+    """Creates a directory and its parents, and syncs them so that they survive a power loss."""
     if not path.is_dir():
         make_directory(path.parent)
         path.mkdir(exist_ok=True)
@@ -177,7 +183,7 @@ def make_directory(path: Path) -> None:
 
 
 def sync(path: Path) -> None:
-    """Brings a file, or the names in a directory, to disk."""
+    """Calls fsync on a file or a directory."""
     descriptor = os.open(path, os.O_RDONLY)
     try:
         os.fsync(descriptor)

@@ -1,7 +1,7 @@
 """Streams the files of a checkpoint from leaf to leaf.
 
-The receiver needs every byte, so nothing is hashed beforehand: reading, sending and writing go on
-at the same time.
+The receiver needs every byte, so nothing is hashed in advance. Reading, sending and writing
+overlap.
 """
 
 import asyncio
@@ -22,13 +22,13 @@ from alder.errors import AlderError, Reason
 from alder.v1.backup_pb2 import FilePiece, HoldCheckpointResponse
 
 PIECE_BYTES: Final = 1 << 20
-"""The event loop copies a message, which takes less than a millisecond at this size."""
+"""Small enough that copying a message blocks the event loop for less than a millisecond."""
 UNWRITTEN_MAX: Final = 8
-"""Pieces that may wait for the disk, so that a slow write does not hold up the network."""
+"""How many pieces may be queued for the disk, so that a slow write does not stall the network."""
 
 
 def pieces_of(directory: Path) -> Generator[HoldCheckpointResponse, None, None]:
-    """All files of a directory. Each step blocks, and may raise OSError."""
+    """Yields all files of a directory in pieces. Each step blocks, and may raise OSError."""
     for path in sorted(filter(Path.is_file, directory.iterdir())):
         with path.open("rb") as file:
             while data := file.read(PIECE_BYTES):
@@ -38,7 +38,10 @@ def pieces_of(directory: Path) -> Generator[HoldCheckpointResponse, None, None]:
 
 
 async def read_ahead(directory: Path) -> AsyncGenerator[HoldCheckpointResponse, None]:
-    """As :func:`pieces_of`; a thread reads the next piece while one is sent. Raises OSError."""
+    """Like :func:`pieces_of`, but a thread reads the next piece while the current one is sent.
+
+    Raises OSError.
+    """
     pieces = pieces_of(directory)
     read = partial(asyncio.get_running_loop().run_in_executor, None, next, pieces, None)
     reading = read()
@@ -51,9 +54,10 @@ async def read_ahead(directory: Path) -> AsyncGenerator[HoldCheckpointResponse, 
 
 
 async def receive(next_piece: Callable[[], Awaitable[FilePiece]], target: Path, tell: Tell) -> None:
-    """Makes the new directory ``target`` of pieces; it is on disk afterwards.
+    """Writes received pieces to the new directory ``target``, and syncs it.
 
-    Raises what ``next_piece`` raises, AlderError(UNAVAILABLE), and OSError. No thread writes then.
+    Raises the errors of ``next_piece``, AlderError(UNAVAILABLE) and OSError. No thread is still
+    writing when an error is raised.
     """
     writer, syncer = ThreadPoolExecutor(1, "copy-write"), ThreadPoolExecutor(1, "copy-sync")
     writes, syncs, size_bytes = deque([writer.submit(make_directory, target)]), [], 0
@@ -62,7 +66,7 @@ async def receive(next_piece: Callable[[], Awaitable[FilePiece]], target: Path, 
         nonlocal size_bytes
         data = piece.data
         if os.sep in piece.name or crc32(data) != piece.crc32:
-            raise AlderError(Reason.UNAVAILABLE, f"{piece.name} was changed on its way")
+            raise AlderError(Reason.UNAVAILABLE, f"{piece.name} was corrupted in transit")
         with (target / piece.name).open("ab") as file:
             size_bytes += file.write(data)
         if not data:

@@ -1,4 +1,4 @@
-"""Chooses what to restore: which parts of which backups, and where the log ends. Without I/O."""
+"""Plans a restore: which parts of which backups to use, and where the log ends. Does no I/O."""
 
 from collections.abc import Iterable, Mapping, Sequence
 from copy import copy
@@ -15,11 +15,13 @@ Cut = Mapping[str, Mapping[int, int]]
 
 @dataclass(frozen=True, slots=True)
 class Plan:
-    """What to restore of a backup.
+    """What to restore from a backup.
 
-    ``owners``: the log, the catalog and the leaves that are restored; ``whole`` if that is all of
-    them. ``ends``: where the log of each topic ends afterwards; ``cut``: those ends that are
-    earlier than in the backup, by topic and partition. ``left_out``: shards to be filled again.
+    - ``owners``: which of the log, the catalog and the leaves are restored.
+    - ``whole``: True if all of them are restored.
+    - ``ends``: where the log of each topic ends after the restore.
+    - ``cut``: the ends that are earlier than in the backup, by topic and partition.
+    - ``left_out``: shards that are not restored and must be refilled from the log.
     """
 
     backup: BackupManifest
@@ -37,10 +39,11 @@ def plan_of(
     to: Mapping[str, PositionVector],
     earlier: Iterable[BackupManifest],
 ) -> Plan:
-    """The plan for these owners (none: all), with the logs in ``to`` cut at these positions.
+    """Plans a restore of the owners in ``only`` (all if it is empty).
 
-    ``earlier`` are the backups before it, the newest first; they are read only as far as needed.
-    Raises AlderError(INVALID_ARGUMENT, OUT_OF_RANGE).
+    The logs in ``to`` are truncated at the given positions. ``earlier`` are the older backups,
+    newest first; they are read only as far as needed. Raises AlderError(INVALID_ARGUMENT,
+    OUT_OF_RANGE).
     """
     known = sorted({owner(part) for part in backup.parts})
     if unknown := sorted({*only} - {*known}):
@@ -48,8 +51,8 @@ def plan_of(
     if to and LOG not in known:
         raise _invalid(
             backup,
-            "is of a cluster whose log is in Kafka, which can't be cut; restore without --to, and "
-            "ask for the earlier state with AS OF",
+            "is of a cluster whose log is in Kafka, which can't be truncated; restore without "
+            "--to, and query the earlier state with AS OF",
         )
     owners = sorted({*only}) or known
     whole_ends = log_ends(backup)
@@ -71,7 +74,7 @@ def plan_of(
             raise AlderError(
                 Reason.OUT_OF_RANGE,
                 f"no backup has {part.directory} as it was before {ends[part.topic]}, and the log "
-                f"begins at {begin}, too late to fill it; choose an earlier backup with --id",
+                f"begins at {begin}, too late to rebuild it; choose an earlier backup with --id",
             )
     return Plan(backup, owners, owners == known, parts, ends, cut, left_out)
 
@@ -82,13 +85,13 @@ def log_ends(backup: BackupManifest) -> dict[str, PositionVector]:
 
 
 def _is_past(shard: CheckpointPart, cut: Cut) -> bool:
-    """True if a shard has records that are cut off."""
+    """True if a shard contains records that the restore truncates from the log."""
     positions = PositionVector.from_proto(shard.positions)
     return any(positions[LOG_SOURCE, one] > end for one, end in cut.get(shard.topic, {}).items())
 
 
 def _end_at(backup: BackupManifest, name: str, at: PositionVector) -> tuple[str, PositionVector]:
-    """The topic that is meant, and its end. Partitions that are not named stay whole."""
+    """Resolves one ``--to`` argument to a topic and its new end. Other partitions stay whole."""
     names = sorted(backup.topics)
     if name == EVERY_COLLECTION and len(names) == 1:
         name = names[0]
@@ -102,7 +105,7 @@ def _end_at(backup: BackupManifest, name: str, at: PositionVector) -> tuple[str,
     end = PositionVector.from_proto(backup.topics[name].end)
     if not at.offsets or not at.offsets.keys() <= end.offsets.keys():
         raise _invalid(
-            backup, f"has {end} of {name}; --to takes positions in these partitions only"
+            backup, f"has {name} up to {end}; --to takes positions in these partitions only"
         )
     if not all(begin[key] <= at[key] <= end[key] for key in at):
         raise AlderError(
@@ -116,14 +119,15 @@ def _end_at(backup: BackupManifest, name: str, at: PositionVector) -> tuple[str,
 def _earlier_copies(
     backup: BackupManifest, topics: Iterable[str], cut: Cut, earlier: Iterable[BackupManifest]
 ) -> dict[str, CheckpointPart]:
-    """The newest shards of these topics from which the restored log leads on, by directory.
+    """Finds the newest older copies of shards that can catch up from the restored log.
 
-    Those of one topic come from one backup, since a redrive moves records from shard to shard.
+    The result is keyed by directory. All shards of a topic come from one backup, because a redrive
+    moves records between shards.
     """
     missing, others = set(topics), iter(earlier)
     found: dict[str, CheckpointPart] = {}
-    # Between two runs the log may have been put back, and then have got other records at the same
-    # offsets.
+    # Between two server runs the log may have been rolled back, and then have received different
+    # records at the same offsets.
     while missing and (other := next(others, None)) and other.run == backup.run:
         for topic in missing - {part.topic for part in other.parts if _is_past(part, cut)}:
             missing.remove(topic)
@@ -131,7 +135,7 @@ def _earlier_copies(
             begin = PositionVector.from_proto(backup.topics[topic].begin)
             if all(PositionVector.from_proto(one.positions).reaches(begin) for one in shards):
                 found |= {_shard_of(one): one for one in shards}
-    # A shard may have been on other leaves then.
+    # A shard may have been on other leaves when the earlier backup was taken.
     moved = {
         one.directory: copy(found[_shard_of(one)])
         for one in backup.parts

@@ -1,4 +1,4 @@
-"""Removes regular checkpoints that nobody needs, and chunks that nothing names. Backups stay."""
+"""Removes obsolete regular checkpoints and unreferenced chunks. Never removes backups."""
 
 import threading
 import time
@@ -14,9 +14,9 @@ from alder.catalog.shards import ReplicaState
 from alder.errors import AlderError, Reason
 
 KEPT: Final = 2
-"""The one before the newest is used if the newest is damaged."""
+"""Checkpoints kept per shard. The second newest is the fallback if the newest is damaged."""
 DELETING_S_MAX: Final = VALID_S[DELETIONS] / 5
-"""Deletions end long before their notice expires; the next round does the rest."""
+"""Time limit for deletions, well below the lifetime of their notice. The next round continues."""
 
 
 class _Summary(NamedTuple):
@@ -27,7 +27,10 @@ class _Summary(NamedTuple):
 def outdated(
     snapshot: Snapshot, collection: Collection | None, name: ShardName, revisions: Sequence[int]
 ) -> int:
-    """How many of a shard's checkpoints may go. They have these revisions, the oldest first."""
+    """Returns how many of a shard's oldest checkpoints can be removed.
+
+    ``revisions`` has the catalog revision of each checkpoint, oldest first.
+    """
     is_ours = name.origin == snapshot.origins.of(name.collection_id)
     if not is_ours or (collection is not None and collection.restore_id != name.restore_id):
         return 0
@@ -35,22 +38,22 @@ def outdated(
     states = {one.state for one in replicas if one.shard == name.shard}
     if ReplicaState.JOINING in states:
         return 0
-    # A snapshot from before a shard was made lacks it, too.
+    # A shard is also missing from a snapshot that is older than the shard.
     is_gone = not states and max(revisions) <= snapshot.revision
     return len(revisions) if is_gone else max(len(revisions) - KEPT, 0)
 
 
 class Pruner:
-    """Prunes one store. Any number may do so at once, beside writers."""
+    """Prunes one backup store. Several pruners and writers may use the store concurrently."""
 
     def __init__(self, store: BackupStore) -> None:
         self.stopping = threading.Event()
         self._store = store
         self._known: Mapping[str, Mapping[str, _Summary]] = {}
-        """By folder and id. Manifests never change, so each is read once."""
+        """Manifest summaries by folder and id. Manifests never change, so each is read once."""
 
     def prune(self, snapshot: Snapshot) -> None:
-        """One round. Blocks, and raises AlderError and OSError."""
+        """Runs one round of pruning. Blocks, and raises AlderError and OSError."""
         collections = {one.collection_id: one for one in snapshot.collections.values()}
         for folder, stored in self._manifests().items():
             if stored and (name := ShardName.parse(folder)):
@@ -103,7 +106,8 @@ class Pruner:
                 return _Summary()
             raise AlderError(
                 Reason.CORRUPT,
-                f"it is not known which chunks backup {backup_id} needs; put a sound copy of "
-                f"{self._store.location}/{folder}/{backup_id}.json in its place, or delete it",
+                f"can't prune: the manifest of backup {backup_id} is damaged, so its chunks are "
+                f"unknown; replace {self._store.location}/{folder}/{backup_id}.json with an "
+                "intact copy, or delete it",
             ) from error
         return _Summary(found.revision, frozenset(one.sha256 for one in chunks_of(found.parts)))

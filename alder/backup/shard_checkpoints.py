@@ -1,6 +1,7 @@
-"""Regular checkpoints in a store: for each shard a folder of manifests that have one part.
+"""Regular checkpoints of shards in a backup store.
 
-They share their chunks with each other and with the backups there.
+Each shard has a folder of manifests with one part each. Checkpoints share chunks with each other
+and with the backups in the same store.
 """
 
 import asyncio
@@ -27,7 +28,7 @@ T = TypeVar("T")
 
 
 class ShardName(NamedTuple):
-    """Tells a shard from all others. Catalogs that were lost or put back use numbers again."""
+    """Identifies a shard uniquely, even if a lost or restored catalog has reused its number."""
 
     origin: int
     collection_id: int
@@ -38,7 +39,7 @@ class ShardName(NamedTuple):
 
     @classmethod
     def of(cls, snapshot: Snapshot, collection: Collection, one: Shard | Replica) -> "ShardName":
-        """The name of a shard of a collection."""
+        """Builds the name for a shard or replica of a collection."""
         number, slots = collection.collection_id, (one.slot_begin, one.slot_end)
         return cls(snapshot.origins.of(number), number, collection.restore_id, one.shard, *slots)
 
@@ -53,34 +54,33 @@ class ShardName(NamedTuple):
 
     @property
     def folder(self) -> str:
-        """Where its manifests are."""
+        """The folder with the shard's manifests."""
         return f"{SHARDS}/{'_'.join(map(str, self))}"
 
 
 class ShardCheckpoints:
-    """A store as a leaf uses it. Methods raise AlderError.
+    """A leaf's client for the store of regular checkpoints. Methods raise AlderError.
 
-    It has threads of its own, so that a store that does not answer holds up nothing else.
+    It has its own threads, so that an unresponsive store blocks nothing else.
     """
 
     def __init__(self, location: str) -> None:
-        # A leaf tries again by itself, and should not wait for many retries when it stops.
+        # The leaf has its own retry loop, and many retries here would delay its shutdown.
         self.store = BackupStore(location, retries=1)
         self._threads = ThreadPoolExecutor(AT_ONCE, "checkpoint-store")
 
     def close(self) -> None:
-        """Lets the threads end."""
         self._threads.shutdown(wait=False, cancel_futures=True)
 
     async def run(self, call: Callable[[], T]) -> T:
-        """Runs a call that uses the store."""
+        """Runs a blocking call to the store on one of this client's threads."""
         try:
             return await asyncio.get_running_loop().run_in_executor(self._threads, call)
         except OSError as error:
             raise self._unusable(error) from error
 
     async def newest(self, name: ShardName, passed_over: int = 0) -> BackupManifest | None:
-        """The newest checkpoint whose manifest is sound, after so many that are passed over."""
+        """Returns the newest checkpoint with an intact manifest, skipping ``passed_over`` ones."""
         for one in (await self.run(partial(self.store.ids, name.folder)))[::-1][passed_over:]:
             try:
                 return await self.run(partial(self.store.manifest, one, name.folder))
@@ -92,7 +92,10 @@ class ShardCheckpoints:
     async def download(
         self, name: ShardName, stored: BackupManifest, target: Path, tell: Tell
     ) -> None:
-        """Makes the new directory ``target`` of a checkpoint. Raises OSError for that disk."""
+        """Downloads a checkpoint to the new directory ``target``.
+
+        Local disk errors are OSErrors.
+        """
         part = CheckpointPart(files=stored.parts[0].files)
         try:
             await download(
@@ -101,12 +104,14 @@ class ShardCheckpoints:
         except AlderError as error:
             if stored.backup_id in await self.run(partial(self.store.ids, name.folder)):
                 raise
-            raise AlderError(Reason.UNAVAILABLE, "a newer checkpoint has replaced it") from error
+            raise AlderError(
+                Reason.UNAVAILABLE, "the checkpoint was replaced by a newer one"
+            ) from error
 
     async def upload(
         self, node: CheckpointClient, name: ShardName, revision: int, content: str
     ) -> None:
-        """Has a leaf take a checkpoint of its complete replica, and stores what is new of it."""
+        """Takes a checkpoint of a leaf's complete replica, and uploads the chunks that are new."""
         manifest = BackupManifest(
             backup_id=await self.run(partial(self.store.next_id, name.folder)),
             created_us=time.time_ns() // 1_000,
@@ -139,8 +144,11 @@ class ShardCheckpoints:
 
     def _unusable(self, error: OSError) -> AlderError:
         problem = f"{self.store.location} can't be used ({error.strerror})"
-        return AlderError(Reason.UNAVAILABLE, f"{problem}; check checkpoints in the leaf's file")
+        return AlderError(
+            Reason.UNAVAILABLE,
+            f"{problem}; check the setting checkpoints in the leaf's settings file",
+        )
 
 
 def _ignore(progress: str) -> None:
-    """Nobody waits for an upload."""
+    """Discards progress reports, because no user watches an upload."""

@@ -1,7 +1,7 @@
-"""Puts restored data in its place: all of it or nothing, and never over other data.
+"""Moves restored data into place: all or nothing, and never over existing data.
 
-It is built in a folder of the target, which is on the same disk, and renamed when it is complete.
-That folder stays if a restore does not end, and keeps servers from starting.
+The data is built in a staging folder inside the target, so on the same disk, and renamed when it is
+complete. If a restore does not finish, that folder remains and keeps servers from starting.
 """
 
 import fcntl
@@ -19,7 +19,7 @@ from alder.errors import AlderError, Reason
 
 @contextmanager
 def staged(data: Path, plan: Plan) -> Iterator[Path]:
-    """Gives a directory to build in, and moves what was built to ``data`` if no error is raised.
+    """Yields a staging directory, and moves its contents to ``data`` if no error is raised.
 
     Raises AlderError(ALREADY_EXISTS, CONFLICT, INVALID_ARGUMENT, LIMIT), and OSError.
     """
@@ -51,7 +51,7 @@ def _alone_in(data: Path) -> Iterator[None]:
             fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
         except BlockingIOError as error:
             raise AlderError(
-                Reason.CONFLICT, f"another restore into {data} is running; wait for its end"
+                Reason.CONFLICT, f"another restore into {data} is running; wait until it finishes"
             ) from error
         yield
     finally:
@@ -67,19 +67,22 @@ def _check_vacant(data: Path, plan: Plan) -> None:
         if path.is_file() or (path.is_dir() and any(path.iterdir())):
             raise AlderError(
                 Reason.ALREADY_EXISTS,
-                f"{path} is there already, and a restore replaces nothing; choose another "
+                f"{path} already exists, and a restore never overwrites data; choose another "
                 "directory, or stop the server and move it away",
             )
         if path.is_symlink() or path.is_mount():
             raise AlderError(
                 Reason.INVALID_ARGUMENT,
-                f"{path} is a link or a disk of its own; restore this part with --only into a "
-                "directory on that disk, and move its files into place",
+                f"{path} is a symbolic link or a mount point; restore this part with --only into "
+                "a directory on that disk, and move its files into place",
             )
 
 
 def _has_commits(journal: Path) -> bool:
-    """True if SQLite might apply it to a restored catalog. It zeroes the start of a used one."""
+    """True if SQLite might apply this journal to a restored catalog.
+
+    SQLite zeroes the header of a journal that it no longer needs.
+    """
     return journal.exists() and any(journal.read_bytes()[:1])
 
 
@@ -88,6 +91,6 @@ def _check_room(data: Path, needed: int) -> None:
     if free < needed:
         raise AlderError(
             Reason.LIMIT,
-            f"the backup takes {needed / 1e6:,.1f} MB, and {data} has {free / 1e6:,.1f} MB free; "
-            "make room, or choose another directory",
+            f"the backup needs {needed / 1e6:,.1f} MB, but {data} has {free / 1e6:,.1f} MB free; "
+            "free some space, or choose another directory",
         )

@@ -1,7 +1,7 @@
-"""Where backups are kept: ``chunks/SHA256`` for content, ``manifests/ID.json`` for each backup.
+"""The backup store: ``chunks/SHA256`` for content, ``manifests/ID.json`` for each backup.
 
-Backups share chunks. A backup exists once its manifest does, which is written last. No backup is
-deleted here, and any number of commands may use a store at once. Everything here blocks.
+Backups share chunks. The manifest is written last, and a backup exists once its manifest does. This
+module never deletes a backup, and several commands may use a store concurrently. All calls block.
 """
 
 import re
@@ -32,15 +32,15 @@ class BackupStore:
         return ids_of(self.objects.listing(folder))
 
     def next_id(self, folder: str = MANIFESTS) -> str:
-        """An id for a new backup.
+        """Generates an id for a new backup.
 
-        Its number orders backups even if a clock is wrong; the rest tells apart two that are begun
-        at the same time.
+        The number orders backups even if a clock is wrong. The random suffix distinguishes two
+        backups that start at the same time.
         """
         return f"{max(map(_number, self.ids(folder)), default=0) + 1}-{secrets.token_hex(3)}"
 
     def find(self, wanted: str | None) -> str:
-        """The id of a backup, given whole or by its number; for None, that of the newest."""
+        """Resolves a full id or a backup number to an id. None selects the newest backup."""
         ids = self.ids()
         found = [one for one in ids if wanted in (one, str(_number(one)))]
         if wanted is None and ids:
@@ -48,15 +48,15 @@ class BackupStore:
         if len(found) == 1:
             return found[0]
         if not ids:
-            problem = "no backups; check its name"
+            problem = "no backups; check the location"
         elif found:
             problem = f"the backups {' and '.join(found)}; name one of them"
         else:
-            problem = f"no backup {wanted!r}; alder backup list shows which it has"
+            problem = f"no backup {wanted!r}; alder backup list shows the available ones"
         raise AlderError(Reason.INVALID_ARGUMENT, f"{self.location} has {problem}")
 
     def manifest(self, backup_id: str, folder: str = MANIFESTS) -> BackupManifest:
-        """The manifest of a backup that is there."""
+        """Reads the manifest of an existing backup."""
         key = f"{folder}/{backup_id}.json"
         return manifest.decode(self.objects.get(key), f"{self.location}/{key}")
 
@@ -77,9 +77,9 @@ class BackupStore:
         return self.objects.size(f"{CHUNKS}/{chunk.sha256}") == chunk.size_bytes
 
     def chunk(self, chunk: FileChunk) -> bytes:
-        """The bytes of a chunk. Raises AlderError(CORRUPT) if they are missing or are others."""
+        """Reads a chunk. Raises AlderError(CORRUPT) if it is missing or its checksum is wrong."""
         key = f"{CHUNKS}/{chunk.sha256}"
-        advice = "put a sound copy in its place, or restore another backup with --id"
+        advice = "replace it with an intact copy, or restore another backup with --id"
         try:
             data = self.objects.get(key)
         except FileNotFoundError as error:
@@ -95,12 +95,11 @@ class BackupStore:
         return data
 
     def put_chunk(self, chunk: FileChunk, data: bytes) -> None:
-        """Stores a chunk."""
         self.objects.put(f"{CHUNKS}/{chunk.sha256}", data)
 
 
 def ids_of(names: Iterable[str]) -> list[str]:
-    """The ids of the manifests with these names, the oldest first."""
+    """Extracts the ids from the file names of manifests, and sorts them oldest first."""
     found = map(_MANIFEST_NAME.fullmatch, names)
     return sorted((name[1] for name in found if name), key=lambda one: (_number(one), one))
 

@@ -1,4 +1,4 @@
-"""Moves chunks, several at a time, and makes files of them again."""
+"""Transfers chunks concurrently, and reassembles files from them."""
 
 import asyncio
 from collections.abc import Awaitable, Callable, Sequence
@@ -12,13 +12,13 @@ from alder.v1.backup_pb2 import CheckpointPart, FileChunk
 AT_ONCE: Final = 4
 
 Tell = Callable[[str], None]
-"""Called with the progress, for the waiting user, as often as it changes."""
+"""A callback that receives a progress message for the user whenever the progress changes."""
 Move = tuple[FileChunk, Callable[[], Awaitable[None]]]
-"""A chunk, and what brings it to its place."""
+"""A chunk, and the function that transfers it."""
 
 
 async def move_all(moves: Sequence[Move], tell: Tell) -> None:
-    """Runs all moves. The first error is raised once no move is running any more."""
+    """Runs all transfers. The first error is raised after the running transfers have ended."""
     waiting = list(reversed(moves))
     done, total = 0, sum(chunk.size_bytes for chunk, _ in moves)
 
@@ -44,9 +44,9 @@ async def download(
     root: Path,
     tell: Tell,
 ) -> None:
-    """Writes the files of parts below ``root``; they are on disk afterwards.
+    """Writes the files of the parts below ``root``, and syncs them.
 
-    ``read`` gives the bytes of a chunk, which it has checked. Raises its errors, and OSError.
+    ``read`` returns the verified bytes of a chunk. Raises the errors of ``read``, and OSError.
     """
 
     async def fetch(chunk: FileChunk, path: Path, offset: int) -> None:

@@ -1,4 +1,4 @@
-"""Arrow's types as those of fields: columns without encodings, and the tag that fits all values."""
+"""Maps Arrow types to Alder's field type tags, and removes Arrow encodings from columns."""
 
 from typing import Final
 
@@ -44,7 +44,7 @@ def is_list(kind: pa.DataType) -> bool:
 
 
 def scalar_tag(kind: pa.DataType) -> str | None:
-    """The tag that fits all values of a type; None if there is none."""
+    """Returns the field type tag that can hold every value of an Arrow type, or None."""
     types = pa.types
     if types.is_timestamp(kind):
         return "timestamp_ns" if kind.unit == "ns" else "timestamp"

@@ -33,7 +33,7 @@ def date_pattern(date_format: str) -> str:
             raise ValueError(f"%{directive} is not supported")
         pattern += re.escape(text) if text else DIRECTIVES[directive]
     if not ("<d>" in pattern and ("<m>" in pattern or "<b>" in pattern)):
-        raise ValueError("it names no day or no month")
+        raise ValueError("the format has no day or no month")
     if "<Y>" not in pattern and "<y>" not in pattern:
-        raise ValueError("it names no year")
+        raise ValueError("the format has no year")
     return pattern

@@ -2,7 +2,7 @@
 
 A path has one stored column for each type of its values, named ``tag:path`` (``int:size``,
 ``string:actor.login``, ``list<string>:tags``). The tag of a value depends on the value alone, never
-on its neighbours, so that batch boundaries cannot change what a query answers (invariant I1).
+on its neighbours, so that batch boundaries cannot change a query's result (invariant I1).
 
 Tags from JSON: ``bool``, ``int`` (fits 64 bits signed), ``decimal(38,0)`` (a longer integer of up
 to 38 digits), ``float``, ``string``, ``json`` (text of an empty object, of a list of objects or
@@ -34,7 +34,7 @@ _DECIMAL = re.compile(r"decimal\((\d{1,2}),(\d{1,2})\)\Z")
 _LIST = re.compile(r"list<(.+)>\Z")
 EMPTY_LIST: Final = "list<null>"
 NULL_TYPE: Final = '"NULL"'
-"""The SQL type of a field that had no value but null so far."""
+"""The SQL type of a field whose values have all been null so far."""
 ROW_COLUMN: Final = "__row"
 """A column that is always true, for queries that need rows but none of their fields."""
 
@@ -45,7 +45,7 @@ def column_name(tag: str, path: str) -> str:
 
 
 def split_column_name(name: str) -> tuple[str, str]:
-    """The inverse of :func:`column_name`: ``(tag, path)``. Tags hold no colon, paths may."""
+    """The inverse of :func:`column_name`: ``(tag, path)``. Only the path may contain colons."""
     tag, _, path = name.partition(":")
     return tag, path
 
@@ -79,8 +79,8 @@ def single_sql_type(tag: str) -> str:
 def sql_type(tags: Iterable[str]) -> str:
     """The DuckDB type of a path that holds values of all these tags.
 
-    One type stays itself; integers and floats mix to DOUBLE; an empty list takes the type of the
-    others; lists of scalars beside lists of objects are JSON; every other mix is VARIANT.
+    A single type is unchanged; integers with floats become DOUBLE; an empty list takes the type of
+    the others; lists of scalars beside lists of objects are JSON; every other mix is VARIANT.
     """
     kinds = set(tags)
     if not kinds:

@@ -1,6 +1,6 @@
-"""Files as sources: ``file:///directory/*.csv?delimiter=;``, also in S3-compatible stores.
+"""Parses the URL of a file source, local or in S3, such as ``file:///dir/*.csv?delimiter=;``.
 
-A ``?`` is a wildcard of the pattern as well. It begins the options only if an option follows.
+``?`` is also a wildcard in the pattern, so it starts the options only if an option follows it.
 """
 
 import difflib
@@ -18,30 +18,29 @@ OPTIONS: Final = (
 
 @dataclass(frozen=True, slots=True)
 class FileUrl:
-    """``pattern``: the URL without options. ``query``: the options as they stand in the URL."""
+    """A parsed file URL: ``pattern`` is the URL without options, ``query`` the raw options."""
 
     pattern: str
     query: str = ""
 
     @classmethod
     def parse(cls, url: str) -> "FileUrl":
-        """The parts of a URL."""
+        """Splits a URL into pattern and options."""
         pattern, _, query = url.rpartition("?")
         names = _names(query)
         return cls(pattern, query) if pattern and names and names <= {*OPTIONS} else cls(url)
 
     @property
     def options(self) -> dict[str, str]:
-        """The text of each option."""
+        """The value of each option, by name."""
         return dict(parse_qsl(self.query, keep_blank_values=True))
 
     def __str__(self) -> str:
-        """The whole URL."""
         return f"{self.pattern}?{self.query}" if self.query else self.pattern
 
 
 def check_options(url: str) -> None:
-    """Raises AlderError(INVALID_ARGUMENT) if a URL ends in something like options, but is wrong."""
+    """Raises AlderError(INVALID_ARGUMENT) if a URL appears to have a misspelled option."""
     query = url.rpartition("?")[2]
     if FileUrl.parse(url).query or "/" in query:
         return
@@ -49,13 +48,15 @@ def check_options(url: str) -> None:
     for name in sorted(names - {*OPTIONS}):
         near = difflib.get_close_matches(name, OPTIONS, n=1)
         if near or names & {*OPTIONS}:
-            hint = f"did you mean {near[0]}" if near else f"known are {', '.join(OPTIONS)}"
+            hint = (
+                f"did you mean {near[0]}" if near else (f"valid options are {', '.join(OPTIONS)}")
+            )
             raise AlderError(
-                Reason.INVALID_ARGUMENT, f"{url!r} has an option {name!r} for files; {hint}"
+                Reason.INVALID_ARGUMENT, f"{url!r} has an unknown file option {name!r}; {hint}"
             )
 
 
 def _names(query: str) -> set[str]:
-    """The names of options; none if it is no list of ``name=text``."""
+    """Returns the option names, or an empty set if ``query`` is not a list of ``name=value``."""
     parts = query.split("&")
     return {part.partition("=")[0] for part in parts} if all("=" in one for one in parts) else set()

@@ -21,26 +21,29 @@ from alder.errors import AlderError, Reason
 AUTO: Final = "auto"
 NONE: Final = "none"
 ACCESS_KINDS: Final = ("births", "elements", "geo", "hashes", "sorted", "terms", "text", "zones")
-"""Kinds of index that a query can switch off: ``elements`` are all indexes of lists, ``births``
-finds rows by ``_id``, and ``zones`` are zone maps, which also find rows without a value."""
+"""The kinds of index that a query can disable.
+
+``elements`` covers all indexes of lists, ``births`` finds rows by ``_id``, and ``zones`` are zone
+maps, which also find rows without a value.
+"""
 KINDS: Final = (AUTO, NONE, "terms", "hashes", "sorted", "text", "geo")
 
 
 @dataclass(frozen=True, slots=True)
 class IndexSetting:
-    """The kind of index that the values at a path get."""
+    """The kind of index to build for the values at a path."""
 
     path: str
     kind: str
 
     @classmethod
     def parse(cls, text: str) -> "IndexSetting":
-        """The setting in ``PATH=KIND``. Raises AlderError(INVALID_ARGUMENT)."""
+        """Parses ``PATH=KIND``. Raises AlderError(INVALID_ARGUMENT)."""
         path, equals, kind = text.rpartition("=")
         if not equals or not path.strip():
             raise AlderError(
                 Reason.INVALID_ARGUMENT,
-                f"{text!r} is no index setting; write PATH=KIND, such as 'tags=none'",
+                f"{text!r} is not a valid index setting; write PATH=KIND, such as 'tags=none'",
             )
         return cls(path.strip(), kind.strip())
 
@@ -49,35 +52,37 @@ class IndexSetting:
 
 
 def wanted_kind(settings: Iterable[IndexSetting], path: str) -> str:
-    """The kind of index that the values at a path get."""
+    """Returns the kind of index that is configured for a path; ``auto`` by default."""
     return next((setting.kind for setting in settings if setting.path == path), AUTO)
 
 
 def check_index_settings(
     settings: Iterable[IndexSetting], settings_max: int, characters_max: int
 ) -> None:
-    """Raises AlderError(INVALID_ARGUMENT, LIMIT) for settings that can't work."""
+    """Raises AlderError(INVALID_ARGUMENT, LIMIT) if the index settings are invalid."""
     known: set[str] = set()
     for setting in settings:
         if setting.kind not in KINDS:
             raise AlderError(
                 Reason.INVALID_ARGUMENT,
-                f"there is no index {setting.kind!r}; {setting.path} can have {', '.join(KINDS)}",
+                f"there is no index {setting.kind!r}; for {setting.path}, use one of "
+                f"{', '.join(KINDS)}",
             )
         if setting.path in paths.SYSTEM_FIELDS:
             raise AlderError(
                 Reason.INVALID_ARGUMENT,
-                f"the index of {setting.path} is fixed; name fields of the documents",
+                f"the index of {setting.path} is fixed; index settings apply only to document "
+                "fields",
             )
         if len(setting.path) > characters_max:
             raise AlderError(Reason.LIMIT, f"a path has at most {characters_max} characters")
         try:
             paths.split(setting.path)
         except ValueError as error:
-            raise AlderError(Reason.INVALID_ARGUMENT, f"the index path: {error}") from error
+            raise AlderError(Reason.INVALID_ARGUMENT, f"invalid index path: {error}") from error
         if setting.path in known:
             raise AlderError(
-                Reason.INVALID_ARGUMENT, f"{setting.path} has two index settings; give it one"
+                Reason.INVALID_ARGUMENT, f"{setting.path} has two index settings; keep only one"
             )
         known.add(setting.path)
     if len(known) > settings_max:

@@ -1,7 +1,8 @@
 """Kafka topics as sources: ``kafka://host:port[,host:port...]/topic?format=...``.
 
-The URL contains no login. Otherwise anyone who may create a collection could have a tailer send its
-passwords to a broker of their choice. Logins are settings of the tailers, for each broker.
+The URL contains no credentials. Otherwise anyone who may create a collection could have a tailer
+send its passwords to a broker of their choice. Credentials are configured on the tailers, per
+broker.
 """
 
 import re
@@ -15,7 +16,7 @@ from alder.errors import AlderError, Reason
 
 KAFKA_SCHEME: Final = "kafka://"
 REGISTRY_FORMATS: Final = ("avro", "protobuf")
-"""Formats that can't be read without asking a schema registry."""
+"""Formats that need a schema registry."""
 SCHEMA_FORMATS: Final = (*REGISTRY_FORMATS, "json-schema", "connect")
 FORMATS: Final = ("json", *SCHEMA_FORMATS, "json-array", "json-string", "text", "csv")
 OPTIONS: Final = ("format", "registry", "keys", "start", "columns", "delimiter")
@@ -30,14 +31,14 @@ _EXAMPLE: Final = "kafka://broker1:9092,broker2:9092/events?format=json&start=ea
 
 @dataclass(frozen=True, slots=True)
 class AtTime:
-    """A start at the first record with this timestamp or a later one, since 1970 UTC."""
+    """A start position: the first record at or after this time, in milliseconds since 1970 UTC."""
 
     time_ms: int
 
 
 @dataclass(frozen=True, slots=True)
 class AtOffsets:
-    """A start at an offset for each partition; ``default`` for those that are not named."""
+    """A start position: an offset per partition, and ``default`` for all other partitions."""
 
     default: int = 0
     by_partition: tuple[tuple[int, int], ...] = ()
@@ -45,7 +46,7 @@ class AtOffsets:
 
 @dataclass(frozen=True, slots=True)
 class CsvColumn:
-    """A field of values in CSV; ``kind`` is ``text`` or ``number``."""
+    """A column of CSV-formatted record values; ``kind`` is ``text`` or ``number``."""
 
     name: str
     kind: str
@@ -57,7 +58,7 @@ class TopicUrl:
 
     ``brokers``: ``host:port,...``. ``topic``: a name, or a pattern with ``*``. ``registry``: the
     URL of the schema registry, if there is one. ``start``: where reading begins when the topic is
-    first registered; as a text, ``earliest`` or ``latest``. ``keys``: ``plain`` if the keys of
+    first registered; as a string, ``earliest`` or ``latest``. ``keys``: ``plain`` if the keys of
     records are text, ``schema`` if they have the format of the values.
     """
 
@@ -72,10 +73,15 @@ class TopicUrl:
 
     @classmethod
     def parse(cls, url: str) -> "TopicUrl":
-        """Parses a URL. Raises AlderError(INVALID_ARGUMENT) with the mistake and the right form."""
+        """Parses a URL.
+
+        Raises AlderError(INVALID_ARGUMENT) with the mistake and a valid example.
+        """
         brokers, topic, options = _parts(url)
         if unknown := options.keys() - OPTIONS:
-            raise _wrong(f"it has an option {min(unknown)!r}; known are {', '.join(OPTIONS)}")
+            raise _wrong(
+                f"it has an unknown option {min(unknown)!r}; valid options are {', '.join(OPTIONS)}"
+            )
         parsed = cls(
             brokers,
             topic,
@@ -88,11 +94,16 @@ class TopicUrl:
         )
         _check_format(parsed)
         if is_pattern(url) and isinstance(parsed.start, AtOffsets):
-            raise _wrong("offsets belong to one topic; start a pattern at a time")
+            raise _wrong(
+                "start offsets apply to a single topic; with a topic pattern, start at a time"
+            )
         return parsed
 
     def matches(self, topic: str) -> bool:
-        """Whether a topic is meant. Internal ones begin with ``_``, which must be spelt out."""
+        """True if the URL selects this topic.
+
+        Internal topics, which begin with ``_``, match only a pattern that also begins with ``_``.
+        """
         is_hidden = topic.startswith("_") and not self.topic.startswith("_")
         return bool(_TOPIC.fullmatch(topic)) and not is_hidden and fnmatchcase(topic, self.topic)
 
@@ -103,7 +114,7 @@ def is_pattern(url: str) -> bool:
 
 
 def with_topic(url: str, topic: str) -> str:
-    """The URL with another topic."""
+    """Returns the URL with its topic replaced."""
     return urlsplit(url)._replace(path=f"/{topic}").geturl()
 
 
@@ -117,14 +128,14 @@ def check_new(url: str) -> None:
     if "@" in TopicUrl.parse(url).registry:
         raise AlderError(
             Reason.INVALID_ARGUMENT,
-            "the URL of the schema registry has a login, which everybody could read who lists the "
-            "collections; leave it out, and set basic.auth.user.info for the registry in the "
-            "tailers' kafka.config_file",
+            "the URL of the schema registry contains credentials, which anyone who lists "
+            "collections could read; remove them, and set basic.auth.user.info for the registry "
+            "in the tailers' kafka.config_file",
         )
 
 
 def _parts(url: str) -> tuple[str, str, dict[str, str]]:
-    no_brokers = "it names no brokers as host:port; the login is a setting of the tailers"
+    no_brokers = "it names no brokers as host:port (credentials belong in the tailers' settings)"
     try:
         parts = urlsplit(url)
     except ValueError:
@@ -133,28 +144,30 @@ def _parts(url: str) -> tuple[str, str, dict[str, str]]:
         raise _wrong(no_brokers)
     topic = unquote(parts.path.removeprefix("/"))
     if not _TOPIC.fullmatch(topic.replace("*", "x")) or topic in {".", ".."} or parts.fragment:
-        raise _wrong("it names no topic after the brokers, nor a pattern such as orders-*")
+        raise _wrong("it names no topic after the brokers, and no pattern such as orders-*")
     return parts.netloc, topic, dict(parse_qsl(parts.query, keep_blank_values=True))
 
 
 def _check_format(url: TopicUrl) -> None:
     form = url.value_format
     if form not in FORMATS:
-        raise _wrong(f"its format is none of {', '.join(FORMATS)}")
+        raise _wrong(f"its format must be one of {', '.join(FORMATS)}")
     if url.keys != "plain" and (url.keys != "schema" or form not in SCHEMA_FORMATS):
-        raise _wrong(f"its keys are neither plain nor, with {', '.join(SCHEMA_FORMATS)}, schema")
+        raise _wrong(
+            f"its keys option must be plain, or schema with the formats {', '.join(SCHEMA_FORMATS)}"
+        )
     if form in REGISTRY_FORMATS and not url.registry:
         raise _wrong("a schema registry is needed for Avro and Protobuf")
     if url.registry and form not in {*REGISTRY_FORMATS, "json-schema"}:
-        raise _wrong("a registry is for format=avro, protobuf and json-schema, and only for them")
+        raise _wrong("a registry is used only with format=avro, protobuf or json-schema")
     if url.registry and not url.registry.startswith(("http://", "https://")):
-        raise _wrong("its registry is no http:// or https:// URL")
+        raise _wrong("its registry must be an http:// or https:// URL")
     if form == "csv" and not url.columns:
         raise _wrong("format=csv needs the names of the fields, such as columns=id:number,name")
     if form != "csv" and (url.columns or url.delimiter != ","):
         raise _wrong("columns and delimiter are for format=csv")
     if len(url.delimiter) != 1 or url.delimiter in '"\r\n':
-        raise _wrong("its delimiter is neither one sign nor tab")
+        raise _wrong("its delimiter must be a single character or tab")
 
 
 def _start(text: str) -> str | AtTime | AtOffsets:
@@ -167,15 +180,15 @@ def _start(text: str) -> str | AtTime | AtOffsets:
     if len(offsets) == len(pairs):
         return AtOffsets(by_partition=tuple(offsets.items()))
     try:
-        # In a URL, the plus before a time zone reads as a space.
+        # URL decoding turns the plus sign of a time zone into a space.
         moment = datetime.fromisoformat(re.sub(r"(:[0-9.]+) ", r"\1+", text))
     except ValueError:
         raise _wrong(
-            "its start is none of earliest, latest, an offset, offsets by partition (0:120,1:80) "
-            "and a time (2026-01-31T12:00:00Z)"
+            "its start must be earliest, latest, an offset, offsets by partition (0:120,1:80) or "
+            "a time (2026-01-31T12:00:00Z)"
         ) from None
     seconds = moment.replace(tzinfo=moment.tzinfo or UTC).timestamp()
-    # Brokers take negative times for commands.
+    # Brokers interpret negative timestamps as special values.
     return AtTime(max(round(seconds * 1_000), 0))
 
 
@@ -186,11 +199,14 @@ def _columns(text: str) -> tuple[CsvColumn, ...]:
         raise _wrong(f"it has more than {COLUMNS_MAX} columns")
     names = {one.name for one in columns if one.name and one.kind in {"text", "number"}}
     if len(names) < len(columns):
-        raise _wrong("its columns are not different names, each alone or with :number or :text")
+        raise _wrong(
+            "its columns must be distinct names, each optionally followed by :number or :text"
+        )
     return columns
 
 
 def _wrong(why: str) -> AlderError:
     return AlderError(
-        Reason.INVALID_ARGUMENT, f"the source can't be read as a Kafka topic: {why}; as {_EXAMPLE}"
+        Reason.INVALID_ARGUMENT,
+        f"the source can't be read as a Kafka topic: {why}; a valid example is {_EXAMPLE}",
     )

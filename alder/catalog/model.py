@@ -1,9 +1,9 @@
-"""The catalog's values: collections, sources, shards, nodes, and a snapshot of all of them.
+"""The catalog's data types: collections, nodes, and a snapshot of the whole catalog.
 
-Views and saved queries are values of :mod:`alder.catalog.definitions`.
+Views and saved queries are in :mod:`alder.catalog.definitions`.
 
-A snapshot never changes: each change of the catalog makes a new one with a higher revision. The
-epoch of a collection grows when its shards move to other leaves.
+A snapshot is immutable: each change of the catalog creates a new one with a higher revision. The
+epoch of a collection increases when its shards move to other leaves.
 """
 
 import re
@@ -24,11 +24,11 @@ from alder.v1 import catalog_pb2
 LOG_SOURCE: Final = "log"
 DEBEZIUM: Final = "debezium"
 RULES_NEWEST: Final = 2
-"""The rules that new collections get, see :attr:`Collection.rules`."""
+"""The rules version that new collections get; see :attr:`Collection.rules`."""
 PROTOCOL: Final = 1
-"""The version of the calls between nodes. Nodes of version 0 know of no replicas."""
+"""The version of the protocol between nodes. Nodes with version 0 don't support replicas."""
 _DEBEZIUM_DELETED: Final = "__deleted"
-"""The flag in rows that a connector took out of Debezium's envelopes itself."""
+"""The deletion flag in rows that the connector has already unwrapped from Debezium envelopes."""
 _NEXT: Final = "#next"
 _NAME = re.compile(r"[A-Za-z_][A-Za-z0-9_]{0,62}\Z")
 
@@ -108,18 +108,19 @@ class CollectionSettings:
 
 @dataclass(frozen=True, slots=True)
 class Collection:
-    """A collection with its sources and its shard map; shards ascend by slot.
+    """A collection with its sources and its shard map. Shards are sorted by slot.
 
-    ``topic`` is set only for the new copy of a collection during a rebuild: the topic of the
-    embedded log that it reads. Every other collection reads the topic with its own name.
+    ``topic`` is set only for the new copy of a collection during a rebuild: it is the topic of the
+    embedded log that the copy reads. Every other collection reads the topic with its own name.
 
-    ``rules`` is the version of the rules that decide where a document lives: how its key, event
-    time and the rest are read. A collection keeps them, because a document that comes again has to
-    get the same key; only a rebuild moves it to the newest.
+    ``rules`` is the version of the rules for extracting a document's key, event time and other
+    attributes that decide where it is stored. A collection keeps its version, because a later
+    document must get the same key as the one it replaces. Only a rebuild upgrades the version.
 
-    ``replicas``: how many each shard is to have. ``in_transit``: replicas that do not serve yet, or
-    not any more. ``next_shard``: no split or merge gives a shard a lower number. ``restore_id``:
-    a random number of the last restore from a backup.
+    - ``replicas``: the desired number of replicas of each shard.
+    - ``in_transit``: replicas that are not serving yet, or no longer.
+    - ``next_shard``: the lowest shard number that a split or merge may assign.
+    - ``restore_id``: a random number that identifies the last restore from a backup.
     """
 
     name: str
@@ -186,10 +187,10 @@ class Collection:
 
     @property
     def builds_on_earlier(self) -> bool:
-        """True if what a key had before is needed to make its next document.
+        """True if the previous document of a key is needed to compute the next one.
 
-        That is so for patches, and for changes of a database, which leave out large values that did
-        not change; by the first rules, such a change is taken as it is.
+        This applies to merge patches, and to database change events, which omit large unchanged
+        values. Under rules version 0, change events are stored as they are.
         """
         settings = self.settings
         of_database = bool(settings.envelope) or settings.deleted_path == _DEBEZIUM_DELETED
@@ -221,7 +222,10 @@ class Collection:
         return by_leaf
 
     def fed_replicas(self) -> tuple[Replica, ...]:
-        """All replicas but the dropped ones: leaves keep them open, and tailers feed them."""
+        """All replicas except dropped ones.
+
+        Leaves keep them open, and tailers push rows to them.
+        """
         serving = (one for shard in self.shards for one in shard.replicas)
         return *serving, *(one for one in self.in_transit if one.state is not ReplicaState.DROPPED)
 
@@ -230,9 +234,9 @@ class Collection:
 class Node:
     """A node of the cluster. The address is empty if it runs in the controller's own process.
 
-    ``generation`` grows each time a leaf starts; 0 if it is unknown. Nodes of one ``zone`` may fail
-    together. A ``drained`` leaf takes no replicas. An ``unprotected`` node listens beyond loopback
-    without authentication.
+    ``generation`` increases each time a leaf starts; 0 if it is unknown. Nodes of one ``zone`` may
+    fail together. A ``drained`` leaf receives no new replicas. An ``unprotected`` node listens
+    beyond loopback without authentication.
     """
 
     node_id: str
@@ -279,8 +283,8 @@ class Node:
 class Snapshot:
     """The whole catalog at one revision.
 
-    The live tailers share the partitions among them. ``assignment`` grows whenever a tailer comes
-    or goes; rows from a tailer that still works with an older number are refused.
+    The live tailers divide the partitions among themselves. ``assignment`` increases whenever a
+    tailer joins or leaves. Leaves reject rows from a tailer that uses an older number.
     """
 
     revision: int = 0
@@ -309,7 +313,7 @@ class Snapshot:
         )
 
     def to_proto(self) -> catalog_pb2.CatalogSnapshot:
-        """The snapshot as a protobuf message, without ``access``, which is not for clients."""
+        """The snapshot as a protobuf message, without ``access``, which clients must not see."""
         return catalog_pb2.CatalogSnapshot(
             revision=self.revision,
             collections=[entry.to_proto() for entry in self.collections.values()],
@@ -329,10 +333,10 @@ class Snapshot:
 
 
 def check_collection_name(name: str) -> None:
-    """Raises AlderError(INVALID_ARGUMENT) unless the name can be a collection's."""
+    """Raises AlderError(INVALID_ARGUMENT) unless ``name`` is a valid collection name."""
     if not _NAME.match(name):
         raise AlderError(
             Reason.INVALID_ARGUMENT,
-            f"{name!r} can't name a collection; use at most 63 letters, digits and underscores, "
-            "not beginning with a digit",
+            f"{name!r} is not a valid collection name; use at most 63 letters, digits and "
+            "underscores, not beginning with a digit",
         )

@@ -1,10 +1,10 @@
 """Origins: random numbers that say which catalog assigned the id of a collection.
 
-If a catalog is lost, or restored from an old backup, it assigns ids again that shards on the leaves
-already have. So a controller chooses a random number at each start, the origin of all ids that it
-assigns until its next start. Leaves store it with their shards. If a shard is not in the catalog,
-they can then tell whether the collection was dropped, so that the shard may be deleted, or whether
-this catalog never knew it.
+A catalog that was lost, or restored from an old backup, reuses ids that shards on the leaves
+already have. So the controller picks a random number at each start: the origin of all ids that it
+assigns until its next start. Leaves store the origin with their shards. When a shard is missing
+from the catalog, its origin shows whether the collection was dropped, so that the shard may be
+deleted, or whether this catalog never contained it.
 """
 
 from collections.abc import Mapping
@@ -13,7 +13,7 @@ from dataclasses import dataclass, field
 
 @dataclass(frozen=True, slots=True)
 class Origins:
-    """The origins of a catalog, each under the first collection id that it applies to.
+    """The origins of a catalog, keyed by the first collection id that each applies to.
 
     Empty for the catalog of an early release, which had no origins.
     """
@@ -26,7 +26,7 @@ class Origins:
         return self.by_first_id.get(first, 0)
 
     def contradict(self, other: "Origins", collection_id: int) -> bool:
-        """True if the id has different origins, so that it stands for two different collections."""
+        """True if the id has different origins in the two catalogs, so it means two collections."""
         mine, theirs = self.of(collection_id), other.of(collection_id)
         return 0 != mine != theirs != 0
 

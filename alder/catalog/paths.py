@@ -1,10 +1,10 @@
-r"""Dotted paths: the names of fields inside nested documents.
+"""Dotted paths: the names of fields inside nested documents.
 
-A path is the keys from the root joined with dots. So that every key has exactly one spelling, a dot
-or a backslash inside a key is written ``\.`` or ``\\``, an empty key ``\e``, and a root key that
-has the name of a system field or of a field of records gets a backslash before it (``\_id`` is the
-user's own ``_id``).
-``split`` and ``join`` are inverses for every list of keys; a property test holds that.
+A path is the keys from the root, joined with dots. Escaping gives every key exactly one spelling: a
+dot or a backslash inside a key is written ``\\.`` or ``\\\\``, and an empty key ``\\e``. A root key
+with the name of a system field or a Kafka record field gets a leading backslash (``\\_id`` is the
+user's own ``_id``). ``split`` and ``join`` are inverses for every list of keys; a property test
+checks that.
 """
 
 from collections.abc import Sequence
@@ -15,11 +15,11 @@ RECORD_FIELDS: Final = ("_key", "_headers")
 """Paths for the key and the headers of a Kafka record, which are stored like fields."""
 _RESERVED: Final = frozenset((*SYSTEM_FIELDS, *RECORD_FIELDS))
 CAUSES: Final = "\\causes"
-"""Not a field of documents: a column with the log records that changed a row, for DIFF."""
+"""The path of an internal column for DIFF, which lists the log records that changed a row."""
 
 
 def escape(key: str) -> str:
-    """One key as a component of a path."""
+    """Escapes one key for use in a path."""
     if not key:
         return "\\e"
     return key.replace("\\", "\\\\").replace(".", "\\.")
@@ -56,7 +56,9 @@ def split(path: str) -> list[str]:
             elif escaped == "_" and not keys and not key:
                 key.append("_")
             else:
-                raise ValueError(f"{path!r} is not a path: a backslash before {escaped!r}")
+                raise ValueError(
+                    f"{path!r} is not a path: invalid escape, a backslash before {escaped!r}"
+                )
         else:
             key.append(character)
     keys.append("".join(key))

@@ -1,4 +1,4 @@
-"""Periods of time as people write them: ``30 days``, ``12h``."""
+"""Parses and formats periods of time such as ``30 days`` and ``12h``."""
 
 import re
 from typing import Final
@@ -15,7 +15,7 @@ PERIOD_US_MAX: Final = 1_000 * 366 * _MICROS["day"]
 
 
 def parse_period(text: str) -> int:
-    """The microseconds of a period. Raises ValueError for other text, or above 1,000 years."""
+    """Parses a period to microseconds. Raises ValueError if it is invalid or over 1,000 years."""
     match = _PERIOD.match(text)
     unit = match[2].lower() if match else ""
     found = [micros for name, micros in _MICROS.items() if unit in {name, name[0]}]
@@ -31,7 +31,7 @@ def parse_period(text: str) -> int:
 
 
 def period_text(period_us: int) -> str:
-    """A period in the largest unit that divides it; in microseconds if none does."""
+    """Formats a period in the largest unit that divides it evenly, or else in microseconds."""
     for name, micros in reversed(_MICROS.items()):
         if period_us % micros == 0:
             count = period_us // micros

@@ -1,11 +1,11 @@
-"""Policies: how much of the data an answer must include.
+"""Query policies: how much of the data a result must include.
 
-- ``ALL``, the default: every shard must answer, or the query fails.
-- ``COVERAGE >= x``: shards may be missing, but the others must hold at least this part of the hash
-  slots of each collection that the query reads.
+- ``ALL``, the default: every shard must respond, or the query fails.
+- ``COVERAGE >= x``: shards may be missing, but the others must hold at least this fraction of the
+  hash slots of each collection that the query reads.
 - ``STALENESS <= t``: a shard counts as missing if it lacks a record that is older than this.
 
-The last two can be joined by AND. Without COVERAGE no shard may be missing.
+The last two can be joined by AND. Without COVERAGE, no shard may be missing.
 """
 
 import math
@@ -25,7 +25,7 @@ _AND: Final = re.compile(r"\s+AND\s+", re.IGNORECASE)
 
 @dataclass(frozen=True, slots=True)
 class Policy:
-    """How much of the data an answer must include.
+    """How much of the data a query result must include.
 
     ``coverage_min``: above 0, up to 1. ``staleness_us_max``: in microseconds; None for no limit.
     """
@@ -87,12 +87,12 @@ def _period_us(text: str) -> int:
 def _checked(policy: Policy) -> Policy:
     if not (math.isfinite(policy.coverage_min) and 0.0 < policy.coverage_min <= 1.0):
         raise AlderError(
-            Reason.INVALID_ARGUMENT, "COVERAGE is a part of the whole, above 0 and up to 1"
+            Reason.INVALID_ARGUMENT, "COVERAGE must be a fraction above 0 and at most 1"
         )
     if policy.staleness_us_max is not None and policy.staleness_us_max < 0:
-        raise AlderError(Reason.INVALID_ARGUMENT, "STALENESS is a period, not below 0")
+        raise AlderError(Reason.INVALID_ARGUMENT, "STALENESS must not be negative")
     return policy
 
 
 def _wrong(text: str) -> AlderError:
-    return AlderError(Reason.INVALID_ARGUMENT, f"a policy is {FORMS}, not {text[:80]!r}")
+    return AlderError(Reason.INVALID_ARGUMENT, f"a policy must be {FORMS}, not {text[:80]!r}")

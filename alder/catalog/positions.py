@@ -18,7 +18,7 @@ from alder.v1 import common_pb2
 
 PartitionKey = tuple[str, int]
 EVERY_COLLECTION: Final = ""
-"""Stands for the name of the collection if a text has positions without a name."""
+"""The placeholder for the collection name when positions are written without one."""
 _POSITION: Final = re.compile(r"\s*(\w+)/(\d{1,9}):(\d{1,18})\s*")
 _NAMED: Final = re.compile(r"\s*(\w+)\s*=(.*)", re.DOTALL)
 
@@ -52,8 +52,8 @@ class PositionVector:
             if found is None or (found[1], int(found[2])) in offsets:
                 raise AlderError(
                     Reason.INVALID_ARGUMENT,
-                    f"{part.strip()[:80]!r} is no position; write each partition once, as in "
-                    "'log/0:12, log/1:7', or as results print it",
+                    f"{part.strip()[:80]!r} is not a valid position; write each partition once, "
+                    "as in 'log/0:12, log/1:7', which is how results print it",
                 )
             offsets[found[1], int(found[2])] = int(found[3])
         return cls(offsets)
@@ -87,7 +87,7 @@ class PositionVector:
 def cut(vectors: Iterable[PositionVector]) -> PositionVector:
     """The smallest offset of each partition: the records that are in all shards (invariant I4).
 
-    Queries read all shards as of this vector, the cut, so that the answer is consistent.
+    Queries read all shards as of this vector, the cut, so that the result is consistent.
     """
     known = list(vectors)
     keys = {key for vector in known for key in vector}
@@ -95,7 +95,7 @@ def cut(vectors: Iterable[PositionVector]) -> PositionVector:
 
 
 def vectors_text(vectors: Mapping[str, PositionVector]) -> str:
-    """The vectors of several collections as text; for EVERY_COLLECTION without a name."""
+    """Formats the vectors of several collections. EVERY_COLLECTION is written without a name."""
     if EVERY_COLLECTION in vectors:
         return str(vectors[EVERY_COLLECTION])
     return "; ".join(f"{name}={vector}" for name, vector in sorted(vectors.items()))
@@ -114,8 +114,8 @@ def vectors_of_text(text: str) -> dict[str, PositionVector]:
         if name in found or (name == EVERY_COLLECTION and ";" in text):
             raise AlderError(
                 Reason.INVALID_ARGUMENT,
-                f"{text[:80]!r} are no positions; write each collection once, as in "
-                "'ev=log/0:12, log/1:7; users=log/0:3'",
+                f"{text[:80]!r} is not a valid list of positions; write each collection once, as "
+                "in 'ev=log/0:12, log/1:7; users=log/0:3'",
             )
         found[name] = PositionVector.from_text(rest)
     return found

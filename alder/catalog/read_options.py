@@ -1,6 +1,6 @@
-"""How a file is to be read, where its content and name do not tell it, or tell it wrongly.
+"""Options for reading a file, which override what is detected from its name and content.
 
-Options come as texts: from the query of a source's URL, or from flags of a command.
+Options are given as strings, in the query of a source's URL or as command-line flags.
 """
 
 import codecs
@@ -15,7 +15,7 @@ FORMATS: Final = (
     "csv", "json", "jsonl", "xlsx", "parquet", "arrow", "orc", "avro",
 )  # fmt: skip
 KINDS: Final = ("text", "number", "boolean", "date", "time")
-"""What a column can be said to hold."""
+"""The types that can be declared for a column."""
 DAY_FIRST: Final = "day-first"
 MONTH_FIRST: Final = "month-first"
 _Value = TypeVar("_Value")
@@ -32,12 +32,12 @@ _THOUSANDS: Final = {
 
 @dataclass(frozen=True, slots=True)
 class ReadOptions:
-    """What was said about a file; None where the file itself decides.
+    """The options that were given for a file. None means that the value is detected.
 
-    ``skip`` is the number of lines above the header, ``decimal`` and ``thousands`` are the signs in
-    numbers (``thousands`` is empty if there is none). ``dates`` is ``day-first``, ``month-first``
-    or a format of strptime. ``types`` says of columns what they hold (:data:`KINDS`). ``sheet`` is
-    the name or the number of a sheet, from 1.
+    ``skip`` is the number of lines above the header. ``decimal`` and ``thousands`` are the
+    separators in numbers (``thousands`` is empty for no separator). ``dates`` is ``day-first``,
+    ``month-first`` or a strptime format. ``types`` maps columns to one of :data:`KINDS`. ``sheet``
+    is the name of a sheet, or its number counted from 1.
     """
 
     format: str | None = None
@@ -53,14 +53,14 @@ class ReadOptions:
 
     @classmethod
     def parse(cls, texts: Mapping[str, str]) -> "ReadOptions":
-        """The options that texts like ``{"delimiter": ";", "types": "zip:text,price:number"}`` say.
+        """Parses options such as ``{"delimiter": ";", "types": "zip:text,price:number"}``.
 
-        Raises AlderError(INVALID_ARGUMENT), which names the option and its right forms.
+        Raises AlderError(INVALID_ARGUMENT) with the name of the option and its valid forms.
         """
         unknown = sorted(texts.keys() - set(cls.__dataclass_fields__))
         if unknown:
             known = ", ".join(cls.__dataclass_fields__)
-            raise _wrong(f"there is no option {unknown[0]!r} for files; known are {known}")
+            raise _wrong(f"there is no option {unknown[0]!r} for files; valid options are {known}")
         options = cls(
             format=_one_of("format", texts, {name: name for name in FORMATS}),
             encoding=_encoding(texts.get("encoding")),
@@ -74,7 +74,7 @@ class ReadOptions:
             sheet=texts.get("sheet") or None,
         )
         if options.decimal is not None and options.decimal == options.thousands:
-            raise _wrong("decimal and thousands are the same sign; they must differ")
+            raise _wrong("decimal and thousands are the same character; they must differ")
         return options
 
 
@@ -88,12 +88,15 @@ def _one_of(name: str, texts: Mapping[str, str], values: Mapping[str, _Value]) -
 
 
 def _delimiter(text: str | None) -> str | None:
-    """A single character, or its name."""
+    """Parses a delimiter, given as a single character or by its name."""
     if text is None:
         return None
     sign = _DELIMITERS.get(text.lower(), text)
     if len(sign) != 1 or not sign.isascii() or sign in '"\r\n' or sign.isalnum():
-        raise _wrong(f"delimiter={text} is no sign; use a single one, or {' '.join(_DELIMITERS)}")
+        raise _wrong(
+            f"delimiter={text} is not valid; use a single character, or one of "
+            f"{' '.join(_DELIMITERS)}"
+        )
     return sign
 
 
@@ -102,7 +105,7 @@ def _count(name: str, texts: Mapping[str, str]) -> int | None:
     if text is None:
         return None
     if not (text.isascii() and text.isdigit()):
-        raise _wrong(f"{name}={text} is no number of lines; use 0, 1, 2 ...")
+        raise _wrong(f"{name}={text} is not a number of lines; use 0, 1, 2 ...")
     return int(text)
 
 

@@ -1,7 +1,8 @@
 """Shards and their replicas.
 
-A shard's number always means the same slots: a split or merge makes shards with new numbers. So any
-complete replica of a shard gives the same answer at a cut, whichever shard map the caller has.
+A shard number always refers to the same slots: a split or merge creates shards with new numbers. So
+any complete replica of a shard returns the same result at a cut, whichever shard map the caller
+has.
 """
 
 import enum
@@ -11,15 +12,15 @@ from alder.v1 import catalog_pb2
 
 
 class ReplicaState(enum.IntEnum):
-    """A replica is joining, serving, draining and dropped, in this order."""
+    """The lifecycle of a replica: joining, serving, draining, dropped."""
 
     SERVING = catalog_pb2.REPLICA_STATE_SERVING
     JOINING = catalog_pb2.REPLICA_STATE_JOINING
-    """It is built and fed, but not asked."""
+    """The replica is being built and receives rows, but no queries."""
     DRAINING = catalog_pb2.REPLICA_STATE_DRAINING
-    """It is fed, and answers queries that go by an earlier shard map."""
+    """The replica still receives rows, and serves queries that use an earlier shard map."""
     DROPPED = catalog_pb2.REPLICA_STATE_DROPPED
-    """Its leaf is to delete it, and has not said that it did."""
+    """The replica's leaf must delete it, and has not yet confirmed that."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -57,7 +58,8 @@ class Replica:
 class Shard:
     """Slots ``[slot_begin, slot_end)`` of a collection, and the leaves that serve them.
 
-    None of the leaves is a primary; ``leaf`` is the one that programs without replicas know.
+    All leaves are equal; there is no primary. ``leaf`` is a separate field because versions without
+    replicas read only that one.
     """
 
     shard: int
@@ -84,14 +86,14 @@ class Shard:
 
     @property
     def leaves(self) -> tuple[str, ...]:
-        """All leaves that serve it."""
+        """All leaves that serve the shard."""
         return self.leaf, *self.other_leaves
 
     @property
     def replicas(self) -> tuple[Replica, ...]:
-        """Its serving replicas."""
+        """The serving replicas of the shard."""
         return tuple(map(self.on, self.leaves))
 
     def on(self, leaf: str) -> Replica:
-        """A serving replica of it on a leaf."""
+        """Returns this shard as a serving replica on the given leaf."""
         return Replica(self.shard, self.slot_begin, self.slot_end, leaf)

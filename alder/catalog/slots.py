@@ -1,4 +1,4 @@
-"""Slots: how rows spread over the shards of a collection.
+"""Hash slots, which distribute rows over the shards of a collection.
 
 A collection has 4096 hash slots; a shard is a contiguous range of them. The hash is CRC-32
 (ISO-HDLC, as in zlib): stable over versions and machines, because it decides where a row lives.
@@ -14,8 +14,10 @@ from numpy.typing import NDArray
 
 SLOTS: Final = 4096
 OFFSETS_PER_SLOT_RUN: Final = 4096
-"""So many consecutive offsets share a slot in a collection without a key, so that a batch of
-records goes to few shards."""
+"""In a collection without a key, this many consecutive offsets share a slot.
+
+A batch of records then goes to only a few shards.
+"""
 
 
 def slot_of_key(key: bytes) -> int:

@@ -1,4 +1,4 @@
-"""Successive snapshots as messages and back; only collections that changed are converted."""
+"""Converts successive snapshots to and from protobuf, skipping unchanged collections."""
 
 from dataclasses import replace
 
@@ -7,13 +7,13 @@ from alder.v1 import catalog_pb2
 
 
 class SnapshotEncoder:
-    """Remembers the messages of the last snapshot's collections."""
+    """Encodes snapshots, and reuses the encoding of collections that have not changed."""
 
     def __init__(self) -> None:
         self._known: dict[str, tuple[Collection, bytes]] = {}
 
     def encode(self, snapshot: Snapshot) -> catalog_pb2.CatalogSnapshot:
-        """``snapshot.to_proto()`` with users, roles and tokens: for nodes and stores."""
+        """Like ``snapshot.to_proto()``, but with users, roles and tokens. Not for clients."""
         self._known = {name: self._entry(one) for name, one in snapshot.collections.items()}
         message = replace(snapshot, collections={}).to_proto()
         message.MergeFromString(b"".join(data for _, data in self._known.values()))
@@ -30,7 +30,7 @@ class SnapshotEncoder:
 
 
 class SnapshotDecoder:
-    """A collection that did not change is the same object as in the last snapshot."""
+    """Decodes snapshots, and reuses the objects of collections that have not changed."""
 
     def __init__(self) -> None:
         self._known: dict[bytes, Collection] = {}

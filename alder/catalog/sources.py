@@ -8,7 +8,7 @@ from alder.v1 import catalog_pb2
 
 @dataclass(frozen=True, slots=True)
 class SkippedRange:
-    """Offsets ``[begin, end)``."""
+    """A range of offsets ``[begin, end)`` that is not read."""
 
     begin: int
     end: int
@@ -18,8 +18,8 @@ class SkippedRange:
 class SourcePartition:
     """A partition of a log, or a file. Only files have a ``name`` and an ``identity``.
 
-    Offsets before ``begin_offset`` and in ``skipped`` are not read. ``rules``: those by which the
-    format of a file is chosen and its records are numbered; they never change for a file.
+    Offsets before ``begin_offset`` and in ``skipped`` are not read. ``rules`` is the version of the
+    rules for detecting a file's format and numbering its records. It never changes for a file.
     """
 
     partition: int
@@ -45,12 +45,14 @@ class SourcePartition:
 
 @dataclass(frozen=True, slots=True)
 class Source:
-    """Where documents come from: the embedded log (url ``log``), files (``file://glob``), or a
-    Kafka topic (``kafka://host:port/topic``), whose ``topic_id`` is empty until it is registered.
-    While it is ``paused``, nothing of it is read.
+    """A source of documents: the embedded log, files or a Kafka topic.
 
-    A pattern of topics has no partitions: each topic becomes a source that is ``found_by`` it.
-    ``added_us`` and ``listed`` tell where ``start=latest`` begins (``catalog.proto``).
+    ``url`` is ``log``, ``file://glob`` or ``kafka://host:port/topic``. The ``topic_id`` of a Kafka
+    topic is empty until the topic is registered. A ``paused`` source is not read.
+
+    A topic pattern has no partitions: each matching topic becomes a source whose ``found_by`` names
+    the pattern's source. ``added_us`` and ``listed`` determine where ``start=latest`` begins (see
+    ``catalog.proto``).
     """
 
     name: str
@@ -74,7 +76,7 @@ class Source:
 
     @property
     def shown_url(self) -> str:
-        """The URL for listings and messages. One that an earlier release took may have a login."""
+        """The URL for display, without the credentials that an earlier release may have stored."""
         return without_login(self.url) if self.is_kafka else self.url
 
     @property

@@ -14,23 +14,23 @@ CHUNK_BYTES: Final = 1 << 20
 """Size of one message of a stream: larger ones stall the event loop of the receiver."""
 
 SMALL_BYTES: Final = 64 << 10
-"""Smaller tables are converted on the event loop: that is faster than starting another thread."""
+"""Smaller tables are converted on the event loop, which is faster than using a thread."""
 
 _THREADS_BYTES_MIN: Final = 1 << 20
-"""Less is compressed or decompressed in the time that it takes to wake Arrow's threads."""
+"""Below this size, compressing or decompressing takes less time than waking Arrow's threads."""
 _READ_OPTIONS: Final = {use: pa.ipc.IpcReadOptions(use_threads=use) for use in (False, True)}
 
 
 def exceeds(table: pa.Table | pa.RecordBatch, size_bytes: int) -> bool:
-    """True if the buffers of the rows are larger than this; those of a slice count whole.
+    """True if the table's buffers exceed ``size_bytes``. A slice counts with its whole buffers.
 
-    To count exactly would cost as much as to encode a small table.
+    An exact count would cost as much as encoding a small table.
     """
     return bool(table.get_total_buffer_size() > size_bytes)
 
 
 def to_bytes(table: pa.Table | pa.RecordBatch, compression: str | None = None) -> bytes:
-    """One Arrow IPC stream; ``compression`` is None, ``lz4`` or ``zstd``."""
+    """Encodes a table as an Arrow IPC stream; ``compression`` is None, ``lz4`` or ``zstd``."""
     sink = pa.BufferOutputStream()
     threads = compression is not None and exceeds(table, _THREADS_BYTES_MIN)
     options = pa.ipc.IpcWriteOptions(compression=compression, use_threads=threads)
@@ -40,10 +40,9 @@ def to_bytes(table: pa.Table | pa.RecordBatch, compression: str | None = None) -
 
 
 def stream_pieces(table: pa.Table, size_bytes: int = CHUNK_BYTES) -> Iterator[bytes]:
-    """One Arrow IPC stream in pieces of about this size.
+    """Encodes a table as an Arrow IPC stream, in pieces of about ``size_bytes``.
 
-    Each piece is made only when the caller asks for it, so there is never a second copy of a large
-    table in memory.
+    Pieces are produced lazily, so a large table is never in memory twice.
     """
     rows = max(1, table.num_rows * size_bytes // max(table.nbytes, 1))
     sink = _Sink()
@@ -56,7 +55,7 @@ def stream_pieces(table: pa.Table, size_bytes: int = CHUNK_BYTES) -> Iterator[by
 
 
 class _Sink:
-    """A file for Arrow that keeps what is written until it is taken."""
+    """A file-like object that buffers Arrow's output until :meth:`taken` is called."""
 
     closed = False
 
@@ -65,7 +64,6 @@ class _Sink:
         self.size_bytes = 0
 
     def write(self, data: bytes) -> int:
-        """Adds the data."""
         self._parts.append(data)
         self.size_bytes += len(data)
         return len(data)
@@ -96,7 +94,7 @@ def to_memory(table: pa.Table) -> memoryview:
 
 
 def from_bytes(data: bytes | memoryview) -> pa.Table:
-    """The table of one Arrow IPC stream. Raises AlderError(CORRUPT) where it is not one."""
+    """Decodes an Arrow IPC stream. Raises AlderError(CORRUPT) if it is invalid."""
     options = _READ_OPTIONS[len(data) > _THREADS_BYTES_MIN]
     try:
         with pa.ipc.open_stream(pa.py_buffer(data), options=options) as reader:

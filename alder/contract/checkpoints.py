@@ -1,4 +1,4 @@
-"""The protocol by which copies of a running node's data are taken."""
+"""The interface for copying the data of a running node."""
 
 from collections.abc import AsyncGenerator
 from typing import Final, Protocol
@@ -6,7 +6,7 @@ from typing import Final, Protocol
 from alder.v1 import backup_pb2
 
 CONTROLLER: Final = ""
-"""Stands for the controller where a request names a node."""
+"""The node id that means the controller in a checkpoint request."""
 
 
 class CheckpointClient(Protocol):
@@ -21,5 +21,5 @@ class CheckpointClient(Protocol):
     async def read_chunk(
         self, request: backup_pb2.ReadChunkRequest, timeout_s: float | None = None
     ) -> backup_pb2.ReadChunkResponse:
-        """A chunk of a checkpoint that is held."""
+        """Reads a chunk of a checkpoint that :meth:`hold` keeps."""
         ...

@@ -1,4 +1,4 @@
-"""The interface by which replicas are listed and moved; see :mod:`alder.contract.interfaces`."""
+"""The interface for listing and moving replicas; see :mod:`alder.contract.interfaces`."""
 
 from typing import Protocol
 
@@ -6,7 +6,7 @@ from alder.v1 import cluster_pb2
 
 
 class ClusterClient(Protocol):
-    """The controller's placement of replicas."""
+    """The controller's calls for inspecting and changing the placement of replicas."""
 
     async def describe_cluster(
         self, request: cluster_pb2.DescribeClusterRequest, timeout_s: float | None = None

@@ -1,4 +1,4 @@
-"""The answer of a leaf to a fragment, the part of a query that leaves run.
+"""A leaf's result for a fragment, the part of a query that leaves run.
 
 A leaf in another process sends messages, which :func:`joined` puts together. A leaf in the same
 process passes its table without a copy. It may also skip the fragment's SQL and pass the rows that
@@ -16,14 +16,14 @@ from alder.errors import AlderError, Reason
 from alder.v1 import leaf_pb2
 
 Take = Callable[[int], None]
-"""Called with the size of data before it is stored. Raises AlderError(LIMIT) if it is too much."""
+"""A callback that accounts for memory before it is used. Raises AlderError(LIMIT) if too much."""
 
 
 @dataclass(frozen=True, slots=True)
 class FixedRows:
-    """Marks ``rows`` rows of a table, from number ``begin`` on, that never change.
+    """Marks a range of a table as immutable: ``rows`` rows, starting at row ``begin``.
 
-    So the caller may cache them under ``name``, which always means the same rows in the same order
+    The caller may cache them under ``name``, which always means the same rows in the same order
     within this process. ``columns`` are the stored names of the table's columns, without
     duplicates; one name always means the same values.
     """
@@ -36,12 +36,13 @@ class FixedRows:
 
 @dataclass(frozen=True, slots=True)
 class FragmentAnswer:
-    """The rows and the trailer of an answer; ``size_bytes`` is the size of the received data.
+    """The rows and the trailer of a fragment's result; ``size_bytes`` is the size of the received
+    data.
 
-    If ``projection`` is empty, ``rows`` are the answer. Otherwise the caller must still run the
+    If ``projection`` is empty, ``rows`` are the result. Otherwise the caller must still run the
     fragment's SQL, which reads a table named `rows`: ``projection`` is the select list that makes
-    this table. ``fixed`` names the rows that the caller may cache; they are the first ones of
-    the table, without gaps.
+    this table. ``fixed`` names the rows that the caller may cache; they are the first ones of the
+    table, without gaps.
     """
 
     rows: pa.Table
@@ -61,7 +62,7 @@ async def joined(stream: AsyncIterator[leaf_pb2.FragmentResponse], take: Take) -
         if response.HasField("trailer"):
             trailer = response.trailer
     if trailer is None:
-        raise AlderError(Reason.UNAVAILABLE, "the answer broke off; try again")
+        raise AlderError(Reason.UNAVAILABLE, "the leaf's response ended early; try again")
     size_bytes = sum(map(len, parts))
     if size_bytes <= SMALL_BYTES:
         return FragmentAnswer(join_chunks(parts), trailer, size_bytes)

@@ -1,7 +1,7 @@
-"""The states in which a replica or a log is not well, for queries, status and metrics alike.
+"""The unhealthy states of a replica or a log, as reported by queries, status and metrics.
 
-Whoever keeps the data has one error that says what is wrong, and refuses calls with it. Status and
-metrics are made of the same error, so they can't tell anything else.
+The owner of the data keeps one error that describes the problem, and rejects calls with it. Status
+and metrics are derived from the same error, so all three always agree.
 """
 
 import enum
@@ -15,22 +15,28 @@ LOG_PART: Final = "log"
 
 
 class State(enum.StrEnum):
-    """An error names it as ``state`` in its metadata, where its reason does not tell it."""
+    """An unhealthy state.
+
+    An error has it in its ``state`` metadata unless its reason implies it.
+    """
 
     UNAVAILABLE = "unavailable"
-    """Not now: nothing is lost, and it goes on by itself once the cause is gone."""
+    """Temporarily unavailable.
+
+    Nothing is lost, and recovery is automatic once the cause is gone.
+    """
     REFILLING = "refilling"
-    """A replica reads again what it had."""
+    """A replica is reading its lost rows again from the sources."""
     DAMAGED = "damaged"
-    """A checksum says so. Only this is ever thrown away (I9)."""
+    """A checksum failed. Only data in this state is ever discarded (invariant I9)."""
     FOREIGN = "foreign"
-    """Not ours: of another catalog or a newer program. It is left as it is."""
+    """The data belongs to another catalog or a newer version of Alder. It is left untouched."""
     UNCONFIRMED = "unconfirmed"
     """The log's files are a copy, and not all shards have been compared with it."""
     WENT_BACK = "went_back"
-    """The log lacks records that shards have."""
+    """The log was rolled back: it lacks records that shards already have."""
     AHEAD_OF_CLOCK = "ahead_of_clock"
-    """The log takes records, but gives them times that are still to come."""
+    """The log accepts records, but gives them timestamps that are in the future."""
     UNDER_REPLICATED = "under_replicated"
     """A shard has fewer live replicas than it should."""
     DIVERGED = "diverged"
@@ -38,14 +44,14 @@ class State(enum.StrEnum):
 
 
 class Keeper(Protocol):
-    """A leaf or the log."""
+    """A component that stores data and reports its health: a leaf or the log."""
 
     def problems(self) -> list[common_pb2.Problem]:
-        """What is wrong with the data that it keeps."""
+        """The current problems of the stored data."""
         ...
 
     async def samples(self) -> list[Sample]:
-        """What it keeps, for Prometheus."""
+        """Prometheus samples that describe the stored data."""
         ...
 
 
@@ -53,12 +59,12 @@ _STATES: Final = {Reason.CORRUPT: State.DAMAGED, Reason.UNSUPPORTED: State.FOREI
 
 
 def state_of(error: AlderError) -> str:
-    """The state of what refuses with this error."""
+    """Returns the unhealthy state that an error indicates."""
     return error.metadata.get("state") or _STATES.get(error.reason, State.UNAVAILABLE)
 
 
 def problem_of(collection: str, part: str, error: AlderError) -> common_pb2.Problem:
-    """The error as an entry of a status."""
+    """Converts an error to an entry of the status report."""
     return common_pb2.Problem(
         collection=collection, part=part, state=state_of(error), message=error.message
     )

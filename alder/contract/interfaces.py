@@ -30,8 +30,10 @@ from alder.v1 import (
 )
 
 QUARANTINE_RECORDS_MAX: Final = 1_000
-"""The most records in quarantine that one call lists, redrives or drops. Callers repeat the call
-for the next ones."""
+"""The maximum number of quarantined records that one call lists, redrives or drops.
+
+Callers repeat the call for more.
+"""
 
 
 class DocumentColumns(Protocol):
@@ -42,12 +44,12 @@ class DocumentColumns(Protocol):
 
     @property
     def size_bytes_max(self) -> int:
-        """The longest document."""
+        """The maximum size of a document."""
         ...
 
     @property
     def fields_max(self) -> int:
-        """The most keys of a document, at every depth."""
+        """The maximum number of keys in a document, counting all nesting levels."""
         ...
 
     def columns(
@@ -61,9 +63,10 @@ class DocumentColumns(Protocol):
         ...
 
     def slot_texts(self, rows: pa.Table) -> pa.Array:
-        """The texts whose hashes are the slots of rows: their keys, or else ``shard_by`` values.
+        """Returns the string that is hashed to each row's slot: its key, or its ``shard_by`` value.
 
-        The rows have ``_doc`` and their stored columns. Null for a row without such a value.
+        ``rows`` has ``_doc`` and the stored columns. The result is null for a row without such a
+        value.
         """
         ...
 
@@ -72,7 +75,7 @@ class MakeDocumentColumns(Protocol):
     """Makes :class:`DocumentColumns` for a shard."""
 
     def __call__(self, collection: Collection, known_paths: Iterable[str], /) -> DocumentColumns:
-        """``known_paths``: fields with columns."""
+        """``known_paths`` are the fields that already have columns in the shard."""
         ...
 
 
@@ -173,7 +176,7 @@ class PushClient(Protocol):
 
 
 class LeafClient(PushClient, Protocol):
-    """A leaf."""
+    """The calls that a leaf serves."""
 
     @property
     def shares_memory(self) -> bool:
@@ -191,9 +194,9 @@ class LeafClient(PushClient, Protocol):
         timeout_s: float | None = None,
         unfinished: bool = False,
     ) -> FragmentAnswer:
-        """The answer of ``execute`` in one piece.
+        """Like ``execute``, but returns the whole result at once.
 
-        ``unfinished``: the leaf may leave the fragment's SQL to the caller.
+        With ``unfinished``, the leaf may leave running the fragment's SQL to the caller.
         """
         ...
 
@@ -223,7 +226,7 @@ class LeafClient(PushClient, Protocol):
 
 
 class TailerClient(Protocol):
-    """A tailer."""
+    """The calls that a tailer serves."""
 
     async def describe(
         self, request: tailer_pb2.DescribeTailerRequest, timeout_s: float | None = None
@@ -244,10 +247,10 @@ class SourceReach(Protocol):
     async def missing(
         self, collection: Collection, timeout_s: float | None, since: PositionVector | None = None
     ) -> str:
-        """Which records a rebuild could not read again, as a sentence; empty if it can read all.
+        """Describes the records that a rebuild could not read again; empty if there are none.
 
-        With positions in ``since``: which of topics a replica that stands there can't read.
-        Raises AlderError if this can't be found out.
+        With ``since``, describes the Kafka records that a replica at those positions could not
+        read. Raises AlderError if the sources can't be checked.
         """
         ...
 
@@ -257,7 +260,7 @@ class SourceReach(Protocol):
 
 
 class QueryService(Protocol):
-    """An aggregator."""
+    """The calls that an aggregator serves."""
 
     def execute(
         self, request: query_pb2.ExecuteRequest, timeout_s: float | None = None
@@ -297,7 +300,10 @@ class QueryService(Protocol):
 
 
 class ProofClient(Protocol):
-    """Gives checksums and rows of shards to compare, for a leaf or, via an aggregator, for all."""
+    """Provides checksums and rows of shards for verification.
+
+    A leaf serves its own shards; an aggregator serves those of all leaves.
+    """
 
     async def digest(
         self, request: proof_pb2.DigestRequest, timeout_s: float | None = None
@@ -316,7 +322,7 @@ class PushDirectory(Protocol):
     """Finds the leaves to push to."""
 
     def leaf(self, node_id: str) -> PushClient:
-        """Raises AlderError(UNAVAILABLE) if the catalog knows no such leaf."""
+        """Returns a leaf's client. Raises AlderError(UNAVAILABLE) if it is not in the catalog."""
         ...
 
 
@@ -324,13 +330,13 @@ class NodeDirectory(Protocol):
     """Finds the client for a node: the node itself if it is in this process, else gRPC."""
 
     def leaf(self, node_id: str) -> LeafClient:
-        """Raises AlderError(UNAVAILABLE) if the catalog knows no such leaf."""
+        """Returns a leaf's client. Raises AlderError(UNAVAILABLE) if it is not in the catalog."""
         ...
 
     def prover(self, node_id: str) -> ProofClient:
-        """Raises AlderError(UNAVAILABLE) if the catalog knows no such leaf."""
+        """Returns a leaf's verification client. Raises AlderError(UNAVAILABLE) if it is unknown."""
         ...
 
     def tailer(self, node_id: str) -> TailerClient:
-        """Raises AlderError(UNAVAILABLE) if the catalog knows no such tailer."""
+        """Returns a tailer's client. Raises AlderError(UNAVAILABLE) if it is not in the catalog."""
         ...

@@ -1,14 +1,14 @@
-"""The lag of a shard in time: every record that was appended longer ago is in the shard.
+"""Computes a shard's lag in time: every record appended longer ago than that is in the shard.
 
-Tailers look now and then where a partition ends, and remember offset and time. A shard that has
-read up to such an offset has everything that was in the partition at that time. So its lag is the
-age of the newest look whose end it has reached. This is never too small, and too large by at most
-the time between two looks. It uses neither the times of records, which producers can set freely,
-nor a clock that jumps.
+Tailers periodically poll the end offset of a partition, and record the offset and the time. A shard
+that has read up to such an offset has everything that was in the partition at that time. So its lag
+is the age of the newest poll whose end offset it has reached. This never underestimates, and
+overestimates by at most the time between two polls. It depends neither on record timestamps, which
+producers can set freely, nor on a clock that can jump.
 
-A shard may not have reached any of these ends, for example if a new tailer has much to read. Then
-the lag is the age of the oldest record that the shard lacks, by the record's own time. The lag is
-at least the age of the first look, because the record was already there at that time.
+A shard may not have reached any of these offsets, for example if a new tailer has a large backlog.
+Then the lag is the age of the oldest record that the shard lacks, by the record's own timestamp. It
+is at least the age of the first poll, because the record already existed then.
 """
 
 from collections.abc import Sequence
@@ -28,21 +28,21 @@ class EndSeen(Protocol):
 
 
 class EndsSeen:
-    """The ends of one partition and when they were seen: a limited number, with fewer old ones."""
+    """A bounded history of one partition's end offsets. Older entries are thinned out."""
 
     def __init__(self) -> None:
         self._looks: list[tuple[int, float]] = []
         self._is_final = False
         self.reads = 0
-        """Reads that are under way; each tells where the partition ends when it returns."""
+        """The number of reads in progress. Each reports the end offset when it returns."""
         self.stable_offset: int | None = None
-        """Of a topic: where its first open transaction begins, or else its end."""
+        """For a Kafka topic: the offset of the first open transaction, or else the end offset."""
         self.begin_offset: int | None = None
-        """Of a paused topic: the first offset that it still has."""
+        """For a paused Kafka topic: the earliest offset that the topic still has."""
 
     def saw(self, end_offset: int, at_s: float) -> None:
-        """Notes where the partition ends; ``at_s``: the monotonic time when the look began."""
-        # An older look at the same or a later end is useless now.
+        """Records an end offset. ``at_s`` is the monotonic time at which the poll began."""
+        # An older entry with the same or a later end offset is now redundant.
         while self._looks and self._looks[-1][0] >= end_offset:
             self._looks.pop()
         self._looks.append((end_offset, at_s))
@@ -50,7 +50,7 @@ class EndsSeen:
             del self._looks[self._least_missed(at_s)]
 
     def _least_missed(self, now_s: float) -> int:
-        """The look to forget: the one whose loss makes lags too large by the smallest factor."""
+        """Returns the index of the entry whose removal inflates lags by the smallest factor."""
 
         def excess(index: int) -> float:
             before_s, after_s = self._looks[index - 1][1], self._looks[index + 1][1]
@@ -59,22 +59,22 @@ class EndsSeen:
         return min(range(1, len(self._looks) - 1), key=excess)
 
     def ended(self, end_offset: int) -> None:
-        """Notes that the partition will never grow beyond this offset."""
+        """Records that the partition will never grow beyond this offset."""
         self._looks, self._is_final = [(end_offset, 0.0)], True
 
     def is_at_open_transaction(self, position: int) -> bool:
-        """True if there are records from this position on, but none that may be read yet."""
+        """True if the records from this position on are blocked by an open transaction."""
         stable = self.stable_offset
         return stable is not None and stable <= position < self._looks[-1][0]
 
     def seen_at_s(self) -> float:
-        """When the newest look began; minus infinity if there was none."""
+        """When the newest poll began; minus infinity if there was none."""
         if self._is_final:
             return float("inf")
         return self._looks[-1][1] if self._looks else float("-inf")
 
     def ages_us(self, now_s: float) -> list[tuple[int, int]]:
-        """End and age of each look, ascending by end; ``now_s`` by the monotonic clock."""
+        """The end offset and age of each poll, sorted by offset. ``now_s`` is monotonic time."""
         if self._is_final:
             return [(end, 0) for end, _ in self._looks]
         return [(end, max(round((now_s - at_s) * US_PER_S), 0)) for end, at_s in self._looks]

@@ -1,9 +1,9 @@
 """The result of a read from the log, without a copy of its records.
 
-The records are megabytes. A protobuf message would copy them when they are put in and at each
-access, and hold the interpreter's lock meanwhile. So readers accept any object with the fields of
-``ReadResponse`` (``log.proto``): within one process a :class:`Read`, which only refers to the
-records, else the message.
+The records can be megabytes. A protobuf message would copy them on assignment and on each access,
+while holding the GIL. So readers accept any object with the fields of ``ReadResponse``
+(``log.proto``): within one process a :class:`Read`, which only references the records, and
+otherwise the message.
 """
 
 from dataclasses import dataclass
@@ -39,7 +39,7 @@ class Read:
 
 
 def message_of(read: ReadFields) -> log_pb2.ReadResponse:
-    """The same as a protobuf message."""
+    """Converts the result of a read to a protobuf message."""
     return log_pb2.ReadResponse(
         offset=read.offset,
         records=bytes(read.records),

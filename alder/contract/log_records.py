@@ -1,8 +1,8 @@
-"""Records of the log as Arrow columns: as they are appended, as they lie on disk, as they are read.
+"""The Arrow format of log records, used for appends, on disk and for reads.
 
 Records are handled as whole columns, never as one Python object each. A client's data must have
-exactly these columns and must not be compressed: so it can't need much more memory than the size of
-its message. :func:`decode` checks both before it reads a row.
+exactly these columns and must not be compressed, so that it can't need much more memory than the
+size of its message. :func:`decode` checks both before it reads a row.
 """
 
 import struct
@@ -31,11 +31,11 @@ SCHEMA: Final = pa.schema(
 )
 """The columns of an append; only ``value`` is required."""
 TYPES: Final = pa.field("types", pa.string())
-"""One more column, only where a record has types that JSON lacks (``sent_types``)."""
+"""An optional column with the types in a record that JSON can't express (see ``sent_types``)."""
 TIMESTAMP: Final = pa.field(TIMESTAMP_US, pa.int64(), nullable=False)
-"""The additional column of a read."""
+"""The column that the log adds to the records that it returns from a read."""
 FIXED_BYTES: Final = 24
-"""Bytes per record besides its texts: offsets of value and key, original size and timestamp."""
+"""Fixed bytes per record: the Arrow offsets of value and key, original size and timestamp."""
 _ALLOWED: Final = {field.name: field.type for field in (*SCHEMA, TYPES)}
 _NAMES: Final = ", ".join(f"{name} {kind}" for name, kind in _ALLOWED.items())
 _MESSAGE_HEADER: Final = 2
@@ -47,7 +47,7 @@ def encode(
     original_sizes_bytes: Sequence[int] = (),
     types: Sequence[str | None] = (),
 ) -> bytes:
-    """Encodes records without keys for an append; sizes and types are empty, or one for each."""
+    """Encodes records without keys for an append; sizes and types are optional, one per record."""
     columns = {VALUE: values if isinstance(values, pa.Array) else pa.array(values, pa.binary())}
     if original_sizes_bytes:
         columns[ORIGINAL_SIZE_BYTES] = pa.array(original_sizes_bytes, pa.int64())
@@ -57,10 +57,10 @@ def encode(
 
 
 def decode(data: bytes | memoryview) -> pa.Table:
-    """The table of an append's records, with the columns of :data:`SCHEMA`, each in one chunk.
+    """Decodes and validates the records of an append.
 
-    :data:`TYPES` follows them if a record has any.
-    Raises AlderError(INVALID_ARGUMENT) for everything that the contract does not allow.
+    The table has the columns of :data:`SCHEMA`, each in one chunk, followed by :data:`TYPES` if any
+    record declares types. Raises AlderError(INVALID_ARGUMENT) for invalid data.
     """
     try:
         _check_messages(data)
@@ -69,7 +69,8 @@ def decode(data: bytes | memoryview) -> pa.Table:
         raise AlderError(Reason.INVALID_ARGUMENT, f"{error.message}; {_advice()}") from error
     except (pa.ArrowException, OSError, ValueError, struct.error) as error:
         raise AlderError(
-            Reason.INVALID_ARGUMENT, f"the records are no Arrow stream ({error}); {_advice()}"
+            Reason.INVALID_ARGUMENT,
+            f"the records are not a valid Arrow stream ({error}); {_advice()}",
         ) from error
     columns = dict(zip(table.column_names, table.columns, strict=True))
     table = pa.Table.from_arrays(
@@ -82,7 +83,8 @@ def decode(data: bytes | memoryview) -> pa.Table:
         )
     if ORIGINAL_SIZE_BYTES in columns and pc.any(pc.less(columns[ORIGINAL_SIZE_BYTES], 0)).as_py():
         raise AlderError(
-            Reason.INVALID_ARGUMENT, "an original_size_bytes is negative; leave it null for none"
+            Reason.INVALID_ARGUMENT,
+            "a record's original_size_bytes is negative; use null if there is no original size",
         )
     types = columns.get(TYPES.name)
     if types is None or types.null_count == len(types):
@@ -92,14 +94,14 @@ def decode(data: bytes | memoryview) -> pa.Table:
 
 
 def sizes_bytes(table: pa.Table) -> NDArray[np.int64]:
-    """Length of value and key of each record of a table with :data:`SCHEMA`."""
+    """The combined length of value and key for each record of a table with :data:`SCHEMA`."""
     sizes: NDArray[np.int64] = _lengths(table.column(VALUE)).astype(np.int64)
     keys = table.column(KEY)
     return sizes + _lengths(keys) if keys.null_count < len(keys) else sizes
 
 
 def stored_bytes(table: pa.Table) -> NDArray[np.int64]:
-    """What each record takes in a block or an answer."""
+    """The size of each record in a log block or a read response."""
     sizes = sizes_bytes(table) + FIXED_BYTES
     if TYPES.name in table.column_names:
         sizes += _lengths(table.column(TYPES.name))
@@ -125,21 +127,22 @@ def _check_types(types: pa.ChunkedArray) -> None:
             types_told(text)
         except ValueError as error:
             message = (
-                f"the types of a record can't be used, {error}; send an object of paths and types, "
-                'such as {"day":"date","price":"decimal(15,2)"}, or null'
+                f"the types of a record can't be used: {error}; send an object of paths and "
+                f'types, such as {{"day":"date","price":"decimal(15,2)"}}, or null'
             )
             raise AlderError(Reason.INVALID_ARGUMENT, message) from error
 
 
 def _check_messages(data: bytes | memoryview) -> None:
-    """Refuses other columns, and dictionaries and compression, which could need huge memory."""
+    """Rejects unknown columns, dictionaries and compression, which could exhaust memory."""
     with pa.ipc.open_stream(pa.py_buffer(data)) as stream:
         schema = stream.schema
     found = [(field.name, field.type) for field in schema]
     names = [name for name, _ in found]
     if len(set(names)) < len(names) or VALUE not in names:
         raise AlderError(
-            Reason.INVALID_ARGUMENT, f"the records lack the column {VALUE}, or one is there twice"
+            Reason.INVALID_ARGUMENT,
+            f"the records lack the column {VALUE}, or have a duplicate column",
         )
     for name, kind in found:
         if _ALLOWED.get(name) != kind:
@@ -150,12 +153,15 @@ def _check_messages(data: bytes | memoryview) -> None:
     for message in batches:
         if message.type != "record batch" or _is_compressed(bytes(message.metadata)):
             raise AlderError(
-                Reason.INVALID_ARGUMENT, "the records are compressed or hold more than batches"
+                Reason.INVALID_ARGUMENT,
+                "the records are compressed, or the stream has messages other than record batches",
             )
 
 
 def _is_compressed(metadata: bytes) -> bool:
-    """True if a record batch is compressed, by its header: a flatbuffer that Arrow has checked."""
+    """Reads the compression flag in a record batch's flatbuffer header, which Arrow has
+    verified.
+    """
     (message,) = struct.unpack_from("<I", metadata)
     header = _flatbuffer_field(metadata, message, _MESSAGE_HEADER)
     (distance,) = struct.unpack_from("<I", metadata, header)
@@ -163,7 +169,9 @@ def _is_compressed(metadata: bytes) -> bool:
 
 
 def _flatbuffer_field(data: bytes, table: int, number: int) -> int:
-    """The place of a field of the flatbuffer table at ``table``; 0 if the field is not set."""
+    """The byte offset of a field of the flatbuffer table at ``table``; 0 if the field
+    is not set.
+    """
     (back,) = struct.unpack_from("<i", data, table)
     vtable = table - back
     (vtable_bytes,) = struct.unpack_from("<H", data, vtable)

@@ -1,8 +1,8 @@
-"""A piece of a file on its way from leaf to leaf, without needless copies.
+"""Sends pieces of files between leaves without unnecessary copies.
 
-Protobuf would copy its bytes three times on sending and twice on receiving. So a ``FilePiece`` and
-the response around it (``backup.proto``) have stand-ins that only refer to them. On the wire they
-are those messages, with the bytes as their first field.
+Protobuf would copy the bytes three times when sending and twice when receiving. So ``FilePiece``
+and its enclosing response (``backup.proto``) are replaced by lightweight objects that only
+reference the bytes. On the wire they are the same messages, with the bytes as the first field.
 """
 
 from dataclasses import dataclass
@@ -36,16 +36,19 @@ class _Response:
 
 
 def piece_response(name: str, data: bytes | memoryview, crc32: int) -> HoldCheckpointResponse:
-    """Stands in for the response with this piece; it can be read and sent, but not changed."""
+    """A read-only substitute for the protobuf response with this piece.
+
+    It does not copy ``data``.
+    """
     return cast(HoldCheckpointResponse, _Response(_Piece(name, data, crc32)))
 
 
 def parsed_response(message: bytes) -> HoldCheckpointResponse:
-    """As ``HoldCheckpointResponse.FromString``; a piece that was sent as above is not copied."""
+    """Like ``HoldCheckpointResponse.FromString``, but does not copy the bytes of a piece."""
     outer = first_field(HoldCheckpointResponse.PIECE_FIELD_NUMBER, memoryview(message))
     if outer and not outer[1] and (inner := first_field(FilePiece.DATA_FIELD_NUMBER, outer[0])):
         rest = FilePiece.FromString(bytes(inner[1]))
-        # Of a field that is given twice the last one counts; such messages are left to protobuf.
+        # If a field occurs twice, the last one wins. Leave such messages to protobuf.
         if rest.SerializeToString() == inner[1] and not rest.data:
             return piece_response(rest.name, inner[0], rest.crc32)
     return HoldCheckpointResponse.FromString(message)

@@ -9,7 +9,7 @@ class PlanClass(StrEnum):
     """The kind of data that leaves send. Each value is the letter that messages use for the class.
 
     ``PARTIALS``: partial aggregates, which the aggregator combines. ``ROWS``: only rows that can be
-    in the answer. ``GATHER``: all rows that pass the filters, with the needed columns; the
+    in the result. ``GATHER``: all rows that pass the filters, with the needed columns; the
     aggregator runs the whole statement over them.
     """
 
@@ -19,15 +19,15 @@ class PlanClass(StrEnum):
 
     @property
     def label(self) -> str:
-        """The name that people write and read."""
+        """The name of the plan class that users see and type."""
         return self.name.lower()
 
 
 CODES: Final[Mapping[str, str]] = {one.label: one.value for one in PlanClass}
-"""The letters by name."""
+"""The letter of each plan class, by name."""
 _LABELS: Final[Mapping[str, str]] = {one.value: one.label for one in PlanClass}
 
 
 def label_of(code: str) -> str:
-    """The name for a letter of a message. An unknown letter stays as it is."""
+    """Returns the name of the plan class with this letter, or the letter if it is unknown."""
     return _LABELS.get(code, code)

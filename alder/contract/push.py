@@ -1,9 +1,9 @@
-"""A push: the rows that a tailer sends to a leaf, without needless copies.
+"""A push: the rows that a tailer sends to a leaf, passed without unnecessary copies.
 
-The rows are tens of megabytes. A protobuf message would copy them when they are put in and again
-when they are taken out. So a leaf accepts any object with the fields of ``ApplyRequest``
-(``leaf.proto``): within one process a :class:`Push`, which only refers to the rows, else the
-message. A push to another process is written directly in protobuf's format.
+The rows can be tens of megabytes. A protobuf message would copy them on assignment and again on
+access. So a leaf accepts any object with the fields of ``ApplyRequest`` (``leaf.proto``): within
+one process a :class:`Push`, which only references the rows, and otherwise the message. A push to
+another process is written directly in protobuf's wire format.
 """
 
 from collections.abc import Iterable

@@ -1,7 +1,7 @@
-"""Compares the digests of two replicas of a shard while both take pushes.
+"""Compares the digests of two replicas of a shard while both keep receiving pushes.
 
-A digest is a sum over rows, so taking off what the latest pushes added gives the digest at earlier
-positions. Partitions add up independently, so each can be taken back on its own.
+A digest is a sum over rows, so subtracting what the latest pushes added gives the digest at earlier
+positions. Each partition contributes independently, so each can be rewound separately.
 """
 
 from collections import defaultdict
@@ -15,19 +15,19 @@ DIGEST_BYTES: Final = 16
 
 
 def totals_compare(collection: Collection) -> bool:
-    """True if replicas at the same positions must have the same running digest and count of rows.
+    """True if replicas at the same positions must have the same running digest and row count.
 
-    These include rows that were removed since. A split or merge has to add them up anew, and can't
-    read those rows any more. Digests of the stored rows can always be compared.
+    The running totals include rows that were later removed. A split or merge recomputes the totals,
+    and can no longer read those rows. Digests of the stored rows can always be compared.
     """
     removes_rows = collection.settings.retain_us or collection.settings.history_us
     return not (removes_rows and collection.next_shard)
 
 
 def agree(one: ReplicaReport, other: ReplicaReport) -> bool | None:
-    """Whether the replicas have the same rows, at the newest positions that both can tell of.
+    """Whether two replicas have the same rows at the newest positions that both reports cover.
 
-    None if there are no such positions; later reports may have some.
+    None if the reports have no positions in common; later reports may.
     """
     if not one.digest or not other.digest:
         return None
@@ -42,7 +42,7 @@ def agree(one: ReplicaReport, other: ReplicaReport) -> bool | None:
 
 
 def _added_since(report: ReplicaReport) -> dict[PartitionKey, dict[int, int]]:
-    """For each partition, by offset, what its rows from that offset on added to the digest."""
+    """For each partition and offset: what the rows from that offset on added to the digest."""
     since: dict[PartitionKey, dict[int, int]] = defaultdict(lambda: {0: 0})
     for key, offset in PositionVector.from_proto(report.positions).offsets.items():
         since[key] = {offset: 0}

@@ -1,11 +1,13 @@
-"""Types that JSON lacks, told beside a document: ``{"day":"date","tax":"decimal(15,2)"}``.
+"""Type declarations sent along with a JSON document: ``{"day":"date","tax":"decimal(15,2)"}``.
 
-In JSON a date is a text and a decimal a number. Whoever makes documents of typed rows knows better,
-and may say at which path what is what, as one JSON object of paths and tags
-(:mod:`alder.catalog.field_types`). Further tags say how JSON spells a value: ``base64`` is binary
-in this spelling, while ``binary`` is spelt as SQL does it (``\\xFF``); ``float`` is for NaN and
-infinities, which are texts; ``json`` is for a map, which is an object but one value, and for an
-empty list where other documents have lists of objects.
+In JSON, a date is just a string and a decimal just a number. A producer that converts typed rows to
+documents can declare the real types in one JSON object that maps paths to tags (see
+:mod:`alder.catalog.field_types`). Additional tags describe how a value is encoded in JSON:
+
+- ``base64``: binary data in Base64, while ``binary`` is escaped as in SQL (``\\xFF``).
+- ``float``: for NaN and infinities, which are written as strings.
+- ``json``: for a map, which is an object but a single value, and for an empty list where other
+  documents have lists of objects.
 """
 
 import re
@@ -21,7 +23,7 @@ from alder.catalog import paths
 from alder.catalog.arrow_types import is_list, plain, scalar_tag
 
 SIZE_BYTES_MAX: Final = 256 << 10
-"""The longest text that tells types: more than all columns of a collection need."""
+"""The maximum size of a type declaration. It is enough for all columns of a collection."""
 BASE64: Final = "base64"
 _IN_JSON: Final = ("bool", "int", "string")
 _SCALAR: Final = re.compile(
@@ -33,24 +35,24 @@ _DIGITS_MAX: Final = 38
 
 @lru_cache(maxsize=1024)
 def types_told(text: str) -> Mapping[str, str]:
-    """The tag of each path. Raises ValueError, saying what is wrong, if there is another thing."""
+    """Parses a type declaration to a tag for each path. Raises ValueError if it is invalid."""
     try:
         told = orjson.loads(text)
     except orjson.JSONDecodeError as error:
-        raise ValueError(f"it is no JSON: {error}") from error
+        raise ValueError(f"it is not JSON: {error}") from error
     if not isinstance(told, dict):
-        raise ValueError("it is no JSON object")
+        raise ValueError("it is not a JSON object")
     for path, tag in told.items():
         if not isinstance(tag, str) or not _is_known(tag):
-            raise ValueError(f"{tag!r} at {path!r} is no type that JSON lacks")
+            raise ValueError(f"{tag!r} at {path!r} is not a type that can be declared")
     return told
 
 
 def types_of(names: Sequence[str], columns: Sequence[pa.Array], binary: str) -> str | None:
-    """What to tell of documents that are made of these columns; None if JSON says it all.
+    """Builds the type declaration for documents made from these columns, or None if none is needed.
 
-    ``binary`` is the tag for binary as these documents spell it. Types of more columns than a
-    collection has are left out.
+    ``binary`` is the tag for the documents' encoding of binary data. A declaration longer than
+    ``SIZE_BYTES_MAX`` is omitted.
     """
     told = {path: tag for path, tag in _tags("", names, columns, binary) if tag is not None}
     text = orjson.dumps(told)
@@ -87,7 +89,9 @@ def _tags(
 
 
 def _scalar_tag(values: pa.Array, binary: str) -> str | None:
-    """The tag of values if JSON would give them another one."""
+    """Returns the tag to declare for these values, or None if JSON already implies the
+    right one.
+    """
     if pa.types.is_map(values.type):
         return "json"
     if pa.types.is_time(values.type):
@@ -101,7 +105,7 @@ def _scalar_tag(values: pa.Array, binary: str) -> str | None:
 
 
 def _list_tag(lists: pa.Array, binary: str) -> str | None:
-    """As :func:`_scalar_tag`. JSON doesn't say what a list without values is a list of."""
+    """Like :func:`_scalar_tag` for lists. JSON does not imply the element type of an empty list."""
     values = plain(lists.flatten())
     tag = None if pa.types.is_map(values.type) else _scalar_tag(values, binary)
     if tag is None:

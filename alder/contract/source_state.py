@@ -1,6 +1,6 @@
-"""What state a partition of a source is in, by its tailer's report, and how that is put in words.
+"""Derives the state of a source partition from its tailer's report, and describes problems.
 
-``alder status``, the metrics and the tailers' logs all take it from here, so they agree.
+``alder status``, the metrics and the tailers' logs all use this module, so they agree.
 """
 
 import enum
@@ -10,14 +10,14 @@ from dataclasses import dataclass
 from typing import Final, Protocol
 
 WHOLE_SOURCE: Final = -1
-"""The partition in a report about a source itself, such as a topic that does not exist."""
+"""The partition number in a report about a whole source, such as a topic that does not exist."""
 _DETAILS: Final = re.compile(r" ?\(.*\)|(?<![\w./-])\d+", re.DOTALL)
-"""What differs between partitions and attempts: numbers, and what a library says in brackets."""
+"""The parts of an error that vary by partition and attempt: numbers and text in parentheses."""
 _HELD: Final = "an open transaction holds later records back until its producer commits or aborts"
 
 
 class State(enum.StrEnum):
-    """``HELD``: by an open transaction. ``STALLED``: by an error."""
+    """The state of a partition. An open transaction makes it ``HELD``, an error ``STALLED``."""
 
     READING = "reading"
     PAUSED = "paused"
@@ -55,7 +55,7 @@ def state_of(report: Report) -> State:
 
 @dataclass(frozen=True, slots=True)
 class Cause:
-    """Why partitions of a source don't go on; equal for all that have the same problem."""
+    """The reason why partitions of a source are blocked. Equal for those with the same problem."""
 
     collection: str
     source: str
@@ -76,6 +76,6 @@ def _line(first: Report, others: int) -> str:
     source = f"{first.collection}/{first.source}"
     if first.partition == WHOLE_SOURCE:
         return f"{source}: {first.error}"
-    verb = "stands still" if first.error else "waits"
+    verb = ("is stalled") if first.error else "waits"
     more = f", like {others:,} more partition{'s' * (others > 1)}" if others else ""
     return f"{source}/{first.partition} {verb} at {first.next_offset}{more}: {first.error or _HELD}"

@@ -1,4 +1,4 @@
-"""Fields of bytes in protobuf's wire format, for contents that are too large to be copied often.
+"""Reads and writes protobuf bytes fields directly, to avoid copying large contents.
 
 See protobuf.dev/programming-guides/encoding.
 """
@@ -11,12 +11,15 @@ _LENGTH_BYTES_MAX: Final = 5
 
 
 def before(number: int, size: int) -> bytes:
-    """The bytes before the content of a field: its tag and its length."""
+    """Encodes the prefix of a bytes field: its tag and its length."""
     return _varint(number << 3 | _LENGTH_DELIMITED) + _varint(size)
 
 
 def first_field(number: int, message: memoryview) -> tuple[memoryview, memoryview] | None:
-    """The content of the first field and all after it; None unless :func:`before` begins it."""
+    """Splits a message into the content of its first field and the remaining bytes.
+
+    Returns None unless the message starts with the bytes field ``number``.
+    """
     size, start = 0, len(_varint(number << 3))
     for place, byte in enumerate(message[start : start + _LENGTH_BYTES_MAX]):
         size |= (byte & 0x7F) << 7 * place
@@ -30,7 +33,7 @@ def first_field(number: int, message: memoryview) -> tuple[memoryview, memoryvie
 
 
 def _varint(value: int) -> bytes:
-    """A number in groups of seven bits, the lowest first; the highest bit says that more follow."""
+    """Encodes a protobuf varint: seven bits per byte, lowest first, with a continuation bit."""
     groups = bytearray()
     while value > 0x7F:
         groups.append(value & 0x7F | 0x80)

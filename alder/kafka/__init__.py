@@ -1,1 +1,1 @@
-"""Clients of Kafka brokers, for topics that are sources and for those that keep the log."""
+"""Kafka clients, used for Kafka sources and for storing the log in Kafka."""

@@ -44,7 +44,7 @@ _LOG_LEVEL: Final = 2
 
 
 class TopicMissing(AlderError):
-    """The brokers have answered that there is no such topic."""
+    """The brokers reported that the topic does not exist."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -56,13 +56,13 @@ class Topic:
 
 
 class Brokers:
-    """Makes clients and asks about topics. For use from any thread.
+    """Creates Kafka clients and fetches topic metadata. Thread-safe.
 
-    Questions block, and raise AlderError(UNAVAILABLE) if the brokers don't answer them.
+    Metadata requests block, and raise AlderError(UNAVAILABLE) if the brokers don't respond.
     """
 
     def __init__(self, config_file: str | None, timeout_s: float) -> None:
-        """``config_file`` has the logins; ``timeout_s`` is how long a question may take."""
+        """``config_file`` has the credentials; ``timeout_s`` limits each metadata request."""
         self.timeout_s = timeout_s
         self._config_file = config_file
         self._admins: dict[str, AdminClient] = {}
@@ -72,14 +72,16 @@ class Brokers:
         self._threads = ThreadPoolExecutor(_CALLS_MAX, "kafka-admin")
 
     async def in_thread(self, ask: Callable[[*Arguments], T], *arguments: *Arguments) -> T:
-        """Runs a call to brokers. If they are down, it blocks no thread that other work needs."""
+        """Runs a blocking Kafka call on a dedicated pool, so that an outage blocks no
+        other work.
+        """
         return await asyncio.get_running_loop().run_in_executor(self._threads, ask, *arguments)
 
     def consumer(self, url: TopicUrl, queue_bytes_max: int, fetch_wait_ms: int = 0) -> Consumer:
         """A consumer without an assignment, which reads ahead about ``queue_bytes_max`` bytes.
 
-        ``fetch_wait_ms``: for how long brokers hold a fetch that finds nothing, if not as usual.
-        Raises AlderError(INVALID_ARGUMENT) for an invalid login.
+        ``fetch_wait_ms`` overrides how long brokers hold a fetch that finds no records. Raises
+        AlderError(INVALID_ARGUMENT) for invalid connection settings.
         """
         fetch_bytes = max(queue_bytes_max // 2, FETCH_BYTES_MIN)
         owned: dict[str, Property] = {
@@ -104,12 +106,15 @@ class Brokers:
         return self._client(Consumer, url, login, properties)
 
     def producer(self, url: TopicUrl, owned: Mapping[str, Property]) -> Producer:
-        """A producer. Raises AlderError(INVALID_ARGUMENT) for an invalid login."""
+        """Creates a producer.
+
+        Raises AlderError(INVALID_ARGUMENT) for invalid connection settings.
+        """
         login = login_of(self._config_file, url.brokers)
         return self._client(Producer, url, login, _properties(url, login, owned))
 
     def topic(self, url: TopicUrl) -> Topic:
-        """The topic as it is at this moment. Raises TopicMissing if there is none."""
+        """Fetches the topic's current metadata. Raises TopicMissing if it does not exist."""
         shared = self._descriptions.setdefault((url.brokers, url.topic), SharedCall())
         return shared.result(lambda: self._described(url))
 
@@ -126,7 +131,7 @@ class Brokers:
         )
 
     def matching_topics(self, url: TopicUrl) -> list[str]:
-        """The topics that match a pattern, of those that the login may see; sorted."""
+        """Lists the topics that match the URL's pattern and are visible to the client, sorted."""
         try:
             listed = self.admin(url).list_topics(timeout=self.timeout_s)
         except KafkaException as error:
@@ -137,8 +142,8 @@ class Brokers:
     def offsets_at(
         self, url: TopicUrl, partitions: tuple[int, ...], time_ms: int
     ) -> dict[int, int]:
-        """The first record of each partition with this timestamp or a later one, else its end."""
-        # Ask for the ends first, or a record that comes between the two calls is in neither.
+        """For each partition, the first offset at or after ``time_ms``, or else the end offset."""
+        # Fetch the end offsets first, or a record written between the two calls would be skipped.
         ends = self.stable_offsets(url, partitions)
         found = self._offsets(url, partitions, OffsetSpec.for_timestamp(time_ms))
         return ends | {number: offset for number, offset in found.items() if offset >= 0}
@@ -186,19 +191,24 @@ class Brokers:
             raise self.failure(url, error.args[0], "DescribeConfigs") from error
 
     def failure(self, url: TopicUrl, error: KafkaError, right: str = "Read") -> AlderError:
-        """What to say about a call that failed; ``right`` is the one that ACLs must give for it."""
+        """Converts a Kafka error to an AlderError.
+
+        ``right`` is the ACL operation the call needs.
+        """
         match error.code():
             case KafkaError.UNKNOWN_TOPIC_OR_PART:
                 why = "the brokers have no such topic; check its name, or create it"
                 return TopicMissing(Reason.UNAVAILABLE, unreadable(url, why).message)
             case KafkaError.TOPIC_AUTHORIZATION_FAILED:
-                return unreadable(url, f"the login needs an ACL that allows {right} on this topic")
+                return unreadable(
+                    url, f"the Kafka user needs an ACL that allows {right} on this topic"
+                )
             case KafkaError._TIMED_OUT | KafkaError._TRANSPORT | KafkaError._TIMED_OUT_QUEUE:
                 return unreadable(url, self.with_complaint(url, "no broker answers"))
         return unreadable(url, self.with_complaint(url, error.str()))
 
     def with_complaint(self, url: TopicUrl, why: str) -> str:
-        """Why a call failed, with the last error of a connection, and without secrets."""
+        """Adds the last connection error to the description of a failure, and redacts secrets."""
         complaints = self._complaints[url.brokers]
         with self._lock:
             admin = self._admins.get(url.brokers)
@@ -212,7 +222,7 @@ class Brokers:
         return login.without_secrets(complaints.beside(why))
 
     def admin(self, url: TopicUrl) -> AdminClient:
-        """The client for questions to these brokers."""
+        """The cached admin client for the URL's brokers."""
         with self._lock:
             known = self._admins.get(url.brokers)
             if known is None:
@@ -240,7 +250,7 @@ def unreadable(url: TopicUrl, why: str) -> AlderError:
 def _properties(url: TopicUrl, login: Login, owned: Mapping[str, Property]) -> dict[str, Property]:
     """The properties of a client.
 
-    Raises AlderError(INVALID_ARGUMENT) if the login sets a property that Alder decides (``owned``).
+    Raises AlderError(INVALID_ARGUMENT) if the login sets a property that Alder manages (``owned``).
     """
     base: dict[str, Property] = {
         "bootstrap.servers": url.brokers,
@@ -252,8 +262,8 @@ def _properties(url: TopicUrl, login: Login, owned: Mapping[str, Property]) -> d
     if decided:
         raise AlderError(
             Reason.INVALID_ARGUMENT,
-            f"the property {min(decided)} of the brokers {url.brokers} is decided by Alder; "
-            "leave it out",
+            f"the property {min(decided)} of the brokers {url.brokers} is managed by Alder; "
+            "remove it from the settings",
         )
     return {**base, **login.properties, **owned}
 
@@ -262,5 +272,5 @@ def _refused(url: TopicUrl, login: Login, error: KafkaException) -> AlderError:
     why = login.without_secrets(str(error.args[0].str()))
     return AlderError(
         Reason.INVALID_ARGUMENT,
-        f"no client for the brokers {url.brokers} with these settings: {why}",
+        f"can't create a client for the brokers {url.brokers} with these settings: {why}",
     )

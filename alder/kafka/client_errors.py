@@ -1,7 +1,7 @@
 """Keeps the connection errors of Kafka clients, to explain why a call failed.
 
-A call that gets no answer only says that it timed out. The reason (a bad certificate, a wrong
-login, no server at that port) comes separately, once, through the client's ``error_cb``.
+A call that gets no response reports only a timeout. The cause (a bad certificate, wrong
+credentials, no server at that port) arrives separately, once, through the client's ``error_cb``.
 """
 
 from typing import Final
@@ -12,26 +12,26 @@ _OF_SETTINGS: Final = frozenset({KafkaError._SSL, KafkaError._AUTHENTICATION})
 
 
 class Complaints:
-    """The last connection error of all clients of the same brokers. For use from any thread."""
+    """The last connection error of any client of one Kafka cluster. Thread-safe."""
 
     def __init__(self) -> None:
         self._last: KafkaError | None = None
 
     @property
     def of_settings(self) -> bool:
-        """True if the error may be gone for a new client with other settings."""
+        """True for a TLS or authentication error, which new settings may fix."""
         return self._last is not None and self._last.code() in _OF_SETTINGS
 
     def heard(self, error: KafkaError) -> None:
-        """Notes an error. Pass this to a client as ``error_cb``."""
-        # "All brokers down" comes after the errors of single brokers, which say more.
+        """Records an error. Pass this method to a client as ``error_cb``."""
+        # "All brokers down" follows the errors of single brokers, which are more specific.
         if error.code() != KafkaError._ALL_BROKERS_DOWN:
             self._last = error
 
     def answered(self) -> None:
-        """Forgets the error, because the brokers have answered."""
+        """Clears the error after a successful response from the brokers."""
         self._last = None
 
     def beside(self, why: str) -> str:
-        """Why a call failed, with the last connection error if there is one."""
+        """Appends the last connection error, if there is one, to the description of a failure."""
         return why if self._last is None else f"{why} ({self._last.str()})"

@@ -1,4 +1,4 @@
-"""How to reach the brokers of a URL: TLS and SASL settings, from a file of the node's operator.
+"""Reads the TLS and SASL settings for Kafka brokers from a file that the operator provides.
 
 The file is TOML. It has one table per list of brokers, named by that list as it is in URLs, with
 properties of librdkafka. A schema registry has a table named by its URL. A value ``env:NAME`` or
@@ -23,7 +23,7 @@ _HIDDEN: Final = "***"
 
 @dataclass(frozen=True, slots=True)
 class Login:
-    """Properties of a client; ``secrets`` must be in no message."""
+    """The properties of a client, and the ``secrets`` among them that messages must not show."""
 
     properties: Mapping[str, str] = field(default_factory=dict, repr=False)
     secrets: tuple[str, ...] = field(default=(), repr=False)
@@ -36,7 +36,7 @@ class Login:
 
 
 def login_of(config_file: str | None, server: str) -> Login:
-    """What the file says about a server; an empty login if there is no file or no such table.
+    """Reads the settings for a server. They are empty if there is no file or no table for it.
 
     Raises AlderError(INVALID_ARGUMENT) for a file or a secret that can't be read.
     """

@@ -1,4 +1,4 @@
-"""Lets threads that ask brokers the same question share a call."""
+"""Coalesces identical concurrent requests to Kafka brokers into one call."""
 
 import threading
 from collections.abc import Callable
@@ -11,10 +11,10 @@ T = TypeVar("T")
 
 
 class SharedCall(Generic[T]):
-    """One call runs at a time, and its outcome serves those who have waited for their turn.
+    """Runs one call at a time, and shares its outcome with the threads that are waiting.
 
-    An answer is never older than the question: it counts only if its call began after that. A
-    failure counts for all who were waiting, or each of them would wait for a timeout of its own.
+    A result is never stale: a thread uses it only if the call began after the thread arrived. A
+    failure is shared with all waiting threads; otherwise each would wait for its own timeout.
     """
 
     def __init__(self) -> None:
@@ -24,7 +24,7 @@ class SharedCall(Generic[T]):
         self._outcome: T | AlderError | None = None
 
     def result(self, call: Callable[[], T]) -> T:
-        """What ``call`` returns or raises, here or in another thread."""
+        """Returns or raises the outcome of ``call``, which this or another thread runs."""
         outcome = self._outcome_or_turn()
         if outcome is None:
             try:
@@ -40,7 +40,7 @@ class SharedCall(Generic[T]):
         return outcome
 
     def _outcome_or_turn(self) -> T | AlderError | None:
-        """Waits for an outcome that counts; None if this thread is to make the call."""
+        """Waits for an outcome that this thread may use. None means that it must run the call."""
         with self._changed:
             begun, ended = self._begun, self._ended
             while True:

@@ -51,47 +51,47 @@ _PEERS: Final = {
     "Leaf": "the leaf",
     "Tailer": "the tailer",
 }
-"""Who answers the calls of a service."""
+"""The kind of node that serves each service, for error messages."""
 _PREAMBLES: Final = re.compile(
     r"failed to connect to all addresses; last error: \w+: (ipv[46]:)?"
     r"|Failed to connect to remote host: "
 )
-"""What gRPC writes around the address and the cause."""
+"""The boilerplate that gRPC writes around the address and the cause of a connection failure."""
 _TIMED_OUT: Final = re.compile("timeout|timed out", re.IGNORECASE)
 _WRITE_FAILED: Final = "Internal error from Core"
-"""What gRPC puts in the place of the true status if a call ends while a request is being sent."""
+"""The text that replaces the real status if a call ends while gRPC is sending a request."""
 
 
 open_channel: Final = PLAIN.open_channel
-"""A channel without a token and without TLS."""
+"""Opens a channel without a token and without TLS."""
 
 
 def catalog_client(channel: grpc.aio.Channel) -> CatalogClient:
-    """The controller at the other end."""
+    """A client for the controller's catalog."""
     calls = _calls(channel, catalog_pb2.DESCRIPTOR.services_by_name["Catalog"])
     return cast(CatalogClient, SimpleNamespace(**calls))
 
 
 def access_client(channel: grpc.aio.Channel) -> object:
-    """Users, roles and tokens at the other end. Nodes only pass these calls on."""
+    """A client for managing users, roles and tokens. Nodes use it only to forward calls."""
     return SimpleNamespace(**_calls(channel, access_pb2.DESCRIPTOR.services_by_name["Access"]))
 
 
 def cluster_client(channel: grpc.aio.Channel) -> ClusterClient:
-    """The placement of replicas, by the controller at the other end."""
+    """A client for the controller's replica placement service."""
     calls = _calls(channel, cluster_pb2.DESCRIPTOR.services_by_name["Cluster"])
     return cast(ClusterClient, SimpleNamespace(**calls))
 
 
 def log_client(channel: grpc.aio.Channel) -> LogClient:
-    """The embedded log at the other end."""
+    """A client for the embedded log."""
     calls = _calls(channel, log_pb2.DESCRIPTOR.services_by_name["Log"])
     calls["append"] = _raising_errors_of_requests(calls["append"])
     return cast(LogClient, SimpleNamespace(**calls))
 
 
 def leaf_client(channel: grpc.aio.Channel) -> LeafClient:
-    """The leaf at the other end."""
+    """A client for a leaf."""
     service = leaf_pb2.DESCRIPTOR.services_by_name["Leaf"]
     calls = _calls(channel, service, {"apply": serialized})
 
@@ -108,26 +108,26 @@ def leaf_client(channel: grpc.aio.Channel) -> LeafClient:
 
 
 def proof_client(channel: grpc.aio.Channel) -> ProofClient:
-    """The service for comparing shards, of the leaf or aggregator at the other end."""
+    """A client for the verification service of a leaf or an aggregator."""
     calls = _calls(channel, proof_pb2.DESCRIPTOR.services_by_name["Proof"])
     return cast(ProofClient, SimpleNamespace(**calls))
 
 
 def checkpoint_client(channel: grpc.aio.Channel) -> CheckpointClient:
-    """The checkpoints of the node at the other end, or of those that it passes calls on to."""
+    """A client for the checkpoints of a node, or of the nodes that it forwards calls to."""
     service = backup_pb2.DESCRIPTOR.services_by_name["Checkpoints"]
     calls = _calls(channel, service, parsers={"hold": parsed_response})
     return cast(CheckpointClient, SimpleNamespace(**calls))
 
 
 def tailer_client(channel: grpc.aio.Channel) -> TailerClient:
-    """The tailer at the other end."""
+    """A client for a tailer."""
     calls = _calls(channel, tailer_pb2.DESCRIPTOR.services_by_name["Tailer"])
     return cast(TailerClient, SimpleNamespace(**calls))
 
 
 def query_client(channel: grpc.aio.Channel) -> QueryService:
-    """The aggregator at the other end."""
+    """A client for an aggregator."""
     calls = _calls(channel, query_pb2.DESCRIPTOR.services_by_name["Query"])
     return cast(QueryService, SimpleNamespace(**calls))
 
@@ -140,7 +140,8 @@ def _calls(
 ) -> Calls:
     """The methods of a service by their Python names.
 
-    ``serializers``: for methods whose requests are not protobuf messages; ``parsers``: responses.
+    ``serializers`` and ``parsers`` are for methods whose requests or responses are not protobuf
+    messages.
     """
     return {
         method.name: (_stream if method.server_streaming else _unary)(
@@ -170,14 +171,14 @@ def _stream(call: Callable[..., Any], peer: str) -> Callable[..., Any]:
         except grpc.aio.AioRpcError as error:
             raise _error(error, peer) from error
         finally:
-            # Who stops reading half-way wants no more: without this the server would work on.
+            # If the caller stops reading early, cancel the call so that the server stops working.
             running.cancel()
 
     return stream
 
 
 def _error(failure: grpc.aio.AioRpcError, peer: str) -> AlderError:
-    """What the peer sent. If it sent nothing, the advice is for an operator, not for a client."""
+    """Returns the error that the peer sent, or else one with advice for the operator."""
     error = from_rpc_error(failure)
     if any(key == DETAILS_KEY for key, _ in failure.trailing_metadata() or ()):
         return error

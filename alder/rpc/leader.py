@@ -1,8 +1,8 @@
-"""Calls to whichever controller leads: how callers find it, and how the others refuse.
+"""Routes calls to the leading controller, and makes standby controllers reject them.
 
-Nothing runs in the background. A call that fails puts the leader in doubt, and the next call asks
-all controllers. Heartbeats have a time limit, so they also find out a leader that has gone silent;
-calls that still wait for that one are ended when its successor is found.
+Nothing runs in the background. A failed call marks the leader as uncertain, and the next call
+probes all controllers. Heartbeats have a timeout, so they also detect an unresponsive leader. Calls
+that are still waiting for the old leader are aborted when its successor is found.
 """
 
 import asyncio
@@ -27,27 +27,27 @@ from alder.rpc.methods import LEADER_HEALTH, NODE_CHANNEL_OPTIONS, methods
 from alder.rpc.security import EXPECTED_NAME, PLAIN, ChannelSecurity, tls_mistake
 
 ELECTION_WAIT_S: Final = 10.0
-"""How long a call waits for a leader while there are controllers that may become one."""
+"""How long a call waits for a leader to be elected while standby controllers are reachable."""
 _ASK_TIMEOUT_S: Final = 1.0
 _ASK_PAUSE_S: Final = 0.1
 _STANDBY: Final = "standby"
-"""In the metadata of a refusal: nothing was done, so the call can go to another controller."""
+"""The metadata key that marks a standby's rejection. The call can safely be retried elsewhere."""
 _REFUSED: Final = (
-    "it does not take this process for a node; give all nodes the same --secret-file, or use "
+    "it does not accept this process as a node; give all nodes the same --secret-file, or use "
     "--tls-mutual with a certificate that matches its node_certificate"
 )
 _Client = TypeVar("_Client")
 _Method = Callable[[str], Callable[..., Any]]
-"""Gives a method of the controller at an address."""
+"""Returns a method of the controller at the given address."""
 _READY: Final = grpc.ChannelConnectivity.READY
 
 
 class _Role(enum.Enum):
     LEADER = enum.auto()
     STANDBY = enum.auto()
-    """Or too slow to say so."""
+    """A standby, or a controller that did not respond in time."""
     ALONE = enum.auto()
-    """It takes part in no election."""
+    """A single controller, which takes part in no election."""
     DOWN = enum.auto()
 
 
@@ -59,20 +59,20 @@ _ROLES_OF_CODES: Final = {
 
 
 class _Limit:
-    """The time that a call has for all its attempts."""
+    """The time limit of a call, shared by all its attempts."""
 
     def __init__(self, timeout_s: float | None) -> None:
         self._timeout_s = timeout_s
         self._begun_s = time.monotonic()
 
     def left_s(self) -> float | None:
-        """None if the call has no limit."""
+        """The remaining time in seconds; None if the call has no limit."""
         if self._timeout_s is None:
             return None
         return max(0.0, self._begun_s + self._timeout_s - time.monotonic())
 
     async def pause_or_raise(self, error: AlderError) -> None:
-        """Raises the error unless it only says that a leader is missing, and there is time."""
+        """Pauses before a retry if there is no leader yet and time remains; otherwise raises."""
         wait_s = min(ELECTION_WAIT_S, math.inf if self._timeout_s is None else self._timeout_s)
         waited_s = time.monotonic() - self._begun_s
         if _STANDBY not in error.metadata or waited_s + 2 * _ASK_PAUSE_S > wait_s:
@@ -90,8 +90,8 @@ def while_leading(
         if leading is None:
             raise AlderError(
                 Reason.UNAVAILABLE,
-                f"controller {node_id} does not lead now; if no other takes over, see their logs, "
-                "and check that the file of each node names all controllers",
+                f"controller {node_id} is not the leader; if no other controller takes over, see "
+                "their logs, and check that each node's settings file lists all controllers",
                 **{_STANDBY: node_id},
             )
         return getattr(leading, name)(request, timeout_s=timeout_s)
@@ -100,7 +100,7 @@ def while_leading(
 
 
 class Controllers:
-    """The controllers of a cluster, as another node sees them. Use until :meth:`close`."""
+    """A node's connections to the controllers of its cluster. Call :meth:`close` when done."""
 
     def __init__(self, names: str, security: ChannelSecurity = PLAIN) -> None:
         """``names``: ``host:port``, or several with commas. A host may have several addresses."""
@@ -113,7 +113,7 @@ class Controllers:
             )
         self._security = security
         self._hosts: dict[str, str] = {}
-        """By address, the name that it was found under, which its certificate has to have."""
+        """The host name that resolved to each address. The certificate must have that name."""
         self._refusal = ""
         self._leader = ""
         self._in_doubt = True
@@ -127,9 +127,10 @@ class Controllers:
         make: Callable[[grpc.aio.Channel], _Client],
         bulk: bool = False,
     ) -> _Client:
-        """A client whose calls go to the leader; ``make`` gives one for a single controller.
+        """Creates a client whose calls go to the leader.
 
-        ``bulk``: with a connection of its own, so that other calls do not wait behind its data.
+        ``make`` creates the client for a single controller. With ``bulk``, the client gets its own
+        connection, so that other calls do not wait behind its data.
         """
         client_on = lru_cache(maxsize=1)(make)
 
@@ -160,7 +161,7 @@ class Controllers:
                 return await self._from(leader, partial(method(leader), request, limit.left_s()))
             except AlderError as error:
                 if isinstance(request, AsyncIterable):
-                    raise  # Sent again, it would lack the requests that were taken from it.
+                    raise  # A retry would lack the requests that were already consumed.
                 await limit.pause_or_raise(error)
 
     async def _stream(
@@ -179,7 +180,7 @@ class Controllers:
                 await limit.pause_or_raise(error)
 
     async def _from(self, leader: str, answer: Callable[[], Awaitable[Any]]) -> Any:
-        """Waits for an answer as long as that controller counts as the leader."""
+        """Waits for a response, but gives up if another controller becomes the leader."""
         wait = asyncio.timeout(None if leader == self._leader else 0)
         try:
             async with wait:
@@ -188,13 +189,13 @@ class Controllers:
         except TimeoutError:
             raise Unreachable(
                 Reason.UNAVAILABLE,
-                f"the controller at {leader} was replaced before it answered; a change may have "
-                "been made or not, so look before you try again",
+                f"the controller at {leader} was replaced before it answered; the change may or "
+                "may not have been made, so check before you try again",
             ) from None
         except AlderError as error:
             self._in_doubt |= error.reason in (Reason.UNAVAILABLE, Reason.DEADLINE)
             if error.reason is Reason.UNAUTHENTICATED and IDENTITY.get().node:
-                message = f"the controller at {leader} refuses: {_REFUSED}"
+                message = f"the controller at {leader} refuses the call: {_REFUSED}"
                 raise AlderError(error.reason, message) from error
             raise
         finally:
@@ -214,11 +215,11 @@ class Controllers:
             await limit.pause_or_raise(error)
 
     async def _ask_all(self) -> AlderError | None:
-        """Notes the leader, or says why there is none."""
+        """Probes all controllers and records the leader. Returns an error if there is none."""
         found = zip(self._names, await asyncio.gather(*map(_addresses, self._names)), strict=True)
         self._hosts = {address: name for name, several in found for address in several}
         addresses, self._refusal = set(self._hosts), ""
-        # gRPC closes the channels to former addresses once no call has them.
+        # gRPC closes the channels to former addresses once no call uses them.
         self._channels = {key: one for key, one in self._channels.items() if key[0] in addresses}
         if len(addresses) == 1:
             self._follow(addresses.pop())
@@ -278,14 +279,14 @@ class Controllers:
     def _no_leader(self) -> AlderError:
         return Unreachable(
             Reason.UNAVAILABLE,
-            f"no controller at {', '.join(self._names)} leads; check that they run, and can reach "
-            "the store of their catalog",
+            f"no controller at {', '.join(self._names)} is the leader; check that they are "
+            "running and can reach their catalog store",
             **{_STANDBY: "all"},
         )
 
 
 async def _addresses(name: str) -> set[str]:
-    """The addresses of a name that has several; else the name, which gRPC then looks up."""
+    """Resolves a name that has several addresses. Any other name is left for gRPC to resolve."""
     if not is_address(name):
         return {name}
     host, _, port = name.rpartition(":")
@@ -303,6 +304,6 @@ async def _addresses(name: str) -> set[str]:
 def _not_shared(address: str) -> AlderError:
     return AlderError(
         Reason.INVALID_ARGUMENT,
-        f"several controllers are named, but the one at {address} has a catalog of its own; name "
-        "only one, or give all the same catalog and a log on Kafka",
+        f"several controllers are configured, but the one at {address} has a catalog of its own; "
+        "configure only one, or give all the same catalog and a log on Kafka",
     )

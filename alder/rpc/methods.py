@@ -24,7 +24,8 @@ CHANNEL_OPTIONS: Final[Sequence[tuple[str, int | str]]] = (
     ("grpc.initial_reconnect_backoff_ms", 100),
     ("grpc.min_reconnect_backoff_ms", CONNECT_MS_MAX),
     ("grpc.max_reconnect_backoff_ms", 2_000),
-    # Or all channels of a program share one connection, and so one query process of a server.
+    # Otherwise all channels of a program share one connection, and so use only one of the server's
+    # query processes.
     ("grpc.use_local_subchannel_pool", 1),
 )
 SILENCE_MS_MAX: Final = 5_000
@@ -40,16 +41,19 @@ NODE_CHANNEL_OPTIONS: Final[Sequence[tuple[str, int | str]]] = tuple(
         "grpc.dns_min_time_between_resolutions_ms": 1_000,
     }.items()
 )
-"""Between nodes, a silent connection is given up and made anew. TCP alone would try it again ever
-more rarely, and so stay silent for long after the network has healed."""
+"""Channel options between nodes, which drop and reopen an unresponsive connection.
+
+TCP alone would back off further and further, and so stay silent long after the network has
+recovered.
+"""
 LEADER_HEALTH: Final = "leader"
-"""The service in a health check that asks a controller whether it leads."""
+"""The service name for the health check that reports whether a controller is the leader."""
 _WORD = re.compile(r"(?<!^)(?=[A-Z])")
 
 
 @dataclass(frozen=True, slots=True)
 class Method:
-    """A method: ``name`` in Python's style, ``path`` on the wire, and its message classes."""
+    """An RPC method: its ``name`` in snake case, its ``path`` on the wire, its message classes."""
 
     name: str
     path: str
@@ -70,9 +74,9 @@ class Method:
         serializer: Callable[[Any], bytes] | None = None,
         parser: Callable[[bytes], Any] | None = None,
     ) -> Any:
-        """gRPC's callable for it on a channel, a blocking or an asynchronous one.
+        """Returns gRPC's callable for this method on a blocking or an asynchronous channel.
 
-        ``serializer``: for requests that are not protobuf messages; ``parser``: for such responses.
+        ``serializer`` and ``parser`` are for requests and responses that are not protobuf messages.
         """
         return getattr(channel, self.kind)(
             self.path,

@@ -1,4 +1,4 @@
-"""Addresses to listen on. They are tried before a server opens or creates its data."""
+"""Checks and opens listening addresses. A server checks them before it touches its data."""
 
 import errno
 import ipaddress
@@ -9,13 +9,13 @@ from alder.errors import AlderError, Reason
 
 _ADVICE: Final[dict[int | None, str]] = {
     errno.EADDRINUSE: "the port is taken; stop the program that has it, or choose another port",
-    errno.EADDRNOTAVAIL: "this machine has no such address; name one of its own, or 0.0.0.0",
-    errno.EACCES: "this user may not use that port; choose one from 1024 on",
+    errno.EADDRNOTAVAIL: "this machine has no such address; use one that it has, or 0.0.0.0",
+    errno.EACCES: "this user may not use that port; choose port 1024 or higher",
 }
 
 
 def check_ports(listen: str, metrics_port: int) -> None:
-    """Raises AlderError(UNAVAILABLE) with the cause. A ``metrics_port`` of 0 is none."""
+    """Raises AlderError(UNAVAILABLE) if a port can't be bound. ``metrics_port`` is 0 for none."""
     host, _, port = listen.rpartition(":")
     for number in (int(port), metrics_port):
         try:
@@ -25,7 +25,7 @@ def check_ports(listen: str, metrics_port: int) -> None:
 
 
 def listening_socket(host: str, port: int) -> socket.socket:
-    """Raises AlderError(UNAVAILABLE) with the cause. Of a name's addresses, IPv4 goes first."""
+    """Opens a listening socket, preferring IPv4. Raises AlderError(UNAVAILABLE) on failure."""
     try:
         family, *_, address = min(
             socket.getaddrinfo(host.strip("[]"), port, type=socket.SOCK_STREAM)
@@ -59,9 +59,10 @@ def _why(error: OSError | UnicodeError) -> str:
 
 
 def _bind_any(host: str, port: int) -> None:
-    """Like gRPC it is content with one of the host's addresses, and with IPv4 for ``::``.
+    """Checks that the port can be bound, without listening on it.
 
-    It does not listen, or a command that waits for the server would go ahead too early.
+    As for gRPC, one of the host's addresses is enough, and IPv4 is enough for ``::``. Listening
+    would make a command that waits for the server proceed too early.
     """
     failures = []
     for family, *_, address in socket.getaddrinfo(

@@ -1,4 +1,4 @@
-"""Channels with a token or TLS, and what it means when they can't connect."""
+"""gRPC channels with an access token or TLS, and diagnosis of TLS connection failures."""
 
 import re
 from collections.abc import Callable, Sequence
@@ -16,25 +16,31 @@ from alder.rpc.tls import Pem, TlsFiles
 Options = Sequence[tuple[str, int | str]]
 AUTHORIZATION: Final = "authorization"
 EXPECTED_NAME: Final = "grpc.ssl_target_name_override"
-"""The option with the name that a server's certificate must have, if not that in the address."""
+"""The channel option that overrides the name expected in the server's certificate."""
 _TLS_MISTAKES: Final = {
-    "WRONG_VERSION_NUMBER": "it does not use TLS; turn TLS on there, or off here",
+    "WRONG_VERSION_NUMBER": "it does not use TLS; turn TLS on for the server, or off here",
     "certificate has expired": "its certificate has expired; renew it",
     "not yet valid": "its certificate is not valid yet; check the clocks",
-    "CERTIFICATE_VERIFY_FAILED": "its certificate is from an authority that is not trusted here; "
-    "name the file of that authority (ALDER_TLS_CA; for a node, --tls-ca)",
-    "not in peer certificate|Hostname Verification": "its certificate is for another host; connect "
-    "by a name that the certificate has, or have one made for this name",
-    "Socket closed|Connection reset|Broken pipe|Handshake read failed|_ALERT_": "it closed the "
-    "connection at once; check that it runs. If it uses TLS, name its authority (ALDER_TLS_CA; for "
-    "a node, --tls-ca); if it asks for a client certificate, name one of its authority "
-    "(ALDER_TLS_CERT and ALDER_TLS_KEY; for a node, --tls-cert and --tls-key)",
+    "CERTIFICATE_VERIFY_FAILED": (
+        "its certificate is signed by a CA that is not trusted here; specify that CA's file "
+        "(ALDER_TLS_CA; for a node, --tls-ca)"
+    ),
+    "not in peer certificate|Hostname Verification": (
+        "its certificate is for another host; connect by a name that is in the certificate, or "
+        "get a certificate for this name"
+    ),
+    "Socket closed|Connection reset|Broken pipe|Handshake read failed|_ALERT_": (
+        "it closed the connection at once; check that it runs. If it uses TLS, specify its CA "
+        "(ALDER_TLS_CA; for a node, --tls-ca); if it requires a client certificate, specify one "
+        "signed by its CA (ALDER_TLS_CERT and ALDER_TLS_KEY; for a node, --tls-cert and "
+        "--tls-key)"
+    ),
 }
-"""By the words of gRPC, which has no codes for them."""
+"""Advice for TLS failures, keyed by patterns of gRPC's messages, as there are no error codes."""
 
 
 def tls_mistake(details: str) -> str:
-    """Why no connection was made and what to do, if TLS may be the cause; else empty."""
+    """Explains a connection failure that TLS may have caused, with advice; empty otherwise."""
     if not details.startswith("failed to connect"):
         return ""
     return next((cure for words, cure in _TLS_MISTAKES.items() if re.search(words, details)), "")
@@ -42,18 +48,21 @@ def tls_mistake(details: str) -> str:
 
 @dataclass(frozen=True, slots=True)
 class ChannelSecurity:
-    """What a client or a node shows to the servers that it calls, and whom it trusts."""
+    """The access token and TLS files that a client or node uses to call servers."""
 
     token: str = field(default="", repr=False)
     tls: TlsFiles | None = None
 
     @property
     def metadata(self) -> tuple[tuple[str, str], ...] | None:
-        """For each call. gRPC's own call credentials work only with TLS, and cost a thread."""
+        """The metadata to send with each call.
+
+        gRPC's own call credentials are not used, because they need TLS and an extra thread.
+        """
         return ((AUTHORIZATION, f"Bearer {self.token}"),) if self.token else None
 
     def open_channel(self, address: str, options: Options = CHANNEL_OPTIONS) -> grpc.aio.Channel:
-        """It connects at its first use, and again after a failure. Its calls have the token."""
+        """Opens a channel that connects lazily, reconnects, and sends the token with each call."""
         if self == PLAIN:
             return grpc.aio.insecure_channel(address, options)
         if self.tls and self.tls.settings.peer_name:
@@ -61,7 +70,7 @@ class ChannelSecurity:
         return cast(grpc.aio.Channel, _SecuredChannel(address, options, self))
 
     def open_blocking_channel(self, address: str, options: Options) -> grpc.Channel:
-        """Its calls have to be given :attr:`metadata`."""
+        """Opens a blocking channel. The caller must pass :attr:`metadata` to each call."""
         if self.tls is None:
             return grpc.insecure_channel(address, options)
         return grpc.secure_channel(address, self.tls.pem().channel_credentials(), options)
@@ -71,9 +80,10 @@ PLAIN: Final = ChannelSecurity()
 
 
 class _SecuredChannel:
-    """gRPC can't change the certificates of a channel, so new files get a new channel.
+    """A channel that sends the access token and picks up renewed certificates.
 
-    Running calls stay on the old one, which gRPC closes once they have ended.
+    gRPC can't change the certificates of a channel, so new files get a new channel. Running calls
+    stay on the old one, which gRPC closes once they have ended.
     """
 
     def __init__(self, address: str, options: Options, security: ChannelSecurity) -> None:
@@ -111,7 +121,7 @@ class _SecuredChannel:
         return self._channel.get_state()
 
     async def close(self) -> None:
-        self._tls = None  # Or new files would open it again.
+        self._tls = None  # Otherwise changed files would reopen the channel.
         await self._channel.close()
 
     async def __aenter__(self) -> Self:

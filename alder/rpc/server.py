@@ -32,16 +32,19 @@ from alder.runtime.logs.queries import QUERY_ID
 logger = logging.getLogger(__name__)
 Context = grpc.aio.ServicerContext[Any, Any]
 Authenticate = Callable[[str], Awaitable[object]]
-"""Takes the path of a method. Raises AlderError unless ``CREDENTIALS`` prove who calls."""
+"""Authenticates a call to a method path. Raises AlderError if ``CREDENTIALS`` are not valid."""
 
 HEALTH: Final = health_pb2.DESCRIPTOR.services_by_name["Health"]
 REFLECTION: Final = reflection_pb2.DESCRIPTOR.services_by_name["ServerReflection"]
 HANDSHAKE_MS_MAX: Final = 10_000
-"""A connection that has not got through TLS and the greeting of HTTP/2 by then is closed."""
+"""The time limit for the TLS and HTTP/2 handshakes of a new connection."""
 UNHEARD_MAX: Final = 128
-"""The number of calls that may wait for the server. Above it some calls are refused, chosen at
-random, and above twice this number all. A longer queue would be useless: calls would reach their
-time limit while they wait, and the server would work only for clients that have given up."""
+"""The number of calls that may be queued for the server.
+
+Above it, randomly chosen calls are rejected; above twice this number, all are. A longer queue would
+be useless: calls would time out while queued, and the server would work only for clients that have
+given up.
+"""
 SERVER_OPTIONS: Final = (
     *CHANNEL_OPTIONS,
     ("grpc.server.max_pending_requests", UNHEARD_MAX),
@@ -60,7 +63,7 @@ class Server:
         authenticate: Authenticate | None = None,
         tls: TlsFiles | None = None,
     ) -> None:
-        """``shared_port``: other processes listen on it, too, and each gets some connections."""
+        """With ``shared_port``, several processes listen on the port and share its connections."""
         options = (
             *SERVER_OPTIONS,
             ("grpc.server_handshake_timeout_ms", HANDSHAKE_MS_MAX),
@@ -75,7 +78,7 @@ class Server:
     def add(self, service: ServiceDescriptor, implementation: object) -> None:
         """Serves ``implementation``; its methods have the service's names in snake case.
 
-        Methods that stream their answer do the long work, such as queries. Their calls wait in a
+        Methods that stream their response do the long work, such as queries. Their calls wait in a
         queue of their own, so that an append does not wait for queries.
         """
         works: dict[str, grpc.RpcMethodHandler[Any, Any]] = {}
@@ -92,7 +95,7 @@ class Server:
     async def start(self, address: str) -> int:
         """Listens on ``host:port`` (port 0: any free one) and returns the port.
 
-        Raises AlderError(UNAVAILABLE) where the address can't be had.
+        Raises AlderError(UNAVAILABLE) if the address can't be bound.
         """
         await self._health.set("", health_pb2.HealthCheckResponse.NOT_SERVING)
         self._add_standard(HEALTH, self._health)
@@ -112,7 +115,7 @@ class Server:
         await self._health.set("", health_pb2.HealthCheckResponse.SERVING)
 
     async def report_leading(self, leads: bool) -> None:
-        """Tells health checks whether this controller leads."""
+        """Sets whether health checks report this controller as the leader."""
         status = health_pb2.HealthCheckResponse
         await self._health.set(LEADER_HEALTH, status.SERVING if leads else status.NOT_SERVING)
 
@@ -161,8 +164,8 @@ class Server:
                     async for response in responses:
                         yield response
             except AlderError as error:
-                # Set the status instead of raising: an exception that passes through gRPC takes a
-                # fifth of the time that it takes to refuse a call.
+                # Set the status instead of raising: passing an exception through gRPC accounts for
+                # a fifth of the cost of rejecting a call.
                 context.set_code(error.code)
                 context.set_details(error.message)
                 context.set_trailing_metadata(_details(error))
@@ -173,8 +176,9 @@ class Server:
         return self._register(method, stream if method.server_streaming else unary)
 
     def _register(self, method: Method, answer: Any) -> "grpc.RpcMethodHandler[Any, Any]":
-        # gRPC reads a single request whole before it calls us, but leaves a stream to us. On the
-        # wire they are alike, so a stranger can be refused before a large request takes memory.
+        # gRPC reads a unary request completely before it calls the handler, but not a stream. Both
+        # look the same on the wire, so declaring a stream lets us reject an unauthenticated caller
+        # before a large request uses memory.
         declared = replace(method, client_streaming=True) if self._authenticate else method
         make = getattr(grpc, f"{declared.kind}_rpc_method_handler")
         handler: grpc.RpcMethodHandler[Any, Any] = make(
@@ -185,7 +189,7 @@ class Server:
         return handler
 
     async def _admit(self, method: Method, request: Any, context: Context) -> Any:
-        """Notes who calls. Returns the request, or the stream of them."""
+        """Records and authenticates the caller. Returns the request, or the request stream."""
         CALLER.set(context.peer())
         if self._authenticate is None:
             return request
@@ -204,7 +208,7 @@ class Server:
 def address_taken(address: str) -> AlderError:
     """The error for an address that can't be listened on."""
     return AlderError(
-        Reason.UNAVAILABLE, f"can't listen on {address}: is it taken? Choose another port"
+        Reason.UNAVAILABLE, f"can't listen on {address}: the port may be taken; choose another port"
     )
 
 

@@ -1,6 +1,6 @@
-"""The files of TLS: checked when they are read, and read again when they change.
+"""Loads and validates TLS certificates and keys, and reloads them when they change.
 
-gRPC says next to nothing about a wrong file, so mistakes are found here first.
+gRPC's errors for an invalid file are unhelpful, so the files are checked here first.
 """
 
 import logging
@@ -18,47 +18,47 @@ from alder.errors import AlderError, Reason
 
 logger = logging.getLogger(__name__)
 RELOAD_S: Final = 1.0
-"""The least time between two looks at the files."""
+"""The minimum time between two checks for changed files."""
 FILE_BYTES_MAX: Final = 4 << 20
 
 
 @dataclass(frozen=True, slots=True)
 class Pem:
-    """The content of the files; None for one that is not named."""
+    """The contents of the TLS files; None for a file that is not configured."""
 
     cert: bytes | None
     key: bytes | None = field(repr=False)
     ca: bytes | None
 
     def channel_credentials(self) -> grpc.ChannelCredentials:
-        """For the side that connects."""
+        """The gRPC credentials for the client side of a connection."""
         return grpc.ssl_channel_credentials(self.ca, self.key, self.cert)
 
 
 class TlsFiles:
-    """The newest files that could be used. Nothing runs in the background."""
+    """The newest valid TLS files. They are reloaded on use; nothing runs in the background."""
 
     def __init__(self, settings: TlsSettings) -> None:
-        """Raises AlderError(INVALID_ARGUMENT) with the file and what is wrong with it."""
+        """Loads the files. Raises AlderError(INVALID_ARGUMENT) if one is invalid."""
         self.settings = settings
         self._complaint = ""
         self._read_s = time.monotonic()
         self._take(self._read())
 
     def pem(self) -> Pem:
-        """The same object as long as the files stay the same."""
+        """Returns the current contents, as the same object until the files change."""
         if time.monotonic() - self._read_s >= RELOAD_S:
             self._read_s = time.monotonic()
             self._reload()
         return self._pem
 
     def server_context(self) -> ssl.SSLContext:
-        """For the next connection to a gateway."""
+        """The SSL context for the next connection to a gateway."""
         self.pem()
         return self._context
 
     def server_credentials(self) -> grpc.ServerCredentials:
-        """For a gRPC server, which asks for news at each new connection."""
+        """Credentials for a gRPC server, which checks for changed files at each new connection."""
         given: Pem | None = None
 
         def configuration(pem: Pem) -> grpc.ServerCertificateConfiguration:
@@ -66,7 +66,9 @@ class TlsFiles:
             return grpc.ssl_server_certificate_configuration([pair], pem.ca)
 
         def news() -> Any:
-            """None keeps the configuration, as gRPC documents; its type hints don't allow it."""
+            """Returns the new configuration, or None for no change (gRPC's type hints
+            omit that).
+            """
             nonlocal given
             before, given = given, self.pem()
             return None if given is before else configuration(given)
@@ -79,11 +81,13 @@ class TlsFiles:
         try:
             if (pem := self._read()) != self._pem:
                 self._take(pem)
-                logger.info("the files of TLS have changed; new connections use them")
+                logger.info("the TLS files have changed; new connections use them")
             self._complaint = ""
         except AlderError as error:
             if error.message != self._complaint:
-                logger.warning("the former files of TLS stay in use: %s", error)
+                logger.warning(
+                    "the changed TLS files are invalid, so the previous ones stay in use: %s", error
+                )
             self._complaint = error.message
 
     def _read(self) -> Pem:
@@ -128,14 +132,14 @@ def _checked_context(settings: TlsSettings, pem: Pem) -> ssl.SSLContext:
         cause = getattr(error, "reason", None) or "unreadable"
         raise _mistake(
             f"the key {settings.key} can't be used with the certificate {settings.cert} "
-            f"({cause.lower().replace('_', ' ')}); name a pair that was made together"
+            f"({cause.lower().replace('_', ' ')}); specify a matching pair"
         ) from error
     return context
 
 
 def _periods(path: str, pem: bytes) -> list[tuple[datetime, datetime]]:
-    """From when to when each certificate of a file is valid."""
-    from cryptography import x509  # Processes without TLS save its time and memory.
+    """The validity period of each certificate in a file."""
+    from cryptography import x509  # Imported late to save time and memory without TLS.
 
     try:
         certificates = x509.load_pem_x509_certificates(pem)

@@ -1,4 +1,4 @@
-"""Puts something around the calls of a service or of its client."""
+"""Wraps the calls of a service or client in a context manager."""
 
 from collections.abc import Callable
 from contextlib import AbstractContextManager
@@ -10,7 +10,7 @@ Around = Callable[[], AbstractContextManager[None]]
 
 
 def wrapped(service: T, around: Around) -> T:
-    """The same service, whose calls run in a context; but for those that stream their answer."""
+    """Returns a proxy that runs each call inside ``around()``, except calls that stream."""
     return cast(T, _Wrapped(service, around))
 
 

@@ -1,1 +1,1 @@
-"""What every process needs: storage, memory, signals."""
+"""Infrastructure that all processes share: storage, logging, metrics, memory and signals."""

@@ -1,4 +1,4 @@
-"""Ties a process that `multiprocessing` has started to its parent."""
+"""Makes a `multiprocessing` child exit when its parent does."""
 
 import multiprocessing
 import os
@@ -8,9 +8,9 @@ from multiprocessing.connection import wait
 
 
 def end_with_parent() -> None:
-    """Ends this process when its parent is gone, even if that was killed.
+    """Makes this process exit when its parent exits or is killed.
 
-    Interrupts from the terminal are ignored: the parent gets them, too, and ends its children.
+    Ctrl-C is ignored here, because the parent also receives it and stops its children.
     """
     signal.signal(signal.SIGINT, signal.SIG_IGN)
     threading.Thread(target=_wait_for_parent, daemon=True).start()

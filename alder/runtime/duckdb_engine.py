@@ -2,7 +2,7 @@
 
 Statements contain expressions from users. So a connection can't use files, the network, extensions
 or Python variables, and can't change its settings. The time zone is always UTC, so that stored data
-and answers don't depend on the machine.
+and query results don't depend on the machine.
 """
 
 from collections.abc import Mapping

@@ -17,7 +17,9 @@ class _NoPandas(MetaPathFinder):
     ) -> ModuleSpec | None:
         """Raises ModuleNotFoundError for pandas, as if it were not installed."""
         if fullname == "pandas":
-            raise ModuleNotFoundError("pandas is of no use here", name=fullname)
+            raise ModuleNotFoundError(
+                "pandas is disabled in Alder's server processes", name=fullname
+            )
         return None
 
 

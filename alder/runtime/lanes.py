@@ -1,9 +1,9 @@
-"""An express lane beside a queue, so that long work never locks short work out.
+"""An express lane next to a queue, so that long work never starves short work.
 
-Nobody knows beforehand what a query costs, so it is tried. Work that has waited for its turn for a
-while runs in the express lane, one at a time and for a second at most. If that is not enough, it is
-stopped and goes on waiting. Work that has its turn is never stopped. Only work that changes nothing
-may be tried.
+The cost of a query is not known in advance, so it is found by trial. Work that has been queued for
+a while gets a trial run in the express lane, one at a time and for at most a second. If it does not
+finish, it is cancelled and keeps its place in the queue. Work that runs in its regular turn is
+never cancelled. Only work without side effects may be run this way.
 """
 
 import asyncio
@@ -15,23 +15,26 @@ from typing import Any, Final, TypeVar
 
 T = TypeVar("T")
 PATIENCE_S: Final = 0.25
-"""The wait before the first trial. Queues of short work move faster than this."""
+"""How long work is queued before its first trial. A queue of short work moves faster than this."""
 TRIAL_S: Final = 1.0
 BACKOFF: Final = 8
-"""A busy machine may spoil the trial of short work, so more follow, each so many times later."""
+"""The factor by which the wait grows after each trial.
+
+Trials are repeated because even short work can time out on a busy machine.
+"""
 INTERRUPT_EVERY_S: Final = 0.02
 _ON_TRIAL: Final = ContextVar("on_trial", default=False)
 
 
 class ExpressLane:
-    """Belongs to one event loop."""
+    """Gives queued work time-limited trial runs, one at a time. Use it from one event loop."""
 
     def __init__(self) -> None:
         self._waiting: dict[asyncio.Future[None], int] = {}
-        """Who waits for the lane or has it, and after how many trials."""
+        """The callers that wait for the lane or hold it, each with its number of earlier trials."""
 
     async def run(self, turn: asyncio.Future[Any], work: Callable[[], Awaitable[T]]) -> T:
-        """The result of ``work``, from a trial or from its run once ``turn`` is done."""
+        """Returns the result of ``work``, from a trial or from a full run once ``turn`` is done."""
         trials = 0
         while not turn.done():
             await asyncio.wait([turn], timeout=PATIENCE_S * BACKOFF**trials)
@@ -46,7 +49,7 @@ class ExpressLane:
 
     @contextmanager
     def _queued(self, trials: int) -> Iterator[asyncio.Future[None]]:
-        """Gives a future that is done once the lane is the caller's, until the context ends."""
+        """Yields a future that completes when the caller gets the lane; exiting releases it."""
         entered = asyncio.get_running_loop().create_future()
         if not self._waiting:
             entered.set_result(None)
@@ -56,12 +59,13 @@ class ExpressLane:
         finally:
             del self._waiting[entered]
             if entered.done() and self._waiting:
-                # The newest goes first, so that it need not wait for the trials of a whole flood.
+                # Among those with the fewest trials the newest goes first, so that it need not wait
+                # for the trials of a whole burst.
                 min(reversed(self._waiting), key=self._waiting.__getitem__).set_result(None)
 
 
 class _TooLong(Exception):
-    """A trial was stopped."""
+    """A trial run exceeded its time limit."""
 
 
 async def _trial(work: Callable[[], Awaitable[T]]) -> T:
@@ -78,16 +82,16 @@ async def _trial(work: Callable[[], Awaitable[T]]) -> T:
 
 
 class Workers:
-    """Threads for queries, with an express lane. Belongs to one event loop."""
+    """A thread pool for queries, with an express lane. Use it from one event loop."""
 
     def __init__(self, count: int, name: str) -> None:
-        # One more for this lane, and one for a query that is on trial as a whole.
+        # Two extra threads: one for this lane, and one for a query whose whole run is a trial.
         self.threads: Final = ThreadPoolExecutor(count + 2, name)
         self._free = asyncio.Semaphore(count)
         self._express = ExpressLane()
 
     async def run(self, work: Callable[[], Awaitable[T]]) -> T:
-        """The result of ``work``, which uses one thread, and frees it if it is cancelled."""
+        """Runs ``work`` when a thread is free. It must use one thread, and free it if cancelled."""
         if not self._free.locked():
             async with self._free:
                 return await work()
@@ -102,9 +106,9 @@ class Workers:
 
 
 async def stopped(job: Future[Any], interrupt: Callable[[], None]) -> None:
-    """Ends a job and waits until its thread is free, even if the caller is cancelled meanwhile.
+    """Interrupts a job and waits until its thread is free, even if the caller is cancelled.
 
-    An engine ignores an interrupt before its statement has begun, so the interrupt is repeated.
+    DuckDB ignores an interrupt before its statement has begun, so the interrupt is repeated.
     """
     cancelled = None
     while not job.cancel() and not job.done():

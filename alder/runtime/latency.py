@@ -1,7 +1,8 @@
 """Histograms of how long the stages of appends, pushes and queries take.
 
-They are in memory that forked processes share, a row for each, so that one port tells of a whole
-server. Nothing is locked: the interpreter switches no thread while it adds to a cell.
+The histograms are in memory that forked processes share, with one row per process, so that one
+metrics port covers the whole server. No lock is needed: the interpreter does not switch threads
+while it adds to a cell.
 """
 
 import mmap
@@ -19,7 +20,7 @@ _ROW: Final = len(BOUNDS_S) + 2
 
 
 class Timed(IntEnum):
-    """The kind of work, and its stage; of an answer, its plan class."""
+    """What is timed: a kind of work and its stage, or for ``ANSWER_*`` a query's plan class."""
 
     APPEND_TOTAL = 0
     APPEND_WRITE = 1
@@ -41,12 +42,15 @@ class Timed(IntEnum):
 
 
 def shared_cells(count: int) -> "memoryview[float]":
-    """Zeros that processes forked later share. A cell is changed faster than one of numpy."""
+    """Allocates zeroed floats that are shared with processes forked later.
+
+    A memoryview is used because updating one element is faster than with numpy.
+    """
     return memoryview(mmap.mmap(-1, 8 * count)).cast("d")
 
 
 class Latencies:
-    """For each stage a count per bound, one of longer times, and the sum of all."""
+    """One histogram per stage: a count per bucket, an overflow count, and the total time."""
 
     def __init__(self) -> None:
         self._cells = [shared_cells(PROCESSES_MAX * _ROW) for _ in Timed]
@@ -54,20 +58,20 @@ class Latencies:
         """The row of this process."""
 
     def observe(self, stage: Timed, seconds: float) -> None:
-        """Counts a duration."""
+        """Records a duration."""
         cells, first = self._cells[stage], self.process * _ROW
         cells[first + bisect_left(BOUNDS_S, seconds)] += 1
         cells[first + _ROW - 1] += seconds
 
     @contextmanager
     def timing(self, stage: Timed) -> Iterator[None]:
-        """Counts how long the context lasts, unless it fails."""
+        """Records the duration of the ``with`` block, unless it raises."""
         begun_s = time.monotonic()
         yield
         self.observe(stage, time.monotonic() - begun_s)
 
     def totals(self, stage: Timed) -> tuple[list[float], float]:
-        """Of all processes: the durations up to each bound and in all, and their sum."""
+        """Returns the cumulative bucket counts and the total time, summed over all processes."""
         *counts, sum_s = (sum(self._cells[stage][column::_ROW]) for column in range(_ROW))
         return list(accumulate(counts)), sum_s
 

@@ -1,6 +1,6 @@
-"""What a process finds on its machine: disks, memory, open files, the clock, certificates.
+"""Measures the machine of a process: disks, memory, open files, the clock, certificates.
 
-Status, doctor and metrics all take it from here. What the system does not tell is left at 0.
+Status, doctor and metrics all use this module. Values that the system does not report stay 0.
 """
 
 import asyncio
@@ -20,7 +20,7 @@ from alder.v1 import common_pb2
 
 @dataclass(slots=True)
 class Host:
-    """Where to look. An empty path stands for none."""
+    """The node's name and version, and the paths to measure. Empty paths are skipped."""
 
     node: str = ""
     data: str = ""
@@ -28,11 +28,11 @@ class Host:
     version: str = ""
 
     def use(self, node: str, data: str, *certificates: str) -> None:
-        """A server says this once, before it forks."""
+        """Sets the node and its paths. A server calls this once, before it forks."""
         self.node, self.data, self.certificates = node, data, certificates
 
     def measure(self) -> common_pb2.Machine:
-        """Reads files, so it belongs on a thread."""
+        """Measures the machine. It reads files, so don't call it on the event loop."""
         machine = common_pb2.Machine(node=self.node, version=self.version)
         machine.open_files_max = max(resource.getrlimit(resource.RLIMIT_NOFILE)[1], 0)
         with suppress(OSError):
@@ -51,7 +51,7 @@ THIS_HOST: Final = Host()
 
 
 async def machine_if(asked: bool) -> common_pb2.Machine | None:
-    """This machine, for an answer that has it on request."""
+    """Measures this machine if the request asked for it; otherwise returns None."""
     return await asyncio.to_thread(THIS_HOST.measure) if asked else None
 
 
@@ -72,7 +72,10 @@ def memory(root: Path = Path("/")) -> tuple[int, int]:
 
 
 def clock_ahead_us(read_us: int, asked_us: int, answered_us: int) -> int:
-    """How far another clock is ahead at least, or behind; a slow answer adds nothing to it."""
+    """The smallest clock skew that explains a remote clock reading; negative if it is behind.
+
+    A reading between the times of request and response gives 0, so a slow response adds no skew.
+    """
     return read_us - min(max(read_us, asked_us), answered_us)
 
 
@@ -81,7 +84,7 @@ def _numbers(path: Path) -> dict[str, int]:
 
 
 def _disks(data: Path) -> Iterator[common_pb2.Disk]:
-    """Of the directory, which may not exist yet, and of its folders that are on other disks."""
+    """Yields the disk of the data directory, which may not exist yet, and those of its folders."""
     places = {data: next(filter(os.path.exists, (data, *data.parents)))}
     with suppress(OSError):
         places |= {one: one for one in sorted(data.iterdir()) if one.is_dir()}
@@ -100,12 +103,13 @@ def _disks(data: Path) -> Iterator[common_pb2.Disk]:
 
 
 def _certificate(path: str) -> common_pb2.Certificate:
-    from cryptography import x509  # only a server with TLS pays for it
+    from cryptography import x509  # Imported late: only servers with TLS need it.
 
     found = common_pb2.Certificate(path=path)
     with suppress(OSError, ValueError):
         inside = x509.load_pem_x509_certificates(Path(path).read_bytes())
-        # A chain ends with its first link; of several authorities an old one may run out unused.
+        # A chain expires with its earliest certificate. In a bundle of CAs, an old and unused one
+        # may expire without harm.
         is_chain = any(one.issuer != one.subject for one in inside)
         ends = (min if is_chain else max)(one.not_valid_after_utc for one in inside)
         found.expires_us = round(ends.timestamp() * 1e6)

@@ -1,9 +1,9 @@
 """Reduces the memory that a server's processes hold without using it.
 
 A bulk load allocates and frees buffers of megabytes on a dozen threads. Both glibc and Arrow's own
-allocator keep freed memory for the thread that freed it. So each thread holds the most that it ever
-needed at once: in total a third of a server's memory. If all threads and Arrow share few arenas,
-each can use what another has freed.
+allocator keep freed memory for the thread that freed it. So each thread holds its own peak usage,
+which adds up to a third of a server's memory. If all threads and Arrow share few arenas, each can
+use what another has freed.
 
 Free memory is given back to the system only on request, and rarely, because the same load will
 probably need it again.
@@ -16,8 +16,11 @@ import pyarrow as pa
 
 ARENAS: Final = 2
 REUSED_BYTES: Final = 8 << 20
-"""glibc gives a large block back to the system at once, until it has freed a larger one. So a young
-process would fault in the pages of every message anew, which doubles the cost of a copy."""
+"""A block of this size is freed at startup, to raise glibc's mmap threshold.
+
+glibc returns a large block to the system at once, until it has freed a larger one. A new process
+would otherwise page-fault on every message, which doubles the cost of a copy.
+"""
 _LIBC: Final = ctypes.CDLL(None)
 _M_ARENA_MAX: Final = -8
 """``M_ARENA_MAX`` of glibc's ``malloc.h``: the option for the number of arenas."""

@@ -1,4 +1,4 @@
-"""Imports the modules of a command with less processor time, which is most of its start."""
+"""Speeds up the import of a command's modules, which is most of its startup time."""
 
 import gc
 import os
@@ -7,7 +7,7 @@ from types import ModuleType
 
 
 def quick_import(name: str) -> ModuleType:
-    """Imports leave hardly any garbage, so none is searched for meanwhile."""
+    """Imports a module with the garbage collector off, since imports create little garbage."""
     # numpy would start a thread for each core, for matrix products that Alder does not need.
     os.environ.setdefault("OPENBLAS_NUM_THREADS", "1")
     gc.disable()

@@ -1,7 +1,7 @@
-"""OpenTelemetry spans of a query. Unless they are turned on, OpenTelemetry is not even imported.
+"""OpenTelemetry spans of a query. OpenTelemetry is imported only if tracing is on.
 
-A span's parent comes in the request, as a W3C ``traceparent``. So it takes the same way within a
-process as between two, and no other call passes an interceptor.
+A span's parent is a field of the request, a W3C ``traceparent``. So it works the same within a
+process and between processes, and needs no interceptor that would slow other calls.
 """
 
 import os
@@ -20,13 +20,16 @@ if TYPE_CHECKING:
 
 ON: Final = os.environ.get("ALDER_TRACES", "").lower() in ("1", "on", "true")
 EXPORT_S_MAX: Final = 2.0
-"""A collector that is away delays the end of a process by so much."""
+"""The longest that an unreachable collector can delay the exit of a process."""
 _NO_SPAN: Final = nullcontext()
 
 
 @contextmanager
 def exporting() -> Iterator[None]:
-    """For a server process, once it is forked. Raises AlderError if the extra is missing."""
+    """Exports spans during the ``with`` block. Use it in a server process after the fork.
+
+    Raises AlderError if the extra ``traces`` is not installed.
+    """
     provider = _provider("alder") if ON else None
     try:
         yield
@@ -36,12 +39,12 @@ def exporting() -> Iterator[None]:
 
 
 def server_span(name: str, parent: str, query_id: str) -> AbstractContextManager["Span | None"]:
-    """A span of a server, or None. With a parent that can't be read it begins a trace."""
+    """Starts a server span; yields None if tracing is off. An invalid parent starts a new trace."""
     return _server_span(name, parent, query_id) if ON else _NO_SPAN
 
 
 def client_span(request: query_pb2.ExecuteRequest) -> AbstractContextManager[None]:
-    """A span below the program's current one; the request gets it as its parent."""
+    """Starts a client span below the current span, and makes it the parent in the request."""
     return _client_span(request) if ON else _NO_SPAN
 
 
@@ -52,7 +55,7 @@ def _server_span(name: str, parent: str, query_id: str) -> Iterator["Span"]:
 
     context = TraceContextTextMapPropagator().extract({"traceparent": parent})
     span = _tracer("alder").start_span(name, context, SpanKind.SERVER, _attributes(query_id))
-    # Not by a token: an answer that is streamed may end in another task than it began in.
+    # Don't reset with a ContextVar token: a streamed response may end in a different task.
     before = TRACEPARENT.get()
     TRACEPARENT.set(_traceparent(span))
     try:
@@ -78,7 +81,7 @@ def _client_span(request: query_pb2.ExecuteRequest) -> Iterator[None]:
 
 @contextmanager
 def _ending(span: "Span") -> Iterator[None]:
-    """Of an error only the reason is sent, since its message may quote data."""
+    """Ends the span on exit. Records only an error's reason, since its message may quote data."""
     from opentelemetry.trace import StatusCode
 
     try:
@@ -108,7 +111,7 @@ def _tracer(service: str) -> "Tracer":
 
 @cache
 def _provider(service: str) -> "TracerProvider":
-    """Where to send and what to sample is in OpenTelemetry's own variables."""
+    """Creates the provider. OpenTelemetry's own variables configure the endpoint and sampling."""
     _check_extra()
     from opentelemetry.exporter.otlp.proto.grpc.trace_exporter import OTLPSpanExporter
     from opentelemetry.sdk.resources import Resource

@@ -1,1 +1,1 @@
-"""SQL texts and functions that several kinds of nodes need."""
+"""SQL parsing and SQL functions that several tiers need."""

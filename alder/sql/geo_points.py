@@ -10,10 +10,10 @@ from typing import Final
 LATITUDE_MAX: Final = 90.0
 LONGITUDE_MAX: Final = 180.0
 OPERATOR: Final = "within"
-"""The operator of a condition that a list of two coordinates lies in a box."""
+"""The name of the filter operator that tests whether a point, stored as a list, lies in a box."""
 LONGITUDE_PLACE: Final = 1
 LATITUDE_PLACE: Final = 2
-"""Where the two numbers are in a list, counted from 1 as in SQL."""
+"""The positions of the two coordinates in a list, counted from 1 as in SQL."""
 
 
 @dataclass(frozen=True, slots=True)

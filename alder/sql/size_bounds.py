@@ -3,7 +3,7 @@
 from typing import Final
 
 VALUES_MAX: Final = 1 << 20
-"""The most characters of a text, or elements of a list, that one call may return."""
+"""The maximum length of a string or list that one function call may return."""
 
 TOO_LARGE: Final = (
     f"one call makes a text or list of more than {VALUES_MAX} characters or elements; make less"

@@ -17,7 +17,7 @@ from typing import Final
 VERSION: Final = 1
 """The version of the rules for words, stored with every index of words."""
 OPERATOR: Final = "match"
-"""The operator of a condition that a text contains at least one of several phrases."""
+"""The name of the filter operator that tests whether a text contains any of several phrases."""
 
 _RANGES: Final = (
     "00-2F 3A-40 5B-60 7B-A9 AB-B1 B4 B6-B8 BB BF D7 F7 2C2-2C5 2D2-2DF 2E5-2EB 2ED 2EF-2FF 375 37E"
@@ -40,7 +40,7 @@ _PREFIX: Final = "*"
 
 
 def plain_sql(text: str) -> str:
-    """SQL for a text without accents, in lower case. ``text`` is an SQL expression, also below."""
+    """SQL that removes accents from the SQL expression ``text`` and makes it lower case."""
     return f"lower(strip_accents({text}))"
 
 
@@ -75,7 +75,7 @@ def of_pattern(text: str) -> tuple[tuple[str, ...], bool] | None:
 
 
 def written(words: Sequence[str], prefix: bool) -> str:
-    """A phrase as one text, which :func:`of_written` reads."""
+    """Serializes a phrase to one string, which :func:`of_written` parses."""
     return " ".join(words) + (_PREFIX if prefix else "")
 
 

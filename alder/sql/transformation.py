@@ -1,18 +1,19 @@
 """The transformation of a collection: a SELECT over ``_input`` that turns records into documents.
 
 ``_input`` has one row per record: ``_doc`` (JSON), ``_source``, ``_partition``, ``_offset``,
-``_log_time``, and of Kafka ``_key`` and ``_headers`` (JSON). Each row of the result becomes a
-document: the column ``_doc`` if it is the only one, else an object with all columns. A record may
-become several documents, by ``unnest`` of a list (in the select list or in FROM) or by UNION ALL.
+``_log_time``, and for Kafka sources ``_key`` and ``_headers`` (JSON). Each row of the result
+becomes a document: the column ``_doc`` if it is the only one, else an object with all columns. A
+record may become several documents, by ``unnest`` of a list (in the select list or in FROM) or by
+UNION ALL.
 
 The documents of a record must depend on this record alone (invariant I1). So functions must depend
 only on their arguments, and nothing may count, sort or join rows of different records. If one
 record can't be transformed, the others are not affected.
 
 The checked syntax tree is also the one that runs. Columns are added to it that number the records
-and sort the documents of each record: first by the SELECT within the union, then by the places in
-the lists in FROM. This is necessary because DuckDB joins these lists in an order that depends on
-the other rows. Lists in the select list keep their order.
+and sort the documents of each record: first by the SELECT within the union, then by the element
+positions in the lists in FROM. This is necessary because DuckDB joins these lists in an order that
+depends on the other rows. Lists in the select list keep their order.
 """
 
 import itertools
@@ -55,24 +56,24 @@ COLUMNS: Final = pa.schema(
 )
 """The columns of ``_input``; documents must be valid JSON."""
 KAFKA_COLUMNS: Final = pa.schema([*COLUMNS, ("_key", pa.string()), ("_headers", pa.string())])
-"""The same for a transformation that reads keys or headers."""
+"""The columns of ``_input`` for a transformation that reads Kafka keys or headers."""
 TEXT_CHARACTERS_MAX: Final = 16_384
 MEMORY_BYTES: Final = 256_000_000
 ORDINAL_BITS: Final = 10
 """Bits of a document's number within its record, if a record may become several documents."""
 MADE_BYTES_MAX: Final = 16 << 20
-"""The most bytes of documents from one record, and from all records that run at once."""
+"""The maximum size of the documents made from one record, and from one batch of records."""
 _BATCH_ROWS: Final = 8_192
 _REASON_CHARACTERS_MAX: Final = 300
 
 
 @dataclass(frozen=True, slots=True)
 class Transformed:
-    """The result for the next records: those from the previous result's ``end`` to this ``end``.
+    """The result for a range of records, from the previous result's ``end`` to this ``end``.
 
-    ``documents`` are strings; ``rows`` has the number of each document's record, ascending.
-    ``failed`` has the reasons of records that could not be transformed. A record that is in neither
-    of them has no document: the WHERE left it out, or its lists are empty.
+    ``documents`` are strings. ``rows`` has the record number of each document, ascending.
+    ``failed`` has the reason for each record that could not be transformed. A record in neither
+    produced no document: WHERE filtered it out, or its lists are empty.
     """
 
     end: int
@@ -112,19 +113,20 @@ class Transformation:
         self.explodes = len(branches) > 1 or any(map(takes_apart, branches))
         if len(branches) > BRANCHES_MAX:
             raise AlderError(
-                Reason.LIMIT, f"a transformation unites at most {BRANCHES_MAX} SELECTs"
+                Reason.LIMIT,
+                f"a transformation may combine at most {BRANCHES_MAX} SELECTs with UNION ALL",
             )
         self._order = [ROW, BRANCH, *PLACES[: lists_max(branches)]]
         try:
             self._sql = self._prepared(node, COLUMNS)
         except AlderError:
-            # Only now: they would hide columns of these names that the statement makes itself.
+            # Add the Kafka columns only if needed: they would shadow aliases with the same names.
             self._sql = self._prepared(node, KAFKA_COLUMNS)
 
     def apply(self, records: pa.Table) -> Iterator[Transformed]:
-        """Transforms records, which have those of :data:`KAFKA_COLUMNS` that it needs.
+        """Transforms records, which have the columns of :data:`KAFKA_COLUMNS` that the SQL uses.
 
-        Gives several results if the documents are large.
+        Yields several results if the documents are large.
         """
         numbered = records.append_column(ROW, pa.array(range(records.num_rows), pa.int64()))
         runs: list[_Run] = []
@@ -164,9 +166,7 @@ class Transformation:
         return Transformed(runs[-1].end, rows, documents, failed)
 
     def _runs(self, records: pa.Table, end: int) -> Iterator[_Run]:
-        """Transforms the records before ``end``. After a failure it tries each half separately,
-        until the records that fail are found.
-        """
+        """Transforms the records before ``end``, bisecting after a failure to find the bad ones."""
         if not records.num_rows:
             return
         try:
@@ -271,7 +271,7 @@ _NO_RECORDS: Final = KAFKA_COLUMNS.empty_table().append_column(ROW, pa.array([],
 
 
 class _TooMuchError(Exception):
-    """The documents of some records are too large together."""
+    """The total size of the documents made from a batch of records exceeds the limit."""
 
 
 def _literal(text: str) -> str:

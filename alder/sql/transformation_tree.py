@@ -56,12 +56,12 @@ def branches_of(node: Node) -> Iterator[Node]:
         raise unlike("it groups, orders, limits or samples rows, or has DISTINCT")
     if node["type"] == "SET_OPERATION_NODE":
         if node["setop_type"] not in {"UNION", "UNION_BY_NAME"} or not node["setop_all"]:
-            raise unlike("it compares rows; of set operations there is UNION ALL")
+            raise unlike("it has a set operation other than UNION ALL")
         for child in node["children"]:
             yield from branches_of(child)
         return
     if node["type"] != "SELECT_NODE":
-        raise unlike("it is no plain SELECT")
+        raise unlike("it is not a plain SELECT")
     _check_source(_lists(node)[0])
     for expression in [*node["select_list"], node["where_clause"], node["from_table"]]:
         for part in _walk(expression or {}):
@@ -77,7 +77,7 @@ def _lists(node: Node) -> list[Node]:
     found = list(_joined(node["from_table"]))
     for one in found[1:]:
         if one["type"] != "TABLE_FUNCTION" or one["function"]["function_name"] != _UNNEST:
-            raise unlike(f"it joins something else than unnest(...) to {INPUT}")
+            raise unlike(f"it joins something other than unnest(...) to {INPUT}")
         if not one["alias"] or one["sample"]:
             raise unlike("an unnest in its FROM has no alias; write unnest(...) AS name(column)")
         for name in one["column_name_alias"]:
@@ -85,7 +85,7 @@ def _lists(node: Node) -> list[Node]:
                 raise _impure(name)
     if len(found) - 1 > LISTS_MAX:
         raise AlderError(
-            Reason.LIMIT, f"a transformation takes at most {LISTS_MAX} lists apart in one FROM"
+            Reason.LIMIT, f"a transformation may unnest at most {LISTS_MAX} lists in one FROM"
         )
     return found
 
@@ -98,16 +98,16 @@ def _joined(table: Node) -> Iterator[Node]:
     inner = table["join_type"] == "INNER" and table["ref_type"] in {"CROSS", "REGULAR"}
     left = table["join_type"] == "LEFT" and table["ref_type"] == "REGULAR"
     if not (inner or left) or table["using_columns"]:
-        raise unlike("it joins otherwise than by a comma, JOIN or LEFT JOIN ... ON")
+        raise unlike("it has a join other than a comma, JOIN or LEFT JOIN ... ON")
     yield from _joined(table["left"])
     yield from _joined(table["right"])
 
 
 def _check_source(table: Node) -> None:
     if table["type"] != "BASE_TABLE" or table["qualified_name"]["path"] != [INPUT]:
-        raise unlike(f"it reads something else than {INPUT}")
+        raise unlike(f"it reads something other than {INPUT}")
     if table["alias"] or table["sample"] or table["at_clause"] or table["column_name_alias"]:
-        raise unlike(f"{INPUT} has an alias, a sample or a moment")
+        raise unlike(f"{INPUT} has an alias, a sample or an AT clause")
 
 
 def takes_apart(branch: Node) -> bool:
@@ -140,7 +140,7 @@ def numbered(node: Node, numbers: Iterator[int], places: int) -> Node:
 
 
 def _with_ordinals(table: Node) -> tuple[Node, list[Node]]:
-    """A FROM whose lists also return the number of each element, and the columns with them."""
+    """Adds WITH ORDINALITY to each list in a FROM. Returns the new FROM and the ordinal columns."""
     if table["type"] == "JOIN":
         left, before = _with_ordinals(table["left"])
         right, after = _with_ordinals(table["right"])
@@ -168,7 +168,7 @@ def _check_expression(part: Node) -> None:
         case "WINDOW":
             raise unlike("it has a window function")
         case "STAR":
-            raise unlike("it has a *; name what a document shall have")
+            raise unlike("it has a *; list the fields that the document should have")
         case "PARAMETER":
             raise unlike("it has a parameter")
         case "FUNCTION":
@@ -180,7 +180,9 @@ def _check_expression(part: Node) -> None:
 def _check_function(part: Node) -> None:
     name = str(part["function_name"]).lower()
     if len(part["qualified_name"]["path"]) > 1 or part["export_state"]:
-        raise AlderError(Reason.FORBIDDEN, f"call {name} by its plain name")
+        raise AlderError(
+            Reason.FORBIDDEN, f"call {name} by its plain name, without a schema or EXPORT_STATE"
+        )
     if name != _UNNEST and name not in _functions():
         raise _impure(name)
 
@@ -212,8 +214,8 @@ def _walk(node: Node) -> Iterator[Node]:
 def unlike(why: str) -> AlderError:
     return AlderError(
         Reason.UNSUPPORTED,
-        f"a transformation is one SELECT of expressions FROM {INPUT}, with unnest and a WHERE if "
-        f"any, or a UNION ALL of such: {why}",
+        f"a transformation is one SELECT of expressions FROM {INPUT}, optionally with unnest and "
+        f"WHERE, or a UNION ALL of such SELECTs; {why}",
     )
 
 

@@ -1,4 +1,4 @@
-"""The words of SQL, for completion."""
+"""SQL keywords and function names, for tab completion."""
 
 from functools import cache
 from typing import Final
@@ -23,7 +23,7 @@ def functions() -> list[str]:
 
 @cache
 def keywords() -> frozenset[str]:
-    """The words that need quotes to be a name, in lower case."""
+    """The reserved words, which must be quoted to be used as names, in lower case."""
     return _of_engine(
         "keyword_name FROM duckdb_keywords() "
         "WHERE keyword_category IN ('reserved', 'type_function')"

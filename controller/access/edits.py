@@ -1,4 +1,4 @@
-"""What requests make of users, roles and tokens. Each function changes a copy, or raises."""
+"""Applies requests to users, roles and tokens. Each function edits a copy in place, or raises."""
 
 import re
 import secrets
@@ -14,16 +14,16 @@ from alder.v1 import access_pb2
 from alder.v1.access_pb2 import AccessList
 
 ENTRIES_MAX: Final = 10_000
-"""Of users, of roles and of tokens: every snapshot has them all."""
+"""The limit for users, for roles and for tokens, because every snapshot contains them all."""
 EACH_MAX: Final = 100
-"""Of a user's roles and tokens, and of a role's grants: logins and calls go through them."""
+"""The limit for a user's roles and tokens and a role's grants, which logins and calls scan."""
 _PATTERN: Final = re.compile(r"[A-Za-z0-9_*]{1,63}")
 
 
 def create_token(
     access: AccessList, request: access_pb2.CreateTokenRequest, token: str, now_us: int
 ) -> None:
-    """Adds the token, and its user if that is new."""
+    """Adds the token, and creates its user if necessary."""
     if not 0 <= request.lifetime_us <= PERIOD_US_MAX:
         raise _invalid("the lifetime of a token must be above 0 and at most 1,000 years")
     _check_count(request.note, NAME_CHARACTERS_MAX, "characters in a note")
@@ -50,10 +50,13 @@ def revoke_token(access: AccessList, request: access_pb2.RevokeTokenRequest) -> 
 
 
 def change_role(access: AccessList, request: access_pb2.ChangeRoleRequest) -> None:
-    """Revoking what was never granted fails, since a wider pattern may still allow it."""
+    """Creates, changes or drops a role.
+
+    Revoking a grant that does not exist is an error, since a wider pattern may still allow access.
+    """
     name = _checked_name(request.role, "role")
     if name == ADMIN:
-        raise _invalid(f"the role {ADMIN} is built in and can't be changed; make another one")
+        raise _invalid(f"the role {ADMIN} is built in and can't be changed; create another role")
     if request.drop or request.revoked:
         _check_role(access, name)
     if request.drop:
@@ -66,8 +69,8 @@ def change_role(access: AccessList, request: access_pb2.ChangeRoleRequest) -> No
     for one in _checked_grants(request.revoked):
         if one not in grants:
             raise _invalid(
-                f"the role {name} has no grant of {one.right} on {one.pattern!r}; name it as "
-                "`alder role list` does"
+                f"the role {name} has no grant of {one.right} on {one.pattern!r}; write it "
+                "exactly as `alder role list` shows it"
             )
         grants.remove(one)
     access.roles[name].CopyFrom(access_pb2.Role(grants=grant_messages(grants)))
@@ -76,7 +79,7 @@ def change_role(access: AccessList, request: access_pb2.ChangeRoleRequest) -> No
 
 
 def change_user(access: AccessList, request: access_pb2.ChangeUserRequest) -> None:
-    """Changes the roles of a user, or drops it with its tokens."""
+    """Changes the roles of a user, or drops the user and their tokens."""
     name = _checked_name(request.user, "user")
     if request.drop:
         if name not in access.users:
@@ -102,8 +105,8 @@ def _tokens_of(access: AccessList, user: str) -> list[str]:
 def _checked_name(name: str, what: str) -> str:
     if not is_name(name) or tokens.id_of(name):
         raise _invalid(
-            f"the name of a {what} has 1 to {NAME_CHARACTERS_MAX} printable characters, no spaces "
-            "at its ends, and is not a token"
+            f"the name of a {what} must have 1 to {NAME_CHARACTERS_MAX} printable characters, "
+            "must not begin or end with a space, and must not be a token"
         )
     return name
 
@@ -111,7 +114,7 @@ def _checked_name(name: str, what: str) -> str:
 def _checked_grants(grants: Iterable[access_pb2.Grant]) -> set[Grant]:
     for one in grants:
         if one.right not in set(Right):
-            raise _invalid(f"there is no right {one.right!r}; choose from {', '.join(Right)}")
+            raise _invalid(f"there is no privilege {one.right!r}; choose from {', '.join(Right)}")
         if not _PATTERN.fullmatch(one.pattern):
             raise _invalid(
                 f"{one.pattern!r} is not a pattern; write a name, with * for any characters"
@@ -121,7 +124,7 @@ def _checked_grants(grants: Iterable[access_pb2.Grant]) -> set[Grant]:
 
 def _check_role(access: AccessList, role: str) -> None:
     if role != ADMIN and role not in access.roles:
-        raise _invalid(f"there is no role {role!r}; `alder role grant` makes one")
+        raise _invalid(f"there is no role {role!r}; `alder role grant` creates one")
 
 
 def _check_count(entries: Sized, count_max: int, what: str) -> None:

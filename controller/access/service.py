@@ -1,4 +1,7 @@
-"""The service Access. It works without authentication too, so that turning it on needs no pause."""
+"""The gRPC service that manages users, roles and tokens.
+
+It also works while authentication is off, so that users can be set up before it is turned on.
+"""
 
 import time
 from collections.abc import Callable, Sequence
@@ -16,7 +19,10 @@ from controller.changes import CatalogState, Change, PutAccess
 
 
 class Access:
-    """Methods raise AlderError(INVALID_ARGUMENT, LIMIT, UNAVAILABLE)."""
+    """Implements the Access service.
+
+    Methods raise AlderError(INVALID_ARGUMENT, LIMIT, UNAVAILABLE).
+    """
 
     def __init__(self, catalog: Catalog) -> None:
         self._catalog = catalog
@@ -24,7 +30,7 @@ class Access:
     async def create_token(
         self, request: access_pb2.CreateTokenRequest, timeout_s: float | None = None
     ) -> access_pb2.CreateTokenResponse:
-        """This answer is the only place where the token itself appears."""
+        """Creates an access token. The response is the only place where its secret appears."""
         token, now_us = tokens.new_token(), time.time_ns() // 1_000
         after = await self._change(lambda one: edits.create_token(one, request, token, now_us))
         token_id = tokens.id_of(token)
@@ -61,7 +67,7 @@ class Access:
     async def describe_access(
         self, request: access_pb2.DescribeAccessRequest, timeout_s: float | None = None
     ) -> access_pb2.AccessList:
-        """Everything but hashes, with the built-in role."""
+        """Lists all users, roles and tokens, including the built-in role, but without hashes."""
         self._catalog.check_open()
         shown = deepcopy(self._catalog.state.snapshot.access.message)
         shown.ClearField("salt_seed")
@@ -73,7 +79,7 @@ class Access:
     async def who_am_i(
         self, request: access_pb2.WhoAmIRequest, timeout_s: float | None = None
     ) -> access_pb2.WhoAmIResponse:
-        """What the guard has found out about the caller."""
+        """Returns the authenticated caller's name, roles and grants."""
         caller = IDENTITY.get()
         grants = grant_messages(EVERY_GRANT if caller.node else caller.grants)
         return access_pb2.WhoAmIResponse(user=caller.user, roles=caller.roles, grants=grants)

@@ -1,1 +1,1 @@
-"""What requests about collections, their sources and views change in the catalog. Without I/O."""
+"""Turns requests about collections, sources and views into catalog changes. Does no I/O."""

@@ -1,6 +1,6 @@
-"""The sources that are added to a collection: by a user, or because topics match a pattern.
+"""Adds sources to a collection, at a user's request or because topics match a pattern.
 
-Stored positions refer to a source by its name, so a name is never used for another one.
+Stored positions refer to a source by its name, so a name is never reused.
 """
 
 import re
@@ -16,7 +16,7 @@ Sources = tuple[Source, ...]
 
 
 def with_urls(sources: Sources, urls: Sequence[str]) -> Sources:
-    """Raises AlderError: INVALID_ARGUMENT, LIMIT, ALREADY_EXISTS."""
+    """Adds a source for each URL. Raises AlderError: INVALID_ARGUMENT, LIMIT, ALREADY_EXISTS."""
     check_urls(urls)
     for known in sources:
         if known.url in urls:
@@ -29,7 +29,7 @@ def with_urls(sources: Sources, urls: Sequence[str]) -> Sources:
 
 
 def with_topics(sources: Sources, listed: Source, topics: Sequence[str]) -> Sources:
-    """Notes that brokers have answered, and adds a source for each new topic of a pattern.
+    """Marks a source as listed, and adds a source for each new topic that matches its pattern.
 
     A topic that another source reads from the same brokers is not read twice. Raises
     AlderError(INVALID_ARGUMENT) if ``listed`` does not read from Kafka.

@@ -1,4 +1,4 @@
-"""The change that a new collection makes in the catalog. Without I/O."""
+"""Computes the catalog change that creates a collection. Does no I/O."""
 
 from collections.abc import Sequence
 from typing import Final
@@ -13,7 +13,10 @@ from controller.placement.new_shards import open_leaves, place_shards
 from controller.settings import ControllerSettings
 
 _SPREAD_MAX: Final = 16
-"""Each further leaf costs every query a call, which pays only for large collections."""
+"""The largest default number of shards.
+
+Each additional leaf adds a call to every query, which pays off only for large collections.
+"""
 
 
 def created(
@@ -29,7 +32,7 @@ def created(
     if len(collections) >= settings.collections_max:
         raise AlderError(
             Reason.LIMIT,
-            f"there are {len(collections)} collections, the limit; drop some first",
+            f"there are {len(collections)} collections, which is the limit; drop some first",
         )
     shards = request.shards or settings.shards_default or _spread(state.snapshot)
     replicas = request.replicas or settings.replicas_default
@@ -51,5 +54,5 @@ def created(
 
 
 def _spread(snapshot: Snapshot) -> int:
-    """One shard for each leaf that has a process of its own."""
+    """The default number of shards: one for each leaf that runs in its own process."""
     return min(sum(bool(one.address) for one in open_leaves(snapshot)), _SPREAD_MAX) or 1

@@ -1,6 +1,6 @@
-"""The partitions of a source, which are its files, or the partitions of its topic.
+"""Registers the partitions of a source: its files, or the partitions of its Kafka topic.
 
-Stored positions refer to a partition by its number, so a number never gets another meaning.
+Stored positions refer to a partition by its number, so a number is never reused.
 """
 
 from collections.abc import Iterable
@@ -28,12 +28,12 @@ def registered(
     if any(not 0 < len(entry.name) <= TEXT_CHARACTERS_MAX for entry in found):
         raise AlderError(
             Reason.INVALID_ARGUMENT,
-            f"a file's name has 1 to {TEXT_CHARACTERS_MAX} characters",
+            f"a file's name must have 1 to {TEXT_CHARACTERS_MAX} characters",
         )
     after = registered_files(source, found, reread=request.reread)
     if len(after.partitions) > settings.files_max:
         raise AlderError(
-            Reason.LIMIT, f"a source has at most {settings.files_max} files; join small ones"
+            Reason.LIMIT, f"a source has at most {settings.files_max} files; combine small files"
         )
     return after
 
@@ -41,12 +41,12 @@ def registered(
 def registered_files(
     source: Source, found: Iterable[SourcePartition], *, reread: bool = False
 ) -> Source:
-    """The source with the files that it did not know; unchanged if all are known.
+    """Returns the source with newly found files added; unchanged if all are known.
 
     New files get the numbers after the largest, in the order found. With ``reread``, a known file
-    that changed gets a new number, too. An identity that the file had earlier is ignored: a slow
-    tailer reports it late. Raises AlderError(IDENTITY_CHANGED) if a known file has another identity
-    and ``reread`` is not set.
+    that changed gets a new number, too. An identity that the file had earlier is ignored: it is a
+    late report of a slow tailer. Raises AlderError(IDENTITY_CHANGED) if a known file has another
+    identity and ``reread`` is not set.
     """
     known = {entry.name: entry for entry in source.partitions}
     generations = {(entry.name, entry.identity) for entry in source.partitions}
@@ -57,8 +57,8 @@ def registered_files(
         if before is not None and before.identity != entry.identity and not reread:
             raise AlderError(
                 Reason.IDENTITY_CHANGED,
-                f"the file {entry.name} changed after it was registered; files of a source are "
-                "not rewritten: give the new content another name",
+                f"the file {entry.name} changed after it was registered; files of a source must "
+                "not be rewritten: give the new content another name",
                 source=source.name,
                 partition=str(before.partition),
             )
@@ -75,13 +75,14 @@ def registered_files(
 def registered_topic(
     source: Source, topic_id: str, found: Iterable[SourcePartition], partitions_max: int
 ) -> Source:
-    """The source with the partitions of its topic that it did not know; unchanged if it knew all.
+    """Returns the source with newly found topic partitions added; unchanged if all are known.
 
-    The first registration says at which offsets to begin. A partition that is found later is read
-    from its first record, so that no record is lost that was written before it was found. None is
-    ever removed: a topic does not shrink, but brokers may list too few. Raises AlderError:
-    IDENTITY_CHANGED for another topic of the same name, INVALID_ARGUMENT for partitions that are
-    not numbered from 0 without a gap, LIMIT for too many.
+    The first registration sets the start offsets. A partition that is found later is read from its
+    first record, so that records written before its discovery are not lost. Partitions are never
+    removed: a topic does not shrink, but brokers may list too few.
+
+    Raises AlderError: IDENTITY_CHANGED for another topic of the same name, INVALID_ARGUMENT for
+    partitions that are not numbered from 0 without a gap, LIMIT for too many.
     """
     if source.topic_id and topic_id != source.topic_id:
         raise AlderError(
@@ -97,7 +98,8 @@ def registered_topic(
     if sorted(known) != list(range(len(known))) or not known:
         raise AlderError(
             Reason.INVALID_ARGUMENT,
-            f"the partitions {sorted(known)} of {source.shown_url} are not those from 0 on",
+            f"the partitions {sorted(known)} of {source.shown_url} are not numbered from 0 "
+            "without gaps",
         )
     if len(known) > partitions_max:
         raise AlderError(Reason.LIMIT, f"a source has at most {partitions_max} partitions")

@@ -1,4 +1,4 @@
-"""The changes that a rebuild makes in the catalog. Without I/O.
+"""Computes the catalog changes of a rebuild. Does no I/O.
 
 A rebuild creates a second collection beside the one that answers queries. The new one has its own
 id, shards and positions, and reads the same sources from their beginning. One commit then replaces
@@ -18,7 +18,10 @@ from controller.placement.new_shards import place_shards
 
 
 def without_lost(collection: Collection, offsets: log_pb2.OffsetsResponse) -> Collection:
-    """The collection that skips what its log has lost, so that it is a function of the log (I1)."""
+    """Returns the collection with the log's lost ranges marked as skipped.
+
+    That keeps its content a function of the log (invariant I1).
+    """
     lost = {one.partition: one.lost for one in offsets.partitions}
 
     def skipping(entry: SourcePartition) -> SourcePartition:
@@ -41,18 +44,21 @@ def without_lost(collection: Collection, offsets: log_pb2.OffsetsResponse) -> Co
 def check_sources(name: str, missing: str) -> None:
     """Raises AlderError(OUT_OF_RANGE) if sources lack records that were read from them.
 
-    ``missing`` says what they lack; empty: nothing.
+    ``missing`` describes those records, and is empty if there are none.
     """
     if missing:
-        raise AlderError(Reason.OUT_OF_RANGE, f"{name} can't be built anew without loss: {missing}")
+        raise AlderError(
+            Reason.OUT_OF_RANGE, f"{name} can't be rebuilt without losing rows: {missing}"
+        )
 
 
 def check_serves(collection: Collection) -> None:
-    """Raises AlderError(INVALID_ARGUMENT) for a collection that a rebuild has not finished yet."""
+    """Raises AlderError(INVALID_ARGUMENT) for the unfinished copy that a rebuild is building."""
     if collection.topic:
         raise AlderError(
             Reason.INVALID_ARGUMENT,
-            f"{collection.name} is being built; say what to do with {collection.topic}",
+            f"{collection.name} is the unfinished copy of a rebuild; use the name "
+            f"{collection.topic}",
         )
 
 
@@ -69,13 +75,13 @@ def begun(
         if known.settings.transform_sql != settings.transform_sql:
             raise AlderError(
                 Reason.CONFLICT,
-                f"{serving.name} is being built anew with another transformation; abort that first",
+                f"{serving.name} is being rebuilt with another transformation; abort that first",
             )
         if known.source(LOG_SOURCE) != serving.source(LOG_SOURCE):
             raise AlderError(
                 Reason.CONFLICT,
-                f"{serving.name} is being built anew with records that are lost since; give that "
-                f"up first with `alder rebuild {serving.name} --abort`",
+                f"{serving.name} is being rebuilt with records that have since been lost; abort "
+                f"that first with `alder rebuild {serving.name} --abort`",
             )
         return ()
     check_transformed(settings)

@@ -1,4 +1,4 @@
-"""Checks users' requests for a new collection, and derives its sources from them. Without I/O."""
+"""Validates requests to create a collection, and derives its sources. Does no I/O."""
 
 import difflib
 import re
@@ -30,14 +30,14 @@ REPLICAS_MAX: Final = 16
 CLUSTER_BY_MAX: Final = 8
 INDEX_SETTINGS_MAX: Final = 1_000
 TEXT_CHARACTERS_MAX: Final = 4_096
-"""Longest path, URL of a source, name of a file, and address of a node."""
+"""The maximum length of a path, a source URL, a file name or a node address."""
 _FILE: Final = re.compile(r"file:///.|s3://[a-z0-9][a-z0-9.-]+/.")
 
 
 def check_create(
     request: catalog_pb2.CreateCollectionRequest, settings: ControllerSettings
 ) -> None:
-    """Raises AlderError(INVALID_ARGUMENT, LIMIT) if such a collection is not possible."""
+    """Raises AlderError(INVALID_ARGUMENT, LIMIT) if the request is invalid."""
     check_collection_name(request.name)
     if not 0 <= request.shards <= SLOTS:
         raise AlderError(
@@ -55,8 +55,8 @@ def check_create(
     if request.key_path and request.shard_by_path not in {"", request.key_path}:
         raise AlderError(
             Reason.INVALID_ARGUMENT,
-            "a collection with a key spreads by its key, so that all documents of a key meet in "
-            "one shard; leave --shard-by out",
+            "a collection with a key is sharded by its key, so that all documents of a key are "
+            "in one shard; leave --shard-by out",
         )
     _check_keyed(request)
     _check_cluster_by(request.settings.cluster_by_paths)
@@ -65,14 +65,14 @@ def check_create(
         INDEX_SETTINGS_MAX,
         TEXT_CHARACTERS_MAX,
     )
-    _check_period("documents are retained", request.settings.retain_us)
-    _check_period("history reaches back", request.settings.history_us)
+    _check_period("the retention period", request.settings.retain_us)
+    _check_period("the history period", request.settings.history_us)
     check_source_count(len(request.source_urls), settings)
     check_urls(request.source_urls)
 
 
 def check_replicas(replicas: int) -> None:
-    """Raises AlderError(INVALID_ARGUMENT) if a shard can't have so many."""
+    """Raises AlderError(INVALID_ARGUMENT) if the number of replicas is out of range."""
     if not 1 <= replicas <= REPLICAS_MAX:
         raise AlderError(
             Reason.INVALID_ARGUMENT, f"a shard has 1 to {REPLICAS_MAX} replicas, not {replicas}"
@@ -85,7 +85,8 @@ def _check_keyed(request: catalog_pb2.CreateCollectionRequest) -> None:
     _check_path("deleted", kept.deleted_path)
     if kept.envelope not in {"", DEBEZIUM}:
         raise AlderError(
-            Reason.INVALID_ARGUMENT, f"{kept.envelope!r} is no envelope; give {DEBEZIUM}"
+            Reason.INVALID_ARGUMENT,
+            f"{kept.envelope!r} is not a supported envelope; use {DEBEZIUM}",
         )
     wanted = {
         "--version": kept.version_path,
@@ -97,42 +98,43 @@ def _check_keyed(request: catalog_pb2.CreateCollectionRequest) -> None:
     if given and not request.key_path:
         raise AlderError(
             Reason.INVALID_ARGUMENT,
-            f"{given[0]} is for collections with a key; say with --key where it is",
+            f"{given[0]} is for collections with a key; specify the key field with --key",
         )
     if kept.envelope and (kept.merge or kept.deleted_path):
         raise AlderError(
             Reason.INVALID_ARGUMENT,
-            "an envelope has whole documents and says itself what is deleted; leave --merge and "
-            "--deleted out",
+            "change events in an envelope have whole documents and mark their own deletions; "
+            "leave --merge and --deleted out",
         )
     if kept.merge and request.log_partitions > 1:
         raise AlderError(
             Reason.INVALID_ARGUMENT,
-            "patches of a key have to be in one partition, and the log spreads documents; leave "
-            "--partitions out, so that there is one",
+            "--merge needs all patches of a key in one partition, but the log spreads documents "
+            "over partitions; leave --partitions out to get a single one",
         )
 
 
 def check_transformed(kept: CollectionSettings) -> None:
-    """Raises AlderError(UNSUPPORTED) for a transformation that such a collection can't have."""
+    """Raises AlderError(UNSUPPORTED) if the transformation conflicts with other settings."""
     if kept.envelope and kept.transform_sql:
         raise AlderError(
             Reason.UNSUPPORTED,
-            "a transformation takes records as they are, and they are in an envelope here; "
-            "leave it out and use a view",
+            "a transformation can't be combined with an envelope; leave the transformation out "
+            "and use a view",
         )
     if kept.merge and kept.ordinal_bits:
         raise AlderError(
             Reason.UNSUPPORTED,
-            "a record that becomes several documents is refused whole or not at all, which patches "
-            "of several keys can't be; leave --merge out, or unnest in a view",
+            "--merge can't be combined with a transformation that makes several documents of a "
+            "record, since their patches can't be rejected atomically; leave --merge out, or "
+            "unnest in a view",
         )
 
 
 def _check_period(what: str, period_us: int) -> None:
     if period_us and not PERIOD_US_MIN <= period_us <= PERIOD_US_MAX:
         raise AlderError(
-            Reason.INVALID_ARGUMENT, f"{what} for a minute at least and 1,000 years at most"
+            Reason.INVALID_ARGUMENT, f"{what} must be between a minute and 1,000 years"
         )
 
 
@@ -159,11 +161,11 @@ def _check_path(what: str, path: str) -> None:
         try:
             paths.split(path)
         except ValueError as error:
-            raise AlderError(Reason.INVALID_ARGUMENT, f"the {what} path: {error}") from error
+            raise AlderError(Reason.INVALID_ARGUMENT, f"invalid {what} path: {error}") from error
 
 
 def check_urls(urls: Iterable[str]) -> None:
-    """Raises AlderError(INVALID_ARGUMENT, LIMIT) unless these can be new sources."""
+    """Raises AlderError(INVALID_ARGUMENT, LIMIT) unless the URLs are valid for new sources."""
     known: set[str] = set()
     for url in urls:
         if url.startswith(KAFKA_SCHEME):
@@ -188,7 +190,7 @@ def check_urls(urls: Iterable[str]) -> None:
 
 
 def check_source_count(count: int, settings: ControllerSettings) -> None:
-    """Raises AlderError(LIMIT) for too many sources beside the log."""
+    """Raises AlderError(LIMIT) if there are too many sources, not counting the log."""
     if count > settings.sources_max:
         raise AlderError(
             Reason.LIMIT,
@@ -227,7 +229,7 @@ def sources(urls: Iterable[str], topic_id: str, log_partitions: int) -> tuple[So
 
 
 def new_source(url: str, others: Sequence[Source]) -> Source:
-    """A source with the next name of its kind. One of Kafka notes the present time."""
+    """Creates a source with the next free name of its kind. A Kafka source records the time."""
     kind = "kafka" if url.startswith(KAFKA_SCHEME) else "file"
     number = 1 + sum(one.name.startswith(kind) and not one.found_by for one in others)
     added_us = time.time_ns() // 1_000 if kind == "kafka" else 0
@@ -235,14 +237,14 @@ def new_source(url: str, others: Sequence[Source]) -> Source:
 
 
 def already_exists(name: str) -> AlderError:
-    """The error for a second collection of a name."""
+    """The error for creating a collection whose name is taken."""
     return AlderError(
         Reason.ALREADY_EXISTS, f"the collection {name} exists; drop it first or choose another name"
     )
 
 
 def unknown_collection(name: str, collections: Iterable[str]) -> AlderError:
-    """The error for an unknown collection; it suggests a similar name that the caller sees."""
+    """The error for an unknown collection. It suggests a similar name that the caller may see."""
     near = difflib.get_close_matches(name, sorted(filter(IDENTITY.get().sees, collections)), n=1)
     hint = f"; did you mean {near[0]}?" if near else ""
     return AlderError(Reason.UNKNOWN_COLLECTION, f"there is no collection {name!r}{hint}")
@@ -258,5 +260,5 @@ def found_source(collection: Collection, name: str) -> Source:
             return source
     raise AlderError(
         Reason.INVALID_ARGUMENT,
-        f"the collection {collection.name} has no source {name!r} of files or topics",
+        f"the collection {collection.name} has no file or Kafka source {name!r}",
     )

@@ -1,9 +1,10 @@
-"""The changes that adding, pausing, resuming and seeking make in the catalog. Without I/O.
+"""Computes the catalog changes that add, pause, resume and seek sources. Does no I/O.
 
-The last three begin a new epoch of the collection. A leaf that knows the new epoch refuses rows
-from a tailer that doesn't. So the positions that a leaf reports in the epoch of a pause are final.
+Pause, resume and seek start a new epoch of the collection. A leaf that has the new epoch rejects
+rows from a tailer that has an older one. So the positions that a leaf reports in the epoch of a
+pause are final.
 
-A seek marks a range of offsets that is not read. No shard has read any record of that range, so the
+A seek marks a range of offsets as skipped. No shard has read any record of that range, so the
 collection's content stays a function of the log and the catalog (I1), and has every record outside
 the range exactly once (I2).
 """
@@ -23,7 +24,7 @@ from controller.collections.requests import check_source_count, found_source
 from controller.settings import ControllerSettings
 
 SKIPPED_RANGES_MAX: Final = 1_000
-"""Most ranges per partition, since every snapshot of the catalog has all of them."""
+"""The limit for skipped ranges per partition, since every catalog snapshot has them all."""
 
 
 def changed(
@@ -33,17 +34,17 @@ def changed(
     settings: ControllerSettings,
     ranges_max: int = SKIPPED_RANGES_MAX,
 ) -> Sequence[Change]:
-    """The change that a request asks for; none if the sources are already as it wants them.
+    """Returns the catalog change for a request; none if the sources are already in that state.
 
     Raises AlderError: INVALID_ARGUMENT for an unknown source or partition, and for an offset that
     was read already; CONFLICT during a rebuild of the collection, for a seek in a source that is
-    not paused, and for positions of another epoch; ALREADY_EXISTS for a URL that it has; LIMIT.
+    not paused, and for positions of another epoch; ALREADY_EXISTS for a duplicate URL; LIMIT.
     """
     if next_name(collection.name) in state.snapshot.collections or collection.topic:
         raise AlderError(
             Reason.CONFLICT,
-            f"{collection.log_topic} is being built anew from the same sources; wait until that is "
-            f"done, or give it up with `alder rebuild {collection.log_topic} --abort`",
+            f"{collection.log_topic} is being rebuilt from the same sources; wait until that is "
+            f"done, or abort it with `alder rebuild {collection.log_topic} --abort`",
         )
     chosen = _chosen(collection, request.sources)
     sources = list(collection.sources)
@@ -75,13 +76,14 @@ def _extended(
 
 
 def check_none_paused(collection: Collection) -> None:
-    """Raises AlderError(CONFLICT) if a source is paused, because a rebuild would read on in it."""
+    """Raises AlderError(CONFLICT) if a source is paused, as a rebuild would read past the pause."""
     for source in collection.sources:
         if source.paused:
             raise AlderError(
                 Reason.CONFLICT,
-                f"the source {source.name} of {collection.name} is paused, and building anew would "
-                f"read on; let it go on first with `alder source {collection.name} resume`",
+                f"the source {source.name} of {collection.name} is paused, and a rebuild would "
+                f"read past that point; resume it first with `alder source {collection.name} "
+                "resume`",
             )
 
 
@@ -112,8 +114,8 @@ def _check_seekable(
     if any(one.state is not ReplicaState.DROPPED for one in collection.in_transit):
         raise AlderError(
             Reason.CONFLICT,
-            f"replicas of {collection.name} are on their way; wait for that or cancel it, see "
-            "`alder jobs list`",
+            f"replicas of {collection.name} are being moved or created; wait for that or cancel "
+            "it, see `alder jobs list`",
         )
     if epoch != collection.epoch:
         raise AlderError(Reason.CONFLICT, f"{collection.name} was changed meanwhile; seek again")
@@ -139,9 +141,9 @@ def _passed(
     if not 0 <= seek.position <= seek.offset:
         raise AlderError(
             Reason.INVALID_ARGUMENT,
-            f"{source.name}/{entry.partition} has been read up to offset {seek.position}, so what "
-            f"is from {seek.offset} on is there, once; reading it again would change nothing. To "
-            "build everything from the log again, use `alder rebuild`",
+            f"can't seek back to {seek.offset}: {source.name}/{entry.partition} has been read up "
+            f"to offset {seek.position}, and reading records again would change nothing. To build "
+            "everything from the log again, use `alder rebuild`",
         )
     # Skipped ranges after the position were not reached yet, so this seek replaces them.
     skipped = [
@@ -157,7 +159,7 @@ def _passed(
     if len(skipped) > ranges_max:
         raise AlderError(
             Reason.LIMIT,
-            f"{source.name}/{entry.partition} would have more than {ranges_max} ranges that are "
-            "not read",
+            f"{source.name}/{entry.partition} would have more than {ranges_max} skipped ranges, "
+            "which is the limit",
         )
     return replace(entry, skipped=tuple(skipped))

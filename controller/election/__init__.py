@@ -1,5 +1,5 @@
-"""Several controllers: which of them leads, and the catalog that they share in S3 or etcd.
+"""Leader election among controllers, and the catalog that they share in S3 or etcd.
 
 One small record names both the leader and the newest catalog. It changes only by compare-and-swap,
-so a leader that has been replaced can commit nothing, whatever its clock says.
+so a leader that has been replaced can commit nothing, regardless of its clock.
 """

@@ -1,4 +1,4 @@
-"""A controller's part in the election: it stands by, leads when it can, and stands by again."""
+"""A controller's election loop: it waits as a standby, leads when elected, and repeats."""
 
 import asyncio
 import logging
@@ -16,11 +16,11 @@ from controller.election.term import Term, read_record, succeeding
 logger = logging.getLogger(__name__)
 READS_PER_LEASE: Final = 10
 Lead = Callable[[Term], AbstractAsyncContextManager[object]]
-"""Starts all that a leader does, and stops it."""
+"""A context manager that starts the leader's services on entry and stops them on exit."""
 
 
 class Candidate:
-    """For use on one event loop."""
+    """One controller's participation in the election. Use it on one event loop."""
 
     def __init__(
         self, store: SharedStore, node_id: str, lease_s: float, monotonic_s: Callable[[], float]
@@ -41,7 +41,9 @@ class Candidate:
             try:
                 await self._serve(term, lead)
             except Exception:
-                logger.exception("this controller can't lead, and leaves it to others")
+                logger.exception(
+                    "this controller failed as the leader, and lets another one take over"
+                )
                 await asyncio.sleep(self._lease_s)
             self._record = term.record
 

@@ -1,4 +1,4 @@
-"""The bytes in the shared store: a checksum, the version of the format, a compressed message."""
+"""The format of values in the shared store: checksum, format version, compressed message."""
 
 from typing import Final, TypeVar
 
@@ -14,35 +14,35 @@ from alder.v1.election_pb2 import StoredCatalog
 from controller.changes import CatalogState
 
 SHARED_FORMAT: Final = 2
-"""Of a catalog with users or roles, which an earlier program would drop without a word."""
+"""The format of a catalog with users or roles, which older releases would silently drop."""
 _FIRST: Final = 1
-"""All else is written in the first version, so that controllers can be upgraded one by one."""
+"""The format of all other values, so that controllers can be upgraded one by one."""
 _CHECKSUM_BYTES: Final = 8
 _Message = TypeVar("_Message", bound=Message)
 
 
 def encode(message: Message, version: int = _FIRST) -> bytes:
-    """The bytes to store."""
+    """Encodes a message for the shared store."""
     body = bytes([version]) + zstandard.compress(message.SerializeToString(), 1)
     return xxhash.xxh3_64_digest(body) + body
 
 
 def decode(kind: type[_Message], data: bytes, url: str) -> _Message:
-    """The message that was read at ``url``. Raises AlderError(CORRUPT, UNSUPPORTED)."""
+    """Decodes a value that was read from ``url``. Raises AlderError(CORRUPT, UNSUPPORTED)."""
     checksum, body = data[:_CHECKSUM_BYTES], data[_CHECKSUM_BYTES:]
     if not body or checksum != xxhash.xxh3_64_digest(body):
         raise damaged(url, "its checksum does not match")
     if not _FIRST <= body[0] <= SHARED_FORMAT:
         raise AlderError(
             Reason.UNSUPPORTED,
-            f"the catalog {url} is stored in format {body[0]}, this program knows formats up to "
-            f"{SHARED_FORMAT}; run the version that wrote it",
+            f"the catalog {url} is stored in format {body[0]}, but this version reads formats up "
+            f"to {SHARED_FORMAT}; run the version that wrote it",
         )
     return kind.FromString(zstandard.decompress(body[1:]))
 
 
 def damaged(url: str, why: str) -> AlderError:
-    """The error for a catalog that is not as it was written."""
+    """The error for a damaged catalog in the shared store."""
     return AlderError(
         Reason.CORRUPT,
         f"the catalog {url} is damaged ({why}); stop all controllers, and see 'Put a catalog "
@@ -51,7 +51,7 @@ def damaged(url: str, why: str) -> AlderError:
 
 
 def encode_state(state: CatalogState, snapshots: SnapshotEncoder) -> bytes:
-    """The bytes of a whole catalog."""
+    """Encodes a whole catalog."""
     return encode(
         StoredCatalog(
             snapshot=snapshots.encode(state.snapshot),
@@ -64,7 +64,7 @@ def encode_state(state: CatalogState, snapshots: SnapshotEncoder) -> bytes:
 
 
 def decode_state(data: bytes, url: str) -> CatalogState:
-    """A whole catalog. Raises as :func:`decode`."""
+    """Decodes a whole catalog. Raises AlderError(CORRUPT, UNSUPPORTED)."""
     stored = decode(StoredCatalog, data, url)
     jobs = {job.job_id: Job.from_proto(job) for job in stored.jobs}
     snapshot = Snapshot.from_proto(stored.snapshot)

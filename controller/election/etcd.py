@@ -17,11 +17,11 @@ from controller.election.shared_store import Versioned
 _TLS_VARIABLES: Final = ("ETCDCTL_CACERT", "ETCDCTL_KEY", "ETCDCTL_CERT")
 _MOD_REVISION: Final = 2
 _WITH_LEADER: Final = (("hasleader", "true"),)
-"""Makes a member that is cut off from the others refuse at once."""
+"""gRPC metadata that makes an etcd member without a leader reject calls at once."""
 
 
 class EtcdSharedStore:
-    """Implements ``SharedStore``. After a failure it turns to the next member."""
+    """Implements ``SharedStore`` with etcd. After a failure it switches to the next member."""
 
     def __init__(self, members: Sequence[str], prefix: str, timeout_s: float) -> None:
         self.url = f"etcd://{','.join(members)}/{prefix}"
@@ -76,8 +76,9 @@ class EtcdSharedStore:
             self._member = (member + 1) % len(self._channels)
             raise AlderError(
                 Reason.UNAVAILABLE,
-                f"{self.url} can't be used ({error.details()}); check that most members of etcd "
-                f"run, and for TLS {', '.join(_TLS_VARIABLES)} in the controller's environment",
+                f"{self.url} can't be used ({error.details()}); check that a majority of etcd "
+                f"members is running, and for TLS check {', '.join(_TLS_VARIABLES)} in the "
+                "controller's environment",
             ) from error
 
 

@@ -54,10 +54,10 @@ class S3SharedStore:
             await self._in_time(self._store.delete_async(key))
 
     async def close(self) -> None:
-        """obstore closes its connections by itself."""
+        """Does nothing: obstore closes its connections by itself."""
 
     async def _in_time(self, call: Awaitable[_Result]) -> _Result:
-        # With an option for a time limit, obstore would ignore AWS_ALLOW_HTTP and the like.
+        # Passing a timeout option would make obstore ignore AWS_ALLOW_HTTP and similar variables.
         try:
             async with asyncio.timeout(self._timeout_s):
                 return await call

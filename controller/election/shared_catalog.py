@@ -29,7 +29,7 @@ from controller.store import FIRST_REVISION, CatalogStore
 logger = logging.getLogger(__name__)
 PARTS: Final = "catalog"
 _PART: Final = re.compile(PARTS + r"/\d{12}-\d{12}-\d{4}")
-"""Term, commit and part. Other keys are not ours to delete."""
+"""The key of a catalog part: term, commit and part number. Other keys are never deleted."""
 _SWEEP_PAUSE_S: Final = 1.0
 
 
@@ -71,13 +71,13 @@ class SharedCatalog:
         return following
 
     async def checkpoint(self, target: Path) -> CatalogState:
-        """Writes the file that a single controller would have; returns what it has."""
+        """Writes the catalog to a SQLite file as a single controller would, and returns it."""
         state = self._state
         await asyncio.to_thread(_write_file, target, state)
         return state
 
     async def close(self) -> None:
-        """Leaves what is still to be deleted to the next leader."""
+        """Stops deleting old catalog versions; the next leader deletes the rest."""
         if self._sweeping is not None:
             self._sweeping.cancel()
             await asyncio.wait([self._sweeping])
@@ -95,9 +95,9 @@ class SharedCatalog:
 
 
 async def import_file(path: Path, store: SharedStore, check: Callable[[Snapshot], None]) -> None:
-    """Makes the catalog in a file the first of an empty store, and renames the file.
+    """Imports a catalog file into an empty shared store, and renames the file.
 
-    ``check`` may refuse it. Raises AlderError: CONFLICT if the store has another catalog.
+    ``check`` may reject the catalog. Raises AlderError(CONFLICT) if the store already has one.
     """
     state = await asyncio.to_thread(_read_file, path)
     check(state.snapshot)
@@ -112,9 +112,9 @@ async def import_file(path: Path, store: SharedStore, check: Callable[[Snapshot]
     if list(record.parts) != parts:
         raise AlderError(
             Reason.CONFLICT,
-            f"there is a catalog in {path}, and one in {store.url}; to go on with the second, move "
-            "the file away; to go on with the file, stop all controllers, give them a catalog "
-            "with an unused prefix, and start this one first",
+            f"there is a catalog in {path}, and one in {store.url}; to use the second, move the "
+            "file away; to use the file, stop all controllers, give them a catalog with an "
+            "unused prefix, and start this one first",
         )
     kept = await asyncio.to_thread(path.replace, f"{path}.imported")
     logger.info("the catalog is in %s from now on; %s is not used any more", store.url, kept)

@@ -1,4 +1,4 @@
-"""What controllers need of the store that they share, and the check that a store provides it."""
+"""The interface of the store that controllers share, and a check of its conditional writes."""
 
 import asyncio
 import secrets
@@ -18,14 +18,14 @@ _Result = TypeVar("_Result")
 
 @dataclass(frozen=True, slots=True)
 class Versioned:
-    """A value, and what tells it from other values that its key has had."""
+    """A stored value, and the version that distinguishes it from earlier values of its key."""
 
     value: bytes
     version: str
 
 
 class SharedStore(Protocol):
-    """Values by key. Each call ends within a time limit, or raises AlderError(UNAVAILABLE).
+    """A key-value store. Each call ends within a time limit, or raises AlderError(UNAVAILABLE).
 
     A write that raised may have taken effect, or may still do so later.
     """
@@ -37,7 +37,10 @@ class SharedStore(Protocol):
         ...
 
     async def swap(self, key: str, version: str | None, value: bytes) -> str | None:
-        """Replaces that version (None: no value). Returns the new one, or None if refused."""
+        """Compare-and-swap: writes if the key has ``version`` (None: if it does not exist).
+
+        Returns the new version, or None if the condition is not met.
+        """
         ...
 
     async def keys(self, folder: str) -> list[str]:
@@ -45,7 +48,7 @@ class SharedStore(Protocol):
         ...
 
     async def delete(self, key: str) -> None:
-        """Removes a value if it is there."""
+        """Removes a key if it exists."""
         ...
 
     async def close(self) -> None:
@@ -54,12 +57,12 @@ class SharedStore(Protocol):
 
 
 async def check_conditions(store: SharedStore) -> None:
-    """Raises AlderError(UNSUPPORTED) for a store that takes writes whose condition is not met."""
+    """Raises AlderError(UNSUPPORTED) if the store accepts writes whose condition is not met."""
     key = f"probes/{secrets.token_hex(8)}"
     first = await store.swap(key, None, b"first")
     racers = [store.swap(key, first, b"racer %d" % number) for number in range(_RACERS)]
     winners = sum(version is not None for version in await asyncio.gather(*racers))
-    # S3 may refuse all writes that overlap, and then has to take the next one.
+    # S3 may reject all concurrent writes. It must then accept the next one.
     winners += await store.swap(key, first, b"late") is not None
     created_twice = await store.swap(key, None, b"second") is not None
     if first is None or winners != 1 or created_twice:
@@ -72,7 +75,7 @@ async def check_conditions(store: SharedStore) -> None:
 
 
 async def retried(call: Callable[[], Awaitable[_Result]]) -> _Result:
-    """Calls again a few times while the store is unavailable."""
+    """Runs ``call``, and retries a few times while the store is unavailable."""
     for _ in range(_RETRIES):
         try:
             return await call()

@@ -1,7 +1,7 @@
-"""One controller's time as the leader: it lasts while that controller keeps rewriting the record.
+"""A term: one controller's time as leader, which lasts while it keeps renewing the leader record.
 
 The leader counts its lease from before it sends a write, the others from after they have read it.
-So the lease ends first for the leader, without any clock being compared with another.
+So the lease always ends first for the leader, and no clocks need to be compared.
 """
 
 import asyncio
@@ -19,11 +19,11 @@ from controller.election.shared_store import RETRY_S, SharedStore
 LEADER_KEY: Final = "leader"
 RENEWALS_PER_LEASE: Final = 3
 _LEASE_SHARE_USED: Final = 0.9
-"""Leaves room for clocks that run at different speeds."""
+"""The fraction of the lease that the leader uses. The rest allows for clock drift."""
 
 
 async def read_record(store: SharedStore) -> tuple[LeaderRecord, str | None]:
-    """The record and its version; an empty one and None in a new store.
+    """Reads the leader record and its version. A new store gives an empty record and None.
 
     Raises AlderError(UNAVAILABLE, CORRUPT, UNSUPPORTED).
     """
@@ -34,7 +34,7 @@ async def read_record(store: SharedStore) -> tuple[LeaderRecord, str | None]:
 
 
 def succeeding(before: LeaderRecord, holder: str, lease_s: float) -> LeaderRecord:
-    """The record with which the next term begins. It names the same catalog."""
+    """Builds the leader record for the next term. It points to the same catalog."""
     return LeaderRecord(
         holder=holder,
         term=before.term + 1,
@@ -46,7 +46,7 @@ def succeeding(before: LeaderRecord, holder: str, lease_s: float) -> LeaderRecor
 
 
 class Term:
-    """Begins with the first :meth:`renew`. Any write that fails ends it."""
+    """One term of leadership. It begins with the first :meth:`renew`; a failed write ends it."""
 
     def __init__(
         self,
@@ -76,7 +76,7 @@ class Term:
             raise AlderError(Reason.UNAVAILABLE, message)
 
     async def renew(self) -> None:
-        """Lets the lease begin again. Raises AlderError(UNAVAILABLE) if the term has ended."""
+        """Renews the lease. Raises AlderError(UNAVAILABLE) if the term has ended."""
         async with self._writing:
             await self._write(copy(self.record))
 
@@ -88,14 +88,14 @@ class Term:
                 await self.renew()
 
     async def publish(self, parts: Sequence[str]) -> None:
-        """Makes the catalog under these keys the newest. Raises as :meth:`renew`."""
+        """Makes the catalog under these keys the current one. Raises like :meth:`renew`."""
         async with self._writing:
             record = copy(self.record)
             record.parts[:] = parts
             await self._write(record)
 
     async def resign(self) -> None:
-        """Ends the term, and tries to spare the others the wait for the end of the lease."""
+        """Ends the term, and tries to release the lease so that others need not wait for it."""
         async with self._writing:
             if self.holds():
                 self.why_ended = "it has resigned"
@@ -123,14 +123,14 @@ class Term:
         raise AlderError(
             Reason.UNAVAILABLE,
             f"controller {record.holder} does not lead any more ({self.why_ended}); the change "
-            "may have been made or not, so look before you try again",
+            "may or may not have been made, so check before you try again",
         )
 
     async def _swap(self, value: bytes) -> str | None:
         version = await self.store.swap(LEADER_KEY, self._version, value)
         if version is not None:
             return version
-        # What is in the way may be an earlier attempt of this write, whose answer was lost.
+        # The conflicting value may be an earlier attempt of this write whose response was lost.
         found = await self.store.get(LEADER_KEY)
         if found is not None and found.value == value:
             return found.version

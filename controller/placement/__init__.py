@@ -1,1 +1,1 @@
-"""Decides where replicas should be. Without I/O: the same cluster always gives the same plan."""
+"""Plans where replicas should be. Does no I/O: the same cluster always gives the same plan."""

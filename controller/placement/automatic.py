@@ -1,6 +1,6 @@
-"""Plans what the controller does by itself.
+"""Plans the controller's automatic jobs: re-replication, rebalancing and splits.
 
-``resting`` are the shards, by collection id and number, for which that was just tried in vain.
+``resting`` has the shards, by collection id and number, to skip after a recent failed attempt.
 """
 
 from collections.abc import Container, Mapping
@@ -21,14 +21,17 @@ _GAPS_MIN: Final = {
     cluster_pb2.MEASURE_ROWS: 100_000,
     cluster_pb2.MEASURE_LOAD: 0.1,
 }
-"""In a cluster that is nearly empty or idle, any dead band relative to the mean is within noise."""
+"""The smallest imbalance worth a move, by measure.
+
+In a nearly empty or idle cluster, a dead band relative to the mean would be within the noise.
+"""
 
 
 def lost_leaves(snapshot: Snapshot, down_s: Mapping[str, float], grace_s: float) -> set[str]:
-    """The leaves whose replicas are to be made anew.
+    """Returns the leaves that have been down for so long that their replicas must be recreated.
 
-    None while most leaves are down: then the network is more likely at fault than they are, and
-    the rest could not hold everything.
+    Returns no leaves while most leaves are down: then the network is the more likely cause, and the
+    remaining leaves could not hold everything.
     """
     if not down_s:
         return set()
@@ -40,7 +43,7 @@ def lost_leaves(snapshot: Snapshot, down_s: Mapping[str, float], grace_s: float)
 
 
 def replicate(layout: Layout, lost: set[str], resting: ShardKeys) -> None:
-    """Gives each shard as many replicas as it should have; those with the fewest come first."""
+    """Plans to bring each shard to its replica count, starting with those that have fewest."""
     shards = [one for key, one in layout.shards.items() if not (one.resharded or key in resting)]
     for placed in sorted(shards, key=lambda one: len(set(one.leaves) - lost)):
         wanted = placed.collection.replicas
@@ -67,7 +70,7 @@ def balance(layout: Layout, resting: ShardKeys) -> JobKind:
 
 
 def _is_too_much(layout: Layout, placed: Placed) -> bool:
-    """Halves of a busy shard only help while there are leaves to spread them over."""
+    """True if a shard should be split: it is too large, or it is hot and can be spread out."""
     collection, settings = placed.collection, layout.settings
     can_spread = len(collection.shards) * collection.replicas < 2 * len(layout.room_bytes) > 2
     is_hot = layout.by == cluster_pb2.MEASURE_LOAD and placed.load > settings.split_load

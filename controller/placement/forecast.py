@@ -1,4 +1,4 @@
-"""What a plan will take: its time, and how many replicas answer meanwhile."""
+"""Estimates how long a plan takes, and how many replicas keep serving meanwhile."""
 
 import heapq
 from collections import Counter
@@ -11,17 +11,17 @@ from alder.errors import AlderError, Reason
 from controller.placement.layout import Layout
 
 OPERATION_S: Final = 1.0
-"""What an operation takes beside copying."""
+"""The estimated time of an operation, not counting the copy."""
 RESHARD_FACTOR: Final = 10
-"""So many times longer than a copy it takes to index rows anew."""
+"""How many times longer reindexing rows takes than copying them."""
 _LEAVES_PER_OPERATION: Final = 4
 _CONCURRENT_MIN: Final = 2
 
 
 def forecast(layout: Layout, kind: JobKind, min_serving: int = 0, max_concurrent: int = 0) -> Job:
-    """The operations of a layout as a plan; 0 stands for the defaults.
+    """Turns a layout's operations into a job with estimates. Arguments of 0 select defaults.
 
-    Raises AlderError(CONFLICT) if one of them would wait for ever because of ``min_serving``.
+    Raises AlderError(CONFLICT) if ``min_serving`` would block an operation forever.
     """
     min_serving = min_serving or 1
     by_default = max(_CONCURRENT_MIN, len(layout.room_bytes) // _LEAVES_PER_OPERATION)
@@ -48,7 +48,7 @@ def _estimated_s(layout: Layout, operation: Operation) -> float:
 
 
 def _serving(layout: Layout, min_serving: int) -> Iterator[int]:
-    """For each operation, the fewest replicas that answer for any shard while it runs."""
+    """For each operation, the smallest number of serving replicas of any shard while it runs."""
     answers = layout.reports.answers
     serving = {
         key: sum(answers(key[0], one) for one in placed.shard.replicas)
@@ -65,8 +65,8 @@ def _serving(layout: Layout, min_serving: int) -> Iterator[int]:
         if given_up and after < min_serving:
             raise AlderError(
                 Reason.CONFLICT,
-                f"only {after} of the replicas of {layout.shards[key].name} would answer, not "
-                f"{min_serving}; give it more replicas first, or lower --min-serving",
+                f"only {after} of the replicas of {layout.shards[key].name} would keep serving, "
+                f"but {min_serving} must; give it more replicas first, or lower --min-serving",
             )
         shards_with[serving[key]] -= 1
         shards_with[after] += 1

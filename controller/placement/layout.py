@@ -15,9 +15,10 @@ from controller.settings import PlacementSettings
 
 @dataclass(slots=True, eq=False)
 class Placed:
-    """A shard in a layout. Size, load and ``weight`` are those of one replica.
+    """A shard in a layout. Size, load and ``weight`` refer to a single replica.
 
-    ``leaves`` will serve it. On the ``busy`` ones a job or the plan adds or removes a replica.
+    ``leaves`` will serve the shard. ``busy`` are the leaves on which a job or the plan adds or
+    removes one of its replicas.
     """
 
     collection: Collection
@@ -31,16 +32,16 @@ class Placed:
 
     @property
     def name(self) -> str:
-        """The shard in messages."""
+        """The shard's name in messages."""
         return f"{self.collection.name}/{self.shard.shard}"
 
     def can_leave(self, leaf: str) -> bool:
-        """True if nothing else is to happen to its replica on a leaf."""
+        """True if no job or planned operation involves the shard's replica on this leaf."""
         return not self.resharded and leaf not in self.busy
 
 
 class Layout:
-    """Changes as a plan grows."""
+    """The expected placement of all replicas. It is updated as operations are added to a plan."""
 
     def __init__(
         self,
@@ -59,7 +60,9 @@ class Layout:
             for node in open_leaves(state.snapshot)
             if (answer := reports.by_leaf.get(node.node_id))
         }
-        """Of the leaves that can take replicas. Room that a plan frees is not counted on."""
+        """The usable disk space of each leaf that can take replicas, ignoring space a
+        plan frees.
+        """
         self.shards = {(one.collection.collection_id, one.shard.shard): one for one in self._all()}
         self.weights: dict[str, float] = defaultdict(float)
         self.on_leaf: dict[str, list[Placed]] = defaultdict(list)
@@ -77,7 +80,10 @@ class Layout:
         self._foresee(operation)
 
     def move(self, placed: Placed, source: str, target: str) -> None:
-        """Plans a move; without a source one replica more, without a target one less."""
+        """Plans a move.
+
+        Without a source it only adds a replica; without a target it removes one.
+        """
         self.add(
             Operation(
                 placed.collection.name,
@@ -89,11 +95,11 @@ class Layout:
         )
 
     def zone(self, leaf: str) -> str:
-        """The zone of a leaf. Leaves without one are in the same."""
+        """The zone of a leaf. All leaves without a zone count as one zone."""
         return self.snapshot.nodes[leaf].zone
 
     def in_zone(self, placed: Placed, zone: str, without: str) -> int:
-        """The replicas of a shard in a zone, but for the one on the leaf ``without``."""
+        """Counts a shard's replicas in a zone, except the one on the leaf ``without``."""
         return sum(self.zone(leaf) == zone for leaf in placed.leaves if leaf != without)
 
     def of_collection(self, placed: Placed, leaf: str) -> int:
@@ -106,7 +112,7 @@ class Layout:
         return not has_one and self.room_bytes.get(leaf, -1) >= placed.size_bytes
 
     def best_target(self, placed: Placed, source: str) -> str:
-        """The emptiest leaf that has room, another zone first; empty if there is none."""
+        """The least loaded leaf with enough space, preferring another zone; empty if none fits."""
         zones = Counter(self.zone(leaf) for leaf in placed.leaves if leaf != source)
         ranked = [
             (zones[self.zone(leaf)], self.weights[leaf], self.of_collection(placed, leaf), leaf)

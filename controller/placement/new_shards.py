@@ -1,7 +1,8 @@
 """Places the shards of a new collection.
 
-A replica goes to a zone that has the fewest of its shard; there to a leaf that has the fewest of
-its collection, so that queries use all leaves; of those to the one with the fewest in all.
+Each replica goes to the zone with the fewest replicas of its shard. Within that zone it goes to the
+leaf with the fewest replicas of the collection, so that queries use all leaves. Ties go to the leaf
+with the fewest replicas overall.
 """
 
 import heapq
@@ -13,7 +14,7 @@ from alder.errors import AlderError, Reason
 from alder.v1 import catalog_pb2
 
 _Rank = tuple[int, int, str]
-"""Replicas of the new collection, replicas in all, and the leaf that has them."""
+"""The sort key of a leaf: its replicas of the new collection, all its replicas, and its id."""
 
 
 def open_leaves(snapshot: Snapshot) -> list[Node]:
@@ -31,9 +32,9 @@ def check_open_leaf(snapshot: Snapshot) -> None:
 
 
 def place_shards(snapshot: Snapshot, shards: int, replicas: int) -> tuple[Shard, ...]:
-    """Splits all slots into shards. They get fewer replicas if there are too few leaves.
+    """Divides all slots into shards and places them, with fewer replicas if leaves are too few.
 
-    Raises AlderError(UNAVAILABLE) if there is none.
+    Raises AlderError(UNAVAILABLE) if no leaf is available.
     """
     check_open_leaf(snapshot)
     held = Counter(

@@ -1,7 +1,8 @@
-"""Evens out the leaves with few moves: what is placed stays, unless a move narrows a gap.
+"""Balances the leaves with few moves: a replica moves only if that reduces an imbalance.
 
-Replicas that share a zone without need move first. Then the fullest leaf gives to the emptiest,
-until they differ by one replica, or by no more than the dead band. No replica moves twice.
+Replicas that share a zone unnecessarily move first. Then replicas move from the fullest leaf to the
+emptiest, until these differ by one replica or by no more than the dead band. No replica moves
+twice.
 """
 
 from functools import cache
@@ -11,7 +12,7 @@ from controller.placement.layout import Layout, Placed
 
 
 def rebalance(layout: Layout, gap_min: float = 0.0) -> None:
-    """Plans the moves. Leaves that differ by ``gap_min`` or less count as even in any case."""
+    """Plans the moves. Leaves that differ by ``gap_min`` or less always count as balanced."""
     _spread_over_zones(layout)
     leaves = list(layout.room_bytes)
     band = 0.0
@@ -19,7 +20,7 @@ def rebalance(layout: Layout, gap_min: float = 0.0) -> None:
         mean = sum(layout.weights[leaf] for leaf in leaves) / len(leaves)
         band = max(gap_min, layout.settings.dead_band * mean)
     planned = -1
-    # A leaf that had nothing to give may have after the moves of others.
+    # Repeat, because other moves may make a move from an already visited leaf worthwhile.
     while planned < len(layout.operations):
         planned, sources = len(layout.operations), set(leaves)
         leaves.sort(key=layout.weights.__getitem__)
@@ -57,7 +58,7 @@ def _give_one(layout: Layout, source: str, emptiest_first: list[str], band: floa
     lightest = min((one.weight for one in layout.on_leaf[source] if one.weight), default=0)
     for target in emptiest_first:
         gap = layout.weights[source] - layout.weights[target]
-        # A replica nearly as heavy as the gap would only turn it round.
+        # Moving a replica nearly as heavy as the gap would only reverse the imbalance.
         weight_max = gap - band / 2
         if gap <= band or lightest >= weight_max:
             break

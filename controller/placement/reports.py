@@ -1,4 +1,4 @@
-"""What leaves have told of their replicas."""
+"""The reports of leaves about their replicas."""
 
 from collections.abc import Mapping
 
@@ -8,7 +8,7 @@ from alder.v1 import leaf_pb2
 
 
 class Reports:
-    """The answers of some leaves at one moment. A leaf that did not answer is missing."""
+    """The replica reports of some leaves at one moment. Leaves that did not respond are absent."""
 
     def __init__(self, by_leaf: Mapping[str, leaf_pb2.ReplicasResponse]) -> None:
         self.by_leaf = by_leaf
@@ -19,12 +19,12 @@ class Reports:
         }
 
     def of(self, collection_id: int, replica: Replica) -> leaf_pb2.ReplicaReport:
-        """The report of a replica; that of an empty, closed one if there is none."""
+        """The report of a replica. Without one, the replica is reported as empty and closed."""
         found = self._by_replica.get((collection_id, replica.shard, replica.leaf))
-        return found or leaf_pb2.ReplicaReport(incomplete="is not heard of")
+        return found or leaf_pb2.ReplicaReport(incomplete="has sent no report")
 
     def positions(self, collection_id: int, replica: Replica) -> PositionVector:
-        """Where a replica stands."""
+        """The positions that a replica has reached."""
         return PositionVector.from_proto(self.of(collection_id, replica).positions)
 
     def answers(self, collection_id: int, replica: Replica) -> bool:
@@ -33,6 +33,6 @@ class Reports:
         return report.open and not report.incomplete
 
     def is_deleted(self, collection_id: int, replica: Replica) -> bool:
-        """True if its leaf says that nothing is left of a dropped replica."""
+        """True if the leaf of a dropped replica responded and no longer lists it."""
         key = collection_id, replica.shard, replica.leaf
         return replica.leaf in self.by_leaf and key not in self._by_replica

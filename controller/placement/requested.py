@@ -1,4 +1,4 @@
-"""Plans what a user asks for. Raises AlderError with the reason if it can't be done."""
+"""Plans the jobs that users request. Raises AlderError with the reason if one is impossible."""
 
 from collections.abc import Sequence
 from itertools import pairwise
@@ -31,13 +31,14 @@ def plan(layout: Layout, request: cluster_pb2.PlanJobRequest) -> None:
         case _:
             raise AlderError(
                 Reason.INVALID_ARGUMENT,
-                "a move takes one shard and a leaf, a split one shard, a merge two, a drain "
-                "leaves, and a rebalance none of these",
+                "invalid job: a move takes one shard and a leaf, a split takes one shard, a "
+                "merge takes two shards, a drain takes leaves, and a rebalance takes none of "
+                "these",
             )
 
 
 def split(layout: Layout, placed: Placed) -> None:
-    """Plans two halves on the leaves of the shard, which need not send anything for that."""
+    """Plans to split a shard in half. The halves stay on its leaves, so no data is transferred."""
     begin, end = placed.shard.slot_begin, placed.shard.slot_end
     if end - begin < 2:
         raise AlderError(Reason.LIMIT, f"{placed.name} has only one slot, and can't be split")
@@ -48,7 +49,7 @@ def _merge(layout: Layout, first: Placed, second: Placed) -> None:
     if first.shard.slot_end != second.shard.slot_begin:
         raise AlderError(
             Reason.INVALID_ARGUMENT,
-            f"{first.name} and {second.name} are no neighbours; `alder shards` shows their slots",
+            f"{first.name} and {second.name} are not adjacent; `alder shards` shows their slots",
         )
     _reshard(layout, [first, second], (first.shard.slot_begin, second.shard.slot_end))
 
@@ -72,7 +73,7 @@ def _reshard(layout: Layout, old: Sequence[Placed], bounds: Sequence[int]) -> No
 
 
 def _move(layout: Layout, placed: Placed, source: str, target: str) -> None:
-    """A move that has been made already is no error, so that a script can be run again."""
+    """Plans a move. One that is already done is not an error, so that scripts can be rerun."""
     leaves = placed.shard.leaves
     if not placed.can_leave(target):
         raise _busy(placed)
@@ -107,7 +108,8 @@ def _drain(layout: Layout, leaves: Sequence[str], wanted: str) -> None:
                 raise AlderError(
                     Reason.LIMIT,
                     f"no leaf can take {placed.name} from {leaf}: the others have it already, "
-                    "lack room, are drained or down; add a leaf, or ask for fewer replicas",
+                    "lack disk space, or are drained or down; add a leaf, or lower the number of "
+                    "replicas",
                 )
             layout.move(placed, leaf, target)
 
@@ -128,12 +130,13 @@ def _check_room(layout: Layout, leaf: str, size_bytes: int) -> None:
     if (lacking := size_bytes - layout.room_bytes[leaf]) > 0:
         raise AlderError(
             Reason.LIMIT,
-            f"{leaf} lacks {lacking:,} bytes on its disk for this; make room, or take another leaf",
+            f"{leaf} lacks {lacking:,} bytes on its disk for this; free some space, or choose "
+            "another leaf",
         )
 
 
 def _busy(placed: Placed) -> AlderError:
     return AlderError(
         Reason.CONFLICT,
-        f"another job is at {placed.name}; wait for it or cancel it, see `alder jobs list`",
+        f"another job is working on {placed.name}; wait for it or cancel it, see `alder jobs list`",
     )

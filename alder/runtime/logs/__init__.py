@@ -1,1 +1,1 @@
-"""What server processes write to standard error, by way of the standard `logging`."""
+"""Logging of server processes to standard error, built on the standard `logging` module."""

@@ -1,4 +1,4 @@
-"""A record as one line of text or of JSON. Only a defect of Alder gets a traceback."""
+"""Formats log records as lines of text or JSON. Only bugs in Alder get a traceback."""
 
 import logging
 from datetime import UTC, datetime
@@ -9,15 +9,15 @@ import orjson
 from alder.errors import AlderError, Reason, without_secrets
 
 FIELDS: Final = ("query_id", "trace_id", "reason", "user", "client", "sql", "held_back")
-"""What a record may have beside its message, by ``extra``."""
+"""The fields that a log record may have besides its message, passed with ``extra``."""
 _MAIN_PROCESS: Final = "MainProcess"
 
 
 class TextLines(logging.Formatter):
-    """For people."""
+    """Formats log records as human-readable text."""
 
     def format(self, record: logging.LogRecord) -> str:
-        """One line; a plan or a traceback follows indented."""
+        """Formats a record as one line, followed by an indented plan or traceback if it has one."""
         process = "" if record.processName == _MAIN_PROCESS else f"[{record.processName}] "
         line = f"{self.formatTime(record)} {record.levelname} {process}{record.name}: "
         line += message_of(record)
@@ -28,14 +28,13 @@ class TextLines(logging.Formatter):
 
 
 class JsonLines(logging.Formatter):
-    """For programs that collect logs."""
+    """Formats log records as JSON lines, for log collectors."""
 
     def __init__(self, node: str) -> None:
         super().__init__()
         self._node = node
 
     def format(self, record: logging.LogRecord) -> str:
-        """One object on one line."""
         entry = {
             "time": datetime.fromtimestamp(record.created, UTC).isoformat(timespec="milliseconds"),
             "level": record.levelname,
@@ -54,7 +53,7 @@ class JsonLines(logging.Formatter):
 
 
 def message_of(record: logging.LogRecord) -> str:
-    """The message, followed by what its exception says."""
+    """The record's message, followed by the text of its exception."""
     error = record.exc_info[1] if record.exc_info else None
     if error is None:
         return record.getMessage()
@@ -63,14 +62,14 @@ def message_of(record: logging.LogRecord) -> str:
 
 
 def is_defect(error: BaseException | None) -> bool:
-    """False for what users, operators and the machine cause: its place in the code helps nobody."""
+    """True for a bug in Alder; False for errors caused by users, operators or the machine."""
     if isinstance(error, AlderError):
         return error.reason is Reason.INTERNAL
     return error is not None and not (isinstance(error, OSError) and error.errno)
 
 
 def printable(text: str) -> str:
-    """The text with control characters spelled out, so that data can't steer a terminal."""
+    """Escapes control characters, so that logged data can't control a terminal."""
     if text.isprintable():
         return text
     return "".join(
@@ -90,7 +89,7 @@ def _traceback(formatter: logging.Formatter, record: logging.LogRecord) -> str:
 
 
 def _encodable(value: object) -> object:
-    """The name of a file that is not UTF-8 has surrogates, which orjson refuses."""
+    """Redacts secrets, and escapes surrogates (from non-UTF-8 file names), which orjson rejects."""
     if not isinstance(value, str):
         return value
     return without_secrets(value).encode(errors="backslashreplace").decode()

@@ -1,4 +1,4 @@
-"""The id of the query that a task works for, and how much the failure of a query matters."""
+"""Adds query and trace ids to log records, and chooses the log level of failed queries."""
 
 import logging
 from contextvars import ContextVar
@@ -7,9 +7,9 @@ from typing import Final
 from alder.errors import AlderError, Reason
 
 QUERY_ID: Final[ContextVar[str]] = ContextVar("query_id", default="")
-"""Every line that the task logs has it. Each call has a task of its own, so nobody resets it."""
+"""The id of the current query, added to each log line. Each call has its own task and context."""
 TRACEPARENT: Final[ContextVar[str]] = ContextVar("traceparent", default="")
-"""The span that the task works for, as ``version-trace-span-flags``; empty without traces."""
+"""The current span, as ``version-trace-span-flags``; empty if tracing is off."""
 _LEVELS: Final = {
     Reason.INTERNAL: logging.ERROR,
     Reason.CORRUPT: logging.ERROR,
@@ -25,12 +25,12 @@ _LEVELS: Final = {
 
 
 def level_of(error: AlderError) -> int:
-    """The level of the line about a failed query; DEBUG for a mistake in the statement."""
+    """The log level for a failed query; DEBUG for a mistake in the statement."""
     return _LEVELS.get(error.reason, logging.DEBUG)
 
 
 def add_query_id(record: logging.LogRecord) -> bool:
-    """A filter that lets every record through, with the ids of its query and its trace."""
+    """A logging filter that adds the query id and trace id to each record, and drops none."""
     record.__dict__.setdefault("query_id", QUERY_ID.get())
     if traceparent := TRACEPARENT.get():
         record.__dict__["trace_id"] = traceparent.split("-")[1]

@@ -1,4 +1,4 @@
-"""Holds back lines that repeat, so that code which tries again can simply log each failure."""
+"""Suppresses repeated log lines, so that a retry loop can simply log each failure."""
 
 import logging
 import re
@@ -9,17 +9,17 @@ from typing import Final
 from alder.runtime.logs.lines import message_of
 
 ALWAYS: Final = {"always": True}
-"""As ``extra``: the line tells of a change, so it is news even if it was written a moment ago."""
+"""Pass as ``extra`` for a line that reports a state change and must never be suppressed."""
 SIMILAR_MAX: Final = 10
-"""So many lines that differ only in numbers or in their query are written before they are held."""
+"""How many lines that differ only in numbers or query id are written before suppression."""
 KINDS_MAX: Final = 2_000
-"""Bounds the memory. Lines of further kinds are all written."""
+"""Limits memory use. Kinds of lines beyond this number are never suppressed."""
 _NUMBERS: Final = re.compile(r"\d+")
 
 
 @dataclass(slots=True)
 class _Kind:
-    """Lines that differ only in numbers."""
+    """The suppression state for a group of log lines that differ only in numbers."""
 
     written: set[tuple[str, str]] = field(default_factory=set)
     held: int = 0
@@ -28,7 +28,7 @@ class _Kind:
 
 
 class Repeats(logging.Filter):
-    """Lets a line through once, and counts it from then on. Thread-safe."""
+    """A logging filter that passes a line once and then only counts its repeats. Thread-safe."""
 
     def __init__(self) -> None:
         super().__init__()
@@ -37,7 +37,7 @@ class Repeats(logging.Filter):
         self._lock = threading.RLock()
 
     def filter(self, record: logging.LogRecord) -> bool:
-        """Whether the line is written now."""
+        """True if the record should be written now."""
         if hasattr(record, "always"):
             return True
         try:
@@ -57,7 +57,7 @@ class Repeats(logging.Filter):
             return False
 
     def summarize(self, now_s: float) -> None:
-        """Logs how many lines of each kind were held back. Kinds that had none are forgotten."""
+        """Logs how many lines of each kind were suppressed, and forgets kinds without repeats."""
         with self._lock:
             held = {key: kind for key, kind in list(self._kinds.items()) if kind.held}
             self._kinds = {key: _Kind(kind.written) for key, kind in held.items()}

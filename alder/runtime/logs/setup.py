@@ -1,4 +1,4 @@
-"""Sends all that a process has to say through one handler: also warnings and lost exceptions."""
+"""Sends all log output of a process, including warnings and lost exceptions, to one handler."""
 
 import asyncio
 import logging
@@ -29,9 +29,9 @@ _REPEATS: Final = Repeats()
 
 
 def configure_logs(form: str, level: str, node: str) -> None:
-    """``form``: text or json. At the level debug no line is held back."""
+    """Sets up logging. ``form`` is text or json. At level debug, repeats are not suppressed."""
     os.environ[_INHERITED] = f"{form} {level} {node}"
-    # gRPC's core writes past `logging`, and only what also reaches us as an error.
+    # gRPC's core bypasses `logging`, and only writes what also reaches us as an error.
     os.environ.setdefault("GRPC_VERBOSITY", "NONE")
     handler = logging.StreamHandler()
     handler.setFormatter(JsonLines(node) if form == "json" else TextLines())
@@ -49,13 +49,13 @@ def configure_logs(form: str, level: str, node: str) -> None:
 
 
 def log_like_parent() -> None:
-    """For a process that was spawned. One that was forked has its parent's handler already."""
+    """Configures logging in a spawned process like in its parent. Forked processes inherit it."""
     if inherited := os.environ.get(_INHERITED):
         configure_logs(*inherited.split(" ", 2))
 
 
 async def summarize_repeats() -> None:
-    """Says what was held back, regularly and when it is cancelled."""
+    """Logs a summary of suppressed lines, periodically and when the task is cancelled."""
     while True:
         try:
             await asyncio.sleep(SUMMARY_EVERY_S)
@@ -64,9 +64,9 @@ async def summarize_repeats() -> None:
 
 
 def log_lost_exception(loop: asyncio.AbstractEventLoop, context: dict[str, Any]) -> None:
-    """The exception handler of event loops. Work may fail after its caller has given up."""
+    """The exception handler for event loops. Logs failures of tasks that nobody awaits."""
     error = context.get("exception")
     if not isinstance(error, AlderError):
         logger.error("%s", context["message"], exc_info=error)
     elif error.reason not in (Reason.DEADLINE, Reason.CANCELLED):
-        logger.warning("work that nobody waits for failed", exc_info=error)
+        logger.warning("a background task failed", exc_info=error)

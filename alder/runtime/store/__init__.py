@@ -1,1 +1,1 @@
-"""RocksDB stores: the only imports of its binding, and what tells damage from passing trouble."""
+"""RocksDB stores: the only code that imports the binding, and the classification of errors."""

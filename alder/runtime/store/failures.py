@@ -1,4 +1,4 @@
-"""Decides whether an error of RocksDB means damage or a passing problem, such as a full disk.
+"""Decides whether an error of RocksDB means damage or a transient problem, such as a full disk.
 
 A damaged replica is deleted and built again. So only errors that RocksDB itself calls corruption,
 and lost files, count as damage. After all other errors the store is left unchanged and tried again.
@@ -38,9 +38,9 @@ def is_locked(error: Exception) -> bool:
 
 
 def store_failure(path: Path, done: str, error: Exception) -> AlderError:
-    """The error for a store that could not be ``done`` (opened, read, written).
+    """Converts a RocksDB error to CORRUPT if the store is damaged, and otherwise to UNAVAILABLE.
 
-    CORRUPT where it is damaged, else UNAVAILABLE.
+    ``done`` completes the message "the store can't be ...": opened, read or written.
     """
     text = str(error) or type(error).__name__
     if is_locked(error):
@@ -61,12 +61,12 @@ def damaged(path: Path, why: str, done: str = "opened") -> AlderError:
 
 def in_use(path: Path) -> AlderError:
     """The error for a store that is locked."""
-    message = f"the store {path} is open in another process; stop that first"
+    message = f"the store {path} is open in another process; stop that process first"
     return AlderError(Reason.UNAVAILABLE, message)
 
 
 def gone(path: Path) -> AlderError:
-    """The error for what was deleted, moved, unmounted or replaced while it was in use."""
+    """The error for a path that was deleted, moved, unmounted or replaced while it was in use."""
     return AlderError(
         Reason.UNAVAILABLE,
         f"{path} is gone, or is not the one that was opened; mount or move it back, or stop the "

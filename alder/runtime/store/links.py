@@ -1,11 +1,11 @@
-"""Hard links to the files of a store that another process writes: a copy that never changes.
+"""Makes an immutable copy, out of hard links, of a store that another process is writing.
 
-RocksDB's own ways to read beside a writer fail once the writer removes a blob file, and its
-checkpoints stop the writer. This copy needs nothing of the writer. It has all that was flushed,
-and nothing of the write-ahead log.
+RocksDB's secondary instances fail once the writer removes a blob file, and its checkpoints pause
+the writer. This copy needs no help from the writer. It has all flushed data, and nothing from the
+write-ahead log.
 
-Data files never change, and RocksDB removes one only after its manifest says so. If the manifest is
-the same before and after the files were linked, the copy has all files that it names.
+Data files never change, and RocksDB removes one only after recording that in its manifest. So if
+the manifest is the same before and after linking, the copy has all files that it lists.
 """
 
 import os
@@ -19,7 +19,7 @@ ATTEMPTS: Final = 20
 
 
 def link_files(source: Path, target: Path) -> None:
-    """Fills an empty directory on the same file system. Raises OSError."""
+    """Links a store's files into an empty directory on the same file system. Raises OSError."""
     for _ in range(ATTEMPTS):
         name, manifest = before = _manifest(source)
         for file in set(os.listdir(source)) - set(os.listdir(target)):
@@ -30,7 +30,7 @@ def link_files(source: Path, target: Path) -> None:
             (target / name).write_bytes(manifest)
             (target / FIRST_FILE).write_text(f"{name}\n")
             return
-    raise OSError(f"the files of {source} change all the time")
+    raise OSError(f"can't link the files of {source}: they changed during every attempt")
 
 
 def _manifest(store: Path) -> tuple[str, bytes]:

@@ -1,9 +1,9 @@
-"""A small file beside a store that says how much the store had on disk at least.
+"""The sync mark: a small file in a store that records how much data was durable.
 
-RocksDB takes a write-ahead log or a manifest that was cut short for the trace of a crash, and opens
-with less than it had, without a word. It also writes on into files that were deleted. The mark
-tells both. It is written after each sync and is not synced itself: a crash may leave an older one,
-which is still true. A store without a readable mark is taken as it is.
+RocksDB treats a truncated write-ahead log or manifest as the result of a crash, and silently opens
+with less data than it had. It also keeps writing to files that were deleted. The mark detects both
+cases. It is written after each sync but is not synced itself: a crash may leave an older mark,
+which is still a valid lower bound. A store without a readable mark is not checked.
 """
 
 import os
@@ -19,17 +19,17 @@ from alder.runtime.store.failures import FIRST_FILE, damaged, gone
 MARK_FILE: Final = "SYNCED"
 _VERSION: Final = 1
 _MARK: Final = struct.Struct("<BQQ32s")
-"""Version, RocksDB's number of a write, size and name of the manifest. A CRC-32 follows."""
+"""Format version, RocksDB sequence number, size and name of the manifest. A CRC-32 follows."""
 
 
 class StoreMark:
-    """The mark of one store. Thread-safe. Methods raise OSError where files can't be read."""
+    """The sync mark of one store. Thread-safe. Methods raise OSError if files can't be read."""
 
     def __init__(self, store: Path, kept_open: bool) -> None:
-        """For a store that is about to be opened; ``kept_open`` suits one that syncs often.
+        """Reads the mark before the store is opened. Use ``kept_open`` for frequent syncs.
 
-        Raises AlderError(CORRUPT) if the manifest was cut: RocksDB would delete the files that it
-        no longer names.
+        Raises AlderError(CORRUPT) if the manifest was truncated, because RocksDB would then delete
+        the files that it no longer lists.
         """
         self._store = store
         self._kept_open = kept_open
@@ -40,10 +40,12 @@ class StoreMark:
         self._inode = 0
         with suppress(FileNotFoundError):
             if name and (found := self._manifest.stat().st_size) < self._size_bytes:
-                raise damaged(store, f"{name} has {found} bytes, and had {self._size_bytes}")
+                raise damaged(
+                    store, f"{name} was truncated: it has {found} bytes, and had {self._size_bytes}"
+                )
 
     def check(self, last_write: int) -> None:
-        """Raises AlderError(CORRUPT) if the store, now open, ends before a write that it synced."""
+        """Raises AlderError(CORRUPT) if the opened store lacks a write that was synced."""
         if last_write < self._write:
             raise damaged(self._store, "its write-ahead log lacks writes that were on disk")
         self._inode = self._store.stat().st_ino
@@ -51,7 +53,7 @@ class StoreMark:
         self.note(last_write)
 
     def note(self, write: int) -> None:
-        """Notes that a write is on disk. Raises AlderError(UNAVAILABLE) if the store is gone."""
+        """Records that a write is durable. Raises AlderError(UNAVAILABLE) if the store is gone."""
         with self._lock:
             if not self._is_manifest_unchanged():
                 self.check_in_place()

@@ -1,8 +1,8 @@
 """Restores a store's directory if RocksDB fails to open it.
 
-When RocksDB opens a store, it writes the data from its log to new files. If it then fails, it does
-not remove them, and a store that is tried again every few seconds would fill the disk. And if its
-first file is missing, RocksDB would create a new, empty store over the old one; this is prevented.
+When RocksDB opens a store, it writes the data from its write-ahead log to new files. If it then
+fails, it does not remove them, so retrying every few seconds would fill the disk. This module also
+prevents RocksDB from creating an empty store over one whose CURRENT file is missing.
 """
 
 import fcntl
@@ -25,7 +25,7 @@ def unchanged_on_failure(path: Path) -> Iterator[None]:
     """Runs an attempt to open the store in this directory; if it fails, removes its new files.
 
     Raises OSError if the directory can't be read, AlderError(CORRUPT) if the store has lost its
-    first file.
+    CURRENT file.
     """
     files = frozenset(os.listdir(path))
     named = _named(path, files)
@@ -46,7 +46,7 @@ def _restore(path: Path, files: frozenset[str], named: tuple[bytes, int] | None)
     with (path / LOCK_FILE).open("r+b") as lock:
         fcntl.lockf(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
         found = frozenset(os.listdir(path))
-        # If the first file or the manifest changed, the new files already belong to the store.
+        # If CURRENT or the manifest changed, the new files already belong to the store.
         if _named(path, found) != named:
             return
         for name in sorted(found - files - {LOCK_FILE}):
@@ -57,10 +57,10 @@ def _restore(path: Path, files: frozenset[str], named: tuple[bytes, int] | None)
 
 
 def _named(path: Path, files: frozenset[str]) -> tuple[bytes, int] | None:
-    """The content of the first file and the size of the manifest.
+    """Returns the content of CURRENT and the size of the manifest; None without CURRENT.
 
-    If both are unchanged, the same files belong to the store. None if there is no first file.
-    Raises OSError if it can't be read.
+    If both are unchanged, the store consists of the same files. Raises OSError if CURRENT can't be
+    read.
     """
     if FIRST_FILE not in files:
         return None

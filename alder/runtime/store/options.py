@@ -39,8 +39,9 @@ class StoreMemory:
     """Memory that all stores of a process share, so that many stores need no more than one."""
 
     def __init__(self, block_cache_bytes: int, write_buffers_bytes: int) -> None:
-        """Sets both limits. Above the second one, write buffers are flushed early, but writers
-        never wait for it.
+        """Sets both limits.
+
+        Above the second, write buffers are flushed early; writers never wait.
         """
         self._cache = Cache(block_cache_bytes)
         self._write_buffers = WriteBufferManager(write_buffers_bytes, False)
@@ -70,21 +71,21 @@ class _Unlogged(Protocol):
 
 
 def unlogged_options() -> WriteOptions:
-    """For a write that passes the write-ahead log by."""
+    """Options for a write that bypasses the write-ahead log."""
     options = WriteOptions()
     cast(_Unlogged, options).disable_wal = True
     return options
 
 
 def read_options() -> ReadOptions:
-    """For a scan."""
+    """Options for a scan, which verifies checksums."""
     options = ReadOptions()
     options.set_verify_checksums(True)
     return options
 
 
 def options_of(family: FamilyOptions, memory: StoreMemory | None) -> Options:
-    """For a column family, or for the database."""
+    """Builds the RocksDB options for a column family, or for the database as a whole."""
     options = Options(raw_mode=True)
     options.create_if_missing(True)
     options.create_missing_column_families(True)

@@ -78,7 +78,7 @@ class Batch:
 
 
 class Store:
-    """An open RocksDB database. Calls block, so the event loop must not make them itself."""
+    """An open RocksDB database. Calls block, so don't make them on the event loop."""
 
     def __init__(
         self,
@@ -91,7 +91,7 @@ class Store:
         """Opens or creates the store. Without ``memory`` it gets its own caches and buffers.
 
         A store that lacks a write that was synced is damaged (:mod:`alder.runtime.store.mark`).
-        Later writes are restored up to the first that is damaged. With ``strict_wal`` only the last
+        Unsynced writes are recovered up to the first damaged one. With ``strict_wal`` only the last
         one may be incomplete; use it for data that exists nowhere else.
 
         ``read_only`` is for files that nobody changes (:mod:`alder.runtime.store.links`). Such a
@@ -102,7 +102,7 @@ class Store:
         """
         self._path = path
         self.has_failed = False
-        """True once a write has failed. RocksDB may then refuse all until it is opened again."""
+        """True once a write has failed. RocksDB may then reject all writes until it is reopened."""
         options = {name: options_of(family, memory) for name, family in families.items()}
         database = options_of(FamilyOptions(), memory)
         if strict_wal:
@@ -124,7 +124,7 @@ class Store:
         }
         self._unlogged = unlogged_options()
         self._logged = 0
-        """At most RocksDB's number of the last write that went to the write-ahead log."""
+        """A lower bound for the sequence number of the last write to the write-ahead log."""
         if not read_only:
             self._check_whole()
 
@@ -145,7 +145,7 @@ class Store:
         after which it accepts no writes.
         """
         with self._writing():
-            # Afterwards the number may be that of another thread's write, which is not logged.
+            # Read the number first: afterwards it may be that of another thread's unlogged write.
             number = 0 if batch.raw.is_empty() else self._db.latest_sequence_number() + 1
             self._db.write(batch.raw)
             self._logged = max(self._logged, number)
@@ -169,7 +169,7 @@ class Store:
             self._families[family].compact_range(begin, end)
 
     def sync(self) -> None:
-        """Brings every earlier write to disk. Does not hold the interpreter's lock."""
+        """Makes every earlier write durable. Does not hold the interpreter's lock."""
         with self._writing():
             logged = self._logged
             self._db.flush_wal(sync=True)
@@ -181,16 +181,19 @@ class Store:
             self.flush(family)
 
     def checkpoint(self, target: Path) -> None:
-        """Makes a new directory a store with all writes so far; data files are hard links."""
-        # RocksDB would do it, too, but with the interpreter's lock held.
+        """Copies the store, with all writes so far, to a new directory.
+
+        Data files are hard links.
+        """
+        # RocksDB would flush by itself, but with the interpreter's lock held.
         self.flush_all()
         with self._failing("copied"):
             target.parent.mkdir(parents=True, exist_ok=True)
             Checkpoint(self._db).create_checkpoint(str(target))
 
     def fingerprint(self) -> bytes:
-        """Stays the same from one opening to the next, and is another for a copy of the files."""
-        # This file is never written, and no program can copy the time of a file's last change.
+        """An identifier that survives reopening the store, but differs for a copy of its files."""
+        # The lock file is never written, and no program can copy a file's ctime.
         with self._reading():
             return b"%d" % (self._path / LOCK_FILE).stat().st_ctime_ns
 
@@ -236,8 +239,8 @@ class Store:
                     iterator.next()
                 iterator.status()
             finally:
-                # An exception that somebody keeps would keep the iterator alive, and the iterator
-                # would keep the store open after its closing.
+                # A stored exception would keep the iterator alive, and the iterator would keep the
+                # store open after close().
                 del iterator
 
     def last(self, family: str, prefix: bytes) -> tuple[bytes, bytes] | None:
@@ -263,7 +266,7 @@ class Store:
         return directory_bytes(self._path)
 
     def close(self) -> None:
-        """Brings all writes to disk and closes the store. No other call may be running.
+        """Makes all writes durable and closes the store. No other call may be running.
 
         If the last writes can't reach the disk, it raises the errors of :meth:`write`, but the
         store is closed nevertheless.
@@ -317,7 +320,7 @@ class Store:
 
 
 def repair_files(path: Path) -> None:
-    """Lets RocksDB make a manifest for the data files in a directory. Raises as :class:`Store`."""
+    """Runs RocksDB's repair, which rebuilds the manifest from the data files. Raises AlderError."""
     try:
         Rdict.repair(str(path), options_of(FamilyOptions(), None))
     except Exception as error:
@@ -340,7 +343,7 @@ def prefix_end(prefix: bytes) -> bytes | None:
 
 
 def directory_bytes(path: Path) -> int:
-    """Bytes of a store's files, be it open or not; 0 while they can't be listed."""
+    """The total size of a store's files, whether it is open or not; 0 if they can't be listed."""
     try:
         return sum(map(file_bytes, path.iterdir()))
     except OSError:

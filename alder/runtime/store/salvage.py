@@ -1,4 +1,4 @@
-"""Opens what can be opened of a damaged store, without changing it."""
+"""Opens the readable parts of a damaged store, without changing it."""
 
 import fcntl
 from collections.abc import Iterator, Mapping
@@ -15,10 +15,10 @@ from alder.runtime.store.rocksdb import Store, repair_files
 
 @contextmanager
 def readable_copies(path: Path, families: Mapping[str, FamilyOptions]) -> Iterator[list[Store]]:
-    """Up to two stores, each with a part of the data. Raises AlderError(UNAVAILABLE), OSError.
+    """Yields up to two stores, each with part of the data. Raises AlderError(UNAVAILABLE), OSError.
 
-    The first is what the manifest names, without the write-ahead log. The second is what RocksDB's
-    repair makes of the files; that leaves out a damaged file as a whole, and all blob files.
+    The first has the files that the manifest lists, without the write-ahead log. The second is the
+    result of RocksDB's repair, which omits each damaged file entirely, and all blob files.
     """
     with (
         _locked(path),
@@ -38,7 +38,7 @@ def readable_copies(path: Path, families: Mapping[str, FamilyOptions]) -> Iterat
 
 @contextmanager
 def unless_damaged() -> Iterator[None]:
-    """Goes on after damage. Any other error is raised: what it hides may be read later."""
+    """Suppresses CORRUPT errors. Others are raised, because the data may be readable later."""
     try:
         yield
     except AlderError as error:
