@@ -4,12 +4,12 @@ Such a reader asks for records a moment after they were written. To find them in
 and decompress them on another thread would cost more than it did to write them.
 """
 
-from collections import OrderedDict
 from typing import Final, NamedTuple
 
 import pyarrow as pa
 
 from alder.contract.log_records import FIXED_BYTES
+from alder.runtime.lru import Recent
 from alder_log.place import PlacedBlock
 from alder_log.records import as_answer, with_timestamps
 from alder_log.topics import TopicSpec
@@ -31,8 +31,7 @@ class NewestBlocks:
     """Blocks of all partitions; the oldest go first. For one event loop."""
 
     def __init__(self) -> None:
-        self._blocks: OrderedDict[tuple[bytes, int, int], _Kept] = OrderedDict()
-        self._size_bytes = 0
+        self._blocks: Recent[tuple[bytes, int, int], _Kept] = Recent(KEPT_BYTES_MAX)
 
     def add(self, block: PlacedBlock) -> None:
         """Keeps a block that is on disk, unless it is large."""
@@ -42,10 +41,7 @@ class NewestBlocks:
         if size_bytes > ANSWER_BYTES_MAX:
             return
         key = block.topic.key, block.partition, block.first_offset
-        self._blocks[key] = _Kept(block.table, block.first_timestamp_us, size_bytes)
-        self._size_bytes += size_bytes
-        while self._size_bytes > KEPT_BYTES_MAX:
-            self._size_bytes -= self._blocks.popitem(last=False)[1].size_bytes
+        self._blocks.put(key, _Kept(block.table, block.first_timestamp_us, size_bytes), size_bytes)
 
     def read(
         self,
@@ -60,14 +56,14 @@ class NewestBlocks:
 
         The first record of a block alone is given too: its time tells the lag of a shard.
         """
-        first = self._blocks.get((topic.key, partition, offset))
+        first = self._blocks.peek((topic.key, partition, offset))
         if first is not None and size_bytes_max <= FIXED_BYTES:
             record = first.table.slice(0, 1)
             return as_answer([with_timestamps(record, first.first_timestamp_us, types)])
         room = min(size_bytes_max, ANSWER_BYTES_MAX)
         found: list[_Kept] = []
         while offset < end:
-            kept = self._blocks.get((topic.key, partition, offset))
+            kept = self._blocks.peek((topic.key, partition, offset))
             if kept is None or kept.size_bytes > room:
                 return None
             found.append(kept)

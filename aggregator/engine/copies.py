@@ -11,7 +11,6 @@ time.
 
 import itertools
 import uuid
-from collections import OrderedDict
 from collections.abc import Hashable, Iterable, Mapping, Sequence, Set
 from dataclasses import dataclass
 from typing import Final
@@ -42,11 +41,9 @@ class Copies:
     """The copies in one database, up to a number of bytes. Serves one statement at a time."""
 
     def __init__(self, bytes_max: int) -> None:
-        self._bytes_max = bytes_max
-        self._size_bytes = 0
         self._numbers = itertools.count()
         self._asked: Recent[tuple[Hashable, str], None] = Recent(_ASKED_MAX)
-        self._copies: OrderedDict[Hashable, _Copy] = OrderedDict()
+        self._copies: Recent[Hashable, _Copy] = Recent(bytes_max)
 
     def prepare(
         self,
@@ -60,8 +57,7 @@ class Copies:
         missing: dict[Hashable, dict[str, pa.ChunkedArray]] = {}
         for fixed, rows in wanted:
             columns = missing.setdefault(fixed.name, {})
-            if fixed.name in self._copies:
-                self._copies.move_to_end(fixed.name)
+            self._copies.get(fixed.name)  # Marks the copy as recently used.
             for column, values in zip(fixed.columns, rows.columns, strict=True):
                 if (fixed.name, column) in self._asked and not self._has(fixed.name, [column]):
                     columns[column] = values.slice(fixed.begin, fixed.rows)
@@ -74,22 +70,22 @@ class Copies:
 
     def source(self, fixed: FixedRows, names: Sequence[str]) -> str | None:
         """A FROM clause that reads a copy under these column names; None if there is no copy."""
-        if not self._has(fixed.name, fixed.columns):
+        copy = self._copies.peek(fixed.name)
+        if copy is None or not self._has(fixed.name, fixed.columns):
             return None
-        copy = self._copies[fixed.name]
         called = dict(zip(fixed.columns, names, strict=True))
         aliases = [called.get(column, f"other{at}") for at, column in enumerate(copy.columns)]
         return f"{copy.table} AS physical ({', '.join(map(quote, aliases))})"
 
     def clear(self, cursor: duckdb.DuckDBPyConnection) -> bool:
         """Drops all copies; True if there were any."""
-        names = list(self._copies)
-        for name in names:
-            self._drop(cursor, name)
-        return bool(names)
+        copies = self._copies.items()
+        for name, copy in copies:
+            self._drop(cursor, name, copy)
+        return bool(copies)
 
     def _has(self, name: Hashable, columns: Iterable[str]) -> bool:
-        copy = self._copies.get(name)
+        copy = self._copies.peek(name)
         return copy is not None and all(column in copy.columns for column in columns)
 
     def _add(
@@ -100,15 +96,16 @@ class Copies:
         keep: Set[Hashable],
     ) -> None:
         """Adds columns to a copy, or makes one, if there is room without dropping ``keep``."""
-        begun = self._copies.get(name)
+        begun = self._copies.peek(name)
         added = pa.table(list(columns.values()), names=[f"n{next(self._numbers)}" for _ in columns])
         size_bytes = sum(max(column.nbytes, _COLUMN_BYTES_MIN) for column in added.columns)
         kept_bytes = sum(one.size_bytes for key, one in self._copies.items() if key in keep)
-        if size_bytes + kept_bytes > self._bytes_max:
+        if size_bytes + kept_bytes > self._copies.size_max:
             return
-        for other in [key for key in self._copies if key not in keep]:
-            if self._size_bytes + size_bytes > self._bytes_max:
-                self._drop(cursor, other)
+        # Evict here, not in the cache: tables must be dropped before the new one needs memory.
+        for other, copy in self._copies.items():
+            if other not in keep and self._copies.size + size_bytes > self._copies.size_max:
+                self._drop(cursor, other, copy)
         # The next statement may be another user's, whose WITH must not take the place of a copy.
         table = f"copy{uuid.uuid4().hex}"
         source = _SOURCE if begun is None else f"{begun.table} POSITIONAL JOIN {_SOURCE}"
@@ -123,11 +120,9 @@ class Copies:
         if begun is not None:
             known = begun.columns
             size_bytes += begun.size_bytes
-            self._drop(cursor, name)
-        self._copies[name] = _Copy(table, (*known, *columns), size_bytes)
-        self._size_bytes += size_bytes
+            self._drop(cursor, name, begun)
+        self._copies.put(name, _Copy(table, (*known, *columns), size_bytes), size_bytes)
 
-    def _drop(self, cursor: duckdb.DuckDBPyConnection, name: Hashable) -> None:
-        copy = self._copies.pop(name)
-        self._size_bytes -= copy.size_bytes
+    def _drop(self, cursor: duckdb.DuckDBPyConnection, name: Hashable, copy: _Copy) -> None:
+        self._copies.remove(name)
         cursor.execute(f"DROP TABLE {copy.table}").fetchall()

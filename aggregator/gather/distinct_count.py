@@ -9,8 +9,6 @@ only the values of its live tail. Values that can't be hashed are compared as th
 """
 
 import asyncio
-import threading
-from collections import OrderedDict
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 
@@ -25,6 +23,7 @@ from aggregator.gather.distinct_numbers import (
     hashed,
     union_of,
 )
+from alder.runtime.lru import Recent
 from alder.v1 import leaf_pb2
 
 Call = Callable[[leaf_pb2.WantedGroups], Awaitable[Gathered]]
@@ -46,29 +45,8 @@ class SealedValues:
         return self.union.size_bytes + sum(one.size_bytes for one in self.sets.values())
 
 
-class SealedValuesCache:
-    """The sealed values of the fragments used last, up to a number of bytes. Thread-safe."""
-
-    def __init__(self, bytes_max: int) -> None:
-        self._bytes_max = bytes_max
-        self._lock = threading.Lock()
-        self._entries: OrderedDict[Key, SealedValues] = OrderedDict()
-
-    def get(self, key: Key) -> SealedValues:
-        """The sealed values of a fragment, empty if none are cached."""
-        with self._lock:
-            if key in self._entries:
-                self._entries.move_to_end(key)
-            return self._entries.get(key, SealedValues())
-
-    def put(self, key: Key, known: SealedValues) -> None:
-        """Caches sealed values, unless they alone are too large."""
-        with self._lock:
-            self._entries.pop(key, None)
-            if known.sets and known.size_bytes <= self._bytes_max:
-                self._entries[key] = known
-            while sum(one.size_bytes for one in self._entries.values()) > self._bytes_max:
-                self._entries.popitem(last=False)
+SealedValuesCache = Recent[Key, SealedValues]
+"""The sealed values of the most recently used fragments, bounded in bytes."""
 
 
 async def count_distinct(
@@ -79,7 +57,7 @@ async def count_distinct(
     ``keeps``: values of sealed segments are cached, and leaves need not send those that are. Raises
     AlderError.
     """
-    before = values.get(key) if keeps else SealedValues()
+    before = (values.get(key) if keeps else None) or SealedValues()
     answers = await call(leaf_pb2.WantedGroups(apart=keeps, known=sorted(before.sets)))
     known = [leaf.sealed_name for leaf in answers.leaves if leaf.sealed_known]
     try:
@@ -97,8 +75,10 @@ async def count_distinct(
         if known:
             whole = await call(leaf_pb2.WantedGroups())
         number, after = await asyncio.to_thread(_compared, whole, column), SealedValues()
-    if keeps:
-        values.put(key, after)
+    if keeps and after.sets:
+        values.put(key, after, after.size_bytes)
+    elif keeps:
+        values.remove(key)
     notes = f"values of sealed segments are known, of {len(known)} of {len(answers.leaves)} leaves"
     return replace(
         answers,

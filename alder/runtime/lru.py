@@ -1,46 +1,119 @@
-"""A small cache that keeps the most recently used entries."""
+"""A least-recently-used cache, bounded by the number of entries or by their size in bytes."""
 
 import threading
 from collections import OrderedDict
-from collections.abc import Hashable
+from collections.abc import Callable, Hashable, Iterable
+from dataclasses import dataclass
 from typing import Generic, TypeVar
 
 K = TypeVar("K", bound=Hashable)
 V = TypeVar("V")
 
 
-class Recent(Generic[K, V]):
-    """A thread-safe map that forgets the least recently used entries beyond a number."""
+@dataclass(frozen=True, slots=True)
+class CacheUsage:
+    """The current size of a cache, its limit, and its counters since it was created."""
 
-    def __init__(self, entries_max: int) -> None:
-        self._entries_max = entries_max
+    size_bytes: int
+    size_bytes_max: int
+    hits: int = 0
+    misses: int = 0
+    evictions: int = 0
+
+
+class Recent(Generic[K, V]):
+    """A thread-safe map that evicts the least recently used entries to stay within ``size_max``.
+
+    An entry has size 1 by default, so ``size_max`` limits the number of entries. To limit memory,
+    pass each entry's size in bytes. An entry that alone exceeds the limit is not stored.
+    """
+
+    def __init__(self, size_max: int) -> None:
+        self.size_max = size_max
+        self.size = self._hits = self._misses = self._evictions = 0
         self._lock = threading.Lock()
-        self._entries: OrderedDict[K, V] = OrderedDict()
+        self._entries: OrderedDict[K, tuple[V, int]] = OrderedDict()
 
     def __contains__(self, key: K) -> bool:
         """True if the key is in the cache. This does not count as a use."""
         return key in self._entries
 
     def __len__(self) -> int:
-        """The number of entries."""
         return len(self._entries)
 
     def get(self, key: K) -> V | None:
-        """The value, or None if it is not in the cache."""
+        """The cached value, which becomes the most recently used one; None on a miss."""
         with self._lock:
-            if key in self._entries:
-                self._entries.move_to_end(key)
-            return self._entries.get(key)
-
-    def put(self, key: K, value: V) -> None:
-        """Adds or replaces a value."""
-        with self._lock:
-            self._entries[key] = value
+            entry = self._entries.get(key)
+            if entry is None:
+                self._misses += 1
+                return None
+            self._hits += 1
             self._entries.move_to_end(key)
-            while len(self._entries) > self._entries_max:
-                self._entries.popitem(last=False)
+            return entry[0]
+
+    def get_all(self, keys: Iterable[K]) -> list[V | None]:
+        """Like :meth:`get` for each key, but takes the lock only once."""
+        entries, found, misses = self._entries, list[V | None](), 0
+        with self._lock:
+            for key in keys:
+                if (entry := entries.get(key)) is None:
+                    misses += 1
+                    found.append(None)
+                else:
+                    entries.move_to_end(key)
+                    found.append(entry[0])
+            self._misses += misses
+            self._hits += len(found) - misses
+        return found
+
+    def peek(self, key: K) -> V | None:
+        """The cached value or None, without changing the eviction order or the counters."""
+        entry = self._entries.get(key)
+        return None if entry is None else entry[0]
+
+    def items(self) -> list[tuple[K, V]]:
+        """All keys and values, least recently used first."""
+        with self._lock:
+            return [(key, value) for key, (value, _) in self._entries.items()]
+
+    def put(self, key: K, value: V, size: int = 1, *, replace: bool = True) -> None:
+        """Stores a value. With ``replace=False``, a different value under the same key stays."""
+        with self._lock:
+            if (entry := self._entries.get(key)) is not None:
+                if not replace and entry[0] is not value:
+                    return
+                self.size -= self._entries.pop(key)[1]
+            if size <= self.size_max:
+                self._entries[key] = value, size
+                self.size += size
+                self._evict()
+
+    def remove(self, key: K) -> None:
+        """Removes an entry if it exists. This does not count as an eviction."""
+        with self._lock:
+            self.size -= self._entries.pop(key, (None, 0))[1]
+
+    def resize(self, size_of: Callable[[V], int]) -> None:
+        """Measures all values again, for values that grow in place, and evicts to fit the limit."""
+        with self._lock:
+            for key, (value, _) in list(self._entries.items()):
+                self._entries[key] = value, size_of(value)
+            self.size = sum(size for _, size in self._entries.values())
+            self._evict()
 
     def clear(self) -> None:
-        """Forgets all entries."""
+        """Removes all entries."""
         with self._lock:
             self._entries.clear()
+            self.size = 0
+
+    def usage(self) -> CacheUsage:
+        """The size, the limit and the counters, for metrics and status output."""
+        with self._lock:
+            return CacheUsage(self.size, self.size_max, self._hits, self._misses, self._evictions)
+
+    def _evict(self) -> None:
+        while self.size > self.size_max:
+            self.size -= self._entries.popitem(last=False)[1][1]
+            self._evictions += 1

@@ -154,7 +154,9 @@ class Aggregation:
         self, name: Hashable, kept: CodePartial, rest: Sequence[CodePartial], cache: FragmentCache
     ) -> pa.Table:
         """First the groups of sealed segments, unless the caller has them, then the others."""
-        called = cache.partials.get((_NAMED, name), lambda: secrets.token_bytes(_NAME_BYTES), len)
+        called = cache.partials.get_or_load(
+            (_NAMED, name), lambda: secrets.token_bytes(_NAME_BYTES), len
+        )
         known = called in self._requested.known
         self._sealed_groups = SealedGroups(called, 0 if known else kept.groups, known)
         parts = [] if known else [self._merge_to_table([kept])]
@@ -170,13 +172,13 @@ class Aggregation:
     ) -> CodePartial:
         """Groups with counts of distinct values. Only values that came since are looked up."""
         reducers = self._plan.reducers
-        last = cache.partials.find((_COUNTED_LIVE, name))
+        last = cache.partials.get((_COUNTED_LIVE, name))
         if isinstance(last, _LiveCounts) and last.tails == [tail.name_before for tail in tails]:
             counted = last.counted
             seen = [one for tail in tails for one in tail.before]
             new = [one for tail in tails for one in tail.added]
         else:
-            counted = cache.partials.get(
+            counted = cache.partials.get_or_load(
                 (_COUNTED, name),
                 lambda: without_last_key(kept, reducers),
                 lambda made: made.size_bytes,
@@ -195,7 +197,7 @@ class Aggregation:
         names = [tail.name for tail in tails]
         if None not in names:
             live = _LiveCounts(names, counted)
-            cache.partials.replace((_COUNTED_LIVE, name), live, counted.size_bytes)
+            cache.partials.put((_COUNTED_LIVE, name), live, counted.size_bytes)
         return counted
 
     def _shared(
@@ -208,10 +210,10 @@ class Aggregation:
         """
         sizes = [1 << size.bit_length() for size in self._builder.sizes()]
         key = (_COMBINED, name, *sizes)
-        own = cache.partials.find(key)
+        own = cache.partials.get(key)
         if not isinstance(own, np.ndarray):
             own = combined_codes(kept.keys, sizes)
-            cache.partials.put(key, own, own.nbytes)
+            cache.partials.put(key, own, own.nbytes, replace=False)
         return shared_groups(own, combined_codes(other.keys, sizes))
 
     def _count_distinct_by_flags(self, tasks: Sequence[ScanTask]) -> pa.Table:
@@ -242,10 +244,10 @@ class Aggregation:
             return [kept, *rest]
         if self._requested.all_groups:
             return [kept, *rest]
-        ranking = cache.partials.find((_RANKING, name))
+        ranking = cache.partials.get((_RANKING, name))
         if not isinstance(ranking, Ranking):
             ranking = self._ranking(kept, top)
-            cache.partials.put((_RANKING, name), ranking, ranking.size_bytes)
+            cache.partials.put((_RANKING, name), ranking, ranking.size_bytes, replace=False)
         others = [self._builder.merged(rest)] if rest else []
         chosen = np.zeros(kept.groups, dtype=bool)
         for other in others:

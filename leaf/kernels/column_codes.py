@@ -16,14 +16,14 @@ import pyarrow as pa
 import pyarrow.compute as pc
 from numpy.typing import NDArray
 
-from alder.runtime.lru import Recent
+from alder.runtime.lru import CacheUsage, Recent
 from leaf.engine.duckdb_pool import Engine
 from leaf.kernels.global_dictionaries import Dictionaries, GlobalDictionary
 from leaf.kernels.grouping import Codes, Unsupported
 from leaf.kernels.numbering import TERMS_FEW, counts_of, numbered_values, used_terms
 from leaf.kernels.row_values import ReadContext, RowValue, ShardPart, ValueReader
 from leaf.kernels.states import Values, values_of
-from leaf.segment.page_cache import CacheUsage, PageCache
+from leaf.segment.page_cache import PageCache
 from leaf.segment.reader import Segment
 from leaf.snapshot.memtable import MemtableChunk
 
@@ -93,7 +93,7 @@ class ColumnCodes:
         for shard_part, rows in wanted:
             cache, scope = self._cache_of(shard_part)
             key = (*scope, value.key, dictionary.scope, context.keyed)
-            found = cache.find(key)
+            found = cache.get(key)
             codes.append(found if isinstance(found, np.ndarray) else None)
             if codes[-1] is None:
                 part = self._local_codes(key, shard_part, rows, value, context)
@@ -109,7 +109,7 @@ class ColumnCodes:
                 if not part.whole:
                     result.append(found)
                     continue
-                self._cache_of(shard_part)[0].put(part.key, found, found.nbytes)
+                self._cache_of(shard_part)[0].put(part.key, found, found.nbytes, replace=False)
             result.append(found if rows is None else found[rows])
         return result
 
@@ -130,7 +130,7 @@ class ColumnCodes:
             return values_of(self.values.column(shard_part, value, context))
         cache, scope = self._cache_of(shard_part)
         key = (*scope, value.key, "numbers", context.keyed)
-        return cache.get(
+        return cache.get_or_load(
             key,
             lambda: values_of(self.values.column(shard_part, value, context)).narrowed(),
             lambda values: values.size_bytes,
@@ -149,7 +149,7 @@ class ColumnCodes:
         def load() -> NDArray[np.bool_]:
             return _true(self.values.column(shard_part, value, context))
 
-        return cache.get(key, load, lambda flags: flags.nbytes)
+        return cache.get_or_load(key, load, lambda flags: flags.nbytes)
 
     def presence(
         self, shard_part: ShardPart, value: RowValue, context: ReadContext
@@ -162,7 +162,9 @@ class ColumnCodes:
             column = self.values.column(shard_part, value, context)
             return (np.asarray(column.is_valid()) if column.null_count else None,)
 
-        (valid,) = cache.get(key, load, lambda found: 0 if found[0] is None else found[0].nbytes)
+        (valid,) = cache.get_or_load(
+            key, load, lambda found: 0 if found[0] is None else found[0].nbytes
+        )
         return valid
 
     def counts(
@@ -185,7 +187,7 @@ class ColumnCodes:
                 return counts_of(self.all_codes(shard_part, value, dictionary, context))
             return result
 
-        return cache.get(key, load, lambda counts: counts.nbytes)
+        return cache.get_or_load(key, load, lambda counts: counts.nbytes)
 
     def ascends(
         self,
@@ -202,7 +204,7 @@ class ColumnCodes:
             codes = self.all_codes(shard_part, value, dictionary, context)
             return bool((codes[1:] >= codes[:-1]).all())
 
-        return cache.get(key, load, lambda _: _FLAG_BYTES)
+        return cache.get_or_load(key, load, lambda _: _FLAG_BYTES)
 
     def truth(
         self,
@@ -225,7 +227,7 @@ class ColumnCodes:
                 return np.asarray(pc.is_in(column, equal_to))
             return _true(self.values.evaluated(value, column, context))
 
-        return self._cache.get(key, load, lambda truth: truth.nbytes)
+        return self._cache.get_or_load(key, load, lambda truth: truth.nbytes)
 
     def _counts_of_terms(
         self, shard_part: ShardPart, value: RowValue, dictionary: GlobalDictionary

@@ -7,8 +7,8 @@ is NULL.
 
 import itertools
 import threading
-from collections import OrderedDict
 from collections.abc import Callable, Hashable
+from dataclasses import replace
 from typing import Final
 
 import numpy as np
@@ -16,11 +16,11 @@ import pyarrow as pa
 import pyarrow.compute as pc
 from numpy.typing import NDArray
 
+from alder.runtime.lru import CacheUsage, Recent
 from leaf.format.growing_array import GrowingArray
 from leaf.format.hashing import hash_strings_wide
 from leaf.format.pages import integers_of, is_integral
 from leaf.kernels.grouping import Unsupported
-from leaf.segment.page_cache import CacheUsage
 
 Codes = NDArray[np.int32]
 VALUES_MAX: Final = 1 << 22
@@ -178,40 +178,27 @@ class Dictionaries:
     """
 
     def __init__(self, bytes_max: int) -> None:
-        self._bytes_max = bytes_max
         self._lock = threading.Lock()
         self._scopes = itertools.count()
-        self._dictionaries: OrderedDict[Hashable, GlobalDictionary] = OrderedDict()
-        self._hits = self._misses = self._evictions = 0
+        self._cache: Recent[Hashable, GlobalDictionary] = Recent(bytes_max)
 
     def usage(self) -> CacheUsage:
-        """What was found, and what they hold."""
-        with self._lock:
-            size_bytes = sum(entry.size_bytes for entry in self._dictionaries.values())
-            return CacheUsage(
-                size_bytes, self._bytes_max, self._hits, self._misses, self._evictions
-            )
+        """The cache's counters, with the current size of the dictionaries."""
+        size_bytes = sum(dictionary.size_bytes for _, dictionary in self._cache.items())
+        return replace(self._cache.usage(), size_bytes=size_bytes)
 
     def get(self, key: Hashable, kind: pa.DataType) -> GlobalDictionary:
         """The dictionary of this name and type. Raises Unsupported where there can't be one."""
         with self._lock:
-            found = self._dictionaries.get((key, kind))
-            self._hits += found is not None
-            self._misses += found is None
+            found = self._cache.get((key, kind))
             if found is None:
-                found = GlobalDictionary(next(self._scopes), kind, self._bytes_max)
-                self._dictionaries[key, kind] = found
-            self._dictionaries.move_to_end((key, kind))
+                found = GlobalDictionary(next(self._scopes), kind, self._cache.size_max)
+                self._cache.put((key, kind), found, 0)
         return found
 
     def trim(self) -> None:
-        """Makes room, after one of them has grown."""
-        with self._lock:
-            left = sum(entry.size_bytes for entry in self._dictionaries.values())
-            while left > self._bytes_max:
-                _, dropped = self._dictionaries.popitem(last=False)
-                left -= dropped.size_bytes
-                self._evictions += 1
+        """Evicts dictionaries until the rest fit. Call it after a dictionary has grown."""
+        self._cache.resize(lambda dictionary: dictionary.size_bytes)
 
 
 def _by_distinct(column: pa.Array, codes_of: Callable[[pa.Array], Codes]) -> Codes:

@@ -55,36 +55,36 @@ class MemoisedPartials:
     def of_segments(self, tasks: Sequence[ScanTask]) -> tuple[Hashable, CodePartial]:
         """The partial of all sealed segments together, and its name in the cache."""
         keys = self._keys(tasks)
-        found = self._cache.partials.find(tuple(keys))
+        found = self._cache.partials.get(tuple(keys))
         if isinstance(found, CodePartial):
             for task in tasks:
                 task.cache_hit = True
             return tuple(keys), found
         # After a seal all segments but the last one have been merged before.
-        earlier = self._cache.partials.find(tuple(keys[:-1]))
+        earlier = self._cache.partials.get(tuple(keys[:-1]))
         parts = [earlier] if isinstance(earlier, CodePartial) else []
         done = len(keys) - 1 if parts else 0
         for task in tasks[:done]:
             task.cache_hit = True
         for key, task in zip(keys[done:], tasks[done:], strict=True):
-            part = self._cache.partials.find(key)
+            part = self._cache.partials.get(key)
             task.cache_hit = isinstance(part, CodePartial)
             task.cache_missed = not task.cache_hit
             if not isinstance(part, CodePartial):
                 part = self._builder.merged(self._builder.build([task]))
-                self._cache.partials.put(key, part, part.size_bytes)
+                self._cache.partials.put(key, part, part.size_bytes, replace=False)
             parts.append(part)
         together = self._builder.merged(parts)
         if len(parts) > 1:
-            self._cache.partials.put(tuple(keys), together, together.size_bytes)
+            self._cache.partials.put(tuple(keys), together, together.size_bytes, replace=False)
         return tuple(keys), together
 
     def has_all_partials(self, tasks: Sequence[ScanTask]) -> bool:
         """True if the partials of all sealed segments are cached."""
         keys = self._keys(tasks)
-        if isinstance(self._cache.partials.find(tuple(keys)), CodePartial):
+        if isinstance(self._cache.partials.get(tuple(keys)), CodePartial):
             return True
-        return all(isinstance(one, CodePartial) for one in self._cache.partials.find_all(keys))
+        return all(isinstance(one, CodePartial) for one in self._cache.partials.get_all(keys))
 
     def of_tails(self, tasks: Sequence[ScanTask]) -> list[GrownTail]:
         """The partial of each live tail; a cached one is continued if possible."""
@@ -93,7 +93,7 @@ class MemoisedPartials:
     def _of_tail(self, tail: Hashable, tasks: Sequence[ScanTask]) -> GrownTail:
         scopes = tuple(dictionary.scope for dictionary in self._builder.dictionaries)
         key = (_TAIL, self._cache.fingerprint, scopes, tail)
-        known = self._cache.partials.find(key)
+        known = self._cache.partials.get(key)
         if isinstance(known, TailPartial) and known.is_beginning_of(tasks):
             before, name_before = [known.partial], (tail, known.rows)
             added = self._added(tasks, known.rows)
@@ -105,7 +105,7 @@ class MemoisedPartials:
         if not grown.is_beginning_of(tasks):
             return GrownTail(whole, before, added, name_before, None)
         if not isinstance(known, TailPartial) or known.rows < grown.rows:
-            self._cache.partials.replace(key, grown, whole.size_bytes)
+            self._cache.partials.put(key, grown, whole.size_bytes)
         return GrownTail(whole, before, added, name_before, (tail, grown.rows))
 
     def _keys(self, tasks: Sequence[ScanTask]) -> list[Hashable]:

@@ -9,7 +9,7 @@ from typing import Final
 
 import pyarrow as pa
 
-from alder.runtime.lru import Recent
+from alder.runtime.lru import CacheUsage, Recent
 from alder.v1 import leaf_pb2
 from leaf.engine.duckdb_pool import Engine
 from leaf.engine.projection import Projection, engine_names
@@ -22,7 +22,6 @@ from leaf.kernels.plan import KernelPlan, kernel_plan
 from leaf.kernels.row_values import ReadContext
 from leaf.kernels.tail_partials import ScanTask
 from leaf.kernels.top_groups import NONE_REQUESTED, RequestedGroups
-from leaf.segment.page_cache import CacheUsage
 from leaf.snapshot.partial_cache import PartialCache
 
 _PLANS_MAX: Final = 512

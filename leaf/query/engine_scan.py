@@ -165,7 +165,7 @@ def _read_shard(
         if isinstance(segment, Segment):
             if context.memoise and not partials.is_refused(context.name):
                 key = (context.name, *rows_key(segment, selected))
-                found = partials.find(key)
+                found = partials.get(key)
                 if isinstance(found, pa.Table):
                     task.cache_hit = True
                     kept.append(found)

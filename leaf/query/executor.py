@@ -232,13 +232,13 @@ def _stored_partial(
     if not isinstance(selected.part, Segment) or not stored.has(name, selected):
         return None
     key = (name, *rows_key(selected.part, selected))
-    found = tools.partials.find(key)
+    found = tools.partials.get(key)
     task.cache_hit = isinstance(found, pa.Table)
     if isinstance(found, pa.Table):
         return found
     table = stored.table(name, selected)
     if table is not None:
-        tools.partials.put(key, table, table.nbytes)
+        tools.partials.put(key, table, table.nbytes, replace=False)
     return table
 
 

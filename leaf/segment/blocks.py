@@ -73,7 +73,7 @@ class SegmentBlocks:
 
     def at_hand(self, key: bytes) -> object | None:
         """What was kept under this name, if it is still there."""
-        found = self._cache.find(self._names + key)
+        found = self._cache.get(self._names + key)
         if found is not None:
             note_cached(self.scope)
         return found
@@ -81,13 +81,13 @@ class SegmentBlocks:
     def all_at_hand(self, keys: Sequence[bytes]) -> list[object | None]:
         """What was kept under each of these names, None for what is not there any more."""
         names = self._names
-        found = self._cache.find_all([names + key for key in keys])
+        found = self._cache.get_all([names + key for key in keys])
         note_cached(self.scope, len(found) - found.count(None))
         return found
 
     def keep(self, key: bytes, value: object, size_bytes: int) -> None:
         """Keeps a value in the cache under this name, as long as there is room."""
-        self._cache.put(self._names + key, value, size_bytes)
+        self._cache.put(self._names + key, value, size_bytes, replace=False)
 
     def cached(self, key: bytes, load: Callable[[], T], size_bytes: Callable[[T], int]) -> T:
         """What ``load`` makes of the block ``key``, which need not be a stored one."""

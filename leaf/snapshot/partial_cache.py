@@ -43,7 +43,7 @@ class PartialCache(PageCache):
         if partial.num_rows > _SMALL_ROWS and partial.num_rows * 2 > rows:
             self._refused.put(name, True)
             return False
-        self.put(key, partial, partial.nbytes)
+        self.put(key, partial, partial.nbytes, replace=False)
         return True
 
 

@@ -1,6 +1,7 @@
 """Decoded blocks stay while they fit."""
 
-from leaf.segment.page_cache import CacheUsage, PageCache
+from alder.runtime.lru import CacheUsage
+from leaf.segment.page_cache import PageCache
 
 
 def test_the_least_recently_used_block_goes_first() -> None:
@@ -12,26 +13,26 @@ def test_the_least_recently_used_block_goes_first() -> None:
             loaded.append(key)
             return key * size
 
-        assert cache.get(key, load, len) == key * size
+        assert cache.get_or_load(key, load, len) == key * size
         return key
 
     for key in "abcaad":
         get(key)
     assert loaded == ["a", "b", "c", "d"]
-    assert cache.size_bytes == 30
+    assert cache.size == 30
     get("a")
     get("c")
     assert loaded == ["a", "b", "c", "d"]
     get("b")
     assert loaded[-1] == "b", "it made room for d"
     get("e", 31)
-    assert cache.size_bytes == 30, "a block larger than the budget is not kept"
+    assert cache.size == 30, "a block larger than the budget is not kept"
 
 
 def test_what_was_found_is_counted() -> None:
     cache = PageCache(30)
     for key in "abcaadb":
-        cache.get(key, str, lambda _: 10)
+        cache.get_or_load(key, str, lambda _: 10)
     assert cache.usage() == CacheUsage(30, 30, hits=2, misses=5, evictions=2)
 
 
@@ -44,14 +45,35 @@ def test_blocks_are_found_together_as_one_by_one() -> None:
     cache = PageCache(30)
     for key in "abc":
         cache.put(key, key * 10, 10)
-    assert cache.find_all(["c", "x", "a", "x"]) == ["c" * 10, None, "a" * 10, None]
+    assert cache.get_all(["c", "x", "a", "x"]) == ["c" * 10, None, "a" * 10, None]
     cache.put("d", "d" * 10, 10)
-    assert cache.find_all("abcd") == ["a" * 10, None, "c" * 10, "d" * 10], "b was asked for least"
+    assert cache.get_all("abcd") == ["a" * 10, None, "c" * 10, "d" * 10], "b was asked for least"
     assert cache.usage() == CacheUsage(30, 30, hits=5, misses=3, evictions=1)
 
 
 def test_a_block_that_grows_is_counted_with_its_new_size() -> None:
     cache, block = PageCache(100), object()
     for size_bytes, counted in ((10, 10), (60, 60), (101, 0)):
-        cache.put("name", block, size_bytes)
-        assert cache.size_bytes == counted
+        cache.put("name", block, size_bytes, replace=False)
+        assert cache.size == counted
+
+
+def test_put_replaces_a_different_block_only_if_allowed() -> None:
+    cache = PageCache(30)
+    cache.put("name", "first", 10)
+    cache.put("name", "second", 20, replace=False)
+    assert (cache.get("name"), cache.size) == ("first", 10)
+    cache.put("name", "third", 20)
+    assert (cache.get("name"), cache.size) == ("third", 20)
+    cache.remove("name")
+    assert cache.usage() == CacheUsage(0, 30, hits=2)
+
+
+def test_peek_and_resize_keep_the_eviction_order() -> None:
+    cache = PageCache(3)
+    for key in "abc":
+        cache.put(key, key)
+    assert cache.peek("a") == "a"
+    cache.resize(lambda value: 2 if value == "b" else 1)
+    assert cache.items() == [("b", "b"), ("c", "c")]
+    assert cache.usage() == CacheUsage(3, 3, evictions=1)

@@ -90,17 +90,17 @@ def test_a_partial_that_saves_nothing_is_not_kept() -> None:
     groups = pa.table({"n": range(100)})
     assert not partials.keep(b"all different", "key", groups, rows=150)
     assert partials.is_refused(b"all different")
-    assert partials.find("key") is None
+    assert partials.get("key") is None
     assert partials.keep(b"few", "other", groups, rows=100_000)
     assert not partials.is_refused(b"few")
-    assert partials.find("other") is groups
+    assert partials.get("other") is groups
 
 
 def test_partials_keep_to_their_budget() -> None:
     partials = PartialCache(1_000)
     for number in range(10):
         partials.put(number, object(), 300)
-    assert partials.size_bytes == 900
-    assert [number for number in range(10) if partials.find(number) is not None] == [7, 8, 9]
+    assert partials.size == 900
+    assert [number for number in range(10) if partials.get(number) is not None] == [7, 8, 9]
     partials.put("too large", object(), 1_001)
-    assert partials.find("too large") is None
+    assert partials.get("too large") is None
