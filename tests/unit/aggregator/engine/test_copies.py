@@ -1,4 +1,4 @@
-"""Copies of fixed rows: when they are made, that they are the rows, that they stay in bounds."""
+"""DuckDB copies of immutable rows: when they are made, their content, and their memory limit."""
 
 from collections.abc import Iterator
 
@@ -13,7 +13,7 @@ from alder.contract.fragment_answer import FixedRows
 
 MIB = 1 << 20
 ROWS = 300_000
-"""More than the engine keeps in two stretches of rows, so that several threads write a copy."""
+"""More than two DuckDB row groups, so that several threads write a copy."""
 TABLE = pa.table(
     {
         "a": pa.array(range(ROWS)),
@@ -22,7 +22,7 @@ TABLE = pa.table(
     }
 )
 STORED = {"a": "int:A", "b": "string:b", "c": "int:a"}
-"""Stored names may differ in case alone."""
+"""The stored column names. Some differ only in case."""
 
 
 @pytest.fixture
@@ -42,7 +42,7 @@ def wanted(columns: str, name: object = "x") -> tuple[FixedRows, pa.Table]:
 def copied(
     copies: Copies, cursor: duckdb.DuckDBPyConnection, columns: str, name: object = "x"
 ) -> pa.Table | None:
-    """The copy of columns, in the order in which it is kept."""
+    """Reads columns from their copy, in stored order. Returns None if there is no copy."""
     rows, table = wanted(columns, name)
     source = copies.source(rows, table.column_names)
     if source is None:
@@ -98,7 +98,7 @@ def test_copies_stay_within_their_bytes(cursor: duckdb.DuckDBPyConnection) -> No
 
 
 def statement(begin: int) -> list[Input]:
-    """Two fixed parts of the table, and rows after them that are not fixed."""
+    """Builds an input with two immutable parts, and ``begin`` mutable rows between them."""
     half = ROWS // 2
     parts = (fixed("abc", "x", 0, half), fixed("abc", ("y", begin), half, begin))
     rows = pa.concat_tables([TABLE.slice(0, half), TABLE.slice(0, begin), TABLE.slice(half)])

@@ -1,4 +1,4 @@
-"""Memory of a query: bounded by itself, spilled to disk up to a limit, results drawn in pieces."""
+"""Query memory is bounded, spills to disk up to a limit, and results are streamed in chunks."""
 
 import asyncio
 from collections.abc import Iterator

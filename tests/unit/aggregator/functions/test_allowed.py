@@ -1,7 +1,7 @@
-"""Every function, table function and view of the engine is on one side: allowed, or refused.
+"""Every DuckDB function, table function and view is either allowed or refused.
 
-What is refused is refused wherever and however it is written; what is allowed is called once with
-arguments of its types, and changes nothing outside of its query.
+A refused one is refused in every context and spelling. Each allowed function is called once with
+arguments of its types, and must change nothing outside its query.
 """
 
 import itertools

@@ -1,4 +1,4 @@
-"""The language of text queries: every query is read as it is written, any other text is refused."""
+"""The text query parser accepts every valid query and rejects all other text with a clear error."""
 
 import re
 from collections.abc import Sequence
@@ -52,18 +52,18 @@ def test_what_is_written_is_read(text: str, expected: Query) -> None:
     [
         ("", "it is empty"),
         ("  ", "it is empty"),
-        ('"a', "a quotation mark has no other end"),
-        ('a"b', "a quotation mark has no other end"),
-        ("(a", "a parenthesis has no end"),
-        ("a)", ") has no beginning"),
+        ('"a', "a quotation mark is not closed"),
+        ('a"b', "a quotation mark is not closed"),
+        ("(a", "a parenthesis is not closed"),
+        ("a)", ") has no matching ("),
         ("()", "a word is missing after ("),
         ("a OR", "a word is missing after OR"),
-        ("OR a", "a word is missing after its beginning"),
+        ("OR a", "a word is missing after the start of the query"),
         ("a AND AND b", "a word is missing after AND"),
         ("NOT", "a word is missing after NOT"),
-        ("a - b", "'-' holds no letter or digit"),
-        ("a !", "'!' holds no letter or digit"),
-        ("*", "'' holds no letter or digit"),
+        ("a - b", "'-' has no letter or digit"),
+        ("a !", "'!' has no letter or digit"),
+        ("*", "'' has no letter or digit"),
         ("a*b", "in a*b the * must be the last character"),
     ],
 )

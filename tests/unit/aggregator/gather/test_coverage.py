@@ -1,4 +1,4 @@
-"""COVERAGE and STALENESS: whatever fails, an answer is that of the shards it names, or an error."""
+"""COVERAGE and STALENESS: a query returns the exact result of the shards it reports, or fails."""
 
 from collections.abc import Iterator
 from dataclasses import replace
@@ -51,7 +51,7 @@ def stale(seconds: float, least: float = 1.0) -> query_pb2.Policy:
 
 
 def expected(cluster: Cluster, sql: str, missing: dict[str, set[int]]) -> list[tuple[object, ...]]:
-    """The answer of the engine over the documents of the shards that are not missing."""
+    """Returns DuckDB's result over the documents of the shards that are not missing."""
     with duckdb.connect() as engine:
         for name in ("ev", "pe"):
             shards = [
@@ -142,7 +142,7 @@ def test_too_little_is_an_error_that_says_what_is_missing(cluster: Cluster) -> N
     with pytest.raises(AlderError) as caught:
         cluster.ask("select count(*) from ev", policy=coverage(0.51))
     assert caught.value.reason is Reason.UNAVAILABLE
-    assert "COVERAGE >= 0.51 can't be had: 50.0 % of ev" in caught.value.message
+    assert "coverage policy COVERAGE >= 0.51 not met: only 50.0 % of ev" in caught.value.message
     assert "shard 1 on ev-leaf-1: node ev-leaf-1 is not known here" in caught.value.message
     del cluster.directory.leaves["ev-leaf-0"]
     with pytest.raises(AlderError, match=r"0\.0 % of ev"):
@@ -308,7 +308,7 @@ def test_impossible_bounds_of_a_request_are_refused(cluster: Cluster, least: flo
 
 
 class TailerModel:
-    """Tells what it is given of each partition of ``kafka1``."""
+    """A fake tailer that returns the given progress reports for the source ``kafka1``."""
 
     def __init__(self, *reports: tailer_pb2.PartitionProgress) -> None:
         self.reports = reports
@@ -321,7 +321,7 @@ class TailerModel:
 
 
 def with_topic(cluster: Cluster, partitions: int, *tailers: str) -> None:
-    """Gives ``ev`` a topic beside the log; its shards stand at 0 there."""
+    """Adds a Kafka topic to ``ev`` besides the log. The shards are at offset 0 of the topic."""
     snapshot = cluster.follower.snapshot
     topic = Source(
         "kafka1", "kafka://h:1/t", "id", tuple(SourcePartition(n) for n in range(partitions))

@@ -1,4 +1,4 @@
-"""Exact distinct counts over several leaves, whose sealed values come once."""
+"""Exact distinct counts across leaves, which send the values of sealed segments only once."""
 
 import random
 from collections.abc import Iterator
@@ -45,7 +45,7 @@ def cluster(request: pytest.FixtureRequest) -> Iterator[Cluster]:
 
 
 def sent(cluster: Cluster, sql: str) -> int:
-    """Rows that the leaves send for a statement, whose answer is that of all rows."""
+    """Checks the result against the `gather` plan class, and returns how many rows leaves sent."""
     before = sum(leaf.rows_returned for leaf in cluster.leaves.values())
     rows = cluster.rows(sql)
     after = sum(leaf.rows_returned for leaf in cluster.leaves.values())

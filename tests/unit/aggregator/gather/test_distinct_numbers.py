@@ -1,4 +1,4 @@
-"""Distinct values of leaves as numbers: two are equal exactly where their values are."""
+"""Hashed sets of distinct values: two entries are equal exactly when their values are."""
 
 import datetime as dt
 

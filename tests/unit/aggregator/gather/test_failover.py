@@ -1,4 +1,4 @@
-"""Whatever happens to one replica, queries get the whole answer, and never an older one."""
+"""When one replica fails in any way, queries still get a complete result, never an older one."""
 
 import asyncio
 import math
@@ -44,7 +44,7 @@ FAULTS = {
 
 @pytest.fixture
 def make(monkeypatch, request):
-    """Without surveys and memory of failures, so that each query meets the fault itself."""
+    """Builds clusters without polling or failure history, so that each query hits the fault."""
 
     async def nothing(self, collections):
         pass
@@ -164,7 +164,7 @@ def test_a_hedge_wins_is_explained_and_cancels_the_loser(make):
     plan = "\n".join(line for (line,) in cluster.rows(f"explain analyze {COUNT}"))
     assert "leaf c (hedged: a was late)" in plan
     assert all(metric.totals()[0].value > count for metric, count in before.items())
-    for _ in range(20):  # A cancellation takes a turn of the loop for each task on its way.
+    for _ in range(20):  # A cancellation needs one loop iteration for each nested task.
         cluster.run(asyncio.sleep(0))
     assert [cluster.on[name].cancelled for name in "ab"] == [1, 1]
     assert not +cluster.aggregator._queries.scatter.router.in_flight

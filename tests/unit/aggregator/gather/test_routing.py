@@ -17,7 +17,10 @@ def router(down: str = "", clock_s=lambda: 0.0) -> Router:
 
 
 def chosen(router: Router, *placed: str) -> str:
-    """A letter for each shard, a word for each collection. Shards are given as words of leaves."""
+    """Routes collections, and returns one word per collection with each shard's chosen leaf.
+
+    Each argument is a collection, with one word per shard whose letters are the shard's leaves.
+    """
     collections = []
     for key, words in enumerate(map(str.split, placed)):
         slots = split_evenly(len(words))

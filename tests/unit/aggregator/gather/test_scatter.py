@@ -1,4 +1,4 @@
-"""One cut, all shards or an error, retries, deadlines, and what the trailer says."""
+"""Scatter-gather: one cut, all shards or an error, retries, deadlines, and the trailer."""
 
 import asyncio
 from collections.abc import Iterator
@@ -102,7 +102,7 @@ def test_an_answer_without_every_shard_is_no_answer(cluster: Cluster) -> None:
     with pytest.raises(AlderError) as caught:
         cluster.ask("select count(*) from ev")
     assert caught.value.reason is Reason.UNAVAILABLE
-    assert "no answer from shards [2]" in caught.value.message
+    assert "no response from shards [2]" in caught.value.message
     leaf.silent_shards = frozenset()
     leaf.breaks_off = True
     with pytest.raises(AlderError) as caught:
@@ -146,7 +146,7 @@ def test_a_silent_leaf_is_given_up_before_the_client_gives_up(
 
     monkeypatch.setattr(cluster.directory.leaves["ev-leaf-0"], "positions", silent)
     with pytest.raises(AlderError, match="leaf ev-leaf-0") as raised:
-        # What gRPC may make of a client's 1,000 s.
+        # gRPC may round a client's timeout of 1,000 s up to this.
         cluster.ask("select count(*) from ev", timeout_s=1_040, query_id="mine")
     assert given[0] < 1_000
     with pytest.raises(CommandError, match=r"\(query mine\)$"), one_sentence_errors():

@@ -1,4 +1,4 @@
-"""An aggregator remembers at which cut each shard answered, and takes no earlier one (I8)."""
+"""An aggregator remembers the cut at which each shard was read, and refuses older ones (I8)."""
 
 import pytest
 

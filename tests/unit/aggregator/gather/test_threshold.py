@@ -1,4 +1,4 @@
-"""The search for the first groups over several leaves, against adding everything up."""
+"""The top-N group search across leaves, compared with aggregating all groups."""
 
 import random
 from collections import Counter, defaultdict
@@ -14,7 +14,7 @@ from aggregator.reads.distribution import TopSearch
 
 Key = tuple[str | None, int | None]
 Groups = dict[Key, int | None]
-"""What a leaf has of each group."""
+"""A leaf's value for each group."""
 
 KEYS = st.tuples(st.sampled_from(["a", "b", "é", "", None]), st.sampled_from([None, 0, 1, 2, 7]))
 LEAVES = st.lists(
@@ -36,7 +36,7 @@ def table(groups: Groups, kind: pa.DataType) -> pa.Table:
 
 
 class LeafModel:
-    """Sends what it must, and with a seed now and then more."""
+    """A fake leaf that sends the required groups and, if it has a seed, some random others."""
 
     def __init__(
         self, groups: Groups, search: TopSearch, kind: pa.DataType, seed: int | None = None

@@ -1,4 +1,4 @@
-"""The first groups and distinct counts over several leaves, exact, without all groups."""
+"""Top-N groups and distinct counts across leaves are exact without fetching all groups."""
 
 import random
 from collections.abc import Iterator

@@ -1,4 +1,4 @@
-"""Subqueries that are planned by themselves, so that leaves aggregate and sort for them."""
+"""Subqueries are planned separately, so that leaves can aggregate and sort for them."""
 
 import re
 from collections.abc import Iterator
@@ -51,7 +51,7 @@ STATEMENTS = [
      "group by 1) t order by all", "ea"),
     ("select t.h from (select mode(type) h from ev where n < 7) t", "e"),
 ]  # fmt: skip
-"""Statements and the classes of their reads, in the order in which the binder meets them."""
+"""Statements and the plan classes of their reads, in binding order."""
 
 
 @pytest.fixture(scope="module", params=[1, 3])
@@ -150,7 +150,7 @@ PUSHED = [
     ("select e.n, p.n from ev e left join pe p on p.id = e.actor.id "
      "where (e.n < 4 and p.id is null) or (e.n > 57 and p.id = 4)", 6, 7),
 ]  # fmt: skip
-"""Statements, and the rows that are gathered of each collection."""
+"""Statements, and the number of rows gathered from each collection."""
 
 
 @pytest.mark.parametrize(("sql", "events", "people"), PUSHED)

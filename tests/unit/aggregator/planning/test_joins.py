@@ -1,4 +1,4 @@
-"""Joins give the same rows however they are gathered, and only what matters travels."""
+"""All join strategies return the same rows, and leaves send only the rows that are needed."""
 
 import random
 from collections.abc import Iterator, Mapping
@@ -149,7 +149,7 @@ def test_every_strategy_gives_the_rows_of_the_statement_as_it_is(
 
 
 def sent(cluster: Cluster, sql: str, strategy: str) -> dict[str, tuple[int, int]]:
-    """Rows that came and bytes that went along, by collection."""
+    """Returns the rows received from leaves and the bytes sent to them, by collection."""
     _, trailer = cluster.ask(sql, join_strategy=strategy)
     return {one.collection: (one.rows, one.input_bytes) for one in trailer.references}
 
@@ -199,7 +199,7 @@ def test_explain_tells_what_was_counted_and_what_followed(cluster: Cluster) -> N
     )
     people = sent(cluster, sql, "gather")["p"][0]
     assert f"counted rows that meet the conditions: 240 of o, {people} of p" in told
-    assert f"reduce: {people} values of id in p go along as those that who of o may have" in told
+    assert f"reduce: {people} values of id in p are sent as a filter on who of o" in told
     assert "went along: " in told
 
 

@@ -1,4 +1,4 @@
-"""Plans filled with values equal the plans that are made for those values."""
+"""A cached plan template filled with values equals the plan built for those values."""
 
 import asyncio
 from collections.abc import Awaitable, Callable, Iterator
@@ -41,7 +41,7 @@ VALUES = st.one_of(
 
 
 class Asking:
-    """A planner, asked the same with literals and with parameters."""
+    """Plans statements through the plan cache, with literals or with parameters."""
 
     def __init__(self) -> None:
         self._runner = asyncio.Runner()

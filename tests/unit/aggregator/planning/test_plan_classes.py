@@ -1,4 +1,4 @@
-"""Every query through every class it can take, against DuckDB over the documents themselves."""
+"""Runs each query in every plan class that fits it, and compares the result with DuckDB's."""
 
 from collections.abc import Iterator
 

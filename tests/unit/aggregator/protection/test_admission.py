@@ -1,4 +1,4 @@
-"""Admission: bounded numbers, turns between clients, refusals that say when to come again."""
+"""Admission control: limits, fairness between clients, and refusals that say when to retry."""
 
 import asyncio
 from collections import deque
@@ -21,11 +21,11 @@ from aggregator.protection.admission import (
 from alder.errors import AlderError, Reason
 
 LATER_S = 1e6
-"""A deadline that nobody meets."""
+"""A deadline so distant that no query reaches it."""
 
 
 def quiet(admission: Admission, now_s: float) -> list[int]:
-    """As many turns of the loop as it takes until no more are admitted; who was, in order."""
+    """Runs loop iterations until no more queries are admitted. Returns their tickets in order."""
     admitted = []
     while admission.awaits_quiet:
         turns = [admission.turn(now_s) for _ in range(QUIET_TURNS)]
@@ -88,7 +88,7 @@ def test_a_refusal_says_when_there_will_be_room() -> None:
         admission.leave(ticket, now_s)
     asked = [admission.ask(100 + n, "a", LATER_S, now_s) for n in range(4)]
     assert asked == [True, True, False, False]
-    with pytest.raises(AlderError, match="2 queries run here and 2 wait") as caught:
+    with pytest.raises(AlderError, match=r"query queue full \(2 running, 2 queued\)") as caught:
         admission.ask(104, "a", LATER_S, now_s)
     assert caught.value.reason is Reason.OVERLOADED
     assert caught.value.retry_s == pytest.approx(3.0 * 3 / 2)
@@ -120,7 +120,7 @@ def test_who_would_wait_beyond_its_deadline_is_refused_at_once() -> None:
     assert admission.ask(1, "greedy", LATER_S, 2.0)
     for ticket in range(2, 12):
         assert not admission.ask(ticket, "greedy", LATER_S, 2.0)
-    with pytest.raises(AlderError, match="too many for its deadline") as caught:
+    with pytest.raises(AlderError, match="query queue too long for the deadline") as caught:
         admission.ask(12, "greedy", 19.0, 2.0)
     assert caught.value.reason is Reason.OVERLOADED
     assert not admission.ask(13, "greedy", 21.0, 2.0)
@@ -166,7 +166,7 @@ def test_while_long_queries_hold_all_places_another_client_is_not_refused() -> N
             admission.ask(3, client, LATER_S, now_s)
     assert not admission.ask(3, "modest", 5.0, 30.0)
     assert not admission.ask(4, "third", 5.0, 30.0)
-    with pytest.raises(AlderError, match="4 wait"):
+    with pytest.raises(AlderError, match="4 queued"):
         admission.ask(5, "fourth", 5.0, 30.0)
 
 
@@ -191,7 +191,7 @@ def test_cross_joins_by_mistake_lock_no_small_query_out(long: int) -> None:
 
 
 def busy_cluster() -> Cluster:
-    """One query runs, one waits."""
+    """Builds a cluster that allows one running and one queued query."""
     return numbered_cluster(AdmissionSettings(running_max=1, waiting_max=1))
 
 

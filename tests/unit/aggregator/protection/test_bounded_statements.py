@@ -1,4 +1,4 @@
-"""Statements that would fill the memory or never end are stopped while others are answered."""
+"""Statements that would exhaust memory or never end are stopped, while other queries succeed."""
 
 import asyncio
 

@@ -1,4 +1,4 @@
-"""Statements that kill leaves, and leaves that do not answer: refused, tried again, forgotten."""
+"""Statements that crash leaves, and unresponsive leaves, are refused and later tried again."""
 
 from collections.abc import AsyncIterator
 from types import SimpleNamespace
@@ -35,7 +35,7 @@ def is_refused(poison_statements: PoisonStatements, statement: str, now_s: float
 def killed(
     poison_statements: PoisonStatements, now_s: float, *statements: str, leaf: str = "leaf-0"
 ) -> None:
-    """One death with these statements in flight."""
+    """Records one leaf crash with these statements in flight."""
     for statement in statements:
         poison_statements.died(leaf, statement, now_s)
     poison_statements.answered([leaf])
@@ -106,7 +106,7 @@ def test_statements_that_differ_in_literals_alone_are_alike() -> None:
 
 
 class Mortal(Streaming):
-    """A leaf that dies of a statement, and is back at once."""
+    """A leaf that crashes on any statement with sqrt, and restarts at once."""
 
     def __init__(self, leaf: LeafModel) -> None:
         self._leaf = leaf
@@ -141,7 +141,7 @@ def test_a_statement_kills_no_more_than_two_leaves(policy: Policy) -> None:
     assert set(leaves) <= set(mortals)
     assert 500 < left <= 600
     assert "sqrt(n)" in sql
-    with pytest.raises(AlderError, match="no statement 'nothing' is refused"):
+    with pytest.raises(AlderError, match="statement 'nothing' is not quarantined"):
         cluster.ask("release 'nothing'")
     assert cluster.rows(f"release '{statement}'") == [(statement,)]
     cluster.directory.leaves.update(cluster.leaves)
@@ -154,7 +154,7 @@ def test_a_circuit_opens_probes_and_closes() -> None:
     for _ in range(FAILURES_MAX):
         circuits.check("leaf-0", 0.0)
         circuits.failed("leaf-0", 0.0)
-    with pytest.raises(Unreachable, match="did not answer 3 times in a row"):
+    with pytest.raises(Unreachable, match="failed to respond 3 times in a row"):
         circuits.check("leaf-0", 0.1)
     circuits.check("leaf-1", 0.1)
     circuits.check("leaf-0", PROBE_S)
@@ -183,7 +183,9 @@ def test_a_leaf_that_never_answers_is_soon_not_waited_for(monkeypatch: pytest.Mo
         with pytest.raises(AlderError) as caught:
             cluster.ask("select n from ev")
         assert caught.value.reason is Reason.DEADLINE
-    with pytest.raises(AlderError, match=r"leaf ev-leaf-1 .*: it did not answer 3 times") as caught:
+    with pytest.raises(
+        AlderError, match="leaf ev-leaf-1 .*: the leaf failed to respond 3 times"
+    ) as caught:
         cluster.ask("select n from ev")
     assert caught.value.reason is Reason.UNAVAILABLE
     assert asked == FAILURES_MAX

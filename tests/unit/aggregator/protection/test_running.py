@@ -1,4 +1,4 @@
-"""SHOW QUERIES and CANCEL: what runs is told, and what is cancelled ends."""
+"""SHOW QUERIES lists running queries, and CANCEL ends them."""
 
 import asyncio
 
@@ -85,7 +85,7 @@ def test_a_cancelled_result_is_not_sent_to_its_end() -> None:
 
 def test_an_id_that_does_not_run_is_refused() -> None:
     cluster = numbered_cluster()
-    with pytest.raises(AlderError, match="no query 'q77' runs here") as caught:
+    with pytest.raises(AlderError, match="query 'q77' is not running here") as caught:
         cluster.ask("cancel 'q77'")
     assert caught.value.reason is Reason.INVALID_ARGUMENT
     cluster.close()

@@ -97,7 +97,7 @@ def test_a_truncated_file_gives_what_it_holds(
     assert result.exit_code == 1
     _, notice, damage = result.stderr.splitlines()
     assert damage.startswith(f"alder: {path} can't be read from here on (")
-    assert damage.endswith(" (all before was ingested)")
+    assert damage.endswith(" (everything before that was ingested)")
     assert f" records of {path} is in quarantine" in notice
     assert notice.startswith("1 of ")
     *lines, last, other = model.documents("gh")
@@ -248,7 +248,7 @@ def test_the_collection_must_exist_or_be_created(
     result = run(server, "ghx", str(path))
     assert result.exit_code == 1
     assert result.stderr == (
-        "alder: there is no collection ghx (is it gh?); create it first, or add --create\n"
+        "alder: there is no collection ghx (did you mean gh?); create it first, or add --create\n"
     )
     assert run(server, "new", str(path), "--create").exit_code == 0
     assert run(server, "new", str(path), "--create").exit_code == 0
@@ -260,7 +260,7 @@ def test_wrong_files(server: tuple[str, Model], model: Model, tmp_path: Path) ->
     assert missing.exit_code == 1
     assert missing.stderr == f"alder: {tmp_path / 'none.jsonl'}: No such file or directory\n"
     folder = run(server, "gh", str(tmp_path))
-    assert folder.stderr == f"alder: {tmp_path} is a directory; name its files\n"
+    assert folder.stderr == f"alder: {tmp_path} is a directory; list the files in it instead\n"
     assert run(server, "gh").exit_code == 2
     assert model.appends == []
 
@@ -273,8 +273,8 @@ def test_an_error_says_how_much_was_stored(
     model.append_error_after = 15
     result = run(server, "gh", str(path))
     assert result.exit_code == 1
-    stored, _, rest = result.stderr.rpartition("(")[2].partition(" events were stored before")
-    assert rest.endswith(f"of {path}; run the same command again to go on from there)\n")
+    stored, _, rest = result.stderr.rpartition("(")[2].partition(" events were stored so far")
+    assert rest.endswith(f"of {path}; run the same command again to resume)\n")
     assert 0 < int(stored.replace(",", "")) <= len(model.documents("gh"))
     assert result.stderr.startswith("alder: the disk is full; make room (")
 
@@ -348,7 +348,7 @@ def test_a_dry_run_says_what_would_be_refused(tmp_path: Path) -> None:
     path.write_text('{"a": 1}\nno json\n')
     result = run(nowhere, "gh", str(path), "--dry-run")
     assert result.exit_code == 0
-    assert "Not taken of the first 2 records: 1; " in result.stdout.splitlines()[-1]
+    assert "Rejected among the first 2 records: 1; " in result.stdout.splitlines()[-1]
     path = tmp_path / "b.xlsx"
     path.write_bytes(b"PK")
     result = run(nowhere, "gh", str(path), "--dry-run")

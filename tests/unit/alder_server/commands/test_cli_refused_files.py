@@ -1,4 +1,4 @@
-"""`alder ingest` says so where nothing, or not all, of a file was taken."""
+"""`alder ingest` reports files whose records were partly or entirely rejected."""
 
 from pathlib import Path
 
@@ -22,7 +22,7 @@ def run(server: tuple[str, Model], *arguments: str, stdin: bytes | None = None) 
 
 
 def written(folder: Path, **contents: bytes) -> list[str]:
-    """Files of these names and contents."""
+    """Writes files with these names and contents, and returns their paths."""
     for name, content in contents.items():
         (folder / name).write_bytes(content)
     return [str(folder / name) for name in contents]
@@ -40,12 +40,12 @@ def test_a_file_of_another_format_is_a_failure(
     count = "its only record is" if records == 1 else f"its {records} records are"
     summary, failure = result.stderr.splitlines()
     assert summary.startswith("0 events into gh")
-    assert failure.startswith(f"alder: nothing of {path} was taken, {count} in quarantine")
+    assert failure.startswith(f"alder: nothing from {path} was ingested, {count} in quarantine")
     assert "alder quarantine gh list" in failure
     assert advice in failure
     piped = run(server, "-", *wait, stdin=content)
     assert piped.exit_code == 1
-    assert "nothing of stdin was taken" in piped.stderr
+    assert "nothing from stdin was ingested" in piped.stderr
 
 
 def test_each_file_counts_for_itself(server: tuple[str, Model], tmp_path: Path) -> None:
@@ -57,8 +57,8 @@ def test_each_file_counts_for_itself(server: tuple[str, Model], tmp_path: Path) 
     summary, notice, failure = result.stderr.splitlines()
     assert summary.startswith("2 events into gh")
     assert notice == f"2 of 3 records of {part} are in quarantine: alder quarantine gh list"
-    assert failure.count("nothing of") == 1
-    assert f"nothing of {bad} was taken" in failure
+    assert failure.count("nothing from") == 1
+    assert f"nothing from {bad} was ingested" in failure
     assert run(server, good, part, empty).exit_code == 0
 
 
@@ -81,7 +81,11 @@ def test_a_file_without_its_end_is_a_failure(
         failure = result.stderr.splitlines()[-1]
         assert failure.startswith(f"alder: {name} can't be read from here on (")
         assert why in failure
-        assert ("all before was ingested" if documents else "nothing of it was taken") in failure
+        assert (
+            "everything before that was ingested"
+            if documents
+            else "nothing from this file was ingested"
+        ) in failure
 
 
 def test_what_was_refused_is_named_with_its_place(
@@ -110,8 +114,8 @@ def test_what_the_server_refuses_is_known_after_waiting(
     summary, notice, failure = result.stderr.splitlines()
     assert summary.startswith("3 events into gh")
     assert notice == f"1 of 2 records of {part} is in quarantine: alder quarantine gh list"
-    assert failure.startswith(f"alder: nothing of {bad} was taken, its 5 records are")
-    assert "the list says why" in failure
+    assert failure.startswith(f"alder: nothing from {bad} was ingested, its 5 records are")
+    assert "that list shows why" in failure
     later = run(server, good, "--wait")
     assert later.exit_code == 0
     assert "quarantine" not in later.stderr

@@ -1,4 +1,4 @@
-"""`alder verify` as people and programs read it."""
+"""The text output, JSON output and exit codes of `alder verify`."""
 
 from dataclasses import replace
 
@@ -24,12 +24,12 @@ def report(*findings: Finding, refusals: tuple[Refusal, ...] = ()) -> Report:
 @pytest.mark.parametrize(
     ("made", "code", "verdict", "last"),
     [
-        (report(), 0, "equal", "c is what its log makes of it"),
+        (report(), 0, "equal", "c matches its log"),
         (
             replace(report(), absent=(Refusal("shard 2 on b", "the leaf is down"),)),
             4,
             "not proven",
-            "c is not proven: a leaf is down, and what is left is equal",
+            "c is not verified: a leaf is down, and the rest is equal",
         ),
         (report(LOST), 3, "different", "c differs"),
         (report(LOST, refusals=(REFUSAL,)), 3, "different", "c differs"),
@@ -37,7 +37,7 @@ def report(*findings: Finding, refusals: tuple[Refusal, ...] = ()) -> Report:
             report(refusals=(REFUSAL,)),
             4,
             "not proven",
-            "c is not proven: a part of its log is gone, and what is left is equal",
+            "c is not verified: a part of its log is gone, and the rest is equal",
         ),
     ],
 )
@@ -60,7 +60,7 @@ def test_a_row_is_named_with_both_documents(capsys: pytest.CaptureFixture[str]) 
     lines = capsys.readouterr().out.splitlines()
     place = lines.index("lost: log/0/17 (_id k4, shard 2): it is gone")
     assert lines[place + 1 : place + 3] == ['  log:     {"k":"k4"}', "  serving: (none)"]
-    assert "not proven: log/0 offsets 0 to 4: the log begins at offset 5" in lines
+    assert "not verified: log/0 offsets 0 to 4: the log begins at offset 5" in lines
 
 
 def test_replicas_are_named_and_counted_once(capsys: pytest.CaptureFixture[str]) -> None:
@@ -75,4 +75,4 @@ def test_replicas_are_named_and_counted_once(capsys: pytest.CaptureFixture[str])
 def test_positions_that_are_none_are_refused(text: str) -> None:
     done = CliRunner().invoke(verify, ["c", "--at", text])
     assert done.exit_code == 2
-    assert "write log/0:12, log/1:7" in done.output
+    assert "use the form 'log/0:12, log/1:7'" in done.output

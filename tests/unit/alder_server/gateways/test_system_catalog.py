@@ -1,4 +1,4 @@
-"""Which statements go to the system catalog, what they mean there, and what it refuses."""
+"""Which statements go to the system catalog, their results there, and which ones it refuses."""
 
 import asyncio
 import random

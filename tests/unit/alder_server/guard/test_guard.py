@@ -1,4 +1,4 @@
-"""The guard before services that only tell what reached them."""
+"""Tests the guard in front of stub services that only report what reached them."""
 
 import asyncio
 import time
@@ -30,7 +30,7 @@ COLLECTIONS = {"mine": Collection("mine", 1), "Money": Collection("Money", 2)}
 
 
 def catalog(rights, pattern="m*"):
-    """Ana has these rights, and a token for an hour."""
+    """Builds a catalog in which Ana has these privileges, and an access token valid for an hour."""
     access = access_pb2.AccessList()
     grants = [access_pb2.Grant(right=right, pattern=pattern) for right in rights.split()]
     edits.change_role(access, access_pb2.ChangeRoleRequest(role="r", granted=grants))
@@ -174,7 +174,7 @@ def test_a_silent_stream_ends(monkeypatch, lost, upload):
     follower, ended = catalog("query append operate", "*"), []
 
     async def wait(*_, **__):
-        await asyncio.sleep(0.01)  # It outlasts reviews while nothing changes.
+        await asyncio.sleep(0.01)  # The stream survives access checks while nothing changes.
         if lost == "time":
             monkeypatch.setattr("alder_server.guard.call.time", SimpleNamespace(time=lambda: 1e12))
         else:

@@ -1,4 +1,4 @@
-"""`alder ingest` goes on where an interrupted run ended, and only there."""
+"""`alder ingest` resumes an interrupted run, and sends everything in all other cases."""
 
 import os
 import signal
@@ -24,7 +24,10 @@ Run = Callable[..., Result]
 
 @pytest.fixture
 def run(server: tuple[str, Model], tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Run:
-    """Runs the command among the files a, b and c; the server fails after so many ``messages``."""
+    """Runs the command in a directory with the files a, b and c.
+
+    The server fails after it has accepted ``messages`` append messages.
+    """
     address, model = server
     monkeypatch.chdir(tmp_path)
     for name, lines in zip("abc", (A, B, C), strict=True):
@@ -41,7 +44,7 @@ def run(server: tuple[str, Model], tmp_path: Path, monkeypatch: pytest.MonkeyPat
 
 def test_it_goes_on_amid_several_files_and_then_appends_again(run: Run, model: Model) -> None:
     said = run("a", "b", "c", messages=2).stderr
-    assert "(5 events were stored before, and perhaps the next batch of b; run the same" in said
+    assert "(5 events were stored so far, and perhaps the next batch of b; run the same" in said
     first, second, summary = run("a", "b", "c").stderr.splitlines()
     assert first.startswith("a: resuming after 5 events")
     assert second.startswith("b: resuming after 10,000 events")
@@ -114,7 +117,7 @@ def test_stdin_and_older_servers_promise_nothing(run: Run, model: Model) -> None
 def test_a_run_is_resumed_only_once_it_has_ended(
     run: Run, server: tuple[str, Model], model: Model, ending: int
 ) -> None:
-    # A test run in the background of a shell inherits that SIGINT is ignored.
+    # Tests that run as a background job of a shell inherit an ignored SIGINT.
     program = (
         "import signal as s, alder.cli.main as m; s.signal(2, s.default_int_handler); m.main()"
     )
@@ -128,6 +131,6 @@ def test_a_run_is_resumed_only_once_it_has_ended(
             process.send_signal(ending)
         said = process.communicate(timeout=WAIT_S_MAX)[1]
     assert process.returncode == 128 + ending
-    assert said.startswith("alder: interrupted (5 events were stored before; run the same")
+    assert said.startswith("alder: interrupted (5 events were stored so far; run the same")
     assert "resuming after 5 events" in run("a").stderr
     assert model.documents("gh") == A + A

@@ -1,4 +1,4 @@
-"""Which ports the gateways get, and which settings are warned of."""
+"""Which ports the gateways get, and which settings cause security warnings."""
 
 import pytest
 from jvm import free_port
@@ -40,7 +40,7 @@ def test_the_environment_changes_only_the_default(default, monkeypatch):
 
 @pytest.mark.parametrize("port", ["65536", -1, "on", "a:1", "²"])
 def test_what_is_no_port_is_refused(port):
-    with pytest.raises(AlderError, match="is no port"), listening("127.0.0.1:0", "off", port):
+    with pytest.raises(AlderError, match="invalid port"), listening("127.0.0.1:0", "off", port):
         pass
 
 

@@ -1,4 +1,4 @@
-"""When a leaf says that it has started, and that it is ready."""
+"""The startup and readiness probes of a leaf."""
 
 import asyncio
 from types import SimpleNamespace
@@ -9,11 +9,14 @@ from alder.errors import AlderError, Reason
 from alder.v1 import catalog_pb2, leaf_pb2
 from alder_server.nodes.readiness import Readiness
 
-BEHIND = ["c/0: it is behind its other replicas"]
+BEHIND = ["c/0: this replica is behind the other replicas"]
 
 
 class Pair:
-    """Two leaves with a replica each: at an offset, closed for a reason, or silent (None)."""
+    """Two leaves with one replica each.
+
+    A replica's state is an offset, a reason why it is closed, or None if its leaf does not respond.
+    """
 
     def __init__(self) -> None:
         nodes = {name: Node(name, catalog_pb2.NODE_ROLE_LEAF, "") for name in ("own", "peer")}

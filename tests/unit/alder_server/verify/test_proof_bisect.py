@@ -1,4 +1,4 @@
-"""Bisection over a plain model: exactly the rows that differ are named, in few questions."""
+"""Bisection finds exactly the rows that differ, in few rounds, on a simple model of shards."""
 
 from collections.abc import Mapping, Sequence
 from itertools import pairwise
@@ -13,7 +13,7 @@ from alder_server.verify.model import Finding, Kind, Range
 
 KEY = ("log", 0)
 Rows = Mapping[int, tuple[str, tuple[str, ...]]]
-"""Document and killers by offset."""
+"""By offset: the document, and the records that replaced or deleted it."""
 
 
 def digest(rows: Rows, one: Range) -> proof_pb2.RangeDigest:
@@ -40,7 +40,7 @@ def stored(rows: Rows, ranges: Sequence[Range]) -> list[proof_pb2.StoredRow]:
 
 
 def bisected(log: Rows, serving: Rows, whole: Range, deaths: bool) -> tuple[list[Finding], int]:
-    """What is found, and in how many rounds."""
+    """Runs the bisection, and returns its findings and the number of rounds."""
     asked: Sequence[Range] = bisect.cut_up(whole, 64, 4096)
     found: list[Finding] = []
     rounds = 0

@@ -1,4 +1,4 @@
-"""What is compared: everything, a sample that the seed decides, or what a log still has."""
+"""Verification compares everything, a seeded sample, or the records that the log still has."""
 
 from collections.abc import Mapping
 from itertools import pairwise

@@ -1,4 +1,4 @@
-"""Shards built from a part of a log, beside shards built from all of it: no server needed."""
+"""Compares shards rebuilt from part of a log with shards built from all of it, without a server."""
 
 import asyncio
 import json
@@ -88,7 +88,7 @@ def rebuilt(
 def compared(
     directory: Path, serving: Log, log: Log, coverage: Coverage, keyed: bool = False
 ) -> list[ShardProof]:
-    """What all of one log makes, beside what a coverage of another makes."""
+    """Builds shards from all of ``serving`` and from a part of ``log``, and compares them."""
     collection = collection_of(keyed)
 
     async def with_both(mine: ProofCalls, other: ProofCalls) -> list[ShardProof]:
@@ -112,7 +112,7 @@ def compared(
 
 
 def ignore(offsets: int) -> None:
-    """Nobody waits."""
+    """A progress callback that does nothing."""
 
 
 @pytest.mark.parametrize(
@@ -178,7 +178,7 @@ def test_what_a_split_inherits_of_retention_is_no_finding(tmp_path: Path) -> Non
 
 
 class Lying:
-    """Tells of one condition that another row meets it."""
+    """Wraps the verification service and falsifies the result of one condition."""
 
     def __init__(self, honest: ProofCalls) -> None:
         self.digest = honest.digest
@@ -205,7 +205,7 @@ def test_an_answer_with_other_rows_is_named(tmp_path: Path) -> None:
     proof = asyncio.run(main())
     (finding,) = proof.findings
     assert finding.kind is Kind.ANSWER
-    assert "finds other rows, a scan of the log" in finding.detail
+    assert "finds different rows, but a scan of the log" in finding.detail
     assert proof.conditions == LIMITS.conditions
 
 

@@ -1,4 +1,4 @@
-"""What the HTTP gateway reads, however it is cut into pieces."""
+"""The HTTP gateway's parsing of bodies and headers, for any split of the input into chunks."""
 
 import json
 import random
