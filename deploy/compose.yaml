@@ -75,7 +75,7 @@ services:
       --listen 0.0.0.0:7700 --metrics-port 9700 --data /data
       --auth required --secret-file /run/secrets/node-secret
       --pg-port 5433
-    # Without TLS, tokens should not leave this machine.
+    # Loopback only: without TLS, access tokens should not leave this machine.
     ports: ["127.0.0.1:7700:7700", "127.0.0.1:5433:5433"]
 
 secrets:

@@ -1,13 +1,13 @@
 # docs/cluster/kubernetes.md explains the chart.
 image:
-  # Build it from deploy/Dockerfile, and push it to a registry of yours.
+  # Build the image from deploy/Dockerfile, and push it to your own registry.
   repository: ""
-  # By default the chart's appVersion.
+  # Defaults to the chart's appVersion.
   tag: ""
   pullPolicy: IfNotPresent
   pullSecrets: []
 
-# With both of these, controllers keep nothing on disk, and there may be several.
+# If both are set, controllers keep nothing on disk, and you can run several of them.
 catalog: ""      # s3://bucket/prefix or etcd://host:port/prefix
 log: ""          # kafka://host:port/prefix
 # Where leaves keep checkpoints.
@@ -15,16 +15,16 @@ checkpoints: ""  # s3://bucket/prefix
 
 auth:
   mode: required  # or "off", in quotes
-  # A Secret with the keys node-secret and metrics-token. By default the chart makes one.
+  # A Secret with the keys node-secret and metrics-token. By default the chart creates one.
   secretName: ""
 
 tls:
-  # Turns TLS on: a Secret with the keys tls.crt, tls.key and ca.crt.
+  # To turn TLS on, name a Secret with the keys tls.crt, tls.key and ca.crt.
   secretName: ""
-  # A name in that certificate, by which nodes know each other.
+  # A name in that certificate, which nodes use to verify each other.
   peerName: alder-node
 
-# For all pods, as Kubernetes takes them: credentials, logins for Kafka, files to read.
+# Added to all pods, in Kubernetes' own syntax. Use them for credentials, Kafka logins and source files.
 serviceAccountName: ""
 env: []
 envFrom: []
@@ -34,10 +34,10 @@ podAnnotations: {}
 
 logFormat: json
 terminationGracePeriodSeconds: 120
-# DoNotSchedule insists on even zones, and on nodes that have a zone.
+# DoNotSchedule requires an even spread over zones, and Kubernetes nodes that have a zone.
 zoneSpread: ScheduleAnyway
 
-# `settings` is TOML: the table [settings] of the node's file, see docs/settings.md.
+# `settings` is TOML: the table [settings] of the node's configuration file. See docs/settings.md.
 controller:
   pods: 1
   settings: |
@@ -52,7 +52,7 @@ controller:
 leaf:
   pods: 3
   settings: ""
-  # A leaf that has not caught up by then is started again, and goes on from where it is.
+  # A leaf that has not caught up by then is restarted, and resumes from its position.
   startupSeconds: 21600
   storage: {size: 100Gi, className: ""}
   resources:
@@ -71,7 +71,7 @@ tailer:
 
 aggregator:
   pods: 2
-  # The gateways beside gRPC. Add `http: 7780` for HTTP and the web page.
+  # Ports in addition to gRPC. Add `http: 7780` for the HTTP API and the web console.
   ports: {pg: 5433}
   settings: ""
   startupSeconds: 300

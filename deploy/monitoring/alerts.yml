@@ -7,32 +7,32 @@ groups:
         for: 2m
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.instance }} gives no metrics"
-          description: "Start it if it does not run. If it runs, check the port and the metrics token."
+          summary: "{{ $labels.instance }} does not serve metrics"
+          description: "Start the process if it is not running. Otherwise check the port and the metrics token."
 
       - alert: AlderLeafGone
         expr: max by (job, node_id) (alder_node_live{role="leaf"}) == 0
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "The leaf {{ $labels.node_id }} is gone"
-          description: "Start it again. If it is lost, see docs/recovery/lost-leaf.md."
+          summary: "The leaf {{ $labels.node_id }} is down"
+          description: "Restart the leaf. If its data is lost, see docs/recovery/lost-leaf.md."
 
       - alert: AlderNoTailer
         expr: max by (job) (alder_node_live{role="tailer"}) == 0
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "No tailer runs, so queries see no new records"
-          description: "Start a tailer. Records wait in their sources meanwhile."
+          summary: "No tailer is running, so queries see no new records"
+          description: "Start a tailer. Until then, records wait in their sources."
 
       - alert: AlderNoController
         expr: count by (job) (alder_build_info) unless count by (job) (alder_catalog_revision)
         for: 2m
         labels: {severity: critical}
         annotations:
-          summary: "No controller leads"
-          description: "Start a controller. If there are several, check the store of their catalog."
+          summary: "There is no leading controller"
+          description: "Start a controller. If there are several, check their shared catalog store."
 
       - alert: AlderLogUnwritable
         expr: min by (job, instance) (alder_log_writable) == 0
@@ -40,15 +40,15 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "The log on {{ $labels.instance }} refuses appends"
-          description: "Run `alder status`, which names the cause and the cure."
+          description: "Run `alder status`, which shows the cause and the remedy."
 
       - alert: AlderSourceStandsStill
         expr: max by (job, collection, source) (alder_tailer_state{state=~"stalled|held"}) == 1
         for: 5m
         labels: {severity: critical}
         annotations:
-          summary: "The source {{ $labels.collection }}/{{ $labels.source }} stands still"
-          description: "Run `alder status`, which names the offset and the cause."
+          summary: "The source {{ $labels.collection }}/{{ $labels.source }} is stalled"
+          description: "Run `alder status`, which shows the offset and the cause."
 
       - alert: AlderSourceLags
         expr: |
@@ -59,7 +59,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The source {{ $labels.collection }}/{{ $labels.source }} is {{ $value | humanizeDuration }} behind"
-          description: "Unless old records are being loaded, add tailers or leaves; alder_push_seconds tells which."
+          description: "Unless old records are being loaded, add tailers or leaves. alder_push_seconds shows which tier is slow."
 
       - alert: AlderErrorRate
         expr: |
@@ -68,8 +68,8 @@ groups:
         for: 5m
         labels: {severity: critical}
         annotations:
-          summary: "Of all queries, {{ $value | humanizePercentage }} fail, time out or are refused"
-          description: "Run `alder status`, and read the output of the aggregators."
+          summary: "{{ $value | humanizePercentage }} of queries fail, time out or are refused"
+          description: "Run `alder status`, and read the logs of the aggregators."
 
       - alert: AlderDataProblem
         expr: count by (job, collection, state) (alder_problem)
@@ -77,7 +77,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "A part of {{ $labels.collection }} is in the state {{ $labels.state }}"
-          description: "Run `alder status`, which names the cause and the cure."
+          description: "Run `alder status`, which shows the cause and the remedy."
 
       - alert: AlderDiskNearlyFull
         expr: alder_disk_free_bytes < 0.1 * alder_disk_size_bytes or alder_disk_free_bytes < 512 * 2^20
@@ -85,7 +85,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "Only {{ $value | humanize1024 }}B are free for {{ $labels.path }} on {{ $labels.instance }}"
-          description: "Make room or grow the disk; see docs/recovery/full-disk.md."
+          description: "Free some space or grow the disk; see docs/recovery/full-disk.md."
 
       - alert: AlderMemoryLow
         expr: alder_memory_available_bytes < 0.05 * alder_memory_limit_bytes
@@ -93,7 +93,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "Only {{ $value | humanize1024 }}B of memory are left on {{ $labels.instance }}"
-          description: "Add memory, or lower the settings of caches and queries."
+          description: "Add memory, or lower the memory settings of caches and queries."
 
       - alert: AlderOpenFilesHigh
         expr: max without (process) (alder_process_open_files) > 0.8 * alder_open_files_limit
@@ -109,4 +109,4 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.path }} on {{ $labels.instance }} expires within 14 days"
-          description: "Put a new certificate in its place; no restart is needed."
+          description: "Replace the certificate file. No restart is needed."

@@ -11,4 +11,4 @@ scrape_configs:
     authorization:
       credentials_file: metrics.token # a copy of the server's metrics_token_file
     static_configs:
-      - targets: ["127.0.0.1:9770"] # of a cluster: every node
+      - targets: ["127.0.0.1:9770"] # in a cluster, list every node

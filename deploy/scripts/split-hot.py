@@ -1,8 +1,8 @@
 #!/usr/bin/env python3
-"""Splits the shards that are above a limit, the hottest first, then evens out the leaves.
+"""Splits the shards that are above a limit, the hottest first, then rebalances the leaves.
 
-It talks to the server in ALDER_SERVER with the token in ALDER_TOKEN.
-Exit codes: 1 an error, 3 a job failed or was cancelled.
+It connects to ALDER_SERVER with the access token in ALDER_TOKEN.
+Exit codes: 1 after an error, 3 if a job failed or was cancelled.
 """
 
 import argparse
@@ -36,7 +36,7 @@ def split_hot(cluster: Cluster, by: str, above: float, most: int, dry_run: bool)
     if not hot:
         print(f"no shard is above {above:g}")
     elif not dry_run:
-        # Load is measured over a minute, so that of the new shards is not known yet.
+        # Load is measured over a minute, so the load of the new shards is not known yet.
         run(cluster, cluster.plan_rebalance(by="replicas" if by == "load" else by))
 
 
@@ -44,8 +44,8 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--by", choices=FIELDS, default="load", help="default: load")
     parser.add_argument("--above", type=float, required=True, help="a load of 1 is one busy core")
-    parser.add_argument("--most", type=int, default=4, help="shards to split; default: 4")
-    parser.add_argument("--dry-run", action="store_true", help="only name the shards")
+    parser.add_argument("--most", type=int, default=4, help="maximum shards to split; default: 4")
+    parser.add_argument("--dry-run", action="store_true", help="only list the shards")
     options = parser.parse_args()
     try:
         with alder.connect() as connection:

@@ -1,4 +1,4 @@
-{{/* Templates about one role take (list $ role). */}}
+{{/* Templates for one role take the argument (list $ role). */}}
 
 {{- define "alder.name" -}}
 {{ (first .).Release.Name }}-{{ last . }}
@@ -16,7 +16,7 @@ namespace: {{ (first .).Release.Namespace | quote }}
 labels: {{- include "alder.labels" . | nindent 2 }}
 {{- end }}
 
-{{/* Not empty if the role is the controller, and that has the catalog or the log on its disk. */}}
+{{/* Not empty if the role is a controller that keeps the catalog or the log on its own disk. */}}
 {{- define "alder.isSoleController" -}}
 {{- $values := (first .).Values }}
 {{- if and (eq (last .) "controller") (not (and $values.catalog $values.log)) }}true{{ end }}
@@ -59,12 +59,12 @@ peer_name = {{ quote $top.Values.tls.peerName }}
 {{ (get $top.Values $role).settings }}
 {{- end }}
 
-{{/* Takes $. */}}
+{{/* The name of the authentication Secret. Takes the argument $. */}}
 {{- define "alder.authSecret" -}}
 {{ .Values.auth.secretName | default (include "alder.name" (list . "auth")) }}
 {{- end }}
 
-{{/* Takes the `storage` of a role. */}}
+{{/* The spec of a volume claim. Takes the `storage` values of a role. */}}
 {{- define "alder.claim" -}}
 accessModes: [ReadWriteOnce]
 {{- with .className }}

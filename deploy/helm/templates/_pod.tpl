@@ -5,7 +5,7 @@
 metadata:
   labels: {{- include "alder.labels" . | nindent 4 }}
   annotations:
-    {{- /* A node reads its file only when it starts. */}}
+    {{- /* Restarts the pod when its configuration changes: a node reads it only at startup. */}}
     checksum/config: {{ include "alder.nodeFile" . | sha256sum | quote }}
     {{- with $values.podAnnotations }}{{ toYaml . | nindent 4 }}{{ end }}
 spec:
@@ -64,7 +64,7 @@ args:
   - {{ $role }}
   - --config=/etc/alder/node/node.toml
   - --node-id=$(POD_NAME)
-  {{- /* Not a name of a Service: a leaf has to be fed before it is ready. */}}
+  {{- /* The pod's IP, not a Service name, because a leaf must receive rows before it is ready. */}}
   - --advertise=$(POD_IP)
   - --zone=$(POD_ZONE)
   - --log-format={{ $values.logFormat }}
@@ -81,7 +81,7 @@ ports:
   {{- range $name, $port := $own.ports }}
   - {name: {{ $name }}, containerPort: {{ int $port }}}
   {{- end }}
-{{- /* Probes by gRPC know neither tokens nor TLS. A node opens that port once it answers. */}}
+{{- /* gRPC probes support neither tokens nor TLS. A node opens its gRPC port once it can serve. */}}
 startupProbe:
   {{ eq $role "leaf" | ternary "httpGet: {path: /started, port: metrics}" "tcpSocket: {port: grpc}" }}
   periodSeconds: 5
@@ -97,7 +97,7 @@ livenessProbe:
   timeoutSeconds: 20
   failureThreshold: 15
 {{- if eq $role "aggregator" }}
-{{- /* New connections still arrive until every node of Kubernetes knows that the pod goes. */}}
+{{- /* New connections arrive until every Kubernetes node has removed the pod from the Service. */}}
 lifecycle:
   preStop:
     exec: {command: [sleep, "5"]}

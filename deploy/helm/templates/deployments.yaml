@@ -12,7 +12,7 @@ spec:
   strategy:
     type: RollingUpdate
     rollingUpdate: {maxSurge: 1, maxUnavailable: 0}
-  {{- /* DNS caches should know of a new controller before the next old one goes. */}}
+  {{- /* Gives DNS caches time to see a new controller before the next old one is stopped. */}}
   minReadySeconds: {{ eq $role "controller" | ternary 30 0 }}
   {{- end }}
   selector:

@@ -1,6 +1,6 @@
 {{- if not .Values.auth.secretName }}
 {{- $it := list $ "auth" }}
-{{- /* An upgrade keeps the values, or new pods and old ones would refuse each other. */}}
+{{- /* An upgrade keeps the values. Otherwise new and old pods would reject each other. */}}
 {{- $kept := (lookup "v1" "Secret" .Release.Namespace (include "alder.name" $it)).data | default dict }}
 apiVersion: v1
 kind: Secret

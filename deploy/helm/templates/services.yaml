@@ -6,7 +6,7 @@ kind: Service
 metadata: {{- include "alder.metadata" $it | nindent 2 }}
 spec:
   {{- if not (or (eq $role "aggregator") (include "alder.isSoleController" $it)) }}
-  {{- /* Nodes need the addresses of all controllers to find the one that leads. */}}
+  {{- /* Nodes need the addresses of all controllers to find the leader. */}}
   clusterIP: None
   {{- end }}
   publishNotReadyAddresses: {{ ne $role "aggregator" }}

@@ -5,7 +5,7 @@ metadata: {{- include "alder.metadata" $it | nindent 2 }}
 spec:
   serviceName: {{ include "alder.name" $it }}
   replicas: {{ int .Values.leaf.pods }}
-  {{- /* A leaf may need a copy from a later one to become ready. Updates still go one by one. */}}
+  {{- /* To become ready, a leaf may need a replica from a higher-numbered leaf. Updates are still sequential. */}}
   podManagementPolicy: Parallel
   minReadySeconds: 10
   selector:
