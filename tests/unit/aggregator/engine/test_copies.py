@@ -55,7 +55,7 @@ def tables(cursor: duckdb.DuckDBPyConnection) -> int:
     return int(count)
 
 
-def test_columns_are_copied_when_they_are_asked_for_again(
+def test_columns_are_copied_on_their_second_use(
     cursor: duckdb.DuckDBPyConnection,
 ) -> None:
     copies = Copies(64 * MIB)
@@ -109,7 +109,7 @@ def statement(begin: int) -> list[Input]:
 SQL = 'SELECT n, m FROM "rows" WHERE n % 2 = 0'
 
 
-def test_the_answer_is_the_same_over_copies_and_over_rows() -> None:
+def test_the_result_is_the_same_with_and_without_copies() -> None:
     engine = Engine(EngineSettings())
     sql = "SELECT count(*), sum(n), sum(m), min(n) FROM t AS s"
     for begin in (100, 100, 100, 200, 200):
@@ -125,7 +125,7 @@ def test_the_answer_is_the_same_over_copies_and_over_rows() -> None:
 HUNGRY = "SELECT max(r) AS n FROM (SELECT row_number() OVER (ORDER BY hash(range)) AS r FROM {})"
 
 
-def test_a_query_that_needs_the_memory_of_copies_gets_it() -> None:
+def test_copies_are_evicted_when_a_query_needs_their_memory() -> None:
     engine = Engine(EngineSettings(memory_bytes_max=64 * MIB, threads=1))
     for _ in range(3):
         with engine.session() as session:
@@ -140,7 +140,7 @@ def test_a_query_that_needs_the_memory_of_copies_gets_it() -> None:
     engine.close()
 
 
-def test_tables_stand_where_their_names_do() -> None:
+def test_table_names_are_replaced_by_their_subqueries() -> None:
     sql = """SELECT 'é __g0 ''__g1', t."__g0x" FROM __g0 AS t WHERE n IN (SELECT z FROM "__g1")"""
     assert with_tables(sql, {"__g0": "SELECT 'ä' AS n", "__g1": "SELECT 2 AS z"}) == (
         """SELECT 'é __g0 ''__g1', t."__g0x" FROM (SELECT 'ä' AS n) AS t """
@@ -158,6 +158,6 @@ def test_tables_stand_where_their_names_do() -> None:
         "(SELECT n AS __g0 FROM __g0) UNION ALL (SELECT 5 WHERE false)",
     ],
 )
-def test_a_name_that_is_more_than_a_table_is_left_alone(sql: str) -> None:
+def test_a_table_name_that_is_also_used_as_a_column_still_works(sql: str) -> None:
     whole = with_tables(sql, {"__g0": "SELECT 5 AS n, 6 AS __g0"})
     assert duckdb.sql(whole).fetchall() in ([(5,)], [(6,)], [({"n": 5, "__g0": 6},)])

@@ -38,7 +38,7 @@ def spilling(tmp_path: Path) -> Iterator[Engine]:
     engine.close()
 
 
-def test_what_does_not_fit_is_spilled_and_the_answer_is_the_same(spilling: Engine) -> None:
+def test_a_query_that_exceeds_memory_spills_and_returns_the_same_result(spilling: Engine) -> None:
     sql = SORTED.format(800_000)
     roomy = Engine(EngineSettings())
     assert answer(spilling, sql).to_pylist() == answer(roomy, sql).to_pylist()
@@ -48,14 +48,14 @@ def test_what_does_not_fit_is_spilled_and_the_answer_is_the_same(spilling: Engin
     roomy.close()
 
 
-def test_the_disk_is_bounded_too_and_the_engine_goes_on(spilling: Engine) -> None:
+def test_spill_size_is_limited_and_the_engine_stays_usable(spilling: Engine) -> None:
     with pytest.raises(AlderError, match="more room on disk than") as caught:
         answer(spilling, SORTED.format(4_000_000))
     assert caught.value.reason is Reason.LIMIT
     assert answer(spilling, "SELECT 1 AS one").to_pylist() == [{"one": 1}]
 
 
-def test_a_large_result_lies_in_a_file_without_a_name(spilling: Engine) -> None:
+def test_a_large_result_is_kept_in_an_unlinked_file(spilling: Engine) -> None:
     begin = pa.total_allocated_bytes()
     table = answer(spilling, "SELECT range n FROM range(4000000)")
     assert table.column(0).to_numpy().sum() == 4_000_000 * 3_999_999 // 2
@@ -79,7 +79,7 @@ def test_without_a_directory_results_stay_in_memory_and_are_bounded() -> None:
     assert collected(schema, [], 1, 1, None).num_rows == 0
 
 
-def test_what_an_earlier_process_left_is_removed(tmp_path: Path) -> None:
+def test_spill_files_of_an_earlier_process_are_removed(tmp_path: Path) -> None:
     left = tmp_path / "spill" / "0" / "duckdb_temp_block.tmp"
     left.parent.mkdir(parents=True)
     left.write_bytes(b"x" * 1000)
@@ -89,7 +89,7 @@ def test_what_an_earlier_process_left_is_removed(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("rows", [0, 1, 10_000, 700_000])
-def test_pieces_are_one_stream_and_small(rows: int) -> None:
+def test_result_chunks_are_small_and_form_one_stream(rows: int) -> None:
     table = pa.table({"n": range(rows), "s": ["text" * (n % 9) for n in range(rows)]})
     pieces = list(stream_pieces(table))
     assert from_bytes(b"".join(pieces)).equals(table)
@@ -111,7 +111,7 @@ def test_errors_in_the_middle_of_a_result_keep_their_reason() -> None:
     cluster.close()
 
 
-def test_queries_at_once_have_an_engine_each() -> None:
+def test_concurrent_queries_each_get_their_own_engine() -> None:
     engine = Engine(EngineSettings())
 
     async def together() -> list[int]:

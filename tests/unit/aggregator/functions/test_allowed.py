@@ -108,7 +108,7 @@ def quoted(name: str) -> str:
     return '"' + name.replace('"', '""') + '"'
 
 
-def test_what_is_refused_is_refused_wherever_it_stands(parser: Parser, catalog: Catalog) -> None:
+def test_forbidden_functions_are_refused_in_every_context(parser: Parser, catalog: Catalog) -> None:
     names = {name for name, kind, _ in functions() if kind not in TABLES}
     refused = sorted(
         name for name in names if name.lower() not in catalog.scalars | TABLE_FUNCTIONS
@@ -126,7 +126,7 @@ def test_what_is_refused_is_refused_wherever_it_stands(parser: Parser, catalog: 
         assert found is Reason.FORBIDDEN, place
 
 
-def test_no_function_is_called_by_a_schema(parser: Parser, catalog: Catalog) -> None:
+def test_schema_qualified_function_calls_are_refused(parser: Parser, catalog: Catalog) -> None:
     for name, prefix in itertools.product(("lower", "getenv"), ("main.", "system.main.")):
         found = reason_of(parser, catalog, f"SELECT {prefix}{name}('a')")
         assert found is Reason.FORBIDDEN, prefix + name
@@ -147,7 +147,7 @@ def test_every_table_function_but_a_few_is_refused(parser: Parser, catalog: Cata
                 assert found is Reason.FORBIDDEN, sql.format(call)
 
 
-def test_views_of_the_engine_and_files_are_no_collections() -> None:
+def test_duckdb_views_and_files_cannot_be_read_as_collections() -> None:
     with duckdb.connect() as engine:
         views = engine.execute("SELECT schema_name, view_name FROM duckdb_views()").fetchall()
     assert len(views) > 30
@@ -192,7 +192,7 @@ def _value(parameter: str) -> str:
     return VALUES.get(base, "1")
 
 
-def test_what_is_allowed_touches_nothing_outside(
+def test_allowed_functions_have_no_side_effects(
     catalog: Catalog, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.chdir(tmp_path)

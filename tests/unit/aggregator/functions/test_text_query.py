@@ -43,7 +43,7 @@ def split(texts: Sequence[str]) -> list[list[str]]:
         ('"OR"', Words(("or",))),
     ],
 )
-def test_what_is_written_is_read(text: str, expected: Query) -> None:
+def test_valid_queries_are_parsed(text: str, expected: Query) -> None:
     assert parse(text, split) == expected
 
 
@@ -81,7 +81,7 @@ def test_the_size_of_a_query_is_limited(text: str) -> None:
 
 
 @given(queries())
-def test_a_query_is_read_as_it_is_written(query: Query) -> None:
+def test_formatting_and_parsing_round_trip(query: Query) -> None:
     assert parse(written(query), split) == query
 
 
@@ -94,5 +94,5 @@ def test_any_text_is_a_query_or_a_clear_error(text: str) -> None:
     assert parse(written(query), split) == query
 
 
-def test_negated_words_are_not_wanted() -> None:
+def test_negated_words_are_not_search_terms() -> None:
     assert wanted(parse("a -b (c OR a)", split)) == (A, C)

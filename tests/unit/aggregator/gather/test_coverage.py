@@ -80,7 +80,9 @@ def check(cluster: Cluster, sql: str, least: float, missing: dict[str, set[int]]
 
 
 @pytest.mark.parametrize("name", QUERIES)
-def test_without_a_leaf_every_class_answers_for_the_others(cluster: Cluster, name: str) -> None:
+def test_every_plan_class_returns_the_remaining_shards_when_a_leaf_is_down(
+    cluster: Cluster, name: str
+) -> None:
     check(cluster, QUERIES[name], 0.5, {})
     del cluster.directory.leaves["ev-leaf-1"]
     check(cluster, QUERIES[name], 0.5, {"ev": {1, 3}})
@@ -90,7 +92,7 @@ def test_without_a_leaf_every_class_answers_for_the_others(cluster: Cluster, nam
 
 
 @pytest.mark.parametrize("name", QUERIES)
-def test_one_damaged_shard_takes_no_other_with_it(cluster: Cluster, name: str) -> None:
+def test_one_damaged_shard_does_not_fail_the_others(cluster: Cluster, name: str) -> None:
     cluster.leaves["ev-leaf-0"].damaged_shards = frozenset({2})
     check(cluster, QUERIES[name], 0.75, {"ev": {2}})
     with pytest.raises(AlderError, match="page 3 is damaged") as caught:
@@ -99,7 +101,7 @@ def test_one_damaged_shard_takes_no_other_with_it(cluster: Cluster, name: str) -
 
 
 @pytest.mark.parametrize("name", QUERIES)
-def test_what_is_left_of_the_only_leaf_is_no_whole(cluster: Cluster, name: str) -> None:
+def test_a_damaged_shard_on_the_last_leaf_is_reported_missing(cluster: Cluster, name: str) -> None:
     del cluster.directory.leaves["ev-leaf-1"]
     check(cluster, QUERIES[name], 0.25, {"ev": {1, 3}})
     cluster.leaves["ev-leaf-0"].damaged_shards = frozenset({2})
@@ -129,7 +131,7 @@ class Breaking(Streaming):
 
 @pytest.mark.parametrize("fragments", [0, 1, 2])
 @pytest.mark.parametrize("name", QUERIES)
-def test_a_leaf_that_dies_half_way_is_in_no_part_of_the_answer(
+def test_a_leaf_that_crashes_mid_query_contributes_no_rows(
     cluster: Cluster, name: str, fragments: int
 ) -> None:
     cluster.directory.leaves["ev-leaf-1"] = Breaking(cluster.leaves["ev-leaf-1"], fragments)
@@ -137,7 +139,7 @@ def test_a_leaf_that_dies_half_way_is_in_no_part_of_the_answer(
     check(cluster, QUERIES[name], 0.3, {"ev": {1, 3}} if fragments < reads else {})
 
 
-def test_too_little_is_an_error_that_says_what_is_missing(cluster: Cluster) -> None:
+def test_unmet_coverage_is_an_error_that_lists_the_missing_shards(cluster: Cluster) -> None:
     del cluster.directory.leaves["ev-leaf-1"]
     with pytest.raises(AlderError) as caught:
         cluster.ask("select count(*) from ev", policy=coverage(0.51))
@@ -149,7 +151,7 @@ def test_too_little_is_an_error_that_says_what_is_missing(cluster: Cluster) -> N
         cluster.ask("select count(*) from ev", policy=coverage(0.0001))
 
 
-def test_a_leaf_that_hangs_is_waited_for_half_of_the_time(cluster: Cluster) -> None:
+def test_a_leaf_that_hangs_gets_half_of_the_timeout(cluster: Cluster) -> None:
     given_s: list[float] = []
 
     async def hanging(
@@ -170,7 +172,7 @@ def test_a_leaf_that_hangs_is_waited_for_half_of_the_time(cluster: Cluster) -> N
     assert [one.shard for one in trailer.collections[0].shards_missing] == [0, 2]
 
 
-def test_the_schema_of_fewer_shards_is_not_taken_for_that_of_all(cluster: Cluster) -> None:
+def test_the_schema_of_fewer_shards_is_not_reused_for_all_shards(cluster: Cluster) -> None:
     leaf = cluster.leaves["ev-leaf-1"]
     leaf.shards[1].rows.append((0, {"only_there": 5}))
     assert cluster.rows("select count(only_there) from ev") == [(1,)]
@@ -182,7 +184,7 @@ def test_the_schema_of_fewer_shards_is_not_taken_for_that_of_all(cluster: Cluste
     assert cluster.rows("select count(only_there) from ev") == [(1,)]
 
 
-def test_the_schema_of_some_shards_of_a_leaf_is_not_taken_for_that_of_all(
+def test_the_schema_of_some_shards_of_a_leaf_is_not_reused_for_all(
     cluster: Cluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     leaf = cluster.leaves["ev-leaf-0"]
@@ -196,7 +198,7 @@ def test_the_schema_of_some_shards_of_a_leaf_is_not_taken_for_that_of_all(
     assert cluster.rows("select count(only_there) from ev") == [(1,)]
 
 
-def test_a_plan_for_all_shards_is_none_for_some(cluster: Cluster) -> None:
+def test_a_plan_for_all_shards_is_not_reused_for_a_subset(cluster: Cluster) -> None:
     third = LeafModel("ev", [cluster.leaves["ev-leaf-1"].shards.pop(3)])
     cluster.directory.leaves["ev-leaf-2"] = third
     snapshot = cluster.follower.snapshot
@@ -252,7 +254,7 @@ def test_a_shard_that_lags_fails_the_query_or_is_left_out(cluster: Cluster) -> N
 
 
 @given(st.lists(st.booleans(), min_size=4, max_size=4), st.floats(0.01, 1.0))
-def test_an_answer_always_covers_what_was_asked_for(there: list[bool], least: float) -> None:
+def test_a_result_always_meets_the_requested_coverage(there: list[bool], least: float) -> None:
     whole = Collection(
         "ev", 1, shards=tuple(Shard(n, *span, "leaf") for n, span in enumerate(split_evenly(4)))
     )
@@ -280,7 +282,7 @@ def test_an_answer_always_covers_what_was_asked_for(there: list[bool], least: fl
         ("STALENESS <= 2 minutes and COVERAGE >= .5", Policy(0.5, 120_000_000)),
     ],
 )
-def test_policies_are_read_and_travel(text: str, policy: Policy) -> None:
+def test_policies_round_trip_through_text_and_protobuf(text: str, policy: Policy) -> None:
     assert Policy.parse(text) == policy
     assert Policy.from_proto(policy.to_proto()) == policy
     assert Policy.parse(str(policy)) == policy
@@ -294,14 +296,14 @@ def test_policies_are_read_and_travel(text: str, policy: Policy) -> None:
         "coverage >= 0.5 and coverage >= 0.6", "coverage >= 0.5 or staleness <= 5s",
     ],
 )  # fmt: skip
-def test_what_is_no_policy_is_refused(text: str) -> None:
+def test_invalid_policies_are_refused(text: str) -> None:
     with pytest.raises(AlderError) as caught:
         Policy.parse(text)
     assert caught.value.reason is Reason.INVALID_ARGUMENT
 
 
 @pytest.mark.parametrize("least", [0.0, -1.0, 1.1, float("nan"), float("inf")])
-def test_impossible_bounds_of_a_request_are_refused(cluster: Cluster, least: float) -> None:
+def test_invalid_coverage_in_a_request_is_refused(cluster: Cluster, least: float) -> None:
     with pytest.raises(AlderError) as caught:
         cluster.ask("select n from ev", policy=query_pb2.Policy(coverage_min=least))
     assert caught.value.reason is Reason.INVALID_ARGUMENT
@@ -348,7 +350,7 @@ def report(
     )
 
 
-def test_a_topic_is_judged_by_what_its_tailers_saw(cluster: Cluster) -> None:
+def test_staleness_of_a_topic_comes_from_tailer_reports(cluster: Cluster) -> None:
     sql = "select count(*) c from ev"
     with_topic(cluster, 2, "t1", "t2", "silent")
     tailers = cluster.directory.tailers
@@ -372,7 +374,7 @@ def test_a_topic_is_judged_by_what_its_tailers_saw(cluster: Cluster) -> None:
     assert cluster.rows(sql) == [(60,)], "without a bound nobody asks"
 
 
-def test_a_topic_that_was_not_found_yet_is_not_known(cluster: Cluster) -> None:
+def test_an_undiscovered_topic_has_unknown_staleness(cluster: Cluster) -> None:
     with_topic(cluster, 0)
     with pytest.raises(AlderError, match="kafka1, whose topic was not found yet"):
         cluster.ask("select count(*) from ev", policy=stale(5.0))

@@ -54,7 +54,7 @@ def sent(cluster: Cluster, sql: str) -> int:
 
 
 @pytest.mark.parametrize("sql", STATEMENTS)
-def test_the_answer_is_that_of_all_rows_while_segments_change(cluster: Cluster, sql: str) -> None:
+def test_the_count_stays_exact_while_segments_change(cluster: Cluster, sql: str) -> None:
     for sealed in (0, 500, 500, 800, 800):
         for leaf in cluster.leaves.values():
             leaf.sealed_below = sealed
@@ -65,7 +65,7 @@ def test_the_answer_is_that_of_all_rows_while_segments_change(cluster: Cluster, 
     sent(cluster, sql)
 
 
-def test_values_of_sealed_segments_come_once(cluster: Cluster) -> None:
+def test_values_of_sealed_segments_are_sent_once(cluster: Cluster) -> None:
     sql = "select count(distinct word) from ev"
     for leaf in cluster.leaves.values():
         leaf.sealed_below = 800
@@ -82,7 +82,7 @@ def test_values_of_sealed_segments_come_once(cluster: Cluster) -> None:
     assert not cluster.leaves["ev-leaf-0"].requests[-2].groups.known
 
 
-def test_values_that_numbers_do_not_tell_apart_are_asked_for_again(cluster: Cluster) -> None:
+def test_values_that_cannot_be_hashed_are_fetched_again(cluster: Cluster) -> None:
     sql = "select count(distinct word) from ev"
     for leaf in cluster.leaves.values():
         leaf.sealed_below = 800

@@ -44,7 +44,7 @@ def values(*arrays: pa.Array) -> set[object]:
 
 @settings(max_examples=300)
 @given(_VALUES)
-def test_sets_unite_as_their_values_do(arrays: list[pa.Array]) -> None:
+def test_union_of_hashed_sets_matches_union_of_values(arrays: list[pa.Array]) -> None:
     sets = [hashed(array) for array in arrays]
     assert [len(one) for one in sets] == [len(values(array)) for array in arrays]
     union = union_of(sets)
@@ -55,26 +55,26 @@ def test_sets_unite_as_their_values_do(arrays: list[pa.Array]) -> None:
     assert count_new(rest, sets[0]) == len(values(arrays[0]) - values(*arrays[1:]))
 
 
-def test_a_part_of_an_array_is_marked_as_it_is() -> None:
+def test_a_slice_of_an_array_is_hashed_correctly() -> None:
     whole = pa.array(["zero", "one", None, "a longer text than that", "one"])
     assert len(hashed(whole.slice(1, 3))) == 2
     assert count_new(hashed(whole), hashed(whole.slice(1))) == 0
 
 
 @pytest.mark.parametrize("text", ["x" * (TEXT_BYTES_MAX + 1), "ü" * (TEXT_BYTES_MAX // 2) + "x"])
-def test_long_texts_have_no_marks(text: str) -> None:
+def test_long_strings_cannot_be_hashed(text: str) -> None:
     assert len(hashed(pa.array([text[1:] if text[0] == "x" else text[2:]]))) == 1
     with pytest.raises(NotHashableError):
         hashed(pa.array(["a", text]))
 
 
 @pytest.mark.parametrize("kind", [pa.float64(), pa.decimal128(9, 2), pa.list_(pa.int64())])
-def test_other_types_have_no_marks(kind: pa.DataType) -> None:
+def test_other_types_cannot_be_hashed(kind: pa.DataType) -> None:
     with pytest.raises(NotHashableError):
         hashed(pa.array([], kind))
 
 
-def test_different_values_with_one_mark_are_not_taken_for_one() -> None:
+def test_hash_collisions_are_detected() -> None:
     def one(length: int, word: int) -> HashedValues:
         hashes = np.array([7, 9], dtype=np.uint64)
         words = np.array([word, 5], dtype=np.uint64)

@@ -101,7 +101,7 @@ def test_a_shard_is_missing_only_without_all_its_replicas(make):
 
 
 @pytest.mark.parametrize("latest", [False, True])
-def test_a_replica_behind_an_earlier_answer_does_not_answer(make, monkeypatch, latest):
+def test_a_replica_behind_an_earlier_result_is_not_used(make, monkeypatch, latest):
     monkeypatch.setattr(cut, "CATCH_UP_S_MAX", 0.01)
     cluster = make("ab c")
     cluster.on["b"].stand_at(50)
@@ -116,7 +116,7 @@ def test_a_replica_behind_an_earlier_answer_does_not_answer(make, monkeypatch, l
 
 
 @pytest.mark.parametrize("wish", ["min_positions", "policy"])
-def test_a_replica_that_is_not_fed_gives_way_to_one_with_the_writes(make, wish):
+def test_a_stalled_replica_yields_to_one_that_has_the_writes(make, wish):
     cluster = make("ab")
     cluster.on["a"].stand_at(50)
     written = PositionVector({("log", 0): 60}).to_proto()
@@ -127,7 +127,7 @@ def test_a_replica_that_is_not_fed_gives_way_to_one_with_the_writes(make, wish):
     assert cluster.rows(COUNT, **{wish: wishes[wish]}) == [(60,)]
 
 
-def test_a_leaf_that_is_back_is_not_refused_for_its_past(make, monkeypatch):
+def test_a_recovered_leaf_is_retried_despite_its_open_circuit(make, monkeypatch):
     cluster = make("ab")
     monkeypatch.setattr("aggregator.protection.circuits.FAILURES_MAX", 1)
     cluster.aggregator._queries.scatter.circuits.failed("a", math.inf)
@@ -144,7 +144,7 @@ def test_a_leaf_that_is_back_is_not_refused_for_its_past(make, monkeypatch):
         cluster.ask(COUNT)
 
 
-def test_surveys_find_the_freshest_replica_and_one_that_is_well_again(make, monkeypatch):
+def test_polling_finds_the_freshest_replica_and_one_that_has_recovered(make, monkeypatch):
     for name, value in {"EVERY_S": 0.0, "OUTDATED_S": 0.0, "WAIT_S_MAX": 60.0}.items():
         monkeypatch.setattr(survey, name, value)
     monkeypatch.setattr(hedging, "HANGS_S", 60.0)
@@ -170,7 +170,7 @@ def test_a_hedge_wins_is_explained_and_cancels_the_loser(make):
     assert not +cluster.aggregator._queries.scatter.router.in_flight
 
 
-def test_what_a_sole_leaf_would_finish_is_not_hedged_to_two(make, monkeypatch):
+def test_a_fragment_that_needs_a_sole_leaf_is_not_hedged_to_two(make, monkeypatch):
     monkeypatch.setattr(routing, "homes_of", lambda *_: {0: "a", 1: "a"})
     cluster = make("ab ac", ALWAYS)
     sql = "select count(distinct type) from ev"
@@ -190,7 +190,7 @@ def test_newest_rows_are_not_taken_from_a_replica_that_is_behind(make):
 
 
 @pytest.mark.parametrize("consistency", [None, query_pb2.CONSISTENCY_LATEST])
-def test_the_first_fragment_of_its_kind_is_hedged_in_the_end(make, monkeypatch, consistency):
+def test_a_fragment_without_latency_history_is_eventually_hedged(make, monkeypatch, consistency):
     monkeypatch.setattr("aggregator.gather.scatter.LATE_SHARE", 0.001)
     cluster = make("ab", ALWAYS)
     cluster.on["a"].stand_at(50)
@@ -216,7 +216,7 @@ def test_positions_are_not_hedged_to_a_replica_that_is_behind(make, monkeypatch)
     assert cluster.rows(COUNT) == [(60,)]
 
 
-def test_one_closed_shard_says_nothing_of_the_others_on_its_leaf(make):
+def test_one_closed_shard_does_not_mark_the_others_on_its_leaf_unhealthy(make):
     cluster = make("ab ab ab", learns=True)
     del cluster.on["b"].model.shards[0]
     cluster.ask("check index ev")
@@ -230,7 +230,7 @@ def test_a_query_that_can_do_without_a_shard_does_not_wait_for_its_leaves(make):
     assert [cluster.on[name].deaths for name in "ab"] == [2, 2]
 
 
-def test_the_bytes_of_a_call_that_was_overtaken_do_not_count(make):
+def test_the_bytes_of_a_request_that_lost_a_hedge_do_not_count(make):
     cluster = make("ab", ALWAYS)
     cluster.ask(COUNT)
 
@@ -260,7 +260,7 @@ def test_a_query_follows_a_move_and_keeps_its_plan(make, monkeypatch):
 
 
 @pytest.mark.parametrize("leaf", "ab")
-def test_equal_versions_of_other_replicas_are_no_equal_schemas(make, leaf):
+def test_equal_schema_versions_on_other_replicas_do_not_imply_equal_schemas(make, leaf):
     cluster = make("a")
     cluster.ask("select * from ev")
     cluster.place(leaf)
@@ -270,7 +270,7 @@ def test_equal_versions_of_other_replicas_are_no_equal_schemas(make, leaf):
     assert "new" in cluster.ask("select * from ev")[0].column_names
 
 
-def test_only_a_statement_that_kills_its_next_replica_too_is_refused(make, monkeypatch):
+def test_only_a_statement_that_crashes_a_second_replica_is_refused(make, monkeypatch):
     monkeypatch.setattr(hedging, "HANGS_S", 60.0)
     cluster = make("abc")
     for _ in range(4):
@@ -286,7 +286,7 @@ def test_only_a_statement_that_kills_its_next_replica_too_is_refused(make, monke
     assert [leaf.deaths for leaf in cluster.on.values()] == [1, 1, 0]
 
 
-def test_a_leaf_that_is_cut_off_has_not_died_of_the_statement(make):
+def test_an_unreachable_leaf_does_not_count_as_a_crash(make):
     cluster = make("a")
     for _ in range(3):
         cluster.on["a"].model.failures = [Silent(Reason.UNAVAILABLE, "it is silent")]

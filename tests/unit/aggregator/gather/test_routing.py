@@ -37,7 +37,7 @@ def test_homes_are_even_and_stay_when_another_shard_moves() -> None:
     assert Counter(chosen(own, "abc " * 6)) == {"a": 2, "b": 2, "c": 2}
 
 
-def test_a_busy_home_gives_way_but_not_to_a_replica_that_is_behind() -> None:
+def test_a_busy_home_leaf_is_avoided_unless_the_other_replica_is_behind() -> None:
     own = router()
     own.in_flight["a"] = BUSY_CALLS - 1
     assert chosen(own, "ab") == "a"
@@ -47,7 +47,7 @@ def test_a_busy_home_gives_way_but_not_to_a_replica_that_is_behind() -> None:
     assert chosen(own, "ab") == "a"
 
 
-def test_a_survey_counts_more_than_a_catalog_that_may_be_old() -> None:
+def test_a_poll_result_outweighs_the_catalog() -> None:
     own = router(down="a")
     assert chosen(own, "ab") == "b"
     own.surveyed(0, {(0, "b"): Unwell.UNAVAILABLE})

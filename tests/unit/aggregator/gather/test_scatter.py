@@ -46,7 +46,7 @@ def minimum(next_offset: int) -> list[query_pb2.MinPositions]:
 
 
 @pytest.mark.parametrize("plan_class", ["a", "e"])
-def test_every_shard_answers_at_the_cut_of_the_slowest(cluster: Cluster, plan_class: str) -> None:
+def test_every_shard_is_read_at_the_cut_of_the_slowest(cluster: Cluster, plan_class: str) -> None:
     lagging(cluster, 11)
     table, trailer = cluster.ask("select count(*) n, max(n) m from ev", plan_class)
     assert table.to_pylist() == [{"n": 11, "m": 10}]
@@ -79,7 +79,7 @@ def test_positions_not_reached_are_an_error_that_names_them(cluster: Cluster) ->
     assert "shard 2 is at 11 of 30 in partition 0 of source log" in caught.value.message
 
 
-def test_a_leaf_that_is_gone_fails_the_query_by_name(cluster: Cluster) -> None:
+def test_the_error_for_a_missing_leaf_names_it(cluster: Cluster) -> None:
     del cluster.directory.leaves["ev-leaf-1"]
     with pytest.raises(AlderError) as caught:
         cluster.ask("select count(*) from ev")
@@ -96,7 +96,7 @@ def test_a_leaf_that_fails_during_the_scan_fails_the_query(cluster: Cluster) -> 
     assert "ev-leaf-0 (shards 0, 2 of ev): page 3 is damaged" in caught.value.message
 
 
-def test_an_answer_without_every_shard_is_no_answer(cluster: Cluster) -> None:
+def test_a_response_that_lacks_a_shard_fails_the_query(cluster: Cluster) -> None:
     leaf = cluster.leaves["ev-leaf-0"]
     leaf.silent_shards = frozenset({2})
     with pytest.raises(AlderError) as caught:
@@ -112,7 +112,7 @@ def test_an_answer_without_every_shard_is_no_answer(cluster: Cluster) -> None:
 
 
 @pytest.mark.parametrize("reason", [Reason.SCHEMA_CHANGED, Reason.NOT_OWNER])
-def test_newer_metadata_is_tried_a_bounded_number_of_times(
+def test_outdated_metadata_is_retried_a_bounded_number_of_times(
     cluster: Cluster, reason: Reason
 ) -> None:
     leaf = cluster.leaves["ev-leaf-0"]
@@ -126,7 +126,7 @@ def test_newer_metadata_is_tried_a_bounded_number_of_times(
     assert len(leaf.requests) == decisions.ATTEMPTS_MAX
 
 
-def test_a_plan_that_is_refused_asks_for_the_whole_schema_again(cluster: Cluster) -> None:
+def test_a_rejected_plan_refetches_the_whole_schema(cluster: Cluster) -> None:
     leaf = cluster.leaves["ev-leaf-0"]
     cluster.ask("select count(*) from ev")
     leaf.shards[0].rows[0] = (0, {"n": "zero", "type": "a"})
@@ -135,7 +135,7 @@ def test_a_plan_that_is_refused_asks_for_the_whole_schema_again(cluster: Cluster
     assert rows == [("zero",)]
 
 
-def test_a_silent_leaf_is_given_up_before_the_client_gives_up(
+def test_an_unresponsive_leaf_times_out_before_the_client_does(
     cluster: Cluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     given = []
@@ -153,7 +153,7 @@ def test_a_silent_leaf_is_given_up_before_the_client_gives_up(
         raise raised.value
 
 
-def test_a_slow_leaf_meets_the_deadline(cluster: Cluster) -> None:
+def test_a_slow_leaf_causes_a_deadline_error(cluster: Cluster) -> None:
     cluster.leaves["ev-leaf-0"].delay_s = 30
     with pytest.raises(AlderError) as caught:
         cluster.ask("select count(*) from ev", timeout_s=0.2)
@@ -171,7 +171,7 @@ def test_the_bytes_of_a_query_are_bounded() -> None:
     cluster.close()
 
 
-def test_only_what_is_needed_travels(cluster: Cluster) -> None:
+def test_leaves_send_only_the_needed_rows(cluster: Cluster) -> None:
     leaves = [cluster.leaves["ev-leaf-0"], cluster.leaves["ev-leaf-1"]]
 
     def moved(sql: str) -> int:
@@ -217,7 +217,7 @@ def test_a_plan_is_made_once_per_text_and_schema(cluster: Cluster) -> None:
     assert len(plans) == 2
 
 
-def test_queries_at_once_do_not_see_each_other(cluster: Cluster) -> None:
+def test_concurrent_queries_do_not_interfere(cluster: Cluster) -> None:
     async def collect(k: int) -> list[int]:
         request = query_pb2.ExecuteRequest(
             sql=f"select n from ev where n % 5 = {k} order by n", plan_class="e"
@@ -292,7 +292,7 @@ def test_quarantine_is_merged_over_leaves_in_order(cluster: Cluster) -> None:
     assert cluster.run(collect(2)) == [98, 99]
 
 
-def test_status_gives_lag_and_names_who_is_silent(cluster: Cluster) -> None:
+def test_status_reports_lag_and_unreachable_nodes(cluster: Cluster) -> None:
     lagging(cluster, 11)
     answer = cluster.run(cluster.aggregator.status(query_pb2.StatusRequest()))
     lags = {lag.collection: (lag.next_offset, lag.end_offset) for lag in answer.lags}
@@ -303,9 +303,7 @@ def test_status_gives_lag_and_names_who_is_silent(cluster: Cluster) -> None:
     assert list(answer.unreachable) == ["pe-leaf-0"]
 
 
-def test_status_tells_what_is_wrong_with_logs(
-    cluster: Cluster, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_status_reports_log_problems(cluster: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
     async def offsets(_, request, timeout_s):
         if request.topic == "pe":
             raise AlderError(Reason.CORRUPT, "a wrong checksum")
@@ -340,7 +338,7 @@ def test_a_shard_without_position_has_no_cut() -> None:
     assert "shards [2]" in caught.value.message
 
 
-def test_parts_that_would_change_a_type_make_no_plan() -> None:
+def test_a_split_aggregate_that_would_change_a_type_is_rejected() -> None:
     split = Split(
         table="partials",
         leaf_sql="SELECT sum(n) EXPORT_STATE AS a0 FROM rows",
@@ -362,7 +360,7 @@ def test_parts_that_would_change_a_type_make_no_plan() -> None:
 
 
 @given(st.lists(st.integers(0, 5)), st.lists(st.integers(0, 5)))
-def test_answers_are_complete_or_an_error(asked: list[int], answered: list[int]) -> None:
+def test_responses_are_complete_or_an_error(asked: list[int], answered: list[int]) -> None:
     if sorted(asked) == sorted(answered):
         decisions.check_answers(asked, answered)
         return
@@ -371,7 +369,7 @@ def test_answers_are_complete_or_an_error(asked: list[int], answered: list[int])
     assert caught.value.reason is Reason.UNAVAILABLE
 
 
-def test_a_constant_answer_is_the_same_again(cluster: Cluster) -> None:
+def test_a_constant_query_returns_the_same_result_twice(cluster: Cluster) -> None:
     for sql in ("select 1 + 1 as two, 'a' as b", "select 3 as two, 'a' as b", "select 1 limit 0"):
         (first, told), (second, _) = cluster.ask(sql), cluster.ask(sql)
         assert first.equals(second, check_metadata=True)

@@ -18,7 +18,7 @@ def state(first: int, second: int, opening: int = 1, **told: object) -> State:
     return State(positions, Schema(), openings={0: 1, 1: opening}, **told)
 
 
-def test_a_shard_that_was_opened_again_must_come_back_to_its_last_cut() -> None:
+def test_a_reopened_shard_must_reach_its_last_served_cut() -> None:
     served = Served()
     served.check(EVENTS, state(0, 0))
     cut = PositionVector({("log", 0): 10})
@@ -44,7 +44,7 @@ def at(offset: int) -> PositionVector:
     ],
     ids=["moved", "split", "merged"],
 )
-def test_new_shards_must_reach_what_their_slots_answered(shards: list[Shard]) -> None:
+def test_new_shards_must_reach_the_cut_served_for_their_slots(shards: list[Shard]) -> None:
     half = Collection("ev", 1, shards=EVENTS.shards[1:])
     served = Served().with_cut(half, state(0, 12, missing=frozenset({0})), at(12))
     served = served.with_cut(EVENTS, state(10, 12), at(10))
@@ -60,6 +60,6 @@ def test_a_slow_query_on_another_replica_does_not_undo_a_later_cut() -> None:
     assert served.behind(other, state(12, 11)) == {1: at(12)}
 
 
-def test_a_shard_that_says_that_it_is_incomplete_fails_the_query_by_name() -> None:
+def test_the_error_for_an_incomplete_shard_names_it() -> None:
     with pytest.raises(LeafError, match=r"leaf leaf-0 .*shard 0 is being filled"):
         Served().check(EVENTS, state(0, 5, incomplete={0: "is being filled"}))

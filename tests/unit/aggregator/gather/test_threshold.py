@@ -115,7 +115,7 @@ def check(leaves: list[LeafModel], search: TopSearch, groups: pa.Table) -> None:
 
 @settings(max_examples=400)
 @given(LEAVES, st.integers(1, 6), st.booleans(), st.booleans(), st.integers(0, 1 << 20))
-def test_the_first_groups_and_all_their_equals_are_found_whole(
+def test_the_top_n_groups_and_their_ties_are_found_with_exact_totals(
     parts: list[Groups], rows: int, descending: bool, adds: bool, seed: int
 ) -> None:
     search = TopSearch(("k0", "k1"), "a0", adds, rows, descending)
@@ -125,7 +125,7 @@ def test_the_first_groups_and_all_their_equals_are_found_whole(
     check(leaves, search, groups)
 
 
-def test_skewed_counts_take_few_groups() -> None:
+def test_skewed_counts_need_few_groups() -> None:
     rng = random.Random(1)
     search = TopSearch(("k0", "k1"), "a0", True, 10, True)
     leaves = []
@@ -140,7 +140,7 @@ def test_skewed_counts_take_few_groups() -> None:
 
 
 @pytest.mark.parametrize("value", [Decimal(1 << 60), float("nan"), "text"])
-def test_what_can_not_be_added_is_left_to_all_groups(value: object) -> None:
+def test_values_that_cannot_be_added_exactly_fall_back_to_all_groups(value: object) -> None:
     rounds = ThresholdSearch(TopSearch(("k",), "a", True, 1, True))
     groups = pa.table({"k": ["x", "y"], "a": [value, value]})
     rounds.take({"one": LeafGroups(groups, True), "two": LeafGroups(groups)})

@@ -65,14 +65,14 @@ def comparable(rows: list[tuple[object, ...]]) -> list[tuple[object, ...]]:
 
 
 @pytest.mark.parametrize("sql", STATEMENTS)
-def test_the_answer_is_that_of_all_rows(cluster: Cluster, sql: str) -> None:
+def test_the_result_equals_that_of_gathering_all_rows(cluster: Cluster, sql: str) -> None:
     expected = comparable(cluster.rows(sql, "e"))
     assert comparable(cluster.rows(sql)) == expected
     latest = cluster.rows(sql, consistency=query_pb2.CONSISTENCY_LATEST)
     assert comparable(latest) == expected
 
 
-def test_few_groups_travel(cluster: Cluster) -> None:
+def test_leaves_send_few_groups(cluster: Cluster) -> None:
     sql = "select word, count(*) n from ev group by word order by n desc, word limit 3"
     groups = cluster.rows("select count(*) from (select distinct word from ev)")[0][0]
     before = sum(leaf.rows_returned for leaf in cluster.leaves.values())
@@ -85,7 +85,7 @@ def test_few_groups_travel(cluster: Cluster) -> None:
     assert ("the first 3 of each leaf" in plan) == (not by_word)
 
 
-def test_a_count_of_what_rows_are_sharded_by_is_added_up(cluster: Cluster) -> None:
+def test_distinct_counts_of_the_sharding_column_are_added_up(cluster: Cluster) -> None:
     path = cluster.follower.snapshot.collections["ev"].shard_by_path
     before = sum(leaf.rows_returned for leaf in cluster.leaves.values())
     cluster.rows("select count(distinct word) from ev")
@@ -93,7 +93,7 @@ def test_a_count_of_what_rows_are_sharded_by_is_added_up(cluster: Cluster) -> No
     assert (sent == len(cluster.leaves)) == (path == "word")
 
 
-def test_values_of_several_types_are_not_taken_for_sharded() -> None:
+def test_a_column_of_mixed_types_does_not_count_as_the_sharding_column() -> None:
     documents = [{"k": value, "n": n} for n in range(40) for value in (1, 1.0, 2, 2.0, 3.5)]
     cluster = Cluster({"ev": documents}, shards=4, shard_by={"ev": "k"})
     for sql in (

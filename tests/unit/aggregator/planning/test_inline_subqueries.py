@@ -62,7 +62,7 @@ def cluster(request: pytest.FixtureRequest) -> Iterator[Cluster]:
 
 
 @pytest.mark.parametrize(("sql", "classes"), STATEMENTS)
-def test_each_part_takes_its_class_and_the_answer_stays(
+def test_each_subquery_gets_its_plan_class_and_the_result_is_unchanged(
     cluster: Cluster, direct: duckdb.DuckDBPyConnection, sql: str, classes: str
 ) -> None:
     names, wanted = expected(direct, sql)
@@ -77,7 +77,7 @@ def test_each_part_takes_its_class_and_the_answer_stays(
     assert table.schema.equals(gathered.schema, check_metadata=True)
 
 
-def test_partials_travel_instead_of_rows() -> None:
+def test_leaves_send_partials_instead_of_rows() -> None:
     events = [{"type": f"t{n % 3}", "n": n, "text": "x" * 500} for n in range(600)]
     settings = AggregatorSettings(gathered_bytes_max=40_000, catalog_wait_s=0.0)
     made = Cluster({"ev": events}, settings=settings)
@@ -120,7 +120,7 @@ UNUSED = [
 
 
 @pytest.mark.parametrize(("sql", "fields"), UNUSED)
-def test_what_nobody_looks_at_is_not_gathered(
+def test_unused_columns_are_not_gathered(
     cluster: Cluster, direct: duckdb.DuckDBPyConnection, sql: str, fields: str
 ) -> None:
     for leaf in cluster.leaves.values():
@@ -154,7 +154,7 @@ PUSHED = [
 
 
 @pytest.mark.parametrize(("sql", "events", "people"), PUSHED)
-def test_leaves_apply_what_they_can(
+def test_conditions_are_pushed_down_to_leaves(
     cluster: Cluster, direct: duckdb.DuckDBPyConnection, sql: str, events: int, people: int
 ) -> None:
     _, wanted = expected(direct, sql)

@@ -140,9 +140,7 @@ def comparable(rows: list[tuple[object, ...]]) -> list[str]:
 
 
 @pytest.mark.parametrize("sql", ROWS + AGGREGATES)
-def test_every_strategy_gives_the_rows_of_the_statement_as_it_is(
-    cluster: Cluster, sql: str
-) -> None:
+def test_every_strategy_returns_the_same_rows(cluster: Cluster, sql: str) -> None:
     expected = comparable(cluster.rows(sql, "e"))
     for strategy in STRATEGIES:
         assert comparable(cluster.rows(sql, join_strategy=strategy)) == expected, strategy
@@ -154,7 +152,7 @@ def sent(cluster: Cluster, sql: str, strategy: str) -> dict[str, tuple[int, int]
     return {one.collection: (one.rows, one.input_bytes) for one in trailer.references}
 
 
-def test_only_rows_with_a_partner_are_sent(cluster: Cluster) -> None:
+def test_only_rows_with_a_match_are_sent(cluster: Cluster) -> None:
     sql = "select o.n, p.name from o join p on o.who = p.id where p.name = 'p1'"
     whole, reduced = sent(cluster, sql, "gather"), sent(cluster, sql, "reduce")
     assert reduced["o"][0] * 4 < whole["o"][0]
@@ -174,11 +172,11 @@ def test_only_rows_with_a_partner_are_sent(cluster: Cluster) -> None:
         "select o.n, p.name from o join p on o.who = p.id or p.name = 'p1'",
     ],
 )
-def test_a_side_that_is_kept_is_sent_whole(cluster: Cluster, sql: str) -> None:
+def test_a_preserved_side_of_a_join_is_not_reduced(cluster: Cluster, sql: str) -> None:
     assert sent(cluster, sql, "reduce")["o"] == sent(cluster, sql, "gather")["o"]
 
 
-def test_indexes_are_asked_for_few_keys(cluster: Cluster) -> None:
+def test_a_few_join_keys_become_index_terms(cluster: Cluster) -> None:
     sql = "select o.n from o join p on o.who = p.id where p.name = 'p1'"
     leaves = [leaf for leaf in cluster.leaves.values() if leaf.collection == "o"]
     for leaf in leaves:
@@ -190,7 +188,7 @@ def test_indexes_are_asked_for_few_keys(cluster: Cluster) -> None:
     assert not read.fragment.terms_exact
 
 
-def test_explain_tells_what_was_counted_and_what_followed(cluster: Cluster) -> None:
+def test_explain_shows_the_counts_and_the_chosen_strategy(cluster: Cluster) -> None:
     sql = "select o.n from o join p on o.who = p.id where p.name = 'p1'"
     told = "\n".join(str(row[0]) for row in cluster.rows(f"explain {sql}"))
     assert "reduce o to rows whose who is a id of p" in told
@@ -213,7 +211,7 @@ BROADCAST = [
 
 
 @pytest.mark.parametrize("sql", BROADCAST)
-def test_groups_travel_where_few_rows_can_go_along(cluster: Cluster, sql: str) -> None:
+def test_leaves_send_groups_when_the_small_side_is_broadcast(cluster: Cluster, sql: str) -> None:
     whole, joined = sent(cluster, sql, "gather"), sent(cluster, sql, "broadcast")
     assert joined["o"][0] < whole["o"][0] / 2
     assert joined["o"][1] > 0
@@ -232,21 +230,19 @@ def test_groups_travel_where_few_rows_can_go_along(cluster: Cluster, sql: str) -
         "select p.name, count(*), random() from o join p on o.who = p.id group by 1",
     ],
 )
-def test_a_join_that_parts_of_one_side_do_not_make_up_is_gathered(
-    cluster: Cluster, sql: str
-) -> None:
+def test_a_join_that_cannot_be_split_by_one_side_is_gathered(cluster: Cluster, sql: str) -> None:
     _, trailer = cluster.ask(sql, join_strategy="broadcast")
     assert trailer.plan_class == "e"
 
 
-def test_a_kept_side_of_few_rows_is_not_sent_along(cluster: Cluster) -> None:
+def test_a_small_preserved_side_is_not_broadcast(cluster: Cluster) -> None:
     sql = "select p.name, count(o.n) from p left join o on o.who = p.id group by p.name"
     told = "\n".join(str(row[0]) for row in cluster.rows(f"explain {sql}"))
     assert "broadcast the others to the leaves of p" in told
     assert "broadcast the others to the leaves of o" not in told
 
 
-def test_what_turns_out_too_large_does_not_go_along() -> None:
+def test_a_table_that_turns_out_too_large_is_not_broadcast() -> None:
     wide = [{"id": n, "name": str(n) * 1000} for n in range(10)]
     rows = [{"who": n % 10, "n": n} for n in range(100)]
     limits = JoinLimits(broadcast_bytes_max=4000)
@@ -278,7 +274,7 @@ def sizes(**rows: int) -> Mapping[str, Size]:
     return {table: Size(count, 8) for table, count in rows.items()}
 
 
-def test_counts_choose() -> None:
+def test_row_counts_choose_the_strategy() -> None:
     limits = JoinLimits(keys_max=10_000, broadcast_rows_max=1000, broadcast_bytes_max=8000)
     many = SMALL_ROWS * 100
 
@@ -314,7 +310,7 @@ TABLES = st.lists(st.sampled_from("abcdef"), min_size=2, max_size=2, unique=True
 
 
 @given(st.dictionaries(st.sampled_from("abcdef"), st.integers(0, 1 << 20)), st.lists(TABLES))
-def test_no_choice_goes_in_a_circle(rows: dict[str, int], pairs: list[list[str]]) -> None:
+def test_chosen_reductions_have_no_cycle(rows: dict[str, int], pairs: list[list[str]]) -> None:
     known = sizes(**dict.fromkeys("abcdef", 0) | rows)
     wanted = [Reduction(target, "x", source, "y") for target, source in pairs]
     for forced in ("", "reduce"):

@@ -131,7 +131,9 @@ def test_a_value_that_may_change_the_plan_is_planned_with_it(asking: Asking) -> 
         assert f"'{value}'" in plan.reads[0].fragment.sql
 
 
-def test_a_statement_that_holds_a_mark_is_planned_whole(asking: Asking) -> None:
+def test_a_statement_that_contains_a_placeholder_value_is_planned_without_a_template(
+    asking: Asking,
+) -> None:
     with without_templates():
         expected = asking.outcome("SELECT 'alder value 0' FROM c WHERE s = 'x'", [])
     assert asking.outcome("SELECT 'alder value 0' FROM c WHERE s = 'x'", []) == expected
@@ -157,7 +159,7 @@ def test_only_literals_and_operators_are_constant(asking: Asking, sql: str, cons
     assert plan.constant == constant
 
 
-def test_plans_for_long_lists_are_not_kept(asking: Asking) -> None:
+def test_plans_for_long_lists_are_not_cached(asking: Asking) -> None:
     def plan_for(elements: range) -> Plan | str:
         listed = query_pb2.ParameterList(elements=[_parameter(one) for one in elements])
         return asking.outcome("SELECT n FROM c WHERE s = ? AND n = ANY(?)", ["x", listed])

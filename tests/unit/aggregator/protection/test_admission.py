@@ -49,7 +49,7 @@ def test_clients_take_turns_and_each_is_served_in_order() -> None:
     assert order == [1, 4, 2, 3]
 
 
-def test_the_door_comes_before_those_that_wait() -> None:
+def test_new_calls_have_priority_over_queued_queries() -> None:
     admission = Admission(AdmissionSettings(running_max=1, waiting_max=2))
     assert admission.ask(0, "a", LATER_S, 0.0)
     assert not admission.ask(1, "a", LATER_S, 0.0)
@@ -64,7 +64,7 @@ def test_the_door_comes_before_those_that_wait() -> None:
     assert admission.turn(1.0) is None
 
 
-def test_a_door_that_is_never_quiet_holds_nobody_up_for_long() -> None:
+def test_constant_new_calls_delay_queued_queries_only_briefly() -> None:
     admission = Admission(AdmissionSettings(running_max=1, waiting_max=1))
     assert admission.ask(0, "a", LATER_S, 0.0)
     assert not admission.ask(1, "a", LATER_S, 0.0)
@@ -79,7 +79,7 @@ def test_a_door_that_is_never_quiet_holds_nobody_up_for_long() -> None:
     assert now_s == pytest.approx(7.0 + PLACE_FREE_S_MAX, abs=0.0011)
 
 
-def test_a_refusal_says_when_there_will_be_room() -> None:
+def test_a_refusal_says_when_to_retry() -> None:
     admission = Admission(AdmissionSettings(running_max=2, waiting_max=2))
     now_s = 0.0
     for ticket in range(50):
@@ -99,7 +99,7 @@ def test_a_refusal_says_when_there_will_be_room() -> None:
     assert not admission.ask(105, "a", LATER_S, now_s), "who gave up makes room for another"
 
 
-def test_the_time_to_come_back_follows_how_fast_those_move_up_that_wait() -> None:
+def test_the_retry_time_follows_how_fast_the_queue_advances() -> None:
     admission = Admission(AdmissionSettings(running_max=4, waiting_max=2))
     asked = [admission.ask(ticket, "a", LATER_S, 0.0) for ticket in range(6)]
     assert asked == [True] * 4 + [False] * 2
@@ -113,7 +113,7 @@ def test_the_time_to_come_back_follows_how_fast_those_move_up_that_wait() -> Non
     assert admission.retry_s(46.0) == pytest.approx(3.0, rel=0.1), "one ran at a time"
 
 
-def test_who_would_wait_beyond_its_deadline_is_refused_at_once() -> None:
+def test_a_query_that_would_wait_beyond_its_deadline_is_refused_at_once() -> None:
     admission = Admission(AdmissionSettings(running_max=1, waiting_max=64))
     assert admission.ask(0, "a", LATER_S, 0.0)
     admission.leave(0, 2.0)
@@ -128,7 +128,7 @@ def test_who_would_wait_beyond_its_deadline_is_refused_at_once() -> None:
 
 
 @given(st.lists(st.tuples(st.sampled_from("asl"), st.integers(0, 30)), max_size=120))
-def test_never_too_many_run_and_nobody_is_forgotten(steps: list[tuple[str, int]]) -> None:
+def test_the_running_limit_holds_and_no_query_is_lost(steps: list[tuple[str, int]]) -> None:
     settings = AdmissionSettings(running_max=3, waiting_max=4)
     admission = Admission(settings)
     running: set[int] = set()
@@ -157,7 +157,7 @@ def test_never_too_many_run_and_nobody_is_forgotten(steps: list[tuple[str, int]]
     assert not waiting - running or len(running) == settings.running_max
 
 
-def test_while_long_queries_hold_all_places_another_client_is_not_refused() -> None:
+def test_while_long_queries_hold_all_slots_another_client_is_not_refused() -> None:
     admission = Admission(AdmissionSettings(running_max=1, waiting_max=2))
     for ticket in range(3):
         admission.ask(ticket, "greedy", LATER_S, 0.0)
@@ -171,7 +171,7 @@ def test_while_long_queries_hold_all_places_another_client_is_not_refused() -> N
 
 
 @pytest.mark.parametrize("long", [4, 10], ids=["all threads", "all places"])
-def test_cross_joins_by_mistake_lock_no_small_query_out(long: int) -> None:
+def test_runaway_cross_joins_do_not_block_a_small_query(long: int) -> None:
     cluster = numbered_cluster()
     ask, running = asker(cluster), cluster.aggregator._running
 
@@ -196,7 +196,7 @@ def busy_cluster() -> Cluster:
 
 
 @pytest.mark.usefixtures("no_trials")
-def test_a_busy_server_refuses_the_rest_and_still_answers_what_costs_nothing() -> None:
+def test_a_busy_server_refuses_queries_but_still_runs_trivial_statements() -> None:
     cluster = busy_cluster()
     ask, running = asker(cluster), cluster.aggregator._running
     cluster.ask("select 1")
@@ -223,7 +223,7 @@ def test_a_busy_server_refuses_the_rest_and_still_answers_what_costs_nothing() -
 
 
 @pytest.mark.parametrize("cancelled", ["before its turn", "after its turn"])
-def test_who_is_cancelled_as_its_turn_comes_gives_the_place_on(cancelled: str) -> None:
+def test_a_query_cancelled_at_its_turn_passes_the_slot_on(cancelled: str) -> None:
     async def play() -> None:
         gate = Gate(AdmissionSettings(running_max=1, waiting_max=2), lambda: 0.0)
         ran = []
@@ -252,7 +252,7 @@ def test_who_is_cancelled_as_its_turn_comes_gives_the_place_on(cancelled: str) -
 
 
 @pytest.mark.usefixtures("no_trials")
-def test_who_waits_in_vain_meets_the_deadline_and_makes_room() -> None:
+def test_a_queued_query_that_times_out_frees_its_queue_position() -> None:
     cluster = busy_cluster()
     ask, running = asker(cluster), cluster.aggregator._running
 

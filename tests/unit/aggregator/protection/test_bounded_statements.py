@@ -46,7 +46,7 @@ def bounded_cluster() -> Cluster:
 
 
 @pytest.mark.parametrize("name", BOMBS)
-def test_a_bomb_is_stopped_while_others_are_answered(name: str) -> None:
+def test_a_runaway_statement_is_stopped_while_others_succeed(name: str) -> None:
     cluster = bounded_cluster()
 
     async def ask(sql: str, timeout_s: float) -> int:
@@ -81,7 +81,7 @@ def test_regular_expressions_take_linear_time(pattern: str) -> None:
     cluster.close()
 
 
-def test_what_is_bounded_is_otherwise_unchanged() -> None:
+def test_size_limited_functions_are_otherwise_unchanged() -> None:
     cluster = bounded_cluster()
     table, _ = cluster.ask(
         "select repeat(s, 2), lpad(s, 6, '-') p, range(2, 8, 3) r, [1].list_resize(2), "

@@ -41,7 +41,7 @@ def killed(
     poison_statements.answered([leaf])
 
 
-def test_two_deaths_and_a_statement_is_refused_and_later_tried_once() -> None:
+def test_a_statement_is_refused_after_two_crashes_and_later_tried_once() -> None:
     poison_statements = PoisonStatements(600.0)
     killed(poison_statements, 0.0, "bad", "once")
     assert not is_refused(poison_statements, "bad", 1.0)
@@ -60,7 +60,7 @@ def test_two_deaths_and_a_statement_is_refused_and_later_tried_once() -> None:
     assert poison_statements.refused() == []
 
 
-def test_calls_that_break_together_are_one_death() -> None:
+def test_calls_that_break_together_count_as_one_crash() -> None:
     poison_statements = PoisonStatements(600.0)
     for _ in range(10):
         poison_statements.died("leaf-0", "bad", 1.0)
@@ -73,7 +73,7 @@ def test_calls_that_break_together_are_one_death() -> None:
     assert is_refused(poison_statements, "bad", 6.0)
 
 
-def test_deaths_long_ago_and_trials_without_an_end_do_not_count() -> None:
+def test_old_crashes_and_cancelled_trials_do_not_count() -> None:
     poison_statements = PoisonStatements(600.0)
     killed(poison_statements, 0.0, "rare")
     killed(poison_statements, MEMORY_S + 1.0, "rare")
@@ -87,14 +87,14 @@ def test_deaths_long_ago_and_trials_without_an_end_do_not_count() -> None:
     )
 
 
-def test_nobody_is_refused_where_that_is_turned_off() -> None:
+def test_no_statement_is_refused_when_the_feature_is_off() -> None:
     poison_statements = PoisonStatements(0.0)
     for number in range(5):
         killed(poison_statements, float(number), "bad")
     assert not is_refused(poison_statements, "bad", 9.0)
 
 
-def test_statements_that_differ_in_literals_alone_are_alike() -> None:
+def test_statements_that_differ_only_in_literals_have_one_fingerprint() -> None:
     same = [
         "select n from ev where sqrt(n) > 1 and s in ('a', 'b')",
         "SELECT n  FROM ev -- again\n WHERE sqrt(n) > 2.5 AND s IN ('c')",
@@ -167,7 +167,7 @@ def test_a_circuit_opens_probes_and_closes() -> None:
     circuits.check("leaf-0", PROBE_S + 0.1)
 
 
-def test_a_leaf_that_never_answers_is_soon_not_waited_for(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_circuit_of_an_unresponsive_leaf_opens(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(leaf_calls, "time", SimpleNamespace(monotonic=lambda: 0.0))
     cluster = Cluster({"ev": [{"n": n} for n in range(20)]})
     asked = 0
@@ -184,7 +184,7 @@ def test_a_leaf_that_never_answers_is_soon_not_waited_for(monkeypatch: pytest.Mo
             cluster.ask("select n from ev")
         assert caught.value.reason is Reason.DEADLINE
     with pytest.raises(
-        AlderError, match="leaf ev-leaf-1 .*: the leaf failed to respond 3 times"
+        AlderError, match=r"leaf ev-leaf-1 .*: the leaf failed to respond 3 times"
     ) as caught:
         cluster.ask("select n from ev")
     assert caught.value.reason is Reason.UNAVAILABLE

@@ -66,7 +66,7 @@ def test_a_cancelled_query_frees_its_engine() -> None:
     cluster.close()
 
 
-def test_a_cancelled_result_is_not_sent_to_its_end() -> None:
+def test_cancelling_stops_a_result_that_is_being_sent() -> None:
     cluster = numbered_cluster()
 
     async def play() -> None:
@@ -83,7 +83,7 @@ def test_a_cancelled_result_is_not_sent_to_its_end() -> None:
     cluster.close()
 
 
-def test_an_id_that_does_not_run_is_refused() -> None:
+def test_cancelling_an_unknown_query_id_is_refused() -> None:
     cluster = numbered_cluster()
     with pytest.raises(AlderError, match="query 'q77' is not running here") as caught:
         cluster.ask("cancel 'q77'")
@@ -91,7 +91,7 @@ def test_an_id_that_does_not_run_is_refused() -> None:
     cluster.close()
 
 
-def test_cancel_is_read_strictly() -> None:
+def test_cancel_is_parsed_strictly() -> None:
     assert command_of("cancel 'it''s'; ") == Cancel("it's")
     for sql in ("cancel", "cancel q1", 'cancel "q1"', "cancel 'q1", "cancel 'q1' 'q2'"):
         with pytest.raises(AlderError) as caught:

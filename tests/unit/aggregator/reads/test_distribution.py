@@ -30,13 +30,13 @@ def distribution(*leaves: str, keyed: bool = False, rules: int = 0) -> Distribut
     return Distribution(False, "k", keyed, slots_of(collection(*leaves)), rules, FIELDS.get)
 
 
-def test_neighbouring_ranges_of_a_leaf_are_one() -> None:
+def test_adjacent_slot_ranges_of_a_leaf_are_merged() -> None:
     assert slots_of(collection("a", "a", "b", "b")) == slots_of(collection("a", "b"))
     assert slots_of(collection("a", "b", "a", "b")) != slots_of(collection("a", "b"))
 
 
 @pytest.mark.parametrize("column", ["s", "n"])
-def test_columns_that_shard_alike_have_equal_values_together(column: str) -> None:
+def test_identically_sharded_columns_are_colocated(column: str) -> None:
     own = distribution("a", "b")
     assert own.together(column, distribution("a", "a", "b", "b"), column)
     assert not own.together(column, distribution("b", "a"), column)
@@ -46,7 +46,7 @@ def test_columns_that_shard_alike_have_equal_values_together(column: str) -> Non
     assert not own.together(column, own, "other")
 
 
-def test_keys_are_spelled_without_quotes() -> None:
+def test_key_strings_are_hashed_without_quotes() -> None:
     own, keyed = distribution("a", "b"), distribution("a", "b", keyed=True)
     assert not own.together("s", keyed, "s")
     assert keyed.together("s", keyed, "s")
@@ -57,24 +57,24 @@ def test_keys_are_spelled_without_quotes() -> None:
 
 
 @pytest.mark.parametrize("column", ["f", "mixed", "cut"])
-def test_values_that_may_be_spelled_in_two_ways_may_be_apart(column: str) -> None:
+def test_values_with_several_text_forms_are_not_colocated(column: str) -> None:
     own = distribution("a", "b")
     assert not own.together(column, own, column)
     assert not own.counts_once(tree.column(column))
 
 
-def test_types_that_differ_are_apart() -> None:
+def test_different_types_are_not_colocated() -> None:
     own = distribution("a", "b")
     assert not own.together("s", own, "n")
 
 
-def test_one_leaf_has_everything_together() -> None:
+def test_collections_on_one_leaf_are_always_colocated() -> None:
     own = replace(distribution("a"), sole=True)
     assert own.together("f", own, "other")
     assert not own.together("f", distribution("b"), "other")
 
 
-def test_groups_of_the_sharding_column_are_whole_but_for_null() -> None:
+def test_groups_of_the_sharding_column_are_on_one_leaf_except_null() -> None:
     own = distribution("a", "b")
     key = ("k0", tree.column("s"))
     assert own.over([key], []).groups_whole
@@ -86,7 +86,7 @@ def test_groups_of_the_sharding_column_are_whole_but_for_null() -> None:
     assert not own.over([key], [absent]).counts_once(tree.column("other"))
 
 
-def test_counts_choose_what_leaves_read_themselves() -> None:
+def test_row_counts_decide_on_a_colocated_join() -> None:
     many, limits = Size(SMALL_ROWS + 1, 8), JoinLimits(broadcast_rows_max=10)
     sizes = {"big": many, "beside": many, "few": Size(10, 8), "more": Size(11, 8)}
     assert may_colocate("big", "beside", ["few"], sizes, limits, "")

@@ -85,7 +85,7 @@ def test_empty_inputs(server: tuple[str, Model], model: Model, tmp_path: Path) -
 
 
 @pytest.mark.parametrize("kind", ["gzip", "zstd"])
-def test_a_truncated_file_gives_what_it_holds(
+def test_a_truncated_file_is_ingested_up_to_the_damage(
     server: tuple[str, Model], model: Model, tmp_path: Path, kind: str
 ) -> None:
     whole = tmp_path / "whole.jsonl"
@@ -204,7 +204,7 @@ def test_parquet_rows_become_exact_documents(
     assert second == {**dict.fromkeys(first), "nan": Decimal("1.5")}
 
 
-def test_wait_asks_until_everything_is_visible(
+def test_wait_polls_until_everything_is_visible(
     server: tuple[str, Model], model: Model, tmp_path: Path
 ) -> None:
     path = tmp_path / "a.jsonl"
@@ -219,7 +219,7 @@ def test_wait_asks_until_everything_is_visible(
     assert "visible after" in result.stderr
 
 
-def test_an_answer_that_takes_its_time_is_waited_for_longer_and_longer(
+def test_wait_extends_the_timeout_of_slow_queries(
     server: tuple[str, Model], model: Model, tmp_path: Path
 ) -> None:
     path = tmp_path / "a.jsonl"
@@ -279,7 +279,7 @@ def test_an_error_says_how_much_was_stored(
     assert result.stderr.startswith("alder: the disk is full; make room (")
 
 
-def test_a_live_pipe_is_passed_on_at_once(server: tuple[str, Model], model: Model) -> None:
+def test_lines_from_a_live_pipe_are_sent_at_once(server: tuple[str, Model], model: Model) -> None:
     command = [sys.executable, "-m", "alder.cli.main", "ingest", "gh", "-", "--server", server[0]]
     with subprocess.Popen(command, stdin=subprocess.PIPE, stderr=subprocess.PIPE) as process:
         assert process.stdin is not None

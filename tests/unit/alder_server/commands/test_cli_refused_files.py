@@ -48,7 +48,7 @@ def test_a_file_of_another_format_is_a_failure(
     assert "nothing from stdin was ingested" in piped.stderr
 
 
-def test_each_file_counts_for_itself(server: tuple[str, Model], tmp_path: Path) -> None:
+def test_each_file_is_counted_separately(server: tuple[str, Model], tmp_path: Path) -> None:
     good, bad, part, empty = written(
         tmp_path, good=b'{"a": 1}\n', bad=b"1\n2\n", part=b'x\n {"a": 1} \r\n[1]', empty=b"\n"
     )
@@ -70,7 +70,7 @@ def test_each_file_counts_for_itself(server: tuple[str, Model], tmp_path: Path) 
         (b'[{"a": 1},\n {"a": [2', 1, "the document on line 2 has no end"),
     ],
 )
-def test_a_file_without_its_end_is_a_failure(
+def test_a_truncated_file_is_a_failure(
     server: tuple[str, Model], tmp_path: Path, content: bytes, documents: int, why: str
 ) -> None:
     [path] = written(tmp_path, rows=content)
@@ -88,7 +88,7 @@ def test_a_file_without_its_end_is_a_failure(
         ) in failure
 
 
-def test_what_was_refused_is_named_with_its_place(
+def test_a_rejected_record_is_reported_with_its_line(
     server: tuple[str, Model], tmp_path: Path
 ) -> None:
     [path] = written(tmp_path, rows=b'[{"a": 1},\n {"a": 2},\n]')
@@ -100,7 +100,7 @@ def test_what_was_refused_is_named_with_its_place(
     )
 
 
-def test_what_the_server_refuses_is_known_after_waiting(
+def test_records_that_the_server_rejects_are_reported_with_wait(
     server: tuple[str, Model], tmp_path: Path
 ) -> None:
     model = server[1]
@@ -121,7 +121,7 @@ def test_what_the_server_refuses_is_known_after_waiting(
     assert "quarantine" not in later.stderr
 
 
-def test_what_was_refused_is_not_listed_where_it_is_known(
+def test_the_quarantine_is_not_listed_if_all_rejections_are_already_known(
     server: tuple[str, Model], tmp_path: Path
 ) -> None:
     model = server[1]

@@ -72,7 +72,7 @@ def test_replicas_are_named_and_counted_once(capsys: pytest.CaptureFixture[str])
 
 
 @pytest.mark.parametrize("text", ["log/0", "log:3", "log/x:3", "log/0:-1", "/0:1"])
-def test_positions_that_are_none_are_refused(text: str) -> None:
+def test_invalid_positions_are_refused(text: str) -> None:
     done = CliRunner().invoke(verify, ["c", "--at", text])
     assert done.exit_code == 2
     assert "use the form 'log/0:12, log/1:7'" in done.output

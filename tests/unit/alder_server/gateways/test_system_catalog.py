@@ -88,7 +88,7 @@ def test_other_statements_are_left_to_the_aggregator(sql):
         ("SELECT repeat('x', 1000) FROM generate_series(1, 40000)", Reason.LIMIT),
     ],
 )
-def test_what_is_refused_leaves_nothing_for_the_next_caller(engine, sql, reason):
+def test_a_refused_statement_leaves_no_state_for_the_next_caller(engine, sql, reason):
     with pytest.raises(AlderError) as refusal:
         engine.run(sql, [], SESSION, RELATIONS)
     assert refusal.value.reason is reason, refusal.value
@@ -107,7 +107,7 @@ def test_names_with_one_hash_get_two_oids():
     assert len(set(oids_of(["plumless", "buckeroo"]).values())) == 2
 
 
-def test_random_text_stays_text_in_quotes_and_is_answered_or_refused_without(engine):
+def test_random_text_is_inert_in_quotes_and_runs_or_is_refused_without_them(engine):
     pieces = ["pg_catalog.", "OPERATOR(~)", " COLLATE x", "'", '"', "(", ")", "--", "É", "$1", "1"]
     pieces += ["::regclass", " FROM ", "pg_class", "version()", ",", "*", "[]", "\\", " "]
     chance = random.Random(1)
@@ -120,7 +120,7 @@ def test_random_text_stays_text_in_quotes_and_is_answered_or_refused_without(eng
             engine.run(f"SELECT {text}", [1], SESSION, RELATIONS)
 
 
-def test_time_and_memory_are_limited_and_a_cancelled_answer_reaches_nobody(monkeypatch):
+def test_time_and_memory_are_limited_and_a_cancelled_result_is_discarded(monkeypatch):
     async def work():
         def run(sql):
             return engine.call("run", sql, [], SESSION, [])

@@ -26,7 +26,7 @@ def lines_of(path, events, is_change=False, pause_s=0):
     return [json.loads(line) for line in path.read_text().splitlines()]
 
 
-def test_repeats_are_counted_but_for_changes_and_in_a_new_window(tmp_path, monkeypatch):
+def test_repeats_are_counted_except_for_changes_and_in_a_new_window(tmp_path, monkeypatch):
     assert [one["calls"] for one in lines_of(tmp_path / "a", [READ] * 3)] == [1, 2]
     assert [one["calls"] for one in lines_of(tmp_path / "b", [READ] * 3, True)] == [1, 1, 1]
     monkeypatch.setattr(audit, "WINDOW_S", 0)
@@ -34,7 +34,7 @@ def test_repeats_are_counted_but_for_changes_and_in_a_new_window(tmp_path, monke
     assert (tmp_path / "a").stat().st_mode & 0o777 == 0o600
 
 
-def test_a_flood_is_bounded_and_hides_nobody_else(tmp_path):
+def test_a_flood_is_bounded_and_does_not_hide_other_users(tmp_path):
     flood = [Event("", "", str(n), "Log.Append", "", "UNAUTHENTICATED") for n in range(5_000)]
     lines = lines_of(tmp_path / "a", [*flood, READ])
     assert len(lines) == REFUSALS_MAX + 2
@@ -42,13 +42,13 @@ def test_a_flood_is_bounded_and_hides_nobody_else(tmp_path):
     assert [(one["user"], one["about"]) for one in lines if one["allowed"]] == [("ana", "events")]
 
 
-def test_a_name_forges_no_line_and_shows_no_token(tmp_path):
+def test_a_name_cannot_forge_a_line_or_reveal_a_token(tmp_path):
     token = new_token()
     [line] = lines_of(tmp_path / "a", [READ._replace(about=f'"}}\n\ud800{token[:-1]}')])
     assert line["about"] == f'"}}\n?{token[:19]}…'
 
 
-def test_a_file_that_fails_loses_no_line(tmp_path, caplog):
+def test_no_line_is_lost_when_the_file_cannot_be_written(tmp_path, caplog):
     async def scenario():
         log = AuditLog(str(tmp_path / "gone" / "a"))
         with pytest.raises(AlderError, match="can't write the audit log"):

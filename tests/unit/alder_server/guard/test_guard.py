@@ -61,7 +61,7 @@ def outcome(call, **shown):
     return asyncio.run(run())
 
 
-def test_whom_credentials_prove():
+def test_credentials_map_to_the_right_user():
     log = guarded(catalog("query"), LOG)
     for shown, expected in [
         ({"token": TOKEN, "certificate": "node-1"}, "ana"),
@@ -108,12 +108,12 @@ def test_every_message_of_an_upload_is_checked():
         ("money@@Plog/0:1", 0, "FORBIDDEN"),
     ],
 )
-def test_another_case_or_an_id_leads_to_no_other_collection(name, number, expected):
+def test_another_case_or_an_id_gives_no_access_to_another_collection(name, number, expected):
     request = proof_pb2.DigestRequest(collection=name, collection_id=number)
     assert outcome(guarded(catalog("query operate"), PROOF).digest(request)) == expected
 
 
-def test_a_call_that_is_passed_on_is_checked_again_and_only_nodes_pass_on():
+def test_a_forwarded_call_is_checked_again_and_only_nodes_may_forward():
     async def header(request, timeout_s):
         assert on_behalf_of("/alder.v1.Log/Read") == b""
         return on_behalf_of("/alder.v1.Log/Offsets")
@@ -132,7 +132,7 @@ def test_a_call_that_is_passed_on_is_checked_again_and_only_nodes_pass_on():
         assert outcome(call, token=token, on_behalf_of=sent) == expected
 
 
-def test_a_controller_that_does_not_lead_says_so_and_does_not_blame_the_token():
+def test_a_standby_controller_reports_unavailable_not_unauthenticated():
     async def pass_on():
         standby = Server(authenticate=Guard(AuthSettings("required"), [SECRET]).authenticate)
         standby.add(LOG, while_leading(LOG, lambda: None, "standby"))
@@ -147,7 +147,7 @@ def test_a_controller_that_does_not_lead_says_so_and_does_not_blame_the_token():
     assert outcome(pass_on()) == "UNAVAILABLE"
 
 
-def test_the_publisher_is_the_caller_whatever_it_says():
+def test_the_publisher_of_a_view_cannot_be_forged():
     async def define(request, timeout_s):
         return request.definition.publisher
 
@@ -157,7 +157,7 @@ def test_the_publisher_is_the_caller_whatever_it_says():
     assert stored == access_pb2.Publisher(user="ana")
 
 
-def test_a_login_in_the_url_of_a_source_is_hidden():
+def test_credentials_in_a_source_url_are_hidden():
     async def rebuild(request, timeout_s):
         url = "kafka://broker:1/topic?registry=https://me:hunter2@registry"
         return catalog_pb2.RebuildResponse(collection={"sources": [{"url": url}]})
@@ -169,7 +169,7 @@ def test_a_login_in_the_url_of_a_source_is_hidden():
 
 @pytest.mark.parametrize("upload", [False, True])
 @pytest.mark.parametrize("lost", ["token", "time", "right"])
-def test_a_silent_stream_ends(monkeypatch, lost, upload):
+def test_an_idle_stream_ends_when_its_access_is_revoked(monkeypatch, lost, upload):
     monkeypatch.setattr(service, "REVIEW_S", 0.001)
     follower, ended = catalog("query append operate", "*"), []
 
@@ -198,7 +198,7 @@ def test_a_silent_stream_ends(monkeypatch, lost, upload):
     assert ended == ["ana"]
 
 
-def test_a_jwt_in_the_place_of_a_name_is_neither_quoted_nor_logged(caplog):
+def test_a_jwt_sent_as_a_name_is_neither_quoted_nor_logged(caplog):
     request = log_pb2.OffsetsRequest(topic="eyJhbGciOiJFUzI1NiJ9.eyJzdWIiOiJhIn0.c2ln-bmF0_dXJl")
 
     async def refused():

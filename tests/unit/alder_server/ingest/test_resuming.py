@@ -42,7 +42,7 @@ def run(server: tuple[str, Model], tmp_path: Path, monkeypatch: pytest.MonkeyPat
     return run
 
 
-def test_it_goes_on_amid_several_files_and_then_appends_again(run: Run, model: Model) -> None:
+def test_ingest_resumes_across_several_files_and_then_appends_again(run: Run, model: Model) -> None:
     said = run("a", "b", "c", messages=2).stderr
     assert "(5 events were stored so far, and perhaps the next batch of b; run the same" in said
     first, second, summary = run("a", "b", "c").stderr.splitlines()
@@ -54,7 +54,7 @@ def test_it_goes_on_amid_several_files_and_then_appends_again(run: Run, model: M
     assert model.documents("gh") == (A + B + C) * 2
 
 
-def test_it_goes_on_inside_a_batch_of_a_table(
+def test_ingest_resumes_inside_a_batch_of_a_table(
     run: Run, model: Model, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("alder.client.documents.MESSAGE_RECORDS_MAX", 2)
@@ -82,7 +82,9 @@ def test_options_that_send_everything(run: Run, model: Model, option: str) -> No
     assert model.documents("gh") == A + A + C
 
 
-def test_starting_over_holds_for_files_that_it_did_not_reach(run: Run, model: Model) -> None:
+def test_start_over_also_applies_to_files_that_the_run_did_not_reach(
+    run: Run, model: Model
+) -> None:
     run("a", "c", "b", messages=2)
     run("a", "c", "--start-over", messages=0)
     run("a", "c")
@@ -95,7 +97,7 @@ def test_a_file_that_is_named_twice_is_stored_twice(run: Run, model: Model) -> N
     assert model.documents("gh") == A + A
 
 
-def test_after_a_failed_wait_it_only_waits(run: Run, model: Model) -> None:
+def test_a_rerun_after_a_failed_wait_only_waits(run: Run, model: Model) -> None:
     model.query_error = AlderError(Reason.UNAVAILABLE, "a leaf is away")
     run("a", "--wait", messages=9)
     model.query_error = None
@@ -104,7 +106,7 @@ def test_after_a_failed_wait_it_only_waits(run: Run, model: Model) -> None:
     assert model.queries[-1].min_positions[0].positions.positions[0].next_offset == len(A)
 
 
-def test_stdin_and_older_servers_promise_nothing(run: Run, model: Model) -> None:
+def test_stdin_and_older_servers_cannot_resume(run: Run, model: Model) -> None:
     lines = Path("a").read_bytes()
     assert "sends all of stdin again" in run("-", "c", messages=1, stdin=lines).stderr
     run("-", stdin=lines)

@@ -18,7 +18,7 @@ def default(monkeypatch):
     return gateways.PG_PORT_DEFAULT
 
 
-def test_the_default_port_is_on_loopback_and_gives_way(default):
+def test_the_default_port_is_on_loopback_and_is_skipped_if_taken(default):
     with listening("127.0.0.2:0", "", "") as first, listening("127.0.0.1:0", "", "") as second:
         assert first.described(TlsSettings()) == f" (PostgreSQL on 127.0.0.1:{default})"
         assert second == Listeners()
@@ -39,12 +39,12 @@ def test_the_environment_changes_only_the_default(default, monkeypatch):
 
 
 @pytest.mark.parametrize("port", ["65536", -1, "on", "a:1", "²"])
-def test_what_is_no_port_is_refused(port):
+def test_an_invalid_port_is_refused(port):
     with pytest.raises(AlderError, match="invalid port"), listening("127.0.0.1:0", "off", port):
         pass
 
 
-def test_options_go_into_the_tables_of_the_file(tmp_path):
+def test_options_override_the_tables_of_the_config_file(tmp_path):
     (file := tmp_path / "node.toml").write_text('[tls]\ncert = "a"\nkey = "b"\nmutual = true')
     node = load_node(
         file, node_id="n", tls_key="k", tls_ca="c", tls_mutual=None, auth_mode="required"

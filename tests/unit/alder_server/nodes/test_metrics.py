@@ -50,7 +50,7 @@ class Silent(Tailer):
         raise AlderError(Reason.UNAVAILABLE, "not now")
 
 
-def test_partitions_are_told_and_what_is_not_known_is_left_out() -> None:
+def test_partition_metrics_are_exported_and_unknown_values_omitted() -> None:
     def scraped(port: int) -> str:
         with urllib.request.urlopen(
             f"http://127.0.0.1:{port}/metrics", timeout=WAIT_S_MAX
@@ -94,7 +94,7 @@ def test_a_source_of_many_files_has_a_bounded_number_of_series() -> None:
     assert values["alder_tailer_stalled"] == [0] * PARTITIONS_MAX + [1]
 
 
-def test_latencies_of_all_processes_are_counted_up_to_each_bound() -> None:
+def test_latency_histograms_are_cumulative_across_processes() -> None:
     latencies = Latencies()
     for process, seconds in enumerate((0.25, 0.375, 100)):
         latencies.process = process
@@ -105,7 +105,7 @@ def test_latencies_of_all_processes_are_counted_up_to_each_bound() -> None:
 
 
 @pytest.mark.parametrize("has_token", [True, False])
-def test_with_authentication_a_stranger_learns_no_name(tmp_path, has_token: bool) -> None:
+def test_an_unauthenticated_caller_sees_no_names(tmp_path, has_token: bool) -> None:
     (file := tmp_path / "token").write_text(f"{(token := 't' * 32)}\n")
 
     def get(path: str, header: str) -> tuple[int, bool]:

@@ -43,7 +43,7 @@ class Pair:
         return asyncio.run(self.readiness.started()), asyncio.run(self.readiness.ready())
 
 
-def test_it_has_to_catch_up_once_and_may_lag_within_the_limit() -> None:
+def test_a_leaf_must_catch_up_once_and_may_then_lag_within_the_limit() -> None:
     pair = Pair()
     assert pair.probe(0, own=5, peer=100) == (BEHIND, BEHIND)
     assert pair.probe(5, own=99, peer=None) == (BEHIND, BEHIND)
@@ -53,17 +53,17 @@ def test_it_has_to_catch_up_once_and_may_lag_within_the_limit() -> None:
     assert pair.probe(45, own=200, peer=300) == ([], [])
 
 
-def test_it_stays_ready_while_nothing_is_fed_or_it_is_the_last() -> None:
+def test_a_leaf_stays_ready_when_no_rows_arrive_or_it_has_the_last_replica() -> None:
     pair = Pair()
     for now_s, peer in enumerate([7, 7, 3, None, "damaged"]):
         assert pair.probe(now_s * 1_000, own=7, peer=peer) == ([], [])
 
 
-def test_a_closed_replica_makes_it_unready_but_causes_no_restart() -> None:
+def test_a_closed_replica_makes_the_leaf_unready_but_causes_no_restart() -> None:
     assert Pair().probe(0, own="it is damaged", peer=7) == ([], ["c/0: it is damaged"])
 
 
-def test_it_has_not_started_before_it_is_in_the_catalog() -> None:
+def test_a_leaf_has_not_started_before_it_is_in_the_catalog() -> None:
     pair = Pair()
     del pair.snapshot.nodes["own"]
     assert all(pair.probe(0, own=7, peer=7))

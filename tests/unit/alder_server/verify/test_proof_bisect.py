@@ -94,7 +94,7 @@ def test_ranges_are_cut_without_gaps() -> None:
         assert len(made) == 1 or min(one.offsets for one in made) >= least
 
 
-def test_only_so_many_ranges_are_followed_and_the_others_are_counted() -> None:
+def test_a_limited_number_of_ranges_is_examined_and_the_rest_counted() -> None:
     asked = [Range(KEY, n, n + 1) for n in range(100)]
     log = [proof_pb2.RangeDigest(rows=1, rows_digest="a") for _ in asked]
     serving = [proof_pb2.RangeDigest(rows=0, rows_digest="") for _ in asked]
@@ -104,7 +104,7 @@ def test_only_so_many_ranges_are_followed_and_the_others_are_counted() -> None:
 
 
 @pytest.mark.parametrize("quarantined", ["", "no JSON"])
-def test_what_is_said_of_a_row(quarantined: str) -> None:
+def test_the_findings_for_one_row(quarantined: str) -> None:
     row = proof_pb2.StoredRow(
         source="log", partition=2, offset=7, digest="a", key="k", document='{"a":1}',
         document_bytes=7, quarantined=quarantined,

@@ -41,7 +41,7 @@ def test_a_small_collection_is_compared_whole() -> None:
 
 
 @pytest.mark.parametrize("fraction", [None, 0.1, 0.5])
-def test_a_sample_is_of_blocks_with_the_last_one_among_them(fraction: float | None) -> None:
+def test_a_sample_consists_of_blocks_and_includes_the_last(fraction: float | None) -> None:
     offsets = 4 * OFFSETS_FULL_MAX
     at = {LOG[0]: offsets // 2 + 5, LOG[1]: offsets // 2}
     one, again, other = (covered(at, Wanted(fraction, seed=seed)) for seed in (1, 1, 2))
@@ -58,7 +58,7 @@ def test_a_sample_is_of_blocks_with_the_last_one_among_them(fraction: float | No
         assert len(ranges) <= 1_024
 
 
-def test_a_sample_of_a_keyed_collection_is_of_shards() -> None:
+def test_a_sample_of_a_keyed_collection_consists_of_shards() -> None:
     coverage = covered({LOG[0]: 100}, Wanted(0.25, seed=3), keyed=True)
     assert len(coverage.shards) == 2
     assert coverage.ranges == (Range(LOG[0], 0, 100),)
@@ -68,7 +68,7 @@ def test_a_sample_of_a_keyed_collection_is_of_shards() -> None:
     assert covered({LOG[0]: 100}, Wanted(1.0, shards=(5,)), keyed=True).shards == (5,)
 
 
-def test_what_the_log_has_lost_is_refused_and_the_rest_compared() -> None:
+def test_lost_log_records_are_unverified_and_the_rest_is_compared() -> None:
     coverage = covered({LOG[0]: 100, LOG[1]: 50}, Wanted(), begins={LOG[0]: 30, LOG[1]: 60})
     assert coverage.ranges == (Range(LOG[0], 30, 100),)
     assert [refusal.part for refusal in coverage.refusals] == [
@@ -79,7 +79,7 @@ def test_what_the_log_has_lost_is_refused_and_the_rest_compared() -> None:
     assert not coverage.whole
 
 
-def test_a_file_that_is_gone_is_refused() -> None:
+def test_a_missing_file_is_unverified() -> None:
     coverage = covered({LOG[0]: 10, FILE: 20}, Wanted(), unreadable={FILE: "no such file"})
     assert coverage.ranges == (Range(LOG[0], 0, 10),)
     assert [(one.part, one.why) for one in coverage.refusals] == [
@@ -87,7 +87,7 @@ def test_a_file_that_is_gone_is_refused() -> None:
     ]
 
 
-def test_which_rows_of_keys_live_is_not_claimed_without_the_beginning() -> None:
+def test_deletions_are_not_compared_without_the_start_of_the_log() -> None:
     at, begins = {LOG[0]: 100}, {LOG[0]: 30}
     coverage = covered(at, Wanted(), begins, keyed=True)
     assert not coverage.deaths

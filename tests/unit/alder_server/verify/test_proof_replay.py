@@ -123,7 +123,7 @@ def ignore(offsets: int) -> None:
         (covered(Wanted(fraction=0.4, seed=5)), 4_096 + ROWS - 8_192),
     ],
 )
-def test_what_is_left_or_chosen_of_a_log_makes_the_same_rows(
+def test_a_truncated_or_sampled_log_yields_the_same_rows(
     tmp_path: Path, coverage: Coverage, rows: int
 ) -> None:
     proofs = compared(tmp_path, Log(), Log(begin=coverage.ranges[0].begin), coverage)
@@ -133,7 +133,7 @@ def test_what_is_left_or_chosen_of_a_log_makes_the_same_rows(
     assert any(proof.conditions for proof in proofs)
 
 
-def test_without_the_beginning_documents_of_keys_are_compared_and_deaths_are_not(
+def test_without_the_start_of_the_log_documents_are_compared_but_deletions_are_not(
     tmp_path: Path,
 ) -> None:
     coverage = covered(begin=4_500, keyed=True)
@@ -150,7 +150,7 @@ def test_one_altered_document_shows_in_the_total_too(tmp_path: Path) -> None:
     assert sorted(kinds) == [Kind.ALTERED, Kind.TOTAL]
 
 
-def test_what_a_split_inherits_of_retention_is_no_finding(tmp_path: Path) -> None:
+def test_retention_inherited_from_a_split_is_not_a_finding(tmp_path: Path) -> None:
     kept = CollectionSettings(retain_us=10_000_000)
     collection = Collection("c", 1, "k", settings=kept, next_shard=3)
     low, high = (next(k for k in "abcdefgh" if slot_of_key(k.encode()) in s) for s in (LOW, HIGH))
@@ -193,7 +193,7 @@ class Lying:
         return response
 
 
-def test_an_answer_with_other_rows_is_named(tmp_path: Path) -> None:
+def test_a_condition_that_finds_different_rows_is_reported(tmp_path: Path) -> None:
     async def main() -> ShardProof:
         collection, coverage = collection_of(), covered()
         async with rebuilt(collection, coverage, Log(), tmp_path) as log:
@@ -222,7 +222,7 @@ async def _refused(build: Callable[[], Awaitable[None]], reason: Reason, words: 
         (Log(begin_after_reads=3), 1 << 30, Reason.OUT_OF_RANGE, "gone"),
     ],
 )
-def test_a_building_that_cant_go_on_says_why(
+def test_a_failed_rebuild_reports_the_reason(
     tmp_path: Path, log: Log, size_bytes_max: int, reason: Reason, words: str
 ) -> None:
     async def build() -> None:
@@ -233,5 +233,5 @@ def test_a_building_that_cant_go_on_says_why(
     asyncio.run(_refused(build, reason, words))
 
 
-def test_a_range_says_where_it_is() -> None:
+def test_a_range_prints_its_partition_and_offsets() -> None:
     assert str(Range(KEY, 3, 9)) == "log/0 offsets 3 to 8"

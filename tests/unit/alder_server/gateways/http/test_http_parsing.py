@@ -28,13 +28,13 @@ def pieces(data: bytes, seed: int) -> list[bytes]:
 
 @SEEDED
 @given(OBJECTS, st.sampled_from([b"\n", b"\r\n", b"\n \n"]), st.integers())
-def test_lines_do_not_depend_on_the_pieces(objects, end, seed) -> None:
+def test_lines_do_not_depend_on_chunk_boundaries(objects, end, seed) -> None:
     texts = [json.dumps(one, ensure_ascii=False).encode() for one in objects]
     lines, data = Lines(), b"\xef\xbb\xbf" + end.join(texts) + b"\n"
     assert [line for piece in pieces(data, seed) for line in lines.feed(piece)] == texts
 
 
-def test_of_a_long_line_only_the_beginning_is_kept() -> None:
+def test_a_long_line_is_truncated() -> None:
     lines = Lines()
     assert lines.feed(b"x" * DOCUMENT_BYTES_MAX) == lines.feed(b"y") == []
     cut = TruncatedDocument(b"x" * PREFIX_BYTES, DOCUMENT_BYTES_MAX + 2)
@@ -51,7 +51,7 @@ def test_documents_in_json_keep_their_text(objects, indent) -> None:
 
 @SEEDED
 @given(st.text('[]{},:" 1.;q='))
-def test_any_text_is_read_or_refused(text) -> None:
+def test_any_text_is_parsed_or_refused(text) -> None:
     assert format_of(None, f"text/csv;{text}") in ("csv", "json")
     for read in (json_documents, check_host):
         with suppress(AlderError):
@@ -75,6 +75,6 @@ def test_completion_knows_all_functions_of_alder() -> None:
     assert OWN_FUNCTIONS == OWN
 
 
-def test_nan_is_no_json() -> None:
+def test_nan_is_not_valid_json() -> None:
     with pytest.raises(AlderError, match="NaN is no JSON value"):
         json_documents('[{"a": NaN}]')
