@@ -1,4 +1,4 @@
-"""A server for tests of backups: real checkpoints, but of plain files in place of stores."""
+"""A fake server for backup tests. It takes real checkpoints, of plain files instead of stores."""
 
 import asyncio
 import math

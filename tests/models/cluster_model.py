@@ -1,4 +1,4 @@
-"""A catalog with leaves that are only numbers, for the pure parts of placement and jobs."""
+"""A real catalog with simulated leaves, for testing placement and jobs without I/O."""
 
 import random
 from collections import Counter
@@ -27,14 +27,14 @@ END = 10
 
 @dataclass
 class Copy:
-    """What a leaf has of a shard."""
+    """The state of one simulated replica."""
 
     offset: int = END
     wrong: bool = False
 
 
 class ModelCluster:
-    """A leaf's zone is the first letter of its name."""
+    """A simulated cluster. A leaf's zone is the first letter of its name."""
 
     def __init__(self, *leaves: str) -> None:
         self.state = CatalogState(Snapshot())
@@ -42,7 +42,7 @@ class ModelCluster:
         self.disks: dict[str, dict[tuple[int, int], Copy]] = {}
         self.free_bytes: dict[str, int] = {}
         self.sizes: dict[int, int] = {}
-        """Bytes and rows by shard number; a hundredth of it is the load."""
+        """The size of each shard, used as both bytes and rows. The load is a hundredth of it."""
         self.lost: set[str] = set()
         self.readers: list[str] = []
         self.add(*leaves)
@@ -125,7 +125,10 @@ class ModelCluster:
         return max(self.state.jobs)
 
     def work(self, leaf: str, rng: random.Random | None = None) -> None:
-        """A leaf follows the catalog, and reads on a little. By chance it builds a wrong copy."""
+        """Runs one step of a leaf: it catches up a little and follows the catalog.
+
+        With ``rng``, it sometimes builds a wrong replica.
+        """
         for copy in self.disks[leaf].values():
             copy.offset = min(END, copy.offset + END // 2)
         for collection in self.state.snapshot.collections.values():
@@ -137,7 +140,7 @@ class ModelCluster:
                     self.disks[leaf][key] = Copy(0, bool(rng and rng.random() < 0.15))
 
     def control(self) -> None:
-        """A controller that remembers nothing takes each operation one step further at most."""
+        """Runs a stateless controller once, which advances each operation by at most one step."""
         reports = self.reports()
         for job in [one for one in self.state.jobs.values() if not one.has_ended]:
             for index, operation in enumerate(job.operations):
@@ -160,7 +163,7 @@ class ModelCluster:
         return Observed(reports, running.served_cut(reports), orphaned, difference, self.readers)
 
     def run(self, rounds: int = 200) -> Job:
-        """Until all jobs have ended, or for so many rounds. Returns the newest job."""
+        """Runs until all jobs have ended, for at most ``rounds`` rounds. Returns the newest job."""
         for _ in range(rounds):
             if all(job.has_ended for job in self.state.jobs.values()):
                 break

@@ -1,4 +1,4 @@
-"""A controller for the time of a scenario, and its calls in the short form that tests want."""
+"""Runs a test scenario against a controller, with shorthands for its calls."""
 
 import asyncio
 from collections.abc import Awaitable, Callable
@@ -32,7 +32,10 @@ def use(
     lease_s: float = 3.0,
     **limits: int,
 ) -> None:
-    """Runs a scenario on a controller with a log; nothing expires but on demand."""
+    """Runs a scenario on a controller with a log.
+
+    Leases expire only if the test moves the clock.
+    """
 
     async def run() -> None:
         log = EmbeddedLog(path / "log", lambda: 1)

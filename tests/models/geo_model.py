@@ -1,4 +1,4 @@
-"""What shapes and distances mean, in plain Python over single points."""
+"""A reference implementation of shapes and distances, in plain Python for single points."""
 
 import math
 from collections.abc import Sequence
@@ -36,7 +36,7 @@ def in_box(point: Point, south: float, west: float, north: float, east: float) -
 
 
 def in_rings(point: Point, rings: Sequence[Sequence[Point]]) -> bool:
-    """By the sum of the angles at which a point sees the edges of each ring; not for its edges."""
+    """Tests containment by the winding number of each ring. Not valid for points on an edge."""
     inside = False
     for ring in rings:
         turned = 0.0

@@ -1,8 +1,8 @@
 """Events in the shape of GitHub's public ones, made from a seed: all names and texts are invented.
 
-What makes them worth testing with: the payload has other fields for each type of event, a pull
-request has hundreds, many are null or missing, lists hold objects or nothing, and texts are long
-and full of what JSON has to escape.
+They make good test data: the payload has different fields for each type of event, a pull request
+has hundreds, many are null or missing, lists hold objects or are empty, and strings are long and
+full of characters that JSON has to escape.
 """
 
 import json
@@ -77,7 +77,7 @@ def _event(rng: random.Random, number: int) -> Json:
 
 
 def _skewed(rng: random.Random, count: int) -> int:
-    """A number from 1 to ``count``; the low ones come often."""
+    """A random number from 1 to ``count``, skewed towards low numbers."""
     return 1 + int(count * rng.random() ** 1.5)
 
 
@@ -102,12 +102,12 @@ def _hash(rng: random.Random) -> str:
 
 
 def _big(rng: random.Random) -> int:
-    """More than a float holds exactly."""
+    """A random integer that is too large for a float to hold exactly."""
     return rng.randrange(1 << 53, 1 << 63)
 
 
 def _text(rng: random.Random, phrases_max: int) -> str:
-    """Most are short, a few are long."""
+    """A random text. Most are short, a few are long."""
     count = 1 + int(phrases_max * rng.random() ** 6)
     return rng.choice([" ", "\n", "\r\n\r\n"]).join(rng.choices(PHRASES, k=count))
 
@@ -154,7 +154,7 @@ def _repository(rng: random.Random) -> Json:
 
 
 def _labels(rng: random.Random) -> list[Json]:
-    """Mostly none."""
+    """A random list of labels, usually empty."""
     return [
         {"id": _big(rng), "name": rng.choice(PHRASES), "description": None, "default": False}
         for _ in range(rng.choice([0, 0, 0, 1, 3]))
@@ -233,7 +233,7 @@ def _open_or_merge(rng: random.Random) -> Json:
 
 
 def _comment(rng: random.Random) -> Json:
-    """Its position is a number, a text or null."""
+    """A random comment. Its position is a number, a string or null."""
     position = rng.choice([rng.randrange(90), "outdated", None])
     return {"id": _big(rng), "user": _user(rng), "position": position, "body": _text(rng, 90)}
 
@@ -267,4 +267,4 @@ _PAYLOADS: dict[str, tuple[int, Callable[[random.Random], Json]]] = {
     "GollumEvent": (4, lambda rng: {"pages": [{"title": _text(rng, 2), "summary": None}]}),
     "PublicEvent": (4, lambda rng: {}),
 }
-"""By type of event: its share, and what makes its payload."""
+"""For each type of event: its relative frequency, and the function that makes its payload."""

@@ -1,4 +1,4 @@
-"""Records of the log one by one, for tests: the Arrow streams of appends and reads, both ways."""
+"""Converts between single log records and the Arrow streams of appends and reads, for tests."""
 
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass

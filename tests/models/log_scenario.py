@@ -1,4 +1,4 @@
-"""A log for the time of a scenario, and its calls in the short form that tests want."""
+"""Runs a test scenario against an embedded log, with shorthands for its calls."""
 
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable

@@ -11,7 +11,7 @@ from urllib.parse import unquote, urlsplit
 
 @dataclass
 class RegisteredSchemas:
-    """Schemas by number, and by subject; each is what the API answers."""
+    """The registry's API responses, by schema id and by subject."""
 
     url: str = ""
     by_number: dict[int, dict[str, object]] = field(default_factory=dict)
@@ -19,7 +19,10 @@ class RegisteredSchemas:
     asked: list[str] = field(default_factory=list)
 
     def add(self, text: str, kind: str, *references: str, subject: str = "") -> int:
-        """Registers a schema; ``references`` are subjects, which are their names, too."""
+        """Registers a schema.
+
+        Each of ``references`` is both the subject and the name of a schema.
+        """
         number = 1_000 + len(self.by_number)
         answer: dict[str, object] = {
             "id": number,

@@ -1,4 +1,4 @@
-"""Text search in plain Python: what queries mean and how BM25 scores, over lists of words."""
+"""A reference implementation of text search and BM25 scoring, over lists of words."""
 
 import math
 from collections.abc import Mapping, Sequence
@@ -14,7 +14,7 @@ SEPARATORS = [" ", "  ", ", ", "-", "\n", "!", "…", "\u00a0", "\0", "'", '"', 
 
 
 def texts() -> st.SearchStrategy[str]:
-    """Texts in which words repeat, meet and lie inside each other."""
+    """Generates texts in which words repeat, touch each other and contain each other."""
     parts = st.lists(st.sampled_from([*VOCABULARY, *SEPARATORS, *SEPARATORS]), max_size=12)
     return parts.map("".join)
 
@@ -37,7 +37,7 @@ def queries() -> st.SearchStrategy[Query]:
 
 
 def joined(kind: type[Both] | type[Either], parts: Sequence[Query]) -> Query:
-    """The parts joined, those of the same kind flat."""
+    """Joins the parts with AND or OR, and flattens nested parts of the same kind."""
     flat: list[Query] = []
     for part in parts:
         same = isinstance(part, (Both, Either)) and type(part) is kind
@@ -46,7 +46,7 @@ def joined(kind: type[Both] | type[Either], parts: Sequence[Query]) -> Query:
 
 
 def places(text: Sequence[str], one: Words) -> list[int]:
-    """Where words in a row begin in a text, none overlapping the one before."""
+    """The start positions of the non-overlapping occurrences of a phrase in a text."""
     found: list[int] = []
     free = 0
     for begin in range(len(text) - len(one.words) + 1):

@@ -1,8 +1,8 @@
-"""How a value is read, in plain Python: the rule of docs/values.md, one value at a time.
+"""A reference implementation of the type coercion rules of docs/values.md, value by value.
 
-Values are as ``json.loads`` gives them; numbers are exact, since Python compares an ``int`` with a
-``float`` by their true values. Times of typed sources are a ``datetime`` in UTC without a zone.
-``None`` is NULL, and what compares with it.
+Values are as ``json.loads`` returns them. Numbers are exact, since Python compares an ``int`` with
+a ``float`` by their true values. Timestamps from typed sources are naive ``datetime`` objects in
+UTC. ``None`` is NULL, and also the result of a comparison with NULL.
 """
 
 import json
@@ -35,13 +35,13 @@ _TIME: Final = re.compile(
 
 @dataclass(frozen=True)
 class Quoted:
-    """A literal in quotes, or a text as parameter: it follows the value that it meets."""
+    """A quoted literal or string parameter. It takes the type of the value it is compared with."""
 
     text: str
 
 
 def kind(value: Value) -> str:
-    """What was sent."""
+    """The name of the value's type, as it was ingested."""
     if value is None:
         return "null"
     if isinstance(value, bool):
@@ -51,19 +51,19 @@ def kind(value: Value) -> str:
 
 
 def kinds(values: Iterable[Value]) -> frozenset[str]:
-    """What a path holds."""
+    """The names of the types of a path's non-null values."""
     return frozenset(map(kind, values)) - {"null"}
 
 
 MIXED: Final = frozenset({"boolean", "number", "text", "time", "list", "object"})
-"""Of a path that may hold anything, such as a member of a list."""
+"""The types of a path that may hold anything, such as an element of a list."""
 
 
-# A value as the place asks for it
+# Implicit type coercion
 
 
 def as_number(value: Value, path: frozenset[str] = MIXED) -> Number | None:
-    """A number, or text that spells a finite one."""
+    """Coerces to a number. A string must parse as a finite number."""
     match kind(value):
         case "number":
             return value
@@ -77,7 +77,7 @@ def as_number(value: Value, path: frozenset[str] = MIXED) -> Number | None:
 
 
 def as_text(value: Value) -> str | None:
-    """Text, or what it is written as."""
+    """Coerces to a string."""
     match kind(value):
         case "null":
             return None
@@ -92,7 +92,7 @@ def as_text(value: Value) -> str | None:
 
 
 def as_time(value: Value) -> datetime | None:
-    """A time in UTC, or text that spells one in ISO 8601; without an offset it is in UTC."""
+    """Coerces to a UTC timestamp. A string must be ISO 8601, and is UTC if it has no offset."""
     if kind(value) == "time":
         return value
     match = _TIME.match(value) if kind(value) == "text" else None
@@ -114,7 +114,7 @@ def as_time(value: Value) -> datetime | None:
 
 
 def _same_kind(value: Value, literal: object) -> tuple[object, object]:
-    """A value and a literal as they are compared."""
+    """Coerces a value and a literal to the type in which they are compared."""
     if not isinstance(literal, Quoted):
         read = {int: as_number, float: as_number, datetime: as_time}[type(literal)]
         return read(value), literal
@@ -137,7 +137,7 @@ def compare(sign: str, value: Value, literal: object) -> bool | None:
 def compare_values(
     sign: str, left: Value, right: Value, left_path: frozenset[str], right_path: frozenset[str]
 ) -> bool | None:
-    """``left sign right`` of two paths, which hold these kinds."""
+    """Evaluates ``left sign right`` for values of two paths that hold the given types."""
     if {"number"} in (left_path, right_path) or kind(left) == kind(right) == "number":
         return _compared(sign, as_number(left), as_number(right))
     if {"time"} in (left_path, right_path):
@@ -146,25 +146,25 @@ def compare_values(
 
 
 def _plain_text(value: Value) -> str | None:
-    """The text in which equal numbers are equal: a whole float is written as an integer."""
+    """Coerces to a string so that equal numbers match: a whole float is written as an integer."""
     whole = isinstance(value, float) and value.is_integer()
     return as_text(int(value) if whole else value)
 
 
 def all_of(parts: Iterable[bool | None]) -> bool | None:
-    """AND of SQL."""
+    """SQL's three-valued AND."""
     found = set(parts)
     return False if False in found else None if None in found else True
 
 
 def any_of(parts: Iterable[bool | None]) -> bool | None:
-    """OR of SQL."""
+    """SQL's three-valued OR."""
     found = set(parts)
     return True if True in found else None if None in found else False
 
 
 def negated(truth: bool | None) -> bool | None:
-    """NOT of SQL."""
+    """SQL's three-valued NOT."""
     return None if truth is None else not truth
 
 
@@ -180,7 +180,7 @@ def like(value: Value, pattern: str) -> bool | None:
 
 
 def order_key(value: Value, path: frozenset[str] = MIXED) -> tuple[int, object]:
-    """Where a value stands: numbers, then text, then the rest, which has no order here."""
+    """The sort key of a value: numbers, then strings, then all others in no particular order."""
     number = None if path == {"text"} else as_number(value, path)
     if number is not None:
         return 0, number
@@ -192,10 +192,10 @@ def order_key(value: Value, path: frozenset[str] = MIXED) -> tuple[int, object]:
 def in_order(
     values: Sequence[Value], path: frozenset[str] = MIXED, descending: bool = False
 ) -> list[tuple[int, object]]:
-    """The keys of values in their order.
+    """The sort keys of the values, sorted.
 
-    Descending turns the order within numbers and within texts only: the largest number comes
-    first, as ``max`` has it, and NULL stays last, as in DuckDB.
+    Descending order applies only within numbers and within strings: the largest number comes first,
+    consistent with ``max``, and NULL stays last, as in DuckDB.
     """
     keys = [order_key(value, path) for value in values]
     places = sorted({place for place, _ in keys})
@@ -207,25 +207,25 @@ def in_order(
 
 
 def group_key(value: Value) -> tuple[str, object]:
-    """Equal for values of one group: 12 and 12.0, but not 12 and '12'."""
+    """The GROUP BY key of a value: 12 and 12.0 are one group, but 12 and '12' are not."""
     found = kind(value)
     return found, as_text(value) if found in {"list", "object"} else value
 
 
 def total(values: Iterable[Value], path: frozenset[str] = MIXED) -> Number | None:
-    """``sum``."""
+    """SQL's ``sum``."""
     numbers = [number for one in values if (number := as_number(one, path)) is not None]
     return sum(numbers) if numbers else None
 
 
 def average(values: Sequence[Value], path: frozenset[str] = MIXED) -> float | None:
-    """``avg``."""
+    """SQL's ``avg``."""
     numbers = [number for one in values if (number := as_number(one, path)) is not None]
     return sum(numbers) / len(numbers) if numbers else None
 
 
 def median(values: Iterable[Value], path: frozenset[str] = MIXED) -> float | None:
-    """``median``, between two values their mean."""
+    """SQL's ``median``; for an even count, the mean of the two middle values."""
     numbers = [number for one in values if (number := as_number(one, path)) is not None]
     return statistics.median(numbers) if numbers else None
 
@@ -235,7 +235,7 @@ def extreme(
     values: Iterable[Value],
     path: frozenset[str] = MIXED,
 ) -> object:
-    """``min`` or ``max``: of the numbers where there are any, else of the texts."""
+    """SQL's ``min`` or ``max``: over the numbers if there are any, otherwise over the strings."""
     keys = [order_key(value, path) for value in values]
     first = min((place for place, _ in keys), default=3)
     return choose(key for place, key in keys if place == first) if first < 2 else None

@@ -1,4 +1,4 @@
-"""Settings files: what fits is taken, all else is named."""
+"""Settings files: valid values are loaded, and errors name the invalid ones."""
 
 from dataclasses import dataclass
 from pathlib import Path
@@ -50,7 +50,7 @@ def test_fields_are_taken_and_others_keep_their_defaults() -> None:
         ({"inner": 3}, "inner must be of type Inner"),
     ],
 )
-def test_what_does_not_fit_is_named(table: dict[str, object], words: str) -> None:
+def test_invalid_settings_are_named(table: dict[str, object], words: str) -> None:
     with pytest.raises(AlderError, match=words):
         settings_from(Sample, table, "file.toml")
 
@@ -77,7 +77,7 @@ def test_an_unreadable_file_is_an_error(tmp_path: Path, text: str | None, words:
         load_node(path)
 
 
-def test_settings_that_went_are_accepted_with_a_warning(caplog) -> None:
+def test_obsolete_settings_are_accepted_with_a_warning(caplog) -> None:
     for kind, gone in WITHOUT_EFFECT.items():
         settings = {one.__name__: one for one in TIERS}[kind]
         assert not gone.keys() & settings.__dataclass_fields__.keys()

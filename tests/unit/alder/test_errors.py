@@ -1,4 +1,4 @@
-"""Errors keep what they say when they are sent to another process."""
+"""Errors keep their class and fields when they are pickled for another process."""
 
 import copy
 import pickle

@@ -77,7 +77,7 @@ def partitions(*begins: int) -> list[SourcePartition]:
     return [SourcePartition(number, begin_offset=begin) for number, begin in enumerate(begins)]
 
 
-def test_a_topic_is_registered_whole_and_only_grows() -> None:
+def test_a_topic_is_registered_completely_and_only_grows() -> None:
     first = registered_topic(TOPIC, "id", partitions(7, 0), 10)
     assert (first.topic_id, list(first.partitions)) == ("id", partitions(7, 0))
     assert registered_topic(first, "id", partitions(9, 9), 10) is first
@@ -95,7 +95,7 @@ def test_another_topic_of_the_name_is_refused() -> None:
 
 @pytest.mark.parametrize("numbers", [[], [1], [0, 2]])
 def test_partitions_of_a_topic_have_no_gap(numbers: list[int]) -> None:
-    with pytest.raises(AlderError, match="not those from 0 on"):
+    with pytest.raises(AlderError, match="not numbered from 0 without gaps"):
         registered_topic(TOPIC, "id", map(SourcePartition, numbers), 10)
     with pytest.raises(AlderError, match="at most 2 partitions"):
         registered_topic(TOPIC, "id", partitions(0, 0, 0), 2)
@@ -138,7 +138,7 @@ def test_sources_are_the_log_and_numbered_files() -> None:
     )
 
 
-def test_an_unknown_name_brings_the_nearest() -> None:
+def test_an_unknown_name_suggests_the_nearest() -> None:
     assert "did you mean flights?" in unknown_collection("fligths", ["planes", "flights"]).message
     assert "did you mean" not in unknown_collection("zzz", ["planes"]).message
 
@@ -218,14 +218,14 @@ def kept(retain_us: int = 0, history_us: int = 0) -> catalog_pb2.CollectionSetti
         ({"source_urls": [f"file:///{n}" for n in range(65)]}, Reason.LIMIT),
     ],
 )
-def test_what_can_not_be_a_collection(fields: dict[str, object], reason: Reason) -> None:
+def test_invalid_create_requests_are_rejected(fields: dict[str, object], reason: Reason) -> None:
     request = catalog_pb2.CreateCollectionRequest(**{"name": "ok", **fields})
     with pytest.raises(AlderError) as caught:
         check_create(request, ControllerSettings())
     assert caught.value.reason is reason
 
 
-def test_what_can_be_a_collection() -> None:
+def test_a_valid_create_request_is_accepted() -> None:
     request = catalog_pb2.CreateCollectionRequest(
         name="_A9",
         shards=4096,

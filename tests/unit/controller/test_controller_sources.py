@@ -53,7 +53,7 @@ def refused(reason: Reason, text: str, collection: Collection, **request: object
     assert caught.value.reason is reason
 
 
-def test_a_pause_begins_an_epoch_once() -> None:
+def test_a_pause_starts_a_new_epoch_once() -> None:
     paused = after(EVENTS, "kafka1", paused=True)
     assert [source.paused for source in paused.sources] == [False, True]
     assert paused.epoch == 4
@@ -68,7 +68,7 @@ def test_a_pause_begins_an_epoch_once() -> None:
     check_none_paused(resumed)
 
 
-def test_a_seek_names_what_is_not_read() -> None:
+def test_a_seek_records_the_skipped_range() -> None:
     paused = after(EVENTS, "kafka1", paused=True)
     sought = after(paused, "kafka1", seeks=((0, 10, 20), (1, 7, 7)))
     assert (skipped(sought), skipped(sought, 1)) == ([(10, 20)], [])
@@ -82,11 +82,11 @@ def test_a_seek_names_what_is_not_read() -> None:
     assert skipped(after(on, "kafka1", seeks=((0, 40, 50),))) == [(10, 30), (40, 50)]
 
 
-def test_what_can_not_be_is_refused() -> None:
+def test_invalid_source_changes_are_rejected() -> None:
     paused = after(EVENTS, "kafka1", paused=True)
     refused(Reason.CONFLICT, "is being read; pause it first", EVENTS, seeks=((0, 1, 2),))
     refused(Reason.CONFLICT, "changed meanwhile", paused, seeks=((0, 1, 2),), epoch=3)
-    refused(Reason.INVALID_ARGUMENT, "is there, once", paused, seeks=((0, 9, 8),))
+    refused(Reason.INVALID_ARGUMENT, "can't seek back to 8", paused, seeks=((0, 9, 8),))
     refused(Reason.INVALID_ARGUMENT, "no partition 5", paused, seeks=((5, 1, 2),))
     refused(Reason.INVALID_ARGUMENT, "no source 'k'", paused, sources=("k",), paused=True)
     refused(
@@ -99,18 +99,18 @@ def test_what_can_not_be_is_refused() -> None:
     many = paused
     for begin in (10, 20, 30):
         many = after(many, "kafka1", seeks=((0, begin, begin + 1),))
-    refused(Reason.LIMIT, "more than 3 ranges", many, seeks=((0, 40, 41),))
+    refused(Reason.LIMIT, "more than 3 skipped ranges", many, seeks=((0, 40, 41),))
     built = replace(EVENTS, name="events#next", topic="events")
     state = CatalogState(Snapshot(1, {"events": EVENTS, "events#next": built}))
     request = catalog_pb2.ChangeSourcesRequest(collection="events", paused=True)
     for collection in (EVENTS, built):
-        with pytest.raises(AlderError, match="being built anew") as caught:
+        with pytest.raises(AlderError, match="being rebuilt") as caught:
             changed(state, collection, request, ControllerSettings(), 3)
         assert caught.value.reason is Reason.CONFLICT
 
 
 @given(st.lists(st.tuples(st.integers(0, 20), st.integers(0, 20)), max_size=12))
-def test_ranges_hold_exactly_what_was_sought_past(steps: list[tuple[int, int]]) -> None:
+def test_ranges_hold_exactly_the_skipped_offsets(steps: list[tuple[int, int]]) -> None:
     """Each step reads some records, and then seeks past some; a seek may follow another."""
     collection = after(EVENTS, "kafka1", paused=True)
     position, passed = 0, set[int]()
@@ -164,7 +164,7 @@ def test_sources_are_added_by_users_and_by_patterns() -> None:
     for url, why in (
         ("file:///x", "read already, as the source file1"),
         ("file:///y", "at most 6 sources"),
-        ("kafka://h:1/t?format=avro&registry=http://u:p@r", "has a login"),
+        ("kafka://h:1/t?format=avro&registry=http://u:p@r", "contains credentials"),
     ):
         with pytest.raises(AlderError, match=why):
             extended(found, url)

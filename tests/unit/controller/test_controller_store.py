@@ -1,4 +1,4 @@
-"""The catalog's file: what was committed is there, and only from the state it was made for."""
+"""The catalog file: commits are durable, and apply only to the revision they were made for."""
 
 import asyncio
 import shutil
@@ -32,7 +32,7 @@ FULL = Collection(
 NODE = Node("leaf1", catalog_pb2.NODE_ROLE_LEAF, "h:1", live=True, generation=7)
 
 
-def test_a_new_catalog_is_empty_and_newer_than_nothing(tmp_path: Path) -> None:
+def test_a_new_catalog_is_empty_and_has_a_revision_above_zero(tmp_path: Path) -> None:
     store = CatalogStore(tmp_path / "new" / "catalog.db")
     state = store.load()
     assert state.snapshot.revision == FIRST_REVISION > 0
@@ -52,7 +52,7 @@ def test_commits_survive_a_restart(tmp_path: Path) -> None:
     assert again.snapshot.nodes == {"leaf1": replace(NODE, live=False)}
 
 
-def test_of_two_writers_that_saw_the_same_one_has_to_look_again(tmp_path: Path) -> None:
+def test_the_second_of_two_concurrent_writers_gets_a_conflict(tmp_path: Path) -> None:
     first, second = CatalogStore(tmp_path / "c.db"), CatalogStore(tmp_path / "c.db")
     seen = first.load()
     assert second.load() == seen
@@ -66,7 +66,7 @@ def test_of_two_writers_that_saw_the_same_one_has_to_look_again(tmp_path: Path) 
     assert first.load().snapshot.collections == {}
 
 
-def test_a_file_that_is_no_catalog_is_reported(tmp_path: Path) -> None:
+def test_a_file_that_is_not_a_catalog_is_reported(tmp_path: Path) -> None:
     path = tmp_path / "c.db"
     path.write_bytes(b"not a database at all" * 100)
     with pytest.raises(AlderError) as caught:
@@ -95,7 +95,7 @@ def test_a_path_that_can_not_be_opened_is_reported(tmp_path: Path) -> None:
 
 
 def begun(path: Path, *names: str) -> Origins:
-    """One life of a controller, in which it creates collections."""
+    """Starts a catalog, creates collections, closes it, and returns its origins."""
 
     async def main() -> Origins:
         catalog = Catalog(path, 1 << 20, lambda _: True)
@@ -114,7 +114,9 @@ def begun(path: Path, *names: str) -> Origins:
     return asyncio.run(main())
 
 
-def test_ids_tell_a_catalog_from_others_and_from_older_copies_of_itself(tmp_path: Path) -> None:
+def test_origins_distinguish_a_catalog_from_others_and_from_its_older_copies(
+    tmp_path: Path,
+) -> None:
     path, copy = tmp_path / "c.db", tmp_path / "copy.db"
     begun(path, "a", "b")
     shutil.copy(path, copy)

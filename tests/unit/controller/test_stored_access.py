@@ -28,7 +28,7 @@ def access():
     return AccessList(message)
 
 
-def test_a_file_of_the_third_format_gains_them_under_its_checksum(tmp_path, access):
+def test_a_format_3_file_gains_an_access_table_that_the_checksum_covers(tmp_path, access):
     path = tmp_path / "catalog"
     with closing(CatalogStore(path)) as store:
         before = store.commit(store.load(), [PutCollection(Collection("x", 1))])
@@ -45,7 +45,7 @@ def test_a_file_of_the_third_format_gains_them_under_its_checksum(tmp_path, acce
         store.load()
 
 
-def test_a_shared_catalog_changes_its_format_only_with_them(tmp_path, access):
+def test_a_shared_catalog_uses_format_2_only_with_users_or_roles(tmp_path, access):
     without = CatalogState(Snapshot(1))
     for state, version in (without, 1), (without.applied([PutAccess(access)]), 2):
         data = encode_state(state, SnapshotEncoder())
@@ -55,7 +55,7 @@ def test_a_shared_catalog_changes_its_format_only_with_them(tmp_path, access):
         assert store.load().snapshot.access == access
 
 
-def test_a_verifier_has_the_keys_of_the_token_and_looks_alike_for_strangers(access):
+def test_a_verifier_has_the_token_keys_and_hides_whether_a_user_exists(access):
     known, unknown = access.scram_verifier("a"), access.scram_verifier("b")
     salted = hashlib.pbkdf2_hmac("sha256", TOKEN.encode(), known.salt, known.iterations)
     assert [one.server_key for one in known.keys] == [hmac.digest(salted, b"Server Key", "sha256")]

@@ -1,4 +1,4 @@
-"""JWTs: only what the issuer has signed for this server gets in; its keys are read sparingly."""
+"""Only JWTs that the issuer signed for this server are accepted, and its keys are cached."""
 
 import asyncio
 import base64
@@ -89,7 +89,7 @@ def test_each_kind_of_key(file, kind, size, algorithm, as_pem):
     assert asyncio.run(outcome(checker(file), signed(key, algorithm, aud=["x", "alder"]))) == "ana"
 
 
-def test_what_is_not_signed_for_this_server_and_for_now_is_refused(file):
+def test_invalid_expired_and_foreign_tokens_are_rejected(file):
     body = f"{part({'alg': 'HS256', 'kid': 'a'})}.{part(claims())}"
     tokens = [
         *(signed(**{name: None}) for name in ("iss", "aud", "sub", "exp")),
@@ -117,7 +117,7 @@ def test_what_is_not_signed_for_this_server_and_for_now_is_refused(file):
         ("", {"roles": ["a"], "": ["a"]}, ()),
     ],
 )
-def test_the_claim_of_roles(file, name, claimed, roles):
+def test_roles_are_read_from_the_configured_claim(file, name, claimed, roles):
     principal = asyncio.run(checker(file, roles_claim=name).principal_of(signed(**claimed)))
     assert principal.claimed_roles == roles
 
@@ -144,7 +144,7 @@ def test_damaged_tokens_and_keys_cause_no_other_error(file):
     asyncio.run(scenario())
 
 
-def test_keys_are_replaced_without_a_read_for_each_token(issuer):
+def test_keys_are_rotated_without_a_fetch_per_token(issuer):
     async def scenario():
         old, new = signed(), signed(NEXT)
         assert await asyncio.gather(*(outcome(issuer.jwts, old) for _ in range(9))) == ["ana"] * 9
@@ -165,7 +165,7 @@ def test_keys_are_replaced_without_a_read_for_each_token(issuer):
 
 
 @pytest.mark.parametrize("status", [302, 500])
-def test_keys_outlast_a_failing_issuer_for_a_day(issuer, status):
+def test_cached_keys_survive_an_issuer_outage_for_a_day(issuer, status):
     async def scenario():
         assert await outcome(issuer.jwts, signed()) == "ana"
         issuer.status, issuer.now_s = status, STALE_S / 2
@@ -177,13 +177,13 @@ def test_keys_outlast_a_failing_issuer_for_a_day(issuer, status):
     asyncio.run(scenario())
 
 
-def test_wrong_settings_are_told_at_the_start(file):
+def test_invalid_settings_fail_at_startup(file):
     file.write_text('{"keys": [{"kty": "oct", "k": "c2VjcmV0"}]}')
     for place, said in [
         (file, "has no public key"),
         (f"{file}2", "can't read"),
         ("http://issuer.invalid/keys", "https://"),
-        ("https://a:b@issuer.invalid/keys", "without a login"),
+        ("https://a:b@issuer.invalid/keys", "without a user name or password"),
     ]:
         with pytest.raises(AlderError, match=said):
             checker(place)

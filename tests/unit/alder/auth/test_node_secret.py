@@ -7,7 +7,7 @@ from alder.auth.settings import AuthSettings
 from alder.errors import AlderError
 
 
-def test_a_whole_server_makes_its_own_once(tmp_path):
+def test_a_standalone_server_generates_its_secret_once(tmp_path):
     assert node_secrets(AuthSettings(), tmp_path) == ()
     made = node_secrets(AuthSettings("required"), tmp_path)
     assert node_secrets(AuthSettings("required"), tmp_path) == made
@@ -18,7 +18,7 @@ def test_a_whole_server_makes_its_own_once(tmp_path):
 
 
 @pytest.mark.parametrize("text", ["", "hunter2", "é" * 40, "a" * 40 + "\nhunter2", "a" * 9_000])
-def test_a_weak_secret_is_refused_and_not_repeated(tmp_path_factory, text):
+def test_a_weak_secret_is_rejected_and_not_shown(tmp_path_factory, text):
     path = tmp_path_factory.mktemp("secret") / "file"
     path.write_text(text)
     with pytest.raises(AlderError, match="32 to 512") as caught:

@@ -36,7 +36,7 @@ def manifest(directory: str = "leaf-0/1-ev/0", name: str = "1.sst", sha256: str 
     )
 
 
-def test_the_first_format_is_read_and_a_later_one_is_not_called_damaged() -> None:
+def test_format_1_is_read_and_a_newer_format_is_not_reported_as_damaged() -> None:
     assert decode(FORMAT_1, "it") == manifest()
     with pytest.raises(AlderError, match="use the version that wrote it"):
         decode(b'{"format": 2}', "it")
@@ -55,8 +55,8 @@ def test_damage_never_gives_another_manifest() -> None:
 
 @pytest.mark.parametrize("field", ["directory", "name", "sha256"])
 @pytest.mark.parametrize("text", ["..", "/x", "a/../../x", "a\0"])
-def test_names_that_lead_elsewhere_are_refused(field: str, text: str) -> None:
-    with pytest.raises(AlderError, match="can't name a"):
+def test_path_traversal_in_names_is_rejected(field: str, text: str) -> None:
+    with pytest.raises(AlderError, match=r"is not a valid (file|chunk) name"):
         decode(encode(manifest(**{field: text})), "it")
 
 

@@ -10,7 +10,7 @@ from alder.v1.backup_pb2 import BackupManifest
 
 
 def backup(*shards: int, run: str = "a", begin: int = 0) -> BackupManifest:
-    """A backup whose shards stand at these offsets of partition 0."""
+    """A backup whose shards are at these offsets of partition 0."""
     topic = {"begin": at(f"log/0:{begin}"), "end": at(f"log/0:{max(shards)}, log/1:7")}
     made = BackupManifest(run=run, topics={"ev": topic}, parts=[{}, {"directory": "log"}])
     for number, offset in enumerate(shards):
@@ -38,13 +38,13 @@ def test_shards_come_from_the_newest_backup_in_which_none_is_past_the_cut() -> N
     assert (plan.cut, str(plan.ends["ev"])) == ({"ev": {0: 50}}, "log/0:50, log/1:7")
 
 
-def test_a_shard_of_another_run_may_have_other_records() -> None:
+def test_shards_from_another_server_run_are_not_used() -> None:
     assert offsets(to("log/0:50", backup(90), backup(40, run="b"))) == {}
 
 
-def test_the_log_has_to_lead_from_the_shard_to_the_cut() -> None:
+def test_the_log_must_cover_the_range_from_the_shard_to_the_cut() -> None:
     assert offsets(to("log/0:50", backup(90, begin=30), backup(30))) == {0: 30}
-    with pytest.raises(AlderError, match="too late to fill it"):
+    with pytest.raises(AlderError, match="too late to rebuild it"):
         to("log/0:50", backup(90, begin=30), backup(29))
 
 
@@ -67,13 +67,13 @@ def test_positions_that_the_backup_does_not_have_are_refused(text: str, said: st
         to(text, newest)
 
 
-def test_only_takes_the_parts_of_the_backup() -> None:
+def test_only_selects_parts_of_the_backup() -> None:
     plan = plan_of(backup(1, 2), ["leaf-1", "log"], {}, [])
     assert ([one.directory for one in plan.parts], plan.whole) == (["log", "leaf-1/1-ev/1"], False)
     with pytest.raises(AlderError, match="has no 'leaf-2'; it has catalog, leaf-0, leaf-1, log"):
         plan_of(backup(1, 2), ["leaf-2"], {}, [])
 
 
-def test_a_log_in_kafka_is_not_cut() -> None:
+def test_a_log_in_kafka_cannot_be_truncated() -> None:
     with pytest.raises(AlderError, match="log is in Kafka"):
         plan_of(BackupManifest(parts=[{"directory": ""}]), [], vectors_of_text("log/0:1"), [])

@@ -53,7 +53,7 @@ def a_chunk(store: BackupStore) -> Path:
 
 @contextmanager
 def failing(call: str, number: int) -> Iterator[None]:
-    """That call of this function of ``os`` finds the disk full."""
+    """Makes call ``number`` of the function ``os.<call>`` fail with a full disk."""
     calls, real = itertools.count(), getattr(os, call)
 
     def fail(*arguments):
@@ -91,7 +91,7 @@ def test_only_new_files_are_hashed_and_copied(server, store, data, monkeypatch) 
 
 
 @pytest.mark.parametrize("node", ["leaf-0", CONTROLLER])
-def test_it_begins_again_after_a_rebuild(server, store, data, node) -> None:
+def test_a_backup_restarts_after_a_rebuild(server, store, data, node) -> None:
     server.before_checkpoint = lambda at: (
         at == node and server.collection_id < 3 and server.rebuild()
     )
@@ -106,9 +106,9 @@ def test_shards_are_not_copied_during_a_redrive(server, store) -> None:
         server.backup(store)
 
 
-def test_it_gives_up_if_collections_never_rest(server, store) -> None:
+def test_a_backup_gives_up_if_collections_keep_changing(server, store) -> None:
     server.before_checkpoint = lambda at: at == CONTROLLER and server.rebuild()
-    with pytest.raises(AlderError, match="during each of 5 attempts"):
+    with pytest.raises(AlderError, match="the backup failed 5 times"):
         server.backup(store)
     assert store.ids() == []
 
@@ -117,11 +117,11 @@ def test_the_log_is_never_behind_a_shard(server, store) -> None:
     server.before_checkpoint = lambda _: setattr(server, "records", server.records + 1)
     assert server.backup(store).topics["events"].end.positions[0].next_offset == 12
     server.before_checkpoint = lambda _: setattr(server, "records", server.records - 1)
-    with pytest.raises(AlderError, match="leaf-0 has read more of events than the log has"):
+    with pytest.raises(AlderError, match="leaf-0 is ahead of the log of events"):
         server.backup(store)
 
 
-def test_a_seek_beyond_the_end_of_the_log_is_no_obstacle(server, store, data) -> None:
+def test_a_backup_succeeds_after_a_seek_beyond_the_end_of_the_log(server, store, data) -> None:
     server.skipped = (SkippedRange(8, 500),)
     server.before_checkpoint = lambda at: setattr(server, "records", 500 if at == "leaf-0" else 10)
     server.backup(store)
@@ -129,7 +129,7 @@ def test_a_seek_beyond_the_end_of_the_log_is_no_obstacle(server, store, data) ->
     assert files_in(data) == files_in(server.root)
 
 
-def test_a_server_without_checkpoints_is_called_outdated(server, store) -> None:
+def test_a_server_without_checkpoints_is_reported_as_outdated(server, store) -> None:
     async def run() -> None:
         old = Server()
         try:
@@ -142,19 +142,19 @@ def test_a_server_without_checkpoints_is_called_outdated(server, store) -> None:
         asyncio.run(run())
 
 
-def test_a_file_that_rots_on_the_server_is_not_stored(server, store) -> None:
+def test_a_file_with_bit_rot_is_not_stored(server, store) -> None:
     server.backup(store)
     a_chunk(store).unlink()
     status = (server.root / "log/1.blob").stat()
     server.write("log/1.blob", b"recorts")
     os.utime(server.root / "log/1.blob", ns=(status.st_atime_ns, status.st_mtime_ns))
-    with pytest.raises(AlderError, match=r"log/1\.blob does not have the checksum"):
+    with pytest.raises(AlderError, match=r"checksum of its file log/1\.blob changed"):
         server.backup(store)
     assert not a_chunk(store).exists()
 
 
 @pytest.mark.parametrize("number", range(4))
-def test_an_interrupted_backup_is_none(server, store, data, number) -> None:
+def test_an_interrupted_backup_is_not_listed(server, store, data, number) -> None:
     with failing("replace", number), pytest.raises(OSError, match="No space"):
         server.backup(store)
     assert store.ids() == []
@@ -165,7 +165,7 @@ def test_an_interrupted_backup_is_none(server, store, data, number) -> None:
 
 
 @pytest.mark.parametrize("number", range(3))
-def test_no_server_starts_on_a_part_of_a_restore(server, store, data, number) -> None:
+def test_no_server_starts_on_an_incomplete_restore(server, store, data, number) -> None:
     server.backup(store)
     with failing("rename", number), pytest.raises(OSError, match="No space"):
         restore_files(store, data)
@@ -186,7 +186,7 @@ def test_a_damaged_chunk_is_named_and_the_restore_can_be_run_again(server, store
     assert not (data / "restoring").exists()
 
 
-def test_the_list_names_backups_that_are_not_whole(server, store) -> None:
+def test_the_list_reports_incomplete_backups(server, store) -> None:
     def listed() -> tuple[int, list[str], str]:
         done = CliRunner().invoke(cli, ["backup", "list", store.location, "--format", "json"])
         return done.exit_code, [one["id"] for one in json.loads(done.stdout)], done.stderr
@@ -209,13 +209,13 @@ def test_nothing_is_restored_over_data(server, store, data, name) -> None:
     server.backup(store)
     (data / name).parent.mkdir(parents=True)
     (data / name).write_bytes(b"mine")
-    with pytest.raises(AlderError, match="is there already"):
+    with pytest.raises(AlderError, match="already exists"):
         restore_files(store, data)
     assert files_in(data) == {name: b"mine"}
     assert not (data / "restoring").exists()
 
 
-def test_parts_are_restored_beside_each_other(server, store, data) -> None:
+def test_parts_can_be_restored_one_by_one(server, store, data) -> None:
     server.backup(store)
     (data / "log").mkdir(parents=True)
     restore_files(store, data, "log")
@@ -225,14 +225,14 @@ def test_parts_are_restored_beside_each_other(server, store, data) -> None:
     assert files_in(data).items() >= files_in(server.root).items()
 
 
-def test_a_restore_needs_room_and_the_directory_for_itself(
+def test_a_restore_needs_free_space_and_exclusive_use_of_the_directory(
     server, store, data, monkeypatch
 ) -> None:
     plan = plan_of(server.backup(store), [], {}, [])
     with staged(data, plan), pytest.raises(AlderError, match="another restore"):
         restore_files(store, data)
     monkeypatch.setattr(shutil, "disk_usage", lambda _: SimpleNamespace(free=5))
-    with pytest.raises(AlderError, match="make room"):
+    with pytest.raises(AlderError, match="free some space"):
         restore_files(store, data)
 
 
@@ -246,6 +246,6 @@ def test_backups_are_found_by_id_or_number(server, store) -> None:
 
 
 @pytest.mark.parametrize("location", ["", "s3://", "gs://bucket", "file://"])
-def test_other_places_are_refused(location) -> None:
-    with pytest.raises(AlderError, match="no place for backups"):
+def test_invalid_locations_are_rejected(location) -> None:
+    with pytest.raises(AlderError, match="not a valid backup location"):
         BackupStore(location)

@@ -1,4 +1,4 @@
-"""A node gives out nothing but the chunks of checkpoints, and keeps none beyond its call."""
+"""A node serves only chunks of checkpoints, and removes each checkpoint when its call ends."""
 
 import asyncio
 from contextlib import AsyncExitStack, aclosing
@@ -25,16 +25,16 @@ def test_only_chunks_of_held_checkpoints_are_read(tmp_path: Path) -> None:
             await anext(responses)
             assert await read(name, sha256) == b"the catalog"
             for wrong in ((name, "../../catalog.sqlite"), ("..", sha256)):
-                with pytest.raises(AlderError, match="no checkpoint has this chunk"):
+                with pytest.raises(AlderError, match="the checkpoint with this chunk is gone"):
                     await read(*wrong)
         await node.close()
-        with pytest.raises(AlderError, match="no checkpoint has this chunk"):
+        with pytest.raises(AlderError, match="the checkpoint with this chunk is gone"):
             await read(name, sha256)
 
     asyncio.run(run())
 
 
-def test_few_are_held_at_once(tmp_path: Path) -> None:
+def test_the_number_of_held_checkpoints_is_limited(tmp_path: Path) -> None:
     node = FakeServer(tmp_path).nodes[CONTROLLER]
 
     async def run() -> None:
@@ -50,7 +50,7 @@ def test_few_are_held_at_once(tmp_path: Path) -> None:
     asyncio.run(run())
 
 
-def test_neither_a_killed_node_nor_a_caller_that_leaves_early_leaves_files(tmp_path: Path) -> None:
+def test_no_files_remain_after_a_killed_node_or_a_cancelled_call(tmp_path: Path) -> None:
     (tmp_path / "checkpoints/0123456789abcdef").mkdir(parents=True)
     (tmp_path / "checkpoints/chunks").mkdir()
     begun, left = asyncio.Event(), asyncio.Event()

@@ -27,13 +27,13 @@ def test_files_of_any_size_arrive(tmp_path: Path) -> None:
 
 @pytest.mark.parametrize("piece", [FilePiece(name="a", data=b"x"), FilePiece(name="../a")])
 def test_a_changed_piece_is_refused(tmp_path: Path, piece: FilePiece) -> None:
-    with pytest.raises(AlderError, match="changed on its way"):
+    with pytest.raises(AlderError, match="corrupted in transit"):
         take(iter([piece, FilePiece()]), tmp_path / "copy")
     assert files_in(tmp_path) == {}
 
 
 def test_a_failed_write_ends_the_copy_before_all_is_fetched(tmp_path: Path) -> None:
     pieces = iter([FilePiece(name="a", data=b"x")] * 100 + [FilePiece()])
-    with pytest.raises(AlderError, match="changed on its way"):
+    with pytest.raises(AlderError, match="corrupted in transit"):
         take(pieces, tmp_path / "copy")
     assert len(list(pieces)) == 100 - UNWRITTEN_MAX

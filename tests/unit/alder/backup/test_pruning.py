@@ -1,4 +1,4 @@
-"""Pruning takes what nobody needs, and nothing that a backup, an upload or a download does."""
+"""Pruning removes unused data, and keeps all that a backup, an upload or a download needs."""
 
 import asyncio
 import itertools
@@ -30,7 +30,7 @@ def server(tmp_path: Path) -> FakeServer:
 
 @pytest.fixture
 def store(tmp_path: Path) -> BackupStore:
-    """It has a chunk of the server that no manifest names."""
+    """A store with one chunk of the server's data that no manifest references."""
     made = BackupStore(str(tmp_path / "store"))
     made.put_chunk(chunk_of(b"rows 1"), b"rows 1")
     return made
@@ -94,7 +94,7 @@ def test_a_backup_may_begin_between_any_steps_of_a_prune(server, store, tmp_path
     assert files_in(tmp_path / "data") == files_in(server.root)
 
 
-def test_what_a_killed_pruner_left_expires(server, store, monkeypatch) -> None:
+def test_the_notice_of_a_killed_pruner_expires(server, store, monkeypatch) -> None:
     monkeypatch.setattr(claims, "POLL_S", 0)
     claims.Notice(store.objects, claims.DELETIONS, store.chunk_sizes()).post()
     os.utime(*Path(store.location, claims.DELETIONS).iterdir(), (1, 1))
@@ -105,12 +105,12 @@ def test_what_a_killed_pruner_left_expires(server, store, monkeypatch) -> None:
 def test_a_damaged_backup_keeps_all_chunks(server, store) -> None:
     Path(store.location, "manifests", f"{server.backup(store).backup_id}.json").write_text("{")
     before = store.chunk_sizes()
-    with pytest.raises(AlderError, match="not known which chunks"):
+    with pytest.raises(AlderError, match="its chunks are unknown"):
         Pruner(store).prune(Snapshot())
     assert store.chunk_sizes() == before
 
 
-def test_only_folders_of_ours_are_names_of_shards() -> None:
+def test_only_valid_folder_names_parse_as_shard_names() -> None:
     chance = random.Random(1)
     for _ in range(500):
         name = ShardName(*(chance.getrandbits(chance.randint(0, 63)) for _ in range(6)))

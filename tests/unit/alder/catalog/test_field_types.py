@@ -26,7 +26,7 @@ TAGS = {
 
 
 @pytest.mark.parametrize("tag", TAGS)
-def test_a_tag_alone(tag: str) -> None:
+def test_types_of_a_single_tag(tag: str) -> None:
     arrow, sql = TAGS[tag]
     assert field_types.arrow_type(tag) == arrow
     assert field_types.sql_type([tag]) == sql

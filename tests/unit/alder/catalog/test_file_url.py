@@ -24,12 +24,15 @@ def test_other_question_marks_are_wildcards(url: str) -> None:
 
 @pytest.mark.parametrize(
     ("query", "hint"),
-    [("delimeter=;", "did you mean delimiter"), ("header=no&colour=red", "known are format")],
+    [
+        ("delimeter=;", "did you mean delimiter"),
+        ("header=no&colour=red", "valid options are format"),
+    ],
 )
 def test_a_misspelt_option_is_refused(query: str, hint: str) -> None:
     with pytest.raises(AlderError, match=hint):
         check_options(f"file:///x/*.csv?{query}")
 
 
-def test_the_options_are_those_that_files_are_read_by() -> None:
+def test_url_options_match_the_read_options() -> None:
     assert set(OPTIONS) == set(ReadOptions.__dataclass_fields__)

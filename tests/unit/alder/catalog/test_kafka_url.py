@@ -1,4 +1,4 @@
-"""URLs of topics: what they say, and what is said about those that are wrong."""
+"""Parsing of Kafka topic URLs, and the errors for invalid ones."""
 
 from contextlib import suppress
 
@@ -11,7 +11,7 @@ from alder.catalog.sources import Source
 from alder.errors import AlderError, Reason
 
 
-def test_what_a_url_says() -> None:
+def test_valid_urls_are_parsed() -> None:
     assert TopicUrl.parse("kafka://a:9092,b-2.x:1/my.topic_1-x") == TopicUrl(
         "a:9092,b-2.x:1", "my.topic_1-x"
     )
@@ -31,27 +31,27 @@ def test_what_a_url_says() -> None:
     [
         ("kafka://a/t", "no brokers as host:port"),
         ("kafka:///t", "no brokers as host:port"),
-        ("kafka://user:secret@a:9092/t", "the login is a setting of the tailers"),
+        ("kafka://user:secret@a:9092/t", "credentials belong in the tailers' settings"),
         ("kafka://a:9092", "names no topic"),
         ("kafka://a:9092/", "names no topic"),
         ("kafka://a:9092/x/y", "names no topic"),
         ("kafka://a:9092/..", "names no topic"),
-        ("kafka://a:9092/t?sasl.password=secret", "an option 'sasl.password'"),
-        ("kafka://a:9092/t?format=xml", "its format is none of"),
-        ("kafka://a:9092/t?start=middle", "its start is none of"),
-        ("kafka://a:9092/t?keys=schema", "neither plain nor, with avro"),
+        ("kafka://a:9092/t?sasl.password=secret", "an unknown option 'sasl.password'"),
+        ("kafka://a:9092/t?format=xml", "its format must be one of"),
+        ("kafka://a:9092/t?start=middle", "its start must be"),
+        ("kafka://a:9092/t?keys=schema", "must be plain, or schema with the formats avro"),
         ("kafka://[a:9092/t", "no brokers as host:port"),
-        ("kafka://a:9092/t?start=0:1,0:2", "its start is none of"),
-        ("kafka://a:9092/t*?start=5", "start a pattern at a time"),
+        ("kafka://a:9092/t?start=0:1,0:2", "its start must be"),
+        ("kafka://a:9092/t*?start=5", "with a topic pattern, start at a time"),
         ("kafka://a:9092/t?format=csv", "needs the names of the fields"),
-        ("kafka://a:9092/t?format=csv&columns=a,a", "not different names"),
-        ("kafka://a:9092/t?format=csv&columns=a&delimiter=", "neither one sign nor tab"),
+        ("kafka://a:9092/t?format=csv&columns=a,a", "must be distinct names"),
+        ("kafka://a:9092/t?format=csv&columns=a&delimiter=", "a single character or tab"),
         ("kafka://a:9092/t?format=avro", "a schema registry is needed"),
-        ("kafka://a:9092/t?registry=http://r", "and only for them"),
-        ("kafka://a:9092/t?format=avro&registry=file:///x", "no http:// or https:// URL"),
+        ("kafka://a:9092/t?registry=http://r", "a registry is used only with"),
+        ("kafka://a:9092/t?format=avro&registry=file:///x", "must be an http:// or https:// URL"),
     ],
 )
-def test_a_wrong_url_says_what_is_wrong_and_no_secret(url: str, why: str) -> None:
+def test_an_invalid_url_is_explained_without_secrets(url: str, why: str) -> None:
     with pytest.raises(AlderError, match=why) as caught:
         TopicUrl.parse(url)
     assert caught.value.reason is Reason.INVALID_ARGUMENT
@@ -69,14 +69,16 @@ def test_a_wrong_url_says_what_is_wrong_and_no_secret(url: str, why: str) -> Non
         ("1969-12-31T23:59:59.999Z", AtTime(0)),
     ],
 )
-def test_starts(text: str, start: object) -> None:
+def test_start_positions_are_parsed(text: str, start: object) -> None:
     assert TopicUrl.parse(f"kafka://a:1/t?start={text}").start == start
 
 
 @pytest.mark.parametrize(
     "registry", ["http://u:secret@r", "https://u:a@/secret@r", "http%3A%2F%2Fu%3Asecret%40r"]
 )
-def test_a_login_of_a_registry_is_refused_and_a_stored_one_works_unseen(registry: str) -> None:
+def test_registry_credentials_are_rejected_in_new_urls_and_hidden_in_stored_ones(
+    registry: str,
+) -> None:
     url = f"kafka://a:1/t?registry={registry}&format=avro"
     with pytest.raises(AlderError, match=r"basic\.auth\.user\.info") as caught:
         check_new(url)

@@ -1,4 +1,4 @@
-"""What a collection's definition says about its documents."""
+"""Properties that are derived from a collection's settings."""
 
 import pytest
 
@@ -15,7 +15,7 @@ from alder.catalog.model import DEBEZIUM, Collection, CollectionSettings
         (CollectionSettings(deleted_path="__deleted"), [False, True]),
     ],
 )
-def test_patches_and_changes_of_a_database_build_on_earlier_documents(
+def test_patches_and_change_events_build_on_earlier_documents(
     settings: CollectionSettings, expected: list[bool]
 ) -> None:
     found = [

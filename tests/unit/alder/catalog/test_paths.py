@@ -44,12 +44,12 @@ def test_escapes(keys: list[str], path: str) -> None:
 
 
 @pytest.mark.parametrize("path", ["a\\", "a\\b", "\\x", "a.\\_id", "a\\e\\"])
-def test_what_is_no_path_is_refused(path: str) -> None:
+def test_invalid_paths_are_rejected(path: str) -> None:
     with pytest.raises(ValueError, match="is not a path"):
         paths.split(path)
 
 
-def test_no_keys_have_no_path() -> None:
+def test_an_empty_list_of_keys_is_rejected() -> None:
     with pytest.raises(ValueError, match="at least one key"):
         paths.join([])
 

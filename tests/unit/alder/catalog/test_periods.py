@@ -1,4 +1,4 @@
-"""Periods come back as they were written, and what is none is refused."""
+"""Periods survive parsing and formatting, and invalid ones are rejected."""
 
 import pytest
 
@@ -17,19 +17,19 @@ from alder.catalog.periods import parse_period, period_text
         ("0h", 0, "0 weeks"),
     ],
 )
-def test_a_period_is_read_and_told(text: str, period_us: int, told: str) -> None:
+def test_a_period_is_parsed_and_formatted(text: str, period_us: int, told: str) -> None:
     assert parse_period(text) == period_us
     assert period_text(period_us) == told
     assert parse_period(told) == period_us
 
 
-def test_what_no_unit_divides_is_told_in_microseconds() -> None:
+def test_a_period_that_no_unit_divides_is_formatted_in_microseconds() -> None:
     assert period_text(1_500_000) == "1500000 us"
 
 
 @pytest.mark.parametrize(
     "text", ["", "days", "30", "-1 day", "1.5 days", "3 months", "1 dayz", "1 s s", "999999 weeks"]
 )
-def test_what_is_no_period_is_refused(text: str) -> None:
+def test_invalid_periods_are_rejected(text: str) -> None:
     with pytest.raises(ValueError, match=r"period|longer"):
         parse_period(text)

@@ -1,4 +1,4 @@
-"""Options for files, as texts: what they mean, and what is said of wrong ones."""
+"""Parsing of file options, and the errors for invalid ones."""
 
 import pytest
 
@@ -6,7 +6,7 @@ from alder.catalog.read_options import ReadOptions
 from alder.errors import AlderError, Reason
 
 
-def test_texts_become_options() -> None:
+def test_strings_are_parsed_to_options() -> None:
     assert ReadOptions.parse({}) == ReadOptions()
     texts = {
         "format": "csv",
@@ -31,27 +31,31 @@ def test_texts_become_options() -> None:
 @pytest.mark.parametrize(
     ("name", "text", "said"),
     [
-        ("delimeter", ";", "no option 'delimeter' for files; known are format, encoding"),
+        ("delimeter", ";", "no option 'delimeter' for files; valid options are format, encoding"),
         ("format", "doc", "format=doc is not known; use one of csv"),
         ("encoding", "utf8000", "encoding=utf8000 is not known; use a name like utf-8"),
-        ("delimiter", "::", "delimiter=:: is no sign"),
-        ("delimiter", "a", "delimiter=a is no sign"),
-        ("delimiter", "", "delimiter= is no sign"),
+        ("delimiter", "::", "delimiter=:: is not valid"),
+        ("delimiter", "a", "delimiter=a is not valid"),
+        ("delimiter", "", "delimiter= is not valid"),
         ("header", "maybe", "header=maybe is not known; use one of yes"),
-        ("skip", "-1", "skip=-1 is no number of lines"),
+        ("skip", "-1", "skip=-1 is not a number of lines"),
         ("decimal", ";", "decimal=; is not known; use one of comma point"),
-        ("dates", "german", "dates=german is wrong: it names no day or no month; use day-first"),
+        (
+            "dates",
+            "german",
+            "dates=german is wrong: the format has no day or no month; use day-first",
+        ),
         ("types", "zip", "types=zip is wrong at 'zip'; write column:type"),
         ("types", "zip:text,n:int", "is wrong at 'n:int'"),
     ],
 )
-def test_wrong_texts_are_refused_with_the_right_form(name: str, text: str, said: str) -> None:
+def test_invalid_options_are_rejected_with_the_valid_form(name: str, text: str, said: str) -> None:
     with pytest.raises(AlderError) as wrong:
         ReadOptions.parse({name: text})
     assert wrong.value.reason is Reason.INVALID_ARGUMENT
     assert said in wrong.value.message
 
 
-def test_one_sign_can_not_part_thousands_and_decimals() -> None:
-    with pytest.raises(AlderError, match="same sign"):
+def test_decimal_and_thousands_separators_must_differ() -> None:
+    with pytest.raises(AlderError, match="same character"):
         ReadOptions.parse({"decimal": ",", "thousands": "comma"})

@@ -25,8 +25,8 @@ PARTITIONS: st.SearchStrategy[PartitionKey] = st.tuples(
 VECTORS = st.dictionaries(PARTITIONS, st.integers(0, 9)).map(PositionVector)
 
 
-def test_slots_are_as_written_down() -> None:
-    """They decide where rows live on disk, so no version may change them."""
+def test_slots_match_the_documented_hash() -> None:
+    """Slots decide where rows are stored, so no version may change them."""
     assert slot_of_key(b"") == 0
     assert slot_of_key(b"123456789") == 0xCBF43926 % 4096
     offsets = np.array([0, 4095, 4096, 10**12], dtype=np.int64)
@@ -92,14 +92,14 @@ def test_vectors_merge_to_the_earliest_that_reaches_both(
 
 
 @given(VECTORS)
-def test_vectors_travel(vector: PositionVector) -> None:
+def test_vectors_survive_a_protobuf_round_trip(vector: PositionVector) -> None:
     message = vector.to_proto()
     assert PositionVector.from_proto(message) == vector
     backwards = PositionVector(dict(reversed(list(vector.offsets.items()))))
     assert backwards.to_proto().SerializeToString() == message.SerializeToString()
 
 
-def test_what_a_vector_does_not_name_stands_at_the_beginning() -> None:
+def test_a_missing_partition_is_at_offset_zero() -> None:
     empty = PositionVector()
     assert empty[("log", 3)] == 0
     assert empty.reaches(PositionVector({("log", 3): 0}))
@@ -114,7 +114,7 @@ NODES = st.lists(st.text("abc", min_size=1, max_size=3), min_size=1, max_size=6,
 
 
 @given(st.text(), NODES, st.data())
-def test_an_owner_is_agreed_on_and_moves_only_when_it_goes(
+def test_an_owner_is_deterministic_and_changes_only_when_it_leaves(
     thing: str, nodes: list[str], data: st.DataObject
 ) -> None:
     chosen = owner(thing, nodes)
@@ -128,7 +128,7 @@ def test_an_owner_is_agreed_on_and_moves_only_when_it_goes(
         assert owner(thing, rest) is None
 
 
-def test_things_spread_over_nodes() -> None:
+def test_ownership_spreads_evenly_over_nodes() -> None:
     nodes = ["a", "b", "c", "d"]
     owners = [owner(f"x/log/{number}", nodes) for number in range(400)]
     assert all(60 < owners.count(node) < 140 for node in nodes)

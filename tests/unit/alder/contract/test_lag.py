@@ -1,4 +1,4 @@
-"""The lag in time is never less than the truth, and hardly more."""
+"""The lag in time is never underestimated, and only slightly overestimated."""
 
 from dataclasses import dataclass
 
@@ -26,7 +26,7 @@ def looks(ends: EndsSeen, now_s: float) -> list[Look]:
 def test_no_record_older_than_the_lag_is_missing(
     appends: list[int], looked: list[int], pause_s: int
 ) -> None:
-    """Each second some records are appended, and every few seconds someone looks."""
+    """Some records are appended each second, and the end offset is polled every few seconds."""
     appended_s = [second for second, count in enumerate(appends) for _ in range(count)]
     ends, at = EndsSeen(), 0
     for step in looked:
@@ -40,7 +40,7 @@ def test_no_record_older_than_the_lag_is_missing(
     assert lag_us(10**9, looks(ends, float(now)), 0, 0) == pause_s * 1_000_000
 
 
-def test_a_reader_at_a_distance_has_that_distance_and_memory_is_bounded() -> None:
+def test_lag_stays_accurate_with_a_bounded_history() -> None:
     ends = EndsSeen()
     for second in range(10_000):
         ends.saw(10 * second, float(second))
@@ -55,14 +55,14 @@ def test_a_reader_at_a_distance_has_that_distance_and_memory_is_bounded() -> Non
         assert behind_s * 1_000_000 <= told <= 1.5 * behind_s * 1_000_000
 
 
-def test_an_end_that_moves_back_is_believed() -> None:
+def test_an_end_offset_that_decreases_is_accepted() -> None:
     ends = EndsSeen()
     ends.saw(100, 1.0)
     ends.saw(80, 2.0)
     assert looks(ends, 2.0) == [Look(80, 0)]
 
 
-def test_what_can_not_grow_is_never_behind_once_it_is_read() -> None:
+def test_a_finished_partition_has_no_lag_once_it_is_read() -> None:
     ends = EndsSeen()
     assert lag_us(0, looks(ends, 5.0), 0, 10) is None
     ends.ended(7)
@@ -70,7 +70,7 @@ def test_what_can_not_grow_is_never_behind_once_it_is_read() -> None:
     assert lag_us(6, looks(ends, 1e9), 0, 10) is None
 
 
-def test_before_a_look_is_reached_the_time_of_the_record_that_waits_tells() -> None:
+def test_before_any_polled_end_is_reached_lag_is_the_age_of_the_next_record() -> None:
     seen = [Look(50, 30_000_000), Look(60, 0)]
     assert lag_us(10, seen, 100_000_000, 500_000_000) == 400_000_000
     assert lag_us(10, seen, 499_000_000, 500_000_000) == 30_000_000

@@ -1,4 +1,4 @@
-"""The stand-ins for pieces mean on the wire what protobuf's messages mean."""
+"""The zero-copy substitutes for pieces are wire-compatible with protobuf's messages."""
 
 import pytest
 from google.protobuf.message import DecodeError

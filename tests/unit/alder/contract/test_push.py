@@ -1,4 +1,4 @@
-"""A push that is handed over says what its message says."""
+"""A push that is passed by reference has the same content as its protobuf message."""
 
 import pyarrow as pa
 
@@ -17,7 +17,7 @@ def fields_of(push: PushFields) -> tuple[object, ...]:
     return (push.collection, push.collection_id, push.epoch, *origin, *told, parts)
 
 
-def test_what_travels_is_the_message_with_all_fields_of_a_push() -> None:
+def test_a_serialized_push_has_all_its_fields() -> None:
     for size in (0, 1, 127, 128, 300, 70_000):
         rows = (
             ShardRows(3, 5, 9, memoryview(b"r" * size), b""),

@@ -1,4 +1,4 @@
-"""Records as Arrow: what the contract allows comes through whole, anything else is refused."""
+"""Log records in Arrow format: valid ones are decoded intact, and all others are rejected."""
 
 import struct
 
@@ -108,10 +108,10 @@ def test_other_columns_are_refused(columns: dict[str, pa.Array], message: str) -
 @pytest.mark.parametrize(
     ("types", "message"),
     [
-        ("", "it is no JSON"),
-        ("date", "it is no JSON"),
-        ('["date"]', "it is no JSON object"),
-        ('{"a": 1}', "1 at 'a' is no type that JSON lacks"),
+        ("", "it is not JSON"),
+        ("date", "it is not JSON"),
+        ('["date"]', "it is not a JSON object"),
+        ('{"a": 1}', "1 at 'a' is not a type that can be declared"),
         ('{"a": {"b": "date"}}', "{'b': 'date'} at 'a'"),
         ('{"day": "DATE"}', "'DATE' at 'day'"),
         ('{"a": "string"}', "'string' at 'a'"),
@@ -122,9 +122,9 @@ def test_other_columns_are_refused(columns: dict[str, pa.Array], message: str) -
         (f'{{"{"x" * (256 << 10)}": "date"}}', "it is longer than 262144 bytes"),
     ],
 )
-def test_types_that_say_nothing_are_refused(types: str, message: str) -> None:
+def test_invalid_type_declarations_are_rejected(types: str, message: str) -> None:
     told = refused(appended(Record(b"{}"), Record(b"{}", types=types or " ")))
-    assert "the types of a record can't be used, " in told
+    assert "the types of a record can't be used: " in told
     assert message in told
     assert 'such as {"day":"date","price":"decimal(15,2)"}' in told
 
@@ -157,7 +157,7 @@ def test_compression_is_refused_before_it_takes_memory(codec: str) -> None:
         SAMPLES[2][:300],
     ],
 )
-def test_what_is_no_stream_is_refused(data: bytes) -> None:
+def test_data_that_is_not_an_arrow_stream_is_rejected(data: bytes) -> None:
     assert "send one uncompressed Arrow IPC stream" in refused(data)
 
 
@@ -167,10 +167,10 @@ def test_what_is_no_stream_is_refused(data: bytes) -> None:
     st.lists(st.tuples(st.floats(0, 1), st.binary(min_size=1, max_size=8))),
 )
 @example(SAMPLES[1], [(0.0, b"")])
-def test_hostile_bytes_are_refused_or_sound(
+def test_mutated_bytes_are_rejected_or_safe_to_use(
     data: bytes, changes: list[tuple[float, bytes]]
 ) -> None:
-    """What passes is used in full, so that a crash would be a crash of this test."""
+    """Accepted data is read in full, so that unsafe data would crash this test."""
     changed = bytearray(data)
     for place, piece in changes:
         begin = int(place * (len(changed) - len(piece)))

@@ -1,4 +1,4 @@
-"""Switches of a query go along with the requests that are made for it."""
+"""The switches of a query are copied to the requests that are sent on its behalf."""
 
 import pytest
 

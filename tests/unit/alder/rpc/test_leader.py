@@ -1,4 +1,4 @@
-"""How calls find the controller that leads, over real connections."""
+"""How calls find the leading controller, over real connections."""
 
 import asyncio
 import socket
@@ -169,7 +169,7 @@ def test_a_wrong_list_is_refused(names):
         ("UNAVAILABLE", "Stream removed (recvmsg:Connection timed out (110))", Silent),
     ],
 )
-def test_a_call_that_breaks_off_may_be_tried_again(code, details, kind):
+def test_an_interrupted_call_is_reported_as_unreachable(code, details, kind):
     none = grpc.aio.Metadata()
     error = _error(grpc.aio.AioRpcError(grpc.StatusCode[code], none, none, details), "the node")
     assert (type(error), error.reason) == (kind, "UNAVAILABLE")

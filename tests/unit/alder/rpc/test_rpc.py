@@ -44,7 +44,7 @@ CATALOG = catalog_pb2.DESCRIPTOR.services_by_name["Catalog"]
 
 
 class FakeLog:
-    """Answers by the name of the topic, and notes what it was given."""
+    """A fake log whose behaviour depends on the topic name. It records its arguments."""
 
     def __init__(self) -> None:
         self.appended: list[int] = []
@@ -89,7 +89,7 @@ class FakeLog:
 
 
 class FakeCatalog:
-    """Has a watch that ends as the revision asks for."""
+    """A fake catalog. The revision in a watch request selects how the stream ends."""
 
     def __init__(self) -> None:
         self.watching = 0
@@ -210,7 +210,7 @@ def test_an_alder_error_arrives_whole() -> None:
 
 
 @pytest.mark.parametrize("letter", ["x", "ü", "🌲"])
-def test_a_long_error_arrives_cut_but_with_its_reason(letter: str) -> None:
+def test_a_long_error_is_truncated_and_keeps_its_reason(letter: str) -> None:
     async def scenario(channel: grpc.aio.Channel, log: FakeLog, catalog: FakeCatalog) -> None:
         log.error = AlderError(Reason.SYNTAX, letter * 100_000, where=letter * 100_000)
         error = await refused(log_client(channel).offsets(log_pb2.OffsetsRequest()))
@@ -223,7 +223,7 @@ def test_a_long_error_arrives_cut_but_with_its_reason(letter: str) -> None:
     serve(scenario)
 
 
-def test_a_defect_is_internal_and_keeps_its_text_to_itself(
+def test_a_bug_is_reported_as_internal_without_its_text(
     caplog: pytest.LogCaptureFixture,
 ) -> None:
     async def scenario(channel: grpc.aio.Channel, log: FakeLog, catalog: FakeCatalog) -> None:
@@ -258,7 +258,7 @@ def test_a_client_stream_is_counted_and_may_be_refused_midway() -> None:
     serve(scenario)
 
 
-def test_what_the_callers_own_stream_raises_is_what_the_caller_gets() -> None:
+def test_an_exception_in_the_request_stream_reaches_the_caller() -> None:
     async def broken(error: Exception) -> AsyncIterator[log_pb2.AppendRequest]:
         async for request in requests("a"):
             yield request
@@ -302,7 +302,7 @@ def test_leaving_a_stream_ends_it_at_the_server() -> None:
     serve(scenario)
 
 
-def test_deadline_and_absence_have_their_reasons() -> None:
+def test_a_timeout_and_an_unreachable_server_have_their_own_reasons() -> None:
     async def scenario(channel: grpc.aio.Channel, log: FakeLog, catalog: FakeCatalog) -> None:
         slow = log_client(channel).delete_topic(log_pb2.DeleteTopicRequest(), timeout_s=0.05)
         assert (await refused(slow)).reason is Reason.DEADLINE
@@ -316,7 +316,7 @@ def test_deadline_and_absence_have_their_reasons() -> None:
     serve(scenario)
 
 
-def test_a_server_that_stops_is_unavailable_to_who_waits() -> None:
+def test_waiting_calls_fail_as_unavailable_when_the_server_stops() -> None:
     async def run() -> None:
         server = Server()
         server.add(LOG, FakeLog())
@@ -359,19 +359,19 @@ def test_health_says_serving_only_when_ready() -> None:
     asyncio.run(run())
 
 
-def test_a_taken_address_is_said_so() -> None:
+def test_a_taken_address_is_reported() -> None:
     async def run() -> None:
         first, second = Server(), Server()
         port = await first.start("127.0.0.1:0")
         error = await refused(second.start(f"127.0.0.1:{port}"))
         assert error.reason is Reason.UNAVAILABLE
-        assert "Choose another port" in error.message
+        assert ("choose another port") in error.message
         await first.stop(0)
 
     asyncio.run(run())
 
 
-def test_details_that_are_no_status_are_ignored() -> None:
+def test_malformed_error_details_are_ignored() -> None:
     metadata = grpc.aio.Metadata((DETAILS_KEY, b"\xff\xff\xff"))
     error = grpc.aio.AioRpcError(
         grpc.StatusCode.RESOURCE_EXHAUSTED, grpc.aio.Metadata(), metadata, details="too big"
@@ -379,7 +379,7 @@ def test_details_that_are_no_status_are_ignored() -> None:
     assert from_rpc_error(error).reason is Reason.LIMIT
 
 
-def test_a_call_that_was_dropped_unheard_says_when_to_come_back() -> None:
+def test_a_call_that_was_dropped_unread_has_a_retry_delay() -> None:
     error = from_code(grpc.StatusCode.CANCELLED, "CANCELLED")
     assert not isinstance(error, Unreachable)
     assert (error.reason, error.retry_s) == (Reason.UNAVAILABLE, DROPPED_RETRY_S)

@@ -1,4 +1,4 @@
-"""How DuckDB is opened: shut off from all but its own tables, and in UTC."""
+"""DuckDB connections can access only their own tables, and use UTC."""
 
 import os
 import subprocess
@@ -55,14 +55,14 @@ def test_a_statement_reaches_nothing_but_tables(tmp_path: Path, statement: str) 
     del a_local_variable
 
 
-def test_what_is_asked_for_is_set() -> None:
+def test_requested_settings_are_applied() -> None:
     with duckdb_engine.connect(3, 64 << 20, {"max_expression_depth": 77}) as connection:
         names = ("threads", "memory_limit", "max_expression_depth", "temp_directory")
         asked = ", ".join(f"current_setting('{name}')::VARCHAR" for name in names)
         assert connection.execute(f"SELECT {asked}").fetchone() == ("3", "64.0 MiB", "77", "")
 
 
-def test_answers_do_not_depend_on_the_zone_of_the_machine() -> None:
+def test_results_do_not_depend_on_the_time_zone_of_the_machine() -> None:
     done = subprocess.run(
         [sys.executable, "-c", ZONES],
         env=os.environ | {"TZ": "America/New_York"},

@@ -1,4 +1,4 @@
-"""Short work passes long work that holds all workers; long work loses nothing but its trials."""
+"""Short work overtakes long work that occupies all workers. Long work still completes."""
 
 import asyncio
 import threading
@@ -38,7 +38,7 @@ class Jobs:
         return asyncio.create_task(self.workers.run(work))
 
 
-def test_short_work_goes_before_the_trials_of_a_flood():
+def test_short_work_goes_before_the_trials_of_a_burst():
     async def play():
         jobs = Jobs()
         long = [jobs.start(number) for number in range(30)]

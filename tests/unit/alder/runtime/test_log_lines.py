@@ -1,4 +1,4 @@
-"""Lines are whole and few, whatever is logged and by whom."""
+"""Each log record is one well-formed line, and repeated lines are suppressed."""
 
 import errno
 import json
@@ -68,7 +68,7 @@ def test_any_text_is_one_line() -> None:
         (ValueError("why"), True),
     ],
 )
-def test_only_a_defect_has_a_traceback(error: Exception, has_traceback: bool) -> None:
+def test_only_a_bug_has_a_traceback(error: Exception, has_traceback: bool) -> None:
     entry = json.loads(JsonLines("n").format(record("it failed", error)))
     assert entry["message"].endswith("why")
     assert ("traceback" in entry) == has_traceback
@@ -89,7 +89,7 @@ def test_a_line_is_counted_for_as_long_as_it_repeats(caplog: pytest.LogCaptureFi
     assert repeats.filter(line)
 
 
-def test_a_flood_hides_no_other_cause_and_no_change() -> None:
+def test_suppression_hides_neither_other_causes_nor_state_changes() -> None:
     repeats = Repeats()
     assert sum(repeats.filter(record(f"t/{n}: broker down")) for n in range(80)) == SIMILAR_MAX
     assert sum(repeats.filter(record("failed", query_id=str(n))) for n in range(80)) == SIMILAR_MAX
@@ -102,7 +102,7 @@ def test_threads_futures_and_workers_write_json_too(tmp_path: Path) -> None:
     command = [sys.executable, tmp_path / "program.py"]
     done = subprocess.run(command, capture_output=True, text=True, timeout=WAIT_S_MAX, check=True)
     future, thread, worker, first, summary = map(json.loads, done.stderr.splitlines())
-    assert future["message"] == "work that nobody waits for failed: full"
+    assert future["message"] == ("a background task failed: full")
     assert "traceback" not in future
     assert "ZeroDivisionError" in thread["traceback"]
     assert "from a worker" in worker["message"]

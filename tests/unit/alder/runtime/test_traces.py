@@ -1,4 +1,4 @@
-"""Traces that are off, lack their extra, or join those of a program."""
+"""Tracing when it is off, when its extra is missing, and inside an application's own trace."""
 
 import os
 import subprocess
@@ -53,7 +53,7 @@ def test_a_query_joins_the_trace_of_its_program(provider):
     assert not TRACEPARENT.get()
 
 
-def test_a_wrong_parent_begins_a_trace_and_one_that_is_not_sampled_is_obeyed(provider):
+def test_an_invalid_parent_starts_a_trace_and_an_unsampled_one_is_respected(provider):
     with traces.server_span("query", "00-x\n", "q") as span:
         assert span.parent is None
     with traces.server_span("query", f"00-{'a' * 32}-{'b' * 16}-00", "q") as span:

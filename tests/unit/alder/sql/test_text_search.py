@@ -30,7 +30,7 @@ def test_the_words_of_a_text(text: str, expected: list[str]) -> None:
 
 
 def test_the_words_of_every_character_are_those_of_the_stored_version() -> None:
-    """A change of the engine's tables changes what stored indexes mean: then VERSION grows."""
+    """If DuckDB's Unicode tables change, stored indexes change meaning: increase VERSION."""
     characters = [chr(code) for code in range(1, 0x20000) if not 0xD800 <= code < 0xE000]
     found = ENGINE.execute(
         f"SELECT {text_search.words_sql('t')} FROM (SELECT unnest(?::VARCHAR[]) t)",
@@ -41,7 +41,7 @@ def test_the_words_of_every_character_are_those_of_the_stored_version() -> None:
 
 
 @given(texts(), ROWS, st.booleans())
-def test_a_row_of_words_is_found_and_counted(text: str, row: list[str], prefix: bool) -> None:
+def test_a_phrase_is_found_and_counted(text: str, row: list[str], prefix: bool) -> None:
     expected = places(words_of(text), Words(tuple(row), prefix))
     counted = text_search.occurrences_sql("t", row, prefix)
     sql = f"SELECT {text_search.holds_sql('t', row, prefix)}, {counted} FROM (SELECT ?::VARCHAR t)"

@@ -1,4 +1,4 @@
-"""Transformations: what passes, what is refused with which reason, and rows by themselves."""
+"""Transformations: what is accepted, what is rejected and why, and isolation of records."""
 
 import itertools
 import json
@@ -23,7 +23,7 @@ def records(documents: list[str]) -> pa.Table:
 
 
 def applied(sql: str, documents: list[str]) -> tuple[dict[int, object], dict[int, str]]:
-    """The document of each record, of which none may become several."""
+    """Applies a transformation that makes at most one document per record."""
     made, failed = exploded(sql, documents)
     assert all(len(found) == 1 for found in made.values())
     return {row: found[0] for row, found in made.items()}, failed
@@ -68,7 +68,7 @@ def test_columns_become_a_document() -> None:
     assert "not a number" in failed[2]
 
 
-def test_the_document_alone_is_the_document() -> None:
+def test_a_single_doc_column_becomes_the_document() -> None:
     sql = 'SELECT json_merge_patch(_doc, \'{"secret": null, "kept": 1}\') AS _doc FROM _input'
     made, failed = applied(sql, ['{"secret": 7, "a": {"b": 1}}', '{"a": "x"}'])
     assert made == {0: {"a": {"b": 1}, "kept": 1}, 1: {"a": "x", "kept": 1}}
@@ -78,7 +78,7 @@ def test_the_document_alone_is_the_document() -> None:
     assert "NULL" in failed[1]
 
 
-def test_an_odd_record_fails_for_itself() -> None:
+def test_a_bad_record_does_not_affect_the_others() -> None:
     sql = "SELECT CAST(_doc->>'$.n' AS INTEGER) AS n FROM _input"
     texts = [json.dumps({"n": "x" if n % 37 == 5 else n}) for n in range(500)]
     made, failed = applied(sql, texts)
@@ -104,7 +104,7 @@ def test_an_odd_record_fails_for_itself() -> None:
         ("SELECT main.upper('a') AS a FROM _input", Reason.FORBIDDEN, "plain name"),
         ("SELECT count(*) AS a FROM _input", Reason.FORBIDDEN, "count_star"),
         ("SELECT max(_offset) AS a FROM _input", Reason.FORBIDDEN, "max"),
-        ("SELECT * FROM _input", Reason.UNSUPPORTED, "name what"),
+        ("SELECT * FROM _input", Reason.UNSUPPORTED, "list the fields"),
         ("SELECT _doc FROM _input ORDER BY 1", Reason.UNSUPPORTED, "orders"),
         ("SELECT _doc FROM _input LIMIT 1", Reason.UNSUPPORTED, "limits"),
         ("SELECT DISTINCT _doc FROM _input", Reason.UNSUPPORTED, "DISTINCT"),
@@ -158,7 +158,7 @@ def test_an_odd_record_fails_for_itself() -> None:
         ("SELECT '" + "x" * 20_000 + "' AS a FROM _input", Reason.LIMIT, "characters"),
     ],
 )
-def test_what_is_refused(sql: str, reason: Reason, says: str) -> None:
+def test_invalid_transformations_are_rejected(sql: str, reason: Reason, says: str) -> None:
     with pytest.raises(AlderError) as failure:
         Transformation(sql)
     assert failure.value.reason is reason
@@ -177,7 +177,7 @@ ORDERS = [
 ]
 
 
-def test_lists_of_the_select_list_are_taken_apart_together() -> None:
+def test_lists_in_the_select_list_are_unnested_side_by_side() -> None:
     made, failed = exploded(
         "SELECT unnest(_doc->'$.items[*]')->>'$.sku' AS sku, unnest(_doc->'$.tags[*]') AS tag, "
         "_offset AS at FROM _input",
@@ -194,7 +194,7 @@ def test_lists_of_the_select_list_are_taken_apart_together() -> None:
 
 
 @pytest.mark.parametrize("records_at_once", [1, 7, 300])
-def test_lists_of_a_from_are_loops_inside_each_other(records_at_once: int) -> None:
+def test_lists_in_from_are_nested_loops(records_at_once: int) -> None:
     sql = (
         "SELECT i.item->>'$.sku' AS sku, i.n AS n, p.part AS part, t.tag AS tag FROM _input, "
         "unnest(_doc->'$.items[*]') WITH ORDINALITY AS i(item, n) "
@@ -235,7 +235,7 @@ def test_a_union_goes_through_its_selects_for_each_record() -> None:
         assert made.get(n, []) == expected
 
 
-def test_a_record_becomes_only_so_many_documents() -> None:
+def test_the_number_of_documents_per_record_is_limited() -> None:
     sql = "SELECT unnest(range(CAST(_doc->>'$.n' AS BIGINT))) AS k FROM _input"
     numbers = [3, 1024, 1025, 0, 10**12, 2_000_000, 2]
     made, failed = exploded(sql, [json.dumps({"n": n}) for n in numbers])
@@ -245,7 +245,7 @@ def test_a_record_becomes_only_so_many_documents() -> None:
     assert "16 MB" in failed[5]
 
 
-def test_what_is_made_of_many_records_comes_in_parts() -> None:
+def test_large_output_comes_in_several_parts() -> None:
     sql = "SELECT unnest(range(200)) AS k, repeat('x', 1000) AS text FROM _input"
     parts = list(Transformation(sql).apply(records(["{}"] * 400)))
     assert len(parts) > 2

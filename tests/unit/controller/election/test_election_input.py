@@ -36,7 +36,7 @@ def test_a_later_format_is_refused():
         encoding.decode(LeaderRecord, data, "url")
 
 
-def test_a_url_is_refused_or_taken_whole(monkeypatch):
+def test_a_url_is_rejected_or_parsed_completely(monkeypatch):
     monkeypatch.setattr(location, "S3SharedStore", lambda at, prefix, _: f"s3://{at}/{prefix}")
     monkeypatch.setattr(
         location, "EtcdSharedStore", lambda at, prefix, _: f"etcd://{','.join(at)}/{prefix}"

@@ -1,4 +1,4 @@
-"""Three controllers over a store that loses and delays calls and answers, in simulated time."""
+"""Three controllers in simulated time, with a store that loses and delays messages."""
 
 import asyncio
 import hashlib
@@ -25,7 +25,7 @@ TIMEOUT_S = 1.0
 
 
 class SimulatedTime(asyncio.SelectorEventLoop):
-    """Jumps to the next timer in the place of waiting, and has no threads."""
+    """An event loop without threads that jumps to the next timer instead of waiting."""
 
     def __init__(self):
         self._now_s = 0.0
@@ -45,7 +45,7 @@ class SimulatedTime(asyncio.SelectorEventLoop):
 
 
 class Link:
-    """A controller's way to the store. As in S3, a version is a hash of the value."""
+    """A controller's connection to the store. As in S3, a version is a hash of the value."""
 
     url = "s3://simulated"
 
@@ -86,7 +86,7 @@ class Link:
 
 
 class World:
-    """Each leader adds nodes to the catalog. Clocks run at ``speeds`` times the true one."""
+    """The simulation. Each leader adds nodes to the catalog; clocks drift within ``speeds``."""
 
     def __init__(self, seed, speeds=(0.96, 1.04)):
         self.loop = asyncio.get_running_loop()
@@ -185,7 +185,7 @@ def test_nothing_acknowledged_is_lost(request, monkeypatch, caplog, clocks):
         assert overlaps > 0, "two leaders at once are what this case is for"
 
 
-def test_a_write_whose_answer_is_lost_costs_neither_the_commit_nor_the_term():
+def test_a_lost_response_to_a_write_costs_neither_the_commit_nor_the_term():
     async def scenario():
         world = World(1)
         world.loses_answers_to_writes = True
@@ -197,7 +197,7 @@ def test_a_write_whose_answer_is_lost_costs_neither_the_commit_nor_the_term():
     simulate(scenario())
 
 
-def test_a_late_answer_does_not_lengthen_the_lease():
+def test_a_late_response_does_not_extend_the_lease():
     async def scenario():
         store = SimpleNamespace(swap=lambda *_: asyncio.sleep(1, "version"))
         term = Term(store, LeaderRecord(lease_ms=3_000), None, asyncio.get_running_loop().time)
@@ -224,7 +224,7 @@ def test_a_leader_that_stops_is_replaced_sooner_than_one_that_is_killed(killed, 
 
 
 @pytest.mark.parametrize("fate", ["emptied", "put back"])
-def test_nobody_leads_over_a_store_that_went_back(fate, caplog):
+def test_no_controller_leads_after_the_store_was_rolled_back(fate, caplog):
     async def scenario():
         world = World(1)
         await asyncio.sleep(5)

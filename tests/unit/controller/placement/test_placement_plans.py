@@ -38,7 +38,7 @@ def check_apart(cluster: ModelCluster, replicas: int) -> None:
 
 
 @pytest.mark.parametrize("seed", range(40))
-def test_replicas_stay_apart_and_leaves_of_a_zone_even(seed: int) -> None:
+def test_replicas_spread_over_zones_and_evenly_within_a_zone(seed: int) -> None:
     rng = random.Random(seed)
     cluster = ModelCluster(*random_leaves(rng))
     shards, wanted = rng.randint(1, 20), rng.randint(1, 3)
@@ -67,7 +67,7 @@ def test_a_new_collection_uses_all_leaves_and_the_emptiest_most() -> None:
         ModelCluster().create(1)
 
 
-def test_among_1000_leaves_only_what_has_to_is_moved() -> None:
+def test_among_1000_leaves_only_the_necessary_replicas_move() -> None:
     cluster = ModelCluster(*(f"{'abcd'[n % 4]}{n}" for n in range(1000)))
     for name in "tu":
         cluster.create(4000, 2, name)
@@ -100,7 +100,7 @@ def test_no_plan_fills_a_disk() -> None:
         cluster.plan(JobKind.MOVE, 7, to_leaf="a1")
 
 
-def test_a_plan_tells_bytes_time_and_who_serves() -> None:
+def test_a_plan_estimates_bytes_time_and_serving_replicas() -> None:
     cluster = ModelCluster("a0", "b0")
     cluster.create(3, 2)
     cluster.add("a1", "b1")
@@ -113,7 +113,9 @@ def test_a_plan_tells_bytes_time_and_who_serves() -> None:
     assert {o.serving_min for o in cluster.plan(JobKind.DRAIN, from_leaves=["a0"]).operations} == {
         1
     }
-    with pytest.raises(AlderError, match="only 1 of the replicas of t/0 would answer, not 2"):
+    with pytest.raises(
+        AlderError, match=("only 1 of the replicas of t/0 would keep serving, but 2 must")
+    ):
         cluster.plan(JobKind.DRAIN, from_leaves=["a0"], min_serving=2)
 
 
@@ -124,12 +126,12 @@ def test_a_plan_tells_bytes_time_and_who_serves() -> None:
         (JobKind.MOVE, [0], {"to_leaf": "x"}, Reason.INVALID_ARGUMENT, "no leaf 'x'"),
         (JobKind.MOVE, [0], {}, Reason.INVALID_ARGUMENT, "a move takes"),
         (JobKind.MOVE, [0], {"to_leaf": "a2"}, Reason.CONFLICT, "a2 is down"),
-        (JobKind.MERGE, [0, 2], {}, Reason.INVALID_ARGUMENT, "no neighbours"),
-        (JobKind.MERGE, [0, 0], {}, Reason.INVALID_ARGUMENT, "no neighbours"),
+        (JobKind.MERGE, [0, 2], {}, Reason.INVALID_ARGUMENT, "not adjacent"),
+        (JobKind.MERGE, [0, 0], {}, Reason.INVALID_ARGUMENT, "not adjacent"),
         (JobKind.DRAIN, [], {"from_leaves": ["a0", "a1"]}, Reason.LIMIT, "add a leaf"),
     ],
 )
-def test_what_is_impossible_is_refused(kind, shards, options, reason, words) -> None:
+def test_impossible_jobs_are_rejected(kind, shards, options, reason, words) -> None:
     cluster = ModelCluster("a0", "a1", "a2")
     cluster.create(3)
     cluster.set_live("a2", False)

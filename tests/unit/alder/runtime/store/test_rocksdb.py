@@ -113,7 +113,7 @@ def test_a_filter_hides_no_key_of_files_with_and_without_one(tmp_path: Path) -> 
         store.close()
 
 
-def test_a_store_is_open_once(tmp_path: Path) -> None:
+def test_a_store_cannot_be_opened_twice(tmp_path: Path) -> None:
     store = Store(tmp_path, FAMILIES)
     with pytest.raises(AlderError) as caught:
         Store(tmp_path, FAMILIES)
@@ -132,7 +132,7 @@ def test_a_scan_may_be_left_half_way(tmp_path: Path) -> None:
     Store(tmp_path, FAMILIES).close()
 
 
-def test_a_closed_store_says_so(tmp_path: Path) -> None:
+def test_a_closed_store_raises_unavailable(tmp_path: Path) -> None:
     store = Store(tmp_path, FAMILIES)
     batch = store.batch()
     store.close()
@@ -200,7 +200,7 @@ def test_a_damaged_write_ahead_log(tmp_path: Path, strict: bool) -> None:
         assert 0 < len(kept) < 10
 
 
-def test_an_incomplete_last_write_is_no_damage(tmp_path: Path) -> None:
+def test_an_incomplete_last_write_is_not_damage(tmp_path: Path) -> None:
     store = Store(tmp_path / "s", FAMILIES)
     for number in range(10):
         put(store, "a", {b"%d" % number: b"v" * 1_000})
@@ -222,7 +222,7 @@ def test_a_file_that_is_gone_has_no_bytes(tmp_path: Path) -> None:
     ]
 
 
-def test_a_family_that_is_hardly_written_does_not_keep_the_log_of_the_others(
+def test_an_idle_family_does_not_keep_the_write_ahead_log_growing(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("alder.runtime.store.options._WAL_BYTES_MAX", 1 << 20)

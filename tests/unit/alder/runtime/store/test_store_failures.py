@@ -1,4 +1,4 @@
-"""Which failures of a store are damage, each with a store that really has it."""
+"""Which failures of a store count as damage, each tested on a real store."""
 
 import resource
 import shutil
@@ -26,7 +26,7 @@ def put(store: Store) -> None:
 
 @pytest.fixture
 def path(tmp_path: Path) -> Path:
-    """A closed store, all of which is in files."""
+    """A closed store whose data is all flushed to files."""
     store = Store(tmp_path / "s", FAMILIES)
     put(store)
     store.close()
@@ -48,7 +48,7 @@ def empty(file: Path) -> None:
 
 
 def hide(file: Path) -> None:
-    """The file is there, but the system does not open it."""
+    """Makes a file impossible to open, although it exists."""
     file.rename(file.with_name("hidden"))
     file.symlink_to(file.name)
 
@@ -75,7 +75,7 @@ def test_changed_and_lost_files_are_damage(
 
 
 @pytest.mark.parametrize("pattern", ["*.sst", "*.blob", "MANIFEST-*", "CURRENT"])
-def test_a_file_that_can_not_be_opened_is_no_damage(path: Path, pattern: str) -> None:
+def test_a_file_that_cannot_be_opened_is_not_damage(path: Path, pattern: str) -> None:
     file = largest(path, pattern)
     hide(file)
     with pytest.raises(AlderError, match="kept as it is") as raised:
@@ -85,7 +85,7 @@ def test_a_file_that_can_not_be_opened_is_no_damage(path: Path, pattern: str) ->
     read_all(path)
 
 
-def test_a_directory_that_is_gone_is_no_damage(path: Path) -> None:
+def test_a_missing_directory_is_not_damage(path: Path) -> None:
     store = Store(path, FAMILIES)
     path.rename(path.with_name("elsewhere"))
     with pytest.raises(AlderError) as raised:
@@ -96,7 +96,7 @@ def test_a_directory_that_is_gone_is_no_damage(path: Path) -> None:
     store.close()
 
 
-def test_a_path_that_is_no_directory_is_no_damage(tmp_path: Path) -> None:
+def test_a_path_that_is_not_a_directory_is_not_damage(tmp_path: Path) -> None:
     (tmp_path / "s").write_text("a file")
     with pytest.raises(AlderError) as raised:
         Store(tmp_path / "s", FAMILIES)
@@ -114,7 +114,7 @@ def file_sizes_limited(size_bytes: int) -> Iterator[None]:
 
 
 def contents(path: Path) -> dict[str, bytes]:
-    """All but the file that the binding writes anew for each attempt, and can do without."""
+    """All files of a store, except an optional one that the binding rewrites on each open."""
     files = [file for file in path.iterdir() if file.name != "rocksdict-config.json"]
     return {file.name: file.read_bytes() for file in files}
 
@@ -146,7 +146,7 @@ def test_an_attempt_to_open_an_open_store_leaves_it_alone(path: Path) -> None:
     read_all(path)
 
 
-def test_damage_that_keeps_a_store_from_writing_is_damage(path: Path) -> None:
+def test_corruption_that_blocks_writes_is_damage(path: Path) -> None:
     flip(largest(path, "*.sst"))
     store = Store(path, FAMILIES)
 

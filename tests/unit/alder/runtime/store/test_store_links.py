@@ -1,4 +1,4 @@
-"""Links to a store's files are a whole copy, whatever its writer does meanwhile."""
+"""Hard links to a store's files form a complete copy, whatever its writer does meanwhile."""
 
 import os
 from contextlib import closing

@@ -1,4 +1,4 @@
-"""A store that has less than it had synced says so; one that a crash has torn does not."""
+"""Losing synced writes is reported as damage; losing unsynced writes in a crash is not."""
 
 import os
 import shutil
@@ -28,7 +28,7 @@ def cut(store: Path, pattern: str) -> None:
 
 
 @pytest.mark.parametrize("synced", [False, True])
-def test_a_cut_write_is_damage_only_if_it_was_synced(tmp_path: Path, synced: bool) -> None:
+def test_a_truncated_write_is_damage_only_if_it_was_synced(tmp_path: Path, synced: bool) -> None:
     store = Store(tmp_path / "s", FAMILIES)
     put(store, b"1")
     put(store, b"2", synced)
@@ -46,7 +46,7 @@ def test_a_cut_write_is_damage_only_if_it_was_synced(tmp_path: Path, synced: boo
             store.close()
 
 
-def test_writes_past_the_write_ahead_log_are_not_missed(tmp_path: Path) -> None:
+def test_losing_unlogged_writes_is_not_damage(tmp_path: Path) -> None:
     store = Store(tmp_path / "s", FAMILIES)
     put(store, b"1")
     batch = store.batch()
@@ -59,7 +59,7 @@ def test_writes_past_the_write_ahead_log_are_not_missed(tmp_path: Path) -> None:
     store.close()
 
 
-def test_a_cut_manifest_costs_no_data_file(tmp_path: Path) -> None:
+def test_a_truncated_manifest_deletes_no_data_file(tmp_path: Path) -> None:
     store = Store(tmp_path, FAMILIES)
     put(store, b"1")
     store.close()
@@ -84,7 +84,7 @@ def test_a_copy_has_another_fingerprint(tmp_path: Path) -> None:
 
 @settings(derandomize=True, max_examples=30)
 @given(data=st.binary(max_size=60))
-def test_a_damaged_mark_says_nothing(tmp_path_factory, data: bytes) -> None:
+def test_a_damaged_mark_is_ignored(tmp_path_factory, data: bytes) -> None:
     path = tmp_path_factory.mktemp("mark")
     (path / MARK_FILE).write_bytes(data)
     store = Store(path, FAMILIES)
