@@ -190,13 +190,11 @@ class CheckpointRouter:
     def hold(
         self, request: HoldCheckpointRequest, timeout_s: float | None = None
     ) -> AsyncGenerator[HoldCheckpointResponse, None]:
-        """As :meth:`Checkpoints.hold`."""
         return self._named(request.node_id).hold(request, timeout_s)
 
     async def read_chunk(
         self, request: ReadChunkRequest, timeout_s: float | None = None
     ) -> ReadChunkResponse:
-        """As :meth:`Checkpoints.read_chunk`."""
         return await self._named(request.node_id).read_chunk(request, timeout_s)
 
     def _named(self, node_id: str) -> CheckpointClient:

@@ -76,7 +76,6 @@ class DirectoryObjects:
         self._root = root
 
     def listing(self, folder: str) -> dict[str, Listed]:
-        """As :meth:`Objects.listing`."""
         try:
             paths = list((self._root / folder).iterdir())
         except FileNotFoundError:
@@ -93,7 +92,6 @@ class DirectoryObjects:
         return found
 
     def size(self, key: str) -> int | None:
-        """As :meth:`Objects.size`."""
         with suppress(FileNotFoundError):
             return (self._root / key).stat().st_size
         return None
@@ -106,11 +104,9 @@ class DirectoryObjects:
                 (self._root / key).parent.rmdir()
 
     def get(self, key: str) -> bytes:
-        """As :meth:`Objects.get`."""
         return (self._root / key).read_bytes()
 
     def put(self, key: str, data: bytes) -> None:
-        """As :meth:`Objects.put`."""
         path = self._root / key
         make_directory(path.parent)
         new = path.with_name(secrets.token_hex(8) + _UNFINISHED)
@@ -134,7 +130,6 @@ class S3Objects:
             self._store = open_s3(bucket, prefix, retries, disable_bulk_delete=True)
 
     def listing(self, folder: str) -> dict[str, Listed]:
-        """As :meth:`Objects.listing`."""
         with self._errors():
             return {
                 found["path"].removeprefix(f"{folder}/"): Listed(
@@ -145,23 +140,19 @@ class S3Objects:
             }
 
     def size(self, key: str) -> int | None:
-        """As :meth:`Objects.size`."""
         with suppress(FileNotFoundError), self._errors():
             return obstore.head(self._store, key)["size"]
         return None
 
     def delete(self, key: str) -> None:
-        """As :meth:`Objects.delete`."""
         with suppress(FileNotFoundError), self._errors():
             obstore.delete(self._store, key)
 
     def get(self, key: str) -> bytes:
-        """As :meth:`Objects.get`."""
         with self._errors():
             return bytes(obstore.get(self._store, key).bytes())
 
     def put(self, key: str, data: bytes) -> None:
-        """As :meth:`Objects.put`."""
         with self._errors():
             obstore.put(self._store, key, data, use_multipart=False)
 

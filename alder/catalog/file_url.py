@@ -49,7 +49,7 @@ def check_options(url: str) -> None:
         near = difflib.get_close_matches(name, OPTIONS, n=1)
         if near or names & {*OPTIONS}:
             hint = (
-                f"did you mean {near[0]}" if near else (f"valid options are {', '.join(OPTIONS)}")
+                f"did you mean {near[0]}" if near else f"valid options are {', '.join(OPTIONS)}"
             )
             raise AlderError(
                 Reason.INVALID_ARGUMENT, f"{url!r} has an unknown file option {name!r}; {hint}"

@@ -76,6 +76,6 @@ def _line(first: Report, others: int) -> str:
     source = f"{first.collection}/{first.source}"
     if first.partition == WHOLE_SOURCE:
         return f"{source}: {first.error}"
-    verb = ("is stalled") if first.error else "waits"
+    verb = "is stalled" if first.error else "waits"
     more = f", like {others:,} more partition{'s' * (others > 1)}" if others else ""
     return f"{source}/{first.partition} {verb} at {first.next_offset}{more}: {first.error or _HELD}"

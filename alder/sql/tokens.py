@@ -1,8 +1,8 @@
 """Splits SQL text into tokens: finds where comments, literals, names and statements begin and end.
 
-This is only enough to find the first words of a statement and its end, by the rules of DuckDB;
-DuckDB's parser does the rest. A literal or comment without an end reaches to the end of the text:
-so the whole statement is sent, and the user sees the parser's error message.
+This follows DuckDB's rules, but is only enough to find the first words of a statement and its end;
+DuckDB's parser does the rest. An unterminated literal or comment extends to the end of the text, so
+that the whole statement is sent and the user sees the parser's error message.
 """
 
 import re
@@ -13,7 +13,7 @@ from typing import Final
 
 
 class Kind(Enum):
-    """What a token is."""
+    """The lexical class of a token."""
 
     WORD = auto()
     QUOTED = auto()
@@ -24,7 +24,7 @@ class Kind(Enum):
 
 @dataclass(frozen=True, slots=True)
 class Token:
-    """A token that is no blank and no comment; ``begin`` and ``end`` are its place in the text."""
+    """A token other than whitespace or a comment. ``begin`` and ``end`` are offsets in the text."""
 
     kind: Kind
     text: str
@@ -66,7 +66,7 @@ def tokens(sql: str) -> Iterator[Token]:
 
 
 def statements(sql: str) -> list[str]:
-    """The statements of a text, which semicolons separate; empty ones are left out."""
+    """Splits a text into statements at semicolons, and omits empty statements."""
     found: list[str] = []
     begin, filled = 0, False
     for token in tokens(sql):
@@ -82,7 +82,7 @@ def statements(sql: str) -> list[str]:
 
 
 def name_of(token: Token) -> str | None:
-    """The name that a token stands for, with or without quotes; None if it is no name."""
+    """The identifier that a token stands for, quoted or not; None if it is not an identifier."""
     if token.kind is Kind.WORD:
         return token.text
     closed = len(token.text) > 2 and token.text.endswith('"')
@@ -98,7 +98,7 @@ def text_of(token: Token) -> str | None:
 
 
 def _after_blanks(sql: str, place: int) -> int:
-    """The place after blanks and comments; comments nest."""
+    """Returns the offset after any whitespace and comments. Block comments can nest."""
     while True:
         blank = _BLANK.match(sql, place)
         if blank is not None:

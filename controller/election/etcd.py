@@ -31,12 +31,10 @@ class EtcdSharedStore:
         self._member = 0
 
     async def get(self, key: str) -> Versioned | None:
-        """As :meth:`SharedStore.get`."""
         found = EtcdValues.FromString(await self._call("Range", EtcdKeys(key=self._key(key))))
         return next((Versioned(one.value, str(one.mod_revision)) for one in found.values), None)
 
     async def swap(self, key: str, version: str | None, value: bytes) -> str | None:
-        """As :meth:`SharedStore.swap`."""
         request = EtcdTransaction()
         request.condition.key = request.action.put.key = self._key(key)
         request.condition.target = _MOD_REVISION
@@ -46,18 +44,15 @@ class EtcdSharedStore:
         return str(result.header.revision) if result.succeeded else None
 
     async def keys(self, folder: str) -> list[str]:
-        """As :meth:`SharedStore.keys`."""
         # "0" is the character after "/".
         request = EtcdKeys(key=self._key(f"{folder}/"), end=self._key(f"{folder}0"), keys_only=True)
         found = EtcdValues.FromString(await self._call("Range", request))
         return [one.key.decode().removeprefix(self._prefix) for one in found.values]
 
     async def delete(self, key: str) -> None:
-        """As :meth:`SharedStore.delete`."""
         await self._call("DeleteRange", EtcdKeys(key=self._key(key)))
 
     async def close(self) -> None:
-        """As :meth:`SharedStore.close`."""
         for channel in self._channels:
             await channel.close()
 

@@ -24,7 +24,6 @@ class S3SharedStore:
             self._store = open_s3(bucket, prefix, retries=0)
 
     async def get(self, key: str) -> Versioned | None:
-        """As :meth:`SharedStore.get`."""
         with as_unavailable(self.url, OSError), suppress(FileNotFoundError):
             found = await self._in_time(self._store.get_async(key))
             version = found.meta["e_tag"] or ""
@@ -32,7 +31,6 @@ class S3SharedStore:
         return None
 
     async def swap(self, key: str, version: str | None, value: bytes) -> str | None:
-        """As :meth:`SharedStore.swap`."""
         with as_unavailable(self.url, OSError), suppress(AlreadyExistsError, PreconditionError):
             writing = self._store.put_async(
                 key, value, mode="create" if version is None else {"e_tag": version}
@@ -41,7 +39,6 @@ class S3SharedStore:
         return None
 
     async def keys(self, folder: str) -> list[str]:
-        """As :meth:`SharedStore.keys`."""
         with as_unavailable(self.url, OSError):
             return [
                 found["path"]
@@ -49,7 +46,6 @@ class S3SharedStore:
             ]
 
     async def delete(self, key: str) -> None:
-        """As :meth:`SharedStore.delete`."""
         with as_unavailable(self.url, OSError), suppress(FileNotFoundError):
             await self._in_time(self._store.delete_async(key))
 
