@@ -91,7 +91,7 @@ _KEYS: Final = {
     "origins": "first_collection_id",
 }
 """The tables that the checksum covers, with their first column."""
-_NOT_NOW: Final = (
+_TRANSIENT: Final = (
     sqlite3.SQLITE_BUSY,
     sqlite3.SQLITE_CANTOPEN,
     sqlite3.SQLITE_FULL,
@@ -125,7 +125,7 @@ class CatalogStore:
     def load(self) -> CatalogState:
         """The newest state; every node counts as not live."""
         with self._translated(), self._transaction("DEFERRED"):
-            self._check_sound()
+            self._check_intact()
             revision, next_collection_id = self._numbers()
             collections = {
                 name: Collection.from_proto(catalog_pb2.Collection.FromString(message))
@@ -223,7 +223,7 @@ class CatalogStore:
             raise AlderError(
                 Reason.UNSUPPORTED,
                 f"{self._path} is stored in format {version}, but this version reads formats up "
-                f"to {CATALOG_FORMAT}; run the version that wrote it, or else {self._cure}",
+                f"to {CATALOG_FORMAT}; run the version that wrote it, or else {self._advice}",
             )
         execute("PRAGMA journal_mode = PERSIST")
         execute("PRAGMA synchronous = FULL")
@@ -236,7 +236,7 @@ class CatalogStore:
             if version < CATALOG_FORMAT:
                 execute(f"PRAGMA user_version = {CATALOG_FORMAT}")
 
-    def _check_sound(self) -> None:
+    def _check_intact(self) -> None:
         (verdict,) = self._connection.execute("PRAGMA integrity_check(1)").fetchone()
         if verdict != "ok":
             raise sqlite3.DatabaseError(verdict)
@@ -284,7 +284,7 @@ class CatalogStore:
                 self._connection.execute("ROLLBACK")
 
     @property
-    def _cure(self) -> str:
+    def _advice(self) -> str:
         return (
             "move it away, and restore it with `alder backup restore STORE --data "
             f"{self._path.parent} --only catalog`; see 'Damaged disk' in the manual"
@@ -298,14 +298,14 @@ class CatalogStore:
         except (OSError, sqlite3.Error, DecodeError, TypeError, UnicodeError) as error:
             if (
                 isinstance(error, OSError)
-                or getattr(error, "sqlite_errorcode", 0) & 255 in _NOT_NOW
+                or getattr(error, "sqlite_errorcode", 0) & 255 in _TRANSIENT
             ):
                 raise AlderError(
                     Reason.UNAVAILABLE,
                     f"the catalog {self._path} can't be used for now ({error}); check its "
                     "directory, the disk's space and the limit of open files",
                 ) from error
-            message = f"the catalog {self._path} is damaged; {self._cure} ({error})"
+            message = f"the catalog {self._path} is damaged; {self._advice} ({error})"
             raise AlderError(Reason.CORRUPT, message) from error
 
 

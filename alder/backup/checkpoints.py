@@ -38,7 +38,7 @@ READ_S_MAX: Final = 300.0
 
 Take = Callable[[HoldCheckpointRequest, Path], Coroutine[Any, Any, Checkpoint]]
 """A callback that writes the parts of a checkpoint to a directory and describes them."""
-SoundIn = Callable[[Path], Coroutine[Any, Any, str]]
+Scrub = Callable[[Path], Coroutine[Any, Any, str]]
 """A callback that scrubs the checkpoint in a directory.
 
 It returns the value for ``sound_in`` (see ``backup.proto``), or "" if it can't confirm that the
@@ -59,7 +59,7 @@ class _Held:
 class Checkpoints:
     """Implements :class:`alder.contract.checkpoints.CheckpointClient` for a node."""
 
-    def __init__(self, directory: Path, take: Take, scrub: SoundIn | None = None) -> None:
+    def __init__(self, directory: Path, take: Take, scrub: Scrub | None = None) -> None:
         """``directory`` is the node's data directory."""
         self._directory = directory / CHECKPOINTS
         self._take = take

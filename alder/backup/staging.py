@@ -25,10 +25,10 @@ def staged(data: Path, plan: Plan) -> Iterator[Path]:
     """
     make_directory(data)
     built = data / RESTORING / "built"
-    with _alone_in(data):
+    with _locked(data):
         _check_vacant(data, plan)
         shutil.rmtree(built, ignore_errors=True)
-        _check_room(data, size_bytes(plan.parts))
+        _check_free_space(data, size_bytes(plan.parts))
         make_directory(built)
         try:
             yield built
@@ -44,7 +44,7 @@ def staged(data: Path, plan: Plan) -> Iterator[Path]:
 
 
 @contextmanager
-def _alone_in(data: Path) -> Iterator[None]:
+def _locked(data: Path) -> Iterator[None]:
     descriptor = os.open(data, os.O_RDONLY)
     try:
         try:
@@ -86,7 +86,7 @@ def _has_commits(journal: Path) -> bool:
     return journal.exists() and any(journal.read_bytes()[:1])
 
 
-def _check_room(data: Path, needed: int) -> None:
+def _check_free_space(data: Path, needed: int) -> None:
     free = shutil.disk_usage(data).free
     if free < needed:
         raise AlderError(

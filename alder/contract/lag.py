@@ -14,7 +14,7 @@ is at least the age of the first poll, because the record already existed then.
 from collections.abc import Sequence
 from typing import Final, Protocol
 
-LOOKS_MAX: Final = 64
+POLLS_MAX: Final = 64
 US_PER_S: Final = 1_000_000
 
 
@@ -31,7 +31,7 @@ class EndsSeen:
     """A bounded history of one partition's end offsets. Older entries are thinned out."""
 
     def __init__(self) -> None:
-        self._looks: list[tuple[int, float]] = []
+        self._polls: list[tuple[int, float]] = []
         self._is_final = False
         self.reads = 0
         """The number of reads in progress. Each reports the end offset when it returns."""
@@ -43,41 +43,41 @@ class EndsSeen:
     def saw(self, end_offset: int, at_s: float) -> None:
         """Records an end offset. ``at_s`` is the monotonic time at which the poll began."""
         # An older entry with the same or a later end offset is now redundant.
-        while self._looks and self._looks[-1][0] >= end_offset:
-            self._looks.pop()
-        self._looks.append((end_offset, at_s))
-        if len(self._looks) > LOOKS_MAX:
-            del self._looks[self._least_missed(at_s)]
+        while self._polls and self._polls[-1][0] >= end_offset:
+            self._polls.pop()
+        self._polls.append((end_offset, at_s))
+        if len(self._polls) > POLLS_MAX:
+            del self._polls[self._least_useful(at_s)]
 
-    def _least_missed(self, now_s: float) -> int:
+    def _least_useful(self, now_s: float) -> int:
         """Returns the index of the entry whose removal inflates lags by the smallest factor."""
 
         def excess(index: int) -> float:
-            before_s, after_s = self._looks[index - 1][1], self._looks[index + 1][1]
+            before_s, after_s = self._polls[index - 1][1], self._polls[index + 1][1]
             return (after_s - before_s) / max(now_s - before_s, 1e-9)
 
-        return min(range(1, len(self._looks) - 1), key=excess)
+        return min(range(1, len(self._polls) - 1), key=excess)
 
     def ended(self, end_offset: int) -> None:
         """Records that the partition will never grow beyond this offset."""
-        self._looks, self._is_final = [(end_offset, 0.0)], True
+        self._polls, self._is_final = [(end_offset, 0.0)], True
 
     def is_at_open_transaction(self, position: int) -> bool:
         """True if the records from this position on are blocked by an open transaction."""
         stable = self.stable_offset
-        return stable is not None and stable <= position < self._looks[-1][0]
+        return stable is not None and stable <= position < self._polls[-1][0]
 
     def seen_at_s(self) -> float:
         """When the newest poll began; minus infinity if there was none."""
         if self._is_final:
             return float("inf")
-        return self._looks[-1][1] if self._looks else float("-inf")
+        return self._polls[-1][1] if self._polls else float("-inf")
 
     def ages_us(self, now_s: float) -> list[tuple[int, int]]:
         """The end offset and age of each poll, sorted by offset. ``now_s`` is monotonic time."""
         if self._is_final:
-            return [(end, 0) for end, _ in self._looks]
-        return [(end, max(round((now_s - at_s) * US_PER_S), 0)) for end, at_s in self._looks]
+            return [(end, 0) for end, _ in self._polls]
+        return [(end, max(round((now_s - at_s) * US_PER_S), 0)) for end, at_s in self._polls]
 
 
 def lag_us(

@@ -28,7 +28,7 @@ from confluent_kafka.admin import AdminClient, ConfigResource, OffsetSpec
 
 from alder.catalog.kafka_url import TopicUrl
 from alder.errors import AlderError, Reason
-from alder.kafka.client_errors import Complaints
+from alder.kafka.client_errors import LastConnectionError
 from alder.kafka.logins import Login, login_of
 from alder.kafka.shared_call import SharedCall
 
@@ -66,7 +66,7 @@ class Brokers:
         self.timeout_s = timeout_s
         self._config_file = config_file
         self._admins: dict[str, AdminClient] = {}
-        self._complaints: defaultdict[str, Complaints] = defaultdict(Complaints)
+        self._last_errors: defaultdict[str, LastConnectionError] = defaultdict(LastConnectionError)
         self._lock = threading.Lock()
         self._descriptions: dict[tuple[str, str], SharedCall[Topic]] = {}
         self._threads = ThreadPoolExecutor(_CALLS_MAX, "kafka-admin")
@@ -123,7 +123,7 @@ class Brokers:
         try:
             answers = self.admin(url).describe_topics(asked, request_timeout=self.timeout_s)
             described = answers[url.topic].result()
-            self._complaints[url.brokers].answered()
+            self._last_errors[url.brokers].clear()
         except KafkaException as error:
             raise self.failure(url, error.args[0]) from error
         return Topic(
@@ -136,7 +136,7 @@ class Brokers:
             listed = self.admin(url).list_topics(timeout=self.timeout_s)
         except KafkaException as error:
             raise self.failure(url, error.args[0]) from error
-        self._complaints[url.brokers].answered()
+        self._last_errors[url.brokers].clear()
         return sorted(filter(url.matches, listed.topics))
 
     def offsets_at(
@@ -209,17 +209,17 @@ class Brokers:
 
     def with_complaint(self, url: TopicUrl, why: str) -> str:
         """Adds the last connection error to the description of a failure, and redacts secrets."""
-        complaints = self._complaints[url.brokers]
+        last_error = self._last_errors[url.brokers]
         with self._lock:
             admin = self._admins.get(url.brokers)
         if admin is not None:
             admin.poll(0)
-        if complaints.of_settings:
+        if last_error.depends_on_settings:
             # Forget the client, so that the next one is made with the newest settings.
             with self._lock:
                 self._admins.pop(url.brokers, None)
         login = login_of(self._config_file, url.brokers)
-        return login.without_secrets(complaints.beside(why))
+        return login.without_secrets(last_error.appended_to(why))
 
     def admin(self, url: TopicUrl) -> AdminClient:
         """The cached admin client for the URL's brokers."""
@@ -235,7 +235,7 @@ class Brokers:
         self, kind: Callable[..., T], url: TopicUrl, login: Login, properties: dict[str, Property]
     ) -> T:
         try:
-            return kind(properties, logger=logger, error_cb=self._complaints[url.brokers].heard)
+            return kind(properties, logger=logger, error_cb=self._last_errors[url.brokers].record)
         except KafkaException as error:
             raise _refused(url, login, error) from error
 

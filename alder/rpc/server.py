@@ -38,7 +38,7 @@ HEALTH: Final = health_pb2.DESCRIPTOR.services_by_name["Health"]
 REFLECTION: Final = reflection_pb2.DESCRIPTOR.services_by_name["ServerReflection"]
 HANDSHAKE_MS_MAX: Final = 10_000
 """The time limit for the TLS and HTTP/2 handshakes of a new connection."""
-UNHEARD_MAX: Final = 128
+PENDING_CALLS_MAX: Final = 128
 """The number of calls that may be queued for the server.
 
 Above it, randomly chosen calls are rejected; above twice this number, all are. A longer queue would
@@ -47,8 +47,8 @@ given up.
 """
 SERVER_OPTIONS: Final = (
     *CHANNEL_OPTIONS,
-    ("grpc.server.max_pending_requests", UNHEARD_MAX),
-    ("grpc.server.max_pending_requests_hard_limit", 2 * UNHEARD_MAX),
+    ("grpc.server.max_pending_requests", PENDING_CALLS_MAX),
+    ("grpc.server.max_pending_requests_hard_limit", 2 * PENDING_CALLS_MAX),
     ("grpc.http2.min_ping_interval_without_data_ms", 10_000),
     ("grpc.keepalive_permit_without_calls", 1),
 )

@@ -40,8 +40,8 @@ from alder.sql.transformation_tree import (
     branches_of,
     lists_max,
     numbered,
-    takes_apart,
-    unlike,
+    unnests,
+    unsupported,
 )
 
 DOCUMENT: Final = "_doc"
@@ -110,7 +110,7 @@ class Transformation:
         self._connection = duckdb_engine.connect(memory_bytes=MEMORY_BYTES)
         node = self._parsed(sql)
         branches = list(branches_of(node))
-        self.explodes = len(branches) > 1 or any(map(takes_apart, branches))
+        self.explodes = len(branches) > 1 or any(map(unnests, branches))
         if len(branches) > BRANCHES_MAX:
             raise AlderError(
                 Reason.LIMIT,
@@ -171,7 +171,7 @@ class Transformation:
             return
         try:
             yield _Run(end, self._run(records), {})
-        except (duckdb.Error, _TooMuchError) as error:
+        except (duckdb.Error, _OutputTooLargeError) as error:
             if records.num_rows == 1:
                 failed = {records.column(ROW)[0].as_py(): _reason(error)}
                 yield _Run(end, self._nothing, failed)
@@ -181,7 +181,7 @@ class Transformation:
             yield from self._runs(records.slice(middle), end)
 
     def _run(self, records: pa.Table) -> pa.Table:
-        """Runs the SQL. Raises _TooMuchError as soon as the documents are too large together."""
+        """Runs the SQL. Raises _OutputTooLargeError as soon as the documents are too large together."""
         self._connection.register("records", records)
         try:
             batches, size_bytes = [], 0
@@ -190,7 +190,7 @@ class Transformation:
                     batches.append(batch)
                     size_bytes += batch.nbytes
                     if size_bytes > MADE_BYTES_MAX:
-                        raise _TooMuchError(
+                        raise _OutputTooLargeError(
                             f"it becomes more than {MADE_BYTES_MAX >> 20} MB of documents"
                         )
                 return pa.Table.from_batches(batches, reader.schema).cast(self._nothing.schema)
@@ -249,7 +249,7 @@ class Transformation:
             message = str(parsed["error_message"]).splitlines()[0]
             raise AlderError(Reason.SYNTAX, f"the transformation can't be parsed: {message}")
         if len(parsed["statements"]) != 1:
-            raise unlike("it is not one statement")
+            raise unsupported("it is not one statement")
         node: Node = parsed["statements"][0]["node"]
         return node
 
@@ -270,7 +270,7 @@ def ordinal_bits_of(sql: str) -> int:
 _NO_RECORDS: Final = KAFKA_COLUMNS.empty_table().append_column(ROW, pa.array([], pa.int64()))
 
 
-class _TooMuchError(Exception):
+class _OutputTooLargeError(Exception):
     """The total size of the documents made from a batch of records exceeds the limit."""
 
 

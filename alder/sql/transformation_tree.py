@@ -51,17 +51,17 @@ def branches_of(node: Node) -> Iterator[Node]:
     Raises AlderError for everything that is not allowed in a transformation.
     """
     if node["cte_map"]["map"]:
-        raise unlike("it has a WITH")
+        raise unsupported("it has a WITH")
     if any(node.get(name) not in (value, None) for name, value in _EMPTY.items()):
-        raise unlike("it groups, orders, limits or samples rows, or has DISTINCT")
+        raise unsupported("it groups, orders, limits or samples rows, or has DISTINCT")
     if node["type"] == "SET_OPERATION_NODE":
         if node["setop_type"] not in {"UNION", "UNION_BY_NAME"} or not node["setop_all"]:
-            raise unlike("it has a set operation other than UNION ALL")
+            raise unsupported("it has a set operation other than UNION ALL")
         for child in node["children"]:
             yield from branches_of(child)
         return
     if node["type"] != "SELECT_NODE":
-        raise unlike("it is not a plain SELECT")
+        raise unsupported("it is not a plain SELECT")
     _check_source(_lists(node)[0])
     for expression in [*node["select_list"], node["where_clause"], node["from_table"]]:
         for part in _walk(expression or {}):
@@ -77,9 +77,11 @@ def _lists(node: Node) -> list[Node]:
     found = list(_joined(node["from_table"]))
     for one in found[1:]:
         if one["type"] != "TABLE_FUNCTION" or one["function"]["function_name"] != _UNNEST:
-            raise unlike(f"it joins something other than unnest(...) to {INPUT}")
+            raise unsupported(f"it joins something other than unnest(...) to {INPUT}")
         if not one["alias"] or one["sample"]:
-            raise unlike("an unnest in its FROM has no alias; write unnest(...) AS name(column)")
+            raise unsupported(
+                "an unnest in its FROM has no alias; write unnest(...) AS name(column)"
+            )
         for name in one["column_name_alias"]:
             if str(name).lower() in _OWN:
                 raise _impure(name)
@@ -98,19 +100,19 @@ def _joined(table: Node) -> Iterator[Node]:
     inner = table["join_type"] == "INNER" and table["ref_type"] in {"CROSS", "REGULAR"}
     left = table["join_type"] == "LEFT" and table["ref_type"] == "REGULAR"
     if not (inner or left) or table["using_columns"]:
-        raise unlike("it has a join other than a comma, JOIN or LEFT JOIN ... ON")
+        raise unsupported("it has a join other than a comma, JOIN or LEFT JOIN ... ON")
     yield from _joined(table["left"])
     yield from _joined(table["right"])
 
 
 def _check_source(table: Node) -> None:
     if table["type"] != "BASE_TABLE" or table["qualified_name"]["path"] != [INPUT]:
-        raise unlike(f"it reads something other than {INPUT}")
+        raise unsupported(f"it reads something other than {INPUT}")
     if table["alias"] or table["sample"] or table["at_clause"] or table["column_name_alias"]:
-        raise unlike(f"{INPUT} has an alias, a sample or an AT clause")
+        raise unsupported(f"{INPUT} has an alias, a sample or an AT clause")
 
 
-def takes_apart(branch: Node) -> bool:
+def unnests(branch: Node) -> bool:
     """True if a SELECT can return several rows for one row of its input."""
     return len(_lists(branch)) > 1 or any(
         part.get("function_name") == _UNNEST
@@ -164,13 +166,13 @@ def _constant(number: int) -> Node:
 def _check_expression(part: Node) -> None:
     match part.get("class"):
         case "SUBQUERY":
-            raise unlike("it has a subquery")
+            raise unsupported("it has a subquery")
         case "WINDOW":
-            raise unlike("it has a window function")
+            raise unsupported("it has a window function")
         case "STAR":
-            raise unlike("it has a *; list the fields that the document should have")
+            raise unsupported("it has a *; list the fields that the document should have")
         case "PARAMETER":
-            raise unlike("it has a parameter")
+            raise unsupported("it has a parameter")
         case "FUNCTION":
             _check_function(part)
         case "COLUMN_REF" if str(part["column_names"][-1]).lower() in _CLOCKS | _OWN:
@@ -211,7 +213,7 @@ def _walk(node: Node) -> Iterator[Node]:
             waiting.extend(current)
 
 
-def unlike(why: str) -> AlderError:
+def unsupported(why: str) -> AlderError:
     return AlderError(
         Reason.UNSUPPORTED,
         f"a transformation is one SELECT of expressions FROM {INPUT}, optionally with unnest and "

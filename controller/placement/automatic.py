@@ -62,17 +62,17 @@ def balance(layout: Layout, resting: ShardKeys) -> JobKind:
     if layout.operations:
         return JobKind.REBALANCE
     for key, placed in sorted(layout.shards.items(), key=lambda one: -one[1].weight):
-        if key not in resting and _is_too_much(layout, placed):
+        if key not in resting and _needs_split(layout, placed):
             with suppress(AlderError):
                 split(layout, placed)
                 break
     return JobKind.SPLIT
 
 
-def _is_too_much(layout: Layout, placed: Placed) -> bool:
+def _needs_split(layout: Layout, placed: Placed) -> bool:
     """True if a shard should be split: it is too large, or it is hot and can be spread out."""
     collection, settings = placed.collection, layout.settings
-    can_spread = len(collection.shards) * collection.replicas < 2 * len(layout.room_bytes) > 2
+    can_spread = len(collection.shards) * collection.replicas < 2 * len(layout.usable_bytes) > 2
     is_hot = layout.by == cluster_pb2.MEASURE_LOAD and placed.load > settings.split_load
     return placed.size_bytes > settings.split_bytes or (is_hot and can_spread)
 
@@ -82,7 +82,7 @@ def _least_needed(layout: Layout, placed: Placed) -> str:
         placed.leaves,
         key=lambda leaf: (
             not layout.reports.answers(placed.collection.collection_id, placed.shard.on(leaf)),
-            leaf not in layout.room_bytes,
+            leaf not in layout.usable_bytes,
             layout.in_zone(placed, layout.zone(leaf), leaf),
             layout.weights[leaf],
         ),

@@ -24,7 +24,7 @@ def forecast(layout: Layout, kind: JobKind, min_serving: int = 0, max_concurrent
     Raises AlderError(CONFLICT) if ``min_serving`` would block an operation forever.
     """
     min_serving = min_serving or 1
-    by_default = max(_CONCURRENT_MIN, len(layout.room_bytes) // _LEAVES_PER_OPERATION)
+    by_default = max(_CONCURRENT_MIN, len(layout.usable_bytes) // _LEAVES_PER_OPERATION)
     max_concurrent = max_concurrent or by_default
     operations = tuple(
         replace(one, serving_min=serving, estimated_s=_estimated_s(layout, one))

@@ -55,7 +55,7 @@ class Layout:
         self.settings = settings
         self.by = by
         self.operations: list[Operation] = []
-        self.room_bytes = {
+        self.usable_bytes = {
             node.node_id: answer.disk_free_bytes - settings.disk_reserve_bytes
             for node in open_leaves(state.snapshot)
             if (answer := reports.by_leaf.get(node.node_id))
@@ -109,14 +109,14 @@ class Layout:
     def fits(self, placed: Placed, leaf: str) -> bool:
         """True if the leaf can take a replica of the shard."""
         has_one = leaf in placed.leaves or leaf in placed.busy
-        return not has_one and self.room_bytes.get(leaf, -1) >= placed.size_bytes
+        return not has_one and self.usable_bytes.get(leaf, -1) >= placed.size_bytes
 
     def best_target(self, placed: Placed, source: str) -> str:
         """The least loaded leaf with enough space, preferring another zone; empty if none fits."""
         zones = Counter(self.zone(leaf) for leaf in placed.leaves if leaf != source)
         ranked = [
             (zones[self.zone(leaf)], self.weights[leaf], self.of_collection(placed, leaf), leaf)
-            for leaf in self.room_bytes
+            for leaf in self.usable_bytes
             if self.fits(placed, leaf)
         ]
         return min(ranked)[-1] if ranked else ""
@@ -145,8 +145,8 @@ class Layout:
                 if is_to_come and not operation.reshards:
                     (self._put if replica in operation.added else self._take)(placed, replica.leaf)
         for replica in operation.added if is_to_come else ():
-            if replica.leaf in self.room_bytes:
-                self.room_bytes[replica.leaf] -= operation.size_bytes // len(operation.added)
+            if replica.leaf in self.usable_bytes:
+                self.usable_bytes[replica.leaf] -= operation.size_bytes // len(operation.added)
 
     def _put(self, placed: Placed, leaf: str) -> None:
         placed.leaves.append(leaf)

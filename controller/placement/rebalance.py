@@ -14,7 +14,7 @@ from controller.placement.layout import Layout, Placed
 def rebalance(layout: Layout, gap_min: float = 0.0) -> None:
     """Plans the moves. Leaves that differ by ``gap_min`` or less always count as balanced."""
     _spread_over_zones(layout)
-    leaves = list(layout.room_bytes)
+    leaves = list(layout.usable_bytes)
     band = 0.0
     if leaves and layout.by != cluster_pb2.MEASURE_UNSPECIFIED:
         mean = sum(layout.weights[leaf] for leaf in leaves) / len(leaves)
@@ -26,14 +26,14 @@ def rebalance(layout: Layout, gap_min: float = 0.0) -> None:
         leaves.sort(key=layout.weights.__getitem__)
         while sources:
             fullest = next(leaf for leaf in reversed(leaves) if leaf in sources)
-            if _give_one(layout, fullest, leaves, band):
+            if _move_one(layout, fullest, leaves, band):
                 leaves.sort(key=layout.weights.__getitem__)
             else:
                 sources.remove(fullest)
 
 
 def _spread_over_zones(layout: Layout) -> None:
-    zones = {layout.zone(leaf) for leaf in layout.room_bytes}
+    zones = {layout.zone(leaf) for leaf in layout.usable_bytes}
     for placed in layout.shards.values() if len(zones) > 1 else ():
         for leaf in sorted(placed.leaves, key=layout.weights.__getitem__, reverse=True):
             beside = layout.in_zone(placed, layout.zone(leaf), leaf)
@@ -43,7 +43,7 @@ def _spread_over_zones(layout: Layout) -> None:
                     layout.move(placed, leaf, target)
 
 
-def _give_one(layout: Layout, source: str, emptiest_first: list[str], band: float) -> bool:
+def _move_one(layout: Layout, source: str, emptiest_first: list[str], band: float) -> bool:
     """Plans the best move from a leaf; False if none is worth it."""
 
     @cache

@@ -61,7 +61,7 @@ def _reshard(layout: Layout, old: Sequence[Placed], bounds: Sequence[int]) -> No
         if placed.busy:
             raise _busy(placed)
     for leaf in leaves:
-        _check_room(layout, leaf, size_bytes)
+        _check_free_space(layout, leaf, size_bytes)
     added = tuple(
         Replica(number, begin, end, leaf)
         for number, (begin, end) in enumerate(pairwise(bounds), collection.unused_shard)
@@ -89,15 +89,15 @@ def _move(layout: Layout, placed: Placed, source: str, target: str) -> None:
     )
     if not placed.can_leave(source):
         raise _busy(placed)
-    _check_room(layout, target, placed.size_bytes)
+    _check_free_space(layout, target, placed.size_bytes)
     layout.move(placed, source, target)
 
 
 def _drain(layout: Layout, leaves: Sequence[str], wanted: str) -> None:
     if wanted:
-        _check_room(layout, wanted, 0)
+        _check_free_space(layout, wanted, 0)
     for leaf in leaves:
-        layout.room_bytes.pop(leaf, None)
+        layout.usable_bytes.pop(leaf, None)
     for placed in layout.shards.values():
         if placed.busy.intersection(leaves):
             raise _busy(placed)
@@ -123,11 +123,11 @@ def _found(layout: Layout, name: str, shard: int) -> Placed:
     raise AlderError(Reason.INVALID_ARGUMENT, f"{name} has no shard {shard}; see `alder shards`")
 
 
-def _check_room(layout: Layout, leaf: str, size_bytes: int) -> None:
+def _check_free_space(layout: Layout, leaf: str, size_bytes: int) -> None:
     check_takes_replicas(layout.snapshot, leaf)
-    if leaf not in layout.room_bytes:
+    if leaf not in layout.usable_bytes:
         raise AlderError(Reason.UNAVAILABLE, f"{leaf} does not answer; see `alder nodes`")
-    if (lacking := size_bytes - layout.room_bytes[leaf]) > 0:
+    if (lacking := size_bytes - layout.usable_bytes[leaf]) > 0:
         raise AlderError(
             Reason.LIMIT,
             f"{leaf} lacks {lacking:,} bytes on its disk for this; free some space, or choose "

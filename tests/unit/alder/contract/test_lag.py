@@ -5,7 +5,7 @@ from dataclasses import dataclass
 from hypothesis import given
 from hypothesis import strategies as st
 
-from alder.contract.lag import LOOKS_MAX, EndsSeen, lag_us
+from alder.contract.lag import POLLS_MAX, EndsSeen, lag_us
 
 
 @dataclass(frozen=True, slots=True)
@@ -44,7 +44,7 @@ def test_lag_stays_accurate_with_a_bounded_history() -> None:
     ends = EndsSeen()
     for second in range(10_000):
         ends.saw(10 * second, float(second))
-        assert len(looks(ends, 0.0)) <= LOOKS_MAX
+        assert len(looks(ends, 0.0)) <= POLLS_MAX
     seen = looks(ends, 9_999.0)
     assert seen[-1] == Look(99_990, 0)
     for behind_s in (0, 1, 5):
