@@ -28,6 +28,8 @@ class Reads:
         self._topics = topics
         self._disk = disk
         self._newest = newest
+        self.found_expired = False
+        """Set when the store no longer has an offset that is within the partition's bounds."""
 
     async def read(self, request: log_pb2.ReadRequest, timeout_s: float | None = None) -> Read:
         """Consecutive records from an offset; waits if there is none yet.
@@ -97,6 +99,7 @@ class Reads:
             self._check(partition, request)
             if error.reason is Reason.CORRUPT:
                 partition.topic.damage = error
+            self.found_expired |= error.reason is Reason.OUT_OF_RANGE
             raise
 
     def _check(self, partition: Partition, request: log_pb2.ReadRequest) -> None:

@@ -322,7 +322,8 @@ class EmbeddedLog:
         return await asyncio.shield(task)
 
     async def _tend(self) -> None:
-        truncated_s = time.monotonic()
+        # Kafka applies its retention also while no controller runs, so check soon after the start.
+        due_s = time.monotonic() + (0 if self._place.is_shared else RETENTION_CHECK_S)
         while True:
             await asyncio.sleep(self._settings.retry_s)
             await self._disk.measure_room()
@@ -330,8 +331,8 @@ class EmbeddedLog:
                 # Opening needs room, and a store that stays open can still be read.
                 if self._disk.shortage is None:
                     await self._change(self._writes.recover)
-            elif time.monotonic() - truncated_s >= RETENTION_CHECK_S:
-                truncated_s = time.monotonic()
+            elif self.reads.found_expired or time.monotonic() >= due_s:
+                due_s, self.reads.found_expired = time.monotonic() + RETENTION_CHECK_S, False
                 try:
                     await self.truncate_expired()
                 except AlderError as error:

@@ -365,6 +365,10 @@ class Controller:
         offsets = await self._log.offsets(asked, timeout_s)
         if not request.accept_loss:
             rebuild.check_sources(request.name, missing_in_log(serving, offsets))
+        for one in offsets.partitions:
+            if one.begin_offset:
+                # Tailers skip what retention removed only if the catalog lists it as skipped.
+                one.lost.add(begin=0, end=one.begin_offset)
         if self._reach is not None and any(one.url != LOG_SOURCE for one in serving.sources):
             missing = await self._reach.missing(serving, timeout_s)
             rebuild.check_sources(request.name, missing)

@@ -21,7 +21,10 @@ class KafkaSettings:
     config_file: str | None = None
     """TOML file with the TLS and SASL properties of brokers and schema registries."""
     lost_records: str = "stop"
-    """What to do about records that retention removed unread: stop, or quarantine and go on."""
+    """What to do about records that retention removed unread: stop, or quarantine and go on.
+
+    It applies to Kafka sources and to the log.
+    """
     timeout_s: float = 10.0
     """How long brokers may take to describe a topic."""
 

@@ -35,8 +35,9 @@ def missing_in_log(
                 f"the log of {name} ends at offset {bounds.end_offset} in partition {number}, and "
                 f"had been read up to {position}"
             )
-        if bounds.begin_offset > position:
-            return f"the log of {name} begins at offset {bounds.begin_offset} in partition {number}"
+        begin = bounds.begin_offset
+        if begin > position and not _is_skipped(collection, number, position, begin):
+            return f"the log of {name} begins at offset {begin} in partition {number}"
         for lost in unaccepted_losses(collection, bounds):
             if lost.end > position:
                 return (
@@ -50,10 +51,15 @@ def unaccepted_losses(
     collection: Collection, bounds: log_pb2.PartitionOffsets
 ) -> list[log_pb2.LostRange]:
     """The lost ranges of a partition whose rows the collection is meant to have."""
-    entries = collection.source(LOG_SOURCE).partitions
-    skipped = [s for one in entries if one.partition == bounds.partition for s in one.skipped]
     return [
         lost
         for lost in bounds.lost
-        if not any(one.begin <= lost.begin and lost.end <= one.end for one in skipped)
+        if not _is_skipped(collection, bounds.partition, lost.begin, lost.end)
     ]
+
+
+def _is_skipped(collection: Collection, partition: int, begin: int, end: int) -> bool:
+    """True if the catalog says that offsets ``[begin, end)`` of the log are not to be read."""
+    entries = collection.source(LOG_SOURCE).partitions
+    skipped = (s for one in entries if one.partition == partition for s in one.skipped)
+    return any(one.begin <= begin and end <= one.end for one in skipped)

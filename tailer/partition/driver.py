@@ -20,15 +20,11 @@ from alder.contract.push import Push
 from alder.errors import AlderError, Reason
 from alder.v1 import leaf_pb2, tailer_pb2
 from tailer.partition import events, state_machine
-from tailer.partition.encoded_range import (
-    PreparedRange,
-    check_generations,
-    check_none_behind,
-    covers,
-)
+from tailer.partition.encoded_range import PreparedRange, check_generations, covers
 from tailer.partition.fence import Fence
-from tailer.partition.grouping import Standing, maybe_behind
+from tailer.partition.grouping import Standing
 from tailer.partition.leaf_calls import LeafAnswers, PositionCalls, failure_of, joined, push
+from tailer.partition.losses import check_may_skip
 from tailer.partition.reader import PartitionReader
 from tailer.partition.workload import Workload
 from tailer.rows.factory import builder_of
@@ -212,8 +208,9 @@ class Lane:
                 case events.Read():
                     self._work.put_nowait(partial(self._read, effect))
                 case events.Push():
-                    request = self._request(effect, self._prepared[effect.range])
-                    self._work.put_nowait(partial(self._push, effect, request))
+                    prepared = self._prepared[effect.range]
+                    request = self._request(effect, prepared)
+                    self._work.put_nowait(partial(self._push, effect, request, prepared.is_loss))
                 case events.Ask():
                     self._work.put_nowait(partial(self._ask, effect))
                 case events.Wait():
@@ -281,10 +278,8 @@ class Lane:
 
     def _request(self, effect: events.Push, prepared: PreparedRange) -> Callable[[], Push]:
         collection = self._owner.collection
-        behind = maybe_behind(collection, self._owner.positions()) if prepared.is_gap else ()
 
         def make() -> Push:
-            check_none_behind(effect, behind)
             return Push(
                 collection=collection.name,
                 collection_id=collection.collection_id,
@@ -301,10 +296,15 @@ class Lane:
 
         return make
 
-    async def _push(self, effect: events.Push, make: Callable[[], Push]) -> None:
+    async def _push(self, effect: events.Push, make: Callable[[], Push], is_loss: bool) -> None:
         is_whole = all(piece.begin <= effect.range.begin for piece in effect.slices)
         loop = asyncio.get_running_loop()
         try:
+            if is_loss:
+                owner = self._owner
+                await check_may_skip(
+                    effect, owner.collection, owner.positions(), self._feed.positions
+                )
             # Only cutting a part and encoding it again is work for a thread.
             request = make() if is_whole else await loop.run_in_executor(self._feed.executor, make)
             self._feed.fence.check()

@@ -5,7 +5,7 @@ a shard stands inside the range (after a crash, or beside another tailer) is its
 encoded again.
 """
 
-from collections.abc import Container, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 
 import numpy as np
@@ -49,7 +49,7 @@ class PreparedRange:
     """Of the first and of the last row; None where there is no row."""
     fields: tuple[common_pb2.SchemaField, ...]
     """Those that are met for the first time."""
-    is_gap: bool = False
+    is_loss: bool = False
     """True if the source has lost the records of this range."""
 
     @property
@@ -120,17 +120,6 @@ def _encoded(table: pa.Table) -> memoryview:
 def covers(prepared: PreparedRange, replicas: events.Replicas) -> bool:
     """False if a shard was not known yet when the range was prepared."""
     return all(one.shard in prepared.parts for one in replicas)
-
-
-def check_none_behind(gap: events.Push, behind: Container[tuple[int, str]]) -> None:
-    """Raises AlderError if a replica would pass over records that another one has."""
-    for piece in gap.slices:
-        if (piece.shard, gap.leaf) in behind:
-            raise AlderError(
-                Reason.OUT_OF_RANGE,
-                f"its replica of shard {piece.shard} lacks records that only other replicas may "
-                "still have; it waits for them, or for a copy, see `alder shards`",
-            )
 
 
 def check_generations(prepared: PreparedRange, by_position: Mapping[int, int]) -> None:

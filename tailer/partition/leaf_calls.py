@@ -18,13 +18,15 @@ class LeafAnswers:
     """The position vector of every replica that a leaf told, and the paths that have columns.
 
     ``leader_epochs``: by replica, of partitions that have leaders, which one wrote what lies right
-    before the position. ``errors``: by leaf, why it did not tell all.
+    before the position. ``errors``: by leaf, why it did not tell all. ``complete``: the replicas
+    that serve queries, because they have all the rows that their shard ever served.
     """
 
     positions: Mapping[ReplicaId, PositionVector] = field(default_factory=dict)
     paths: frozenset[str] = frozenset()
     leader_epochs: Mapping[ReplicaId, Mapping[PartitionKey, int]] = field(default_factory=dict)
     errors: Mapping[str, AlderError] = field(default_factory=dict)
+    complete: Replicas = frozenset()
 
     def of_partition(self, key: PartitionKey, replicas: Replicas) -> dict[ReplicaId, int]:
         """The positions of these replicas in one partition."""
@@ -46,6 +48,7 @@ def joined(answers: Sequence[LeafAnswers]) -> LeafAnswers:
         frozenset().union(*(answer.paths for answer in answers)),
         {one: epochs for answer in answers for one, epochs in answer.leader_epochs.items()},
         {leaf: error for answer in answers for leaf, error in answer.errors.items()},
+        frozenset().union(*(answer.complete for answer in answers)),
     )
 
 
@@ -116,6 +119,7 @@ class PositionCalls:
                 one: {(at.source, at.partition): at.leader_epoch for at in entry.leader_epochs}
                 for one, entry in told.items()
             },
+            complete=frozenset(one for one, entry in told.items() if not entry.incomplete),
         )
 
 

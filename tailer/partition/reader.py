@@ -172,9 +172,7 @@ class PartitionReader:
             self._built_to = raw.end
             first, *rest = self._builder.build(raw)
         prepared = prepare(first, replicas)
-        if not len(raw.offsets) and any(not one.size_bytes for one in raw.quarantined):
-            prepared = replace(prepared, is_gap=True)
-        return prepared, rest
+        return replace(prepared, is_loss=True) if raw.is_loss else prepared, rest
 
     def _release(self) -> None:
         self._builder = None

@@ -36,7 +36,7 @@ from tailer.partition.leaf_calls import LeafAnswers, PositionCalls
 from tailer.rows.routing import rows_by_shard, take_rows
 from tailer.rows.row_builder import Builder, Rows
 from tailer.settings import TailerSettings
-from tailer.sources.model import Offsets, PartitionSource, RawBatch
+from tailer.sources.model import Offsets, PartitionSource, RawBatch, loss
 
 GONE: Final = "its source does not have it any more"
 Outcomes = dict[int, str]
@@ -134,11 +134,18 @@ class Redriver:
         loop = asyncio.get_running_loop()
         builder = self._what.make_builder()
         while left:
-            raw = await self._what.reads.read(left[0], self._settings.read_wait_ms)
+            try:
+                raw = await self._what.reads.read(left[0], self._settings.read_wait_ms)
+            except AlderError as error:
+                if "begin_offset" not in error.metadata:
+                    raise
+                raw = loss(left[0], int(error.metadata["begin_offset"]), GONE)
             if raw.end <= raw.begin:
                 break
             wanted = [offset for offset in left if offset < raw.end]
             left = left[len(wanted) :]
+            if raw.is_loss:
+                continue
             chosen = chosen_of(raw, np.asarray(wanted, dtype=np.int64))
             for rows in await loop.run_in_executor(self._executor, builder.build, chosen):
                 outcomes |= await self._apply(rows, present_in(chosen, rows))

@@ -1,8 +1,10 @@
 """The embedded log as a source.
 
-Offsets are the log's own. If the log's retention removed records before they were read, the gap
-becomes one entry in quarantine, so that no loss is silent. The log's generations take the place of
-Kafka's leader epochs: shards keep that of their last record, and the log compares it at each read.
+Offsets are the log's own. If retention removed the next records, reading stops, as it does for a
+Kafka topic; with ``kafka.lost_records = "quarantine"`` one quarantined record replaces them.
+
+The log's generations have the role of Kafka's leader epochs: a shard stores the generation of its
+last record, and the log compares it at each read.
 """
 
 from collections.abc import Callable
@@ -24,7 +26,7 @@ from tailer.sources.model import (
     RawBatch,
     ReadLimits,
     empty_batch,
-    gap,
+    loss,
     oversize_reason,
 )
 
@@ -45,8 +47,13 @@ class LogSource:
         partition: int,
         limits: ReadLimits,
         size_bytes_max: Callable[[], int],
+        skip_expired: bool = False,
     ) -> None:
-        """``size_bytes_max`` is called before each read: it may allow less than ``limits``."""
+        """``size_bytes_max`` is called before each read: it may allow less than ``limits``.
+
+        With ``skip_expired``, records that retention removed are quarantined instead of an error.
+        """
+        self._skip_expired = skip_expired
         self._log = log
         self._topic = topic
         self._topic_id = topic_id
@@ -75,8 +82,9 @@ class LogSource:
         except AlderError as error:
             begin = int(error.metadata.get("begin_offset", -1))
             if error.reason is Reason.OUT_OF_RANGE and begin > offset:
-                is_lost = "lost" in error.metadata
-                return _lost(offset, begin, error.message) if is_lost else _truncated(offset, begin)
+                if "lost" in error.metadata:
+                    return _lost(offset, begin, error.message)
+                return self._expired(offset, begin)
             if state_of(error) == State.WENT_BACK:
                 # Unlike a topic that was replaced, this can be mended: the read is to be repeated.
                 raise AlderError(Reason.CONFLICT, error.message) from error
@@ -97,6 +105,19 @@ class LogSource:
 
     def close(self) -> None:
         """Nothing to release."""
+
+    def _expired(self, offset: int, begin: int) -> RawBatch:
+        removed = f"offsets {offset} to {begin - 1} were removed from the log before they were read"
+        if self._skip_expired:
+            advice = "lengthen the topic's retention to keep records until they are indexed"
+            return loss(offset, begin, f"{removed}; {advice}")
+        raise AlderError(
+            Reason.OUT_OF_RANGE,
+            f"{removed}; if no replica or backup has them, pause the source and skip them with "
+            f"`alder source {self._topic} seek log {begin} --partition {self._partition}`, or "
+            f"rebuild from the remaining records with `alder log accept-loss {self._topic}`",
+            begin_offset=str(begin),
+        )
 
 
 def to_batch(offset: int, response: ReadFields, limits: ReadLimits) -> RawBatch:
@@ -145,12 +166,4 @@ def _whole(column: pa.ChunkedArray) -> pa.Array:
 
 def _lost(offset: int, end: int, reason: str) -> RawBatch:
     """The entry has the last offset, because the shard that gets it may be past the first."""
-    return replace(gap(end - 1, end, reason), begin=offset)
-
-
-def _truncated(offset: int, begin: int) -> RawBatch:
-    reason = (
-        f"offsets {offset} to {begin - 1} were removed from the log before they were read; "
-        "lengthen the topic's retention to keep records until they are indexed"
-    )
-    return gap(offset, begin, reason)
+    return replace(loss(end - 1, end, reason), begin=offset)

@@ -54,6 +54,7 @@ class RawBatch:
     ``leader_epoch`` is Kafka's leader epoch of the last record before ``end``; -1 if it is not
     known, or the source has none.
     ``waited_s``: at least so long after the read began, the partition still ended at ``begin``.
+    ``is_loss``: the log or topic once had records in this range and no longer has them.
     """
 
     begin: int
@@ -69,6 +70,7 @@ class RawBatch:
     source_end: int = -1
     leader_epoch: int = -1
     waited_s: float = 0.0
+    is_loss: bool = False
 
     def where(self, mask: NDArray[np.bool_]) -> "RawBatch":
         """Only the records for which the mask is true. Range and quarantined records stay."""
@@ -132,10 +134,19 @@ def empty_batch(offset: int, source_end: int = -1) -> RawBatch:
 
 
 def gap(offset: int, end: int, reason: str) -> RawBatch:
-    """Offsets ``[offset, end)`` that the source lost, as one quarantined record."""
+    """Offsets ``[offset, end)`` that can't be read, as one quarantined record."""
     batch = empty_batch(offset)
     refused = Quarantined(offset, reason, b"", 0)
     return replace(batch, end=end, quarantined=(refused,))
+
+
+def loss(offset: int, end: int, reason: str) -> RawBatch:
+    """A :func:`gap` of records that an earlier read may have returned.
+
+    Such a range is not a function of the source, so not every replica may skip it; see
+    :mod:`tailer.partition.losses`.
+    """
+    return replace(gap(offset, end, reason), is_loss=True)
 
 
 def oversize_reason(size_bytes: int, size_bytes_max: int) -> str:

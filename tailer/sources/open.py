@@ -64,6 +64,7 @@ def _opened(
             partition.partition,
             limits,
             lambda: settings.log_read_bytes(busy_partitions()),
+            skip_expired=settings.kafka.lost_records == "quarantine",
         )
     if source.url.startswith(FILE_SCHEMES):
         options = ReadOptions.parse(FileUrl.parse(source.url).options)

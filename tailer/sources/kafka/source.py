@@ -43,7 +43,7 @@ from tailer.sources.model import (
     ReadLimits,
     TimesUs,
     empty_batch,
-    gap,
+    loss,
 )
 
 _UNKNOWN: Final = -1
@@ -246,7 +246,7 @@ class KafkaSource(PartitionSource):
             "they were read"
         )
         if self._clients.settings.lost_records == "quarantine":
-            return gap(offset, lost.begin, reason)
+            return loss(offset, lost.begin, reason)
         raise AlderError(
             Reason.OUT_OF_RANGE,
             f"{reason}; to go on without them, set kafka.lost_records to quarantine for the "

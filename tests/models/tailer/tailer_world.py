@@ -36,6 +36,8 @@ class FakeLog:
     def __init__(self, partitions: int = 1) -> None:
         self.records: list[list[Record]] = [[] for _ in range(partitions)]
         self.begin = 0
+        self.loss: dict[str, str] = {}
+        """More metadata for the error of a read before ``begin``."""
         self.reads = 0
         self.topic_id = "topic-1"
         self.gone = 0
@@ -60,7 +62,8 @@ class FakeLog:
         if request.topic_id != self.topic_id:
             raise AlderError(Reason.IDENTITY_CHANGED, "another topic")
         if request.offset < self.begin:
-            raise AlderError(Reason.OUT_OF_RANGE, "truncated", begin_offset=str(self.begin))
+            begin = str(self.begin)
+            raise AlderError(Reason.OUT_OF_RANGE, "truncated", begin_offset=begin, **self.loss)
         records = self.records[request.partition]
         if request.offset >= len(records):
             try:
@@ -98,6 +101,7 @@ class FakeLeaf:
         self.shards = {n: StoredShard(AcceptanceState(7, epoch)) for n in shards}
         self.in_transit: set[int] = set()
         self.down = False
+        self.incomplete = ""
         self.stopped: asyncio.Event | None = None
         self.lose_answers = 0
         self.calls = 0
@@ -157,7 +161,9 @@ class FakeLeaf:
             raise AlderError(Reason.NOT_OWNER, "not open")
         return leaf_pb2.PositionsResponse(
             shards=[
-                leaf_pb2.ShardPositions(shard=n, positions=shard.state.positions.to_proto())
+                leaf_pb2.ShardPositions(
+                    shard=n, positions=shard.state.positions.to_proto(), incomplete=self.incomplete
+                )
                 for n, shard in self.shards.items()
                 if n in (request.shards or self.shards.keys() - self.in_transit)
             ]

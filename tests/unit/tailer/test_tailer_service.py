@@ -26,6 +26,7 @@ from alder.v1 import common_pb2, quarantine_pb2, tailer_pb2
 from tailer.partition.reader import PartitionReader
 from tailer.rows.row_builder import RowBuilder, Rows
 from tailer.service import Tailer
+from tailer.settings import KafkaSettings
 from tailer.sources.model import RawBatch
 
 
@@ -261,7 +262,7 @@ def test_truncated_offsets_are_stated_not_passed_over() -> None:
         world = World()
         world.log.add(*documents(0, 10))
         world.log.begin = 4
-        async with world.running():
+        async with world.running(replace(FAST, kafka=KafkaSettings(lost_records="quarantine"))):
             await until(lambda: world.reached("log", 0, 10))
         assert [row["_offset"] for row in world.rows()] == [4, 5, 6, 7, 8, 9]
         (entry,) = world.quarantine()

@@ -18,9 +18,12 @@ from alder.v1 import quarantine_pb2, tailer_pb2
 from leaf.rows.push_acceptance import AcceptanceState
 from tailer.partition import grouping, state_machine
 from tailer.partition.events import Positions, ReplicaId, ShardMap
+from tailer.settings import KafkaSettings
 
 # Nothing here may depend on a timer for slow leaves.
-SETTINGS = replace(FAST, slow_leaf_s=3_600.0, batch_rows_max=50)
+SETTINGS = replace(
+    FAST, slow_leaf_s=3_600.0, batch_rows_max=50, kafka=KafkaSettings(lost_records="quarantine")
+)
 
 
 class Replicated(World):

@@ -1,0 +1,45 @@
+"""Decides whether a replica may skip records that its log or topic no longer has.
+
+A replica that is refilled or rebuilt starts to serve queries when its positions reach a target. If
+it skipped records on the way, it would reach the target without rows that queries have seen (I8).
+So it stays in front of the loss. Its position is stored with its rows, so it remains incomplete
+after a restart, in a copy and in a backup, whenever the loss is first noticed.
+
+Ranges that the catalog lists as skipped (``seek``, ``accept-loss``) are never read, and are not
+checked here.
+"""
+
+from alder.catalog.model import Collection
+from alder.errors import AlderError, Reason
+from tailer.partition.events import Offsets, Push, ReplicaId
+from tailer.partition.grouping import maybe_behind
+from tailer.partition.leaf_calls import PositionCalls
+
+
+async def check_may_skip(
+    push: Push, collection: Collection, positions: Offsets, calls: PositionCalls
+) -> None:
+    """Raises AlderError unless no query can have seen the lost records that ``push`` skips."""
+    lost = f"the source no longer has offsets {push.range.begin} to {push.range.end - 1}"
+    if collection.topic:
+        raise AlderError(
+            Reason.OUT_OF_RANGE,
+            f"{lost}, so the rebuild can't finish; run `alder rebuild {collection.topic} --abort`",
+        )
+    replicas = frozenset(ReplicaId(piece.shard, push.leaf) for piece in push.slices)
+    if behind := replicas & maybe_behind(collection, positions):
+        raise AlderError(
+            Reason.OUT_OF_RANGE,
+            f"its replica of shard {min(behind).shard} lacks records that only other replicas may "
+            "still have; it waits for those replicas or for a copy, see `alder shards`",
+        )
+    # An earlier response may be from before the leaf lost its rows.
+    response = await calls.ask(collection, push.leaf, replicas, patient=True)
+    if error := response.errors.get(push.leaf):
+        raise AlderError(error.reason, error.message)
+    if incomplete := replicas - response.complete:
+        raise AlderError(
+            Reason.OUT_OF_RANGE,
+            f"{lost}, so shard {min(incomplete).shard} can't be refilled; restore a backup that "
+            "has these records",
+        )
