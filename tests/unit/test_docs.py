@@ -1,4 +1,4 @@
-"""The manual says what the code does: settings, commands and links; its examples run as written."""
+"""The manual matches the code: its settings, commands and links exist, and its examples run."""
 
 import dataclasses
 import os
@@ -42,7 +42,7 @@ SETTINGS: Final[dict[str, type]] = {
 }
 SIZES: Final = {"KiB": 1 << 10, "MiB": 1 << 20, "GiB": 1 << 30}
 BLOCK_S_MAX: Final = 240.0
-"""How long the first query may take on a machine that is busy with other things."""
+"""Timeout for the README's first example, generous enough for a busy machine."""
 _SETTING: Final = re.compile(r"^\| `([\w.]+)` \| (\S+(?: [KMG]iB)?) \| .+ \|$", re.MULTILINE)
 _NAMED_FILE: Final = re.compile(
     r"`((?:alder|alder_log|alder_server|tailer|leaf|aggregator|controller|tests|bench)/[\w/.*]+)`"
@@ -51,7 +51,7 @@ _FENCE: Final = re.compile(r"^```(\w*)\n(.*?)^```$", re.MULTILINE | re.DOTALL)
 _INLINE_CODE: Final = re.compile(r"`([^`\n]+)`")
 _LINK: Final = re.compile(r"\]\(([^)\s]+)\)")
 _EXAMPLE: Final = re.compile(r"^\| `(SELECT .+?)` \| ([\d., ]+) \|", re.MULTILINE)
-"""A statement in a table, and the numbers that it gives."""
+"""A table row with a query and the numbers that it returns."""
 _HEADING: Final = re.compile(r"^#+ (.+)$", re.MULTILINE)
 
 
@@ -60,7 +60,7 @@ def text_of(page: str) -> str:
 
 
 def blocks(page: str, *languages: str) -> list[str]:
-    """The examples of a page in these languages."""
+    """The page's code blocks in the given languages."""
     return [code for language, code in _FENCE.findall(text_of(page)) if language in languages]
 
 
@@ -84,7 +84,7 @@ def defaults(kind: type, prefix: str = "") -> dict[str, str]:
 
 
 def plain(default: str) -> str:
-    """A default as the code has it: sizes are numbers of bytes there."""
+    """Converts a documented default to the form used in the code, where sizes are in bytes."""
     number, _, unit = default.partition(" ")
     return str(int(number) * SIZES[unit]) if unit else number
 
@@ -111,13 +111,13 @@ def test_files_that_are_named_exist(page: str) -> None:
 
 
 def anchors(path: Path) -> set[str]:
-    """What links to the headings of a page end in, as GitHub makes them."""
+    """The anchors that GitHub generates for the headings of a page."""
     headings = _HEADING.findall(_FENCE.sub("", path.read_text()))
     return {re.sub(r"[^\w\- ]", "", one.lower()).replace(" ", "-") for one in headings}
 
 
 @pytest.mark.parametrize("page", PAGES)
-def test_links_lead_somewhere(page: str) -> None:
+def test_link_targets_exist(page: str) -> None:
     broken = []
     for link in _LINK.findall(prose(page)):
         if "://" in link:
@@ -149,7 +149,7 @@ def command_lines(page: str) -> Iterator[list[str]]:
 
 
 def unknown_word(words: list[str]) -> str | None:
-    """The first word that no command takes; None if all fit. NAMES in capitals stand for others."""
+    """The first unknown command or option, or None. Words in capitals are placeholders."""
     command: click.Command = cli
     arguments = 0
     rest = iter(word.strip("[].") for word in words)
@@ -186,10 +186,10 @@ def test_command_lines_have_commands_and_options_that_exist(page: str) -> None:
 
 @pytest.fixture(scope="module")
 def first_query(tmp_path_factory: pytest.TempPathFactory) -> Iterator[tuple[str, str]]:
-    """Runs the README's first block as it is; the server that it started, and what it printed.
+    """Runs the README's first shell block unchanged; yields the server address and the output.
 
-    There, `make` does nothing, and `.venv/bin/alder` is a script that gives the server a free port,
-    and the others more time to wait for it: the machine may be busy with other tests.
+    `make` is a stub. `.venv/bin/alder` is a wrapper that gives the server a free port and lets the
+    other commands wait longer for it, because the machine may be busy with other tests.
     """
     folder = tmp_path_factory.mktemp("readme")
     server = f"127.0.0.1:{free_port()}"
@@ -235,7 +235,7 @@ def first_query(tmp_path_factory: pytest.TempPathFactory) -> Iterator[tuple[str,
 
 
 def server_lives(pid_file: Path) -> bool:
-    """False once the server that wrote its number there has ended."""
+    """False once the server whose process id is in the file has exited."""
     number = pid_file.read_text() if pid_file.exists() else ""
     try:
         return not number or os.kill(int(number), 0) is None
@@ -245,7 +245,7 @@ def server_lives(pid_file: Path) -> bool:
 
 @pytest.fixture(scope="module")
 def connection(first_query: tuple[str, str]) -> Iterator[Connection]:
-    """A connection to a server that has what the examples ask for."""
+    """A connection to a server with the collections that the examples query."""
     event = {
         **{"type": "PushEvent", "kind": "view", "url": "/", "day": "2026-01-31", "size": 3},
         **{"actor": {"login": "ann"}, "repo": {"name": "alder"}},
@@ -288,7 +288,7 @@ def test_sql_examples_run(page: str, connection: Connection) -> None:
     connection.execute("RESET ALL")
 
 
-def test_the_answers_that_are_shown_for_values_are_theirs(connection: Connection) -> None:
+def test_the_results_shown_for_type_coercion_are_correct(connection: Connection) -> None:
     connection.create_collection("requests")
     token = connection.append("requests", blocks("docs/values.md", "json")[0].splitlines())
     examples = _EXAMPLE.findall(text_of("docs/values.md"))
@@ -303,7 +303,7 @@ def test_the_answers_that_are_shown_for_values_are_theirs(connection: Connection
     assert set(shown_types.split("\n\n")[0].splitlines()) <= set(table)
 
 
-def test_the_answer_that_is_shown_for_diff_is_its_answer(connection: Connection) -> None:
+def test_the_result_shown_for_diff_is_correct(connection: Connection) -> None:
     block = next(one for one in blocks("docs/sql.md", "sql") if one.startswith("DIFF"))
     table = text_of("docs/sql.md").split(block)[1].split("\n\n")[1].splitlines()
     answer = connection.execute(block).fetchall()
