@@ -1,4 +1,4 @@
-"""One append call: splits its messages into payloads, and follows them until they are on disk."""
+"""One append call: splits its messages into payloads, and tracks them until they are durable."""
 
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
@@ -20,11 +20,11 @@ ANY_PARTITION: Final = -1
 
 @dataclass(frozen=True, slots=True)
 class Payload:
-    """Records of one partition that share a block: a table as
-    ``alder.contract.log_records.decode`` gives it.
+    """Records of one partition that go into the same block.
 
-    ``size_bytes`` is what the payload takes from the byte budgets. It is never 0, so if nothing of
-    a budget is in use, no payload waits.
+    ``table`` is as ``alder.contract.log_records.decode`` returns it. ``size_bytes`` is what the
+    payload takes from the byte budgets. It is never 0, so an unused budget means that no payload is
+    waiting.
     """
 
     table: pa.Table = field(repr=False)
@@ -43,7 +43,7 @@ class Payload:
 
 
 class AppendCall:
-    """Follows the payloads of one call until the disk has them."""
+    """Tracks the payloads of one append call until they are durable."""
 
     def __init__(self, call_bytes_max: int) -> None:
         self.budget = ByteBudget(call_bytes_max)
@@ -52,12 +52,12 @@ class AppendCall:
         self._next_offsets: dict[int, int] = {}
 
     def committed(self, ends: Mapping[int, int], records: int) -> None:
-        """Notes that a payload is on disk, before these offsets by partition."""
+        """Records that a payload is durable. ``ends`` has the next offset of each partition."""
         self._records += records
         self._next_offsets.update(ends)
 
     def failed(self, error: AlderError) -> None:
-        """Notes that a payload is not on disk, or may not be. Only the first error is reported."""
+        """Records that a payload may not have been written. Only the first error is reported."""
         self.error = self.error or error
 
     def check(self) -> None:
@@ -66,12 +66,12 @@ class AppendCall:
             raise self.error.with_traceback(None)
 
     def response(self) -> log_pb2.AppendResponse:
-        """The answer to the call, once all of its payloads are on disk."""
+        """The response to the call, once all of its payloads are durable."""
         return log_pb2.AppendResponse(token=token_of(self._next_offsets), records=self._records)
 
 
 def token_of(ends: Mapping[int, int]) -> common_pb2.PositionVector:
-    """Offsets by partition as positions of a collection."""
+    """Builds the position token for the given next offset of each partition."""
     positions = [
         common_pb2.Position(source=LOG_SOURCE, partition=partition, next_offset=offset)
         for partition, offset in sorted(ends.items())
@@ -88,11 +88,11 @@ class Submission:
     payload: Payload = field(repr=False)
     producer: bytes = b""
     sequence: int = 0
-    """The producer's number of the first record."""
+    """The producer's sequence number of the first record."""
 
 
 def payloads(request: log_pb2.AppendRequest, settings: LogSettings) -> list[Payload]:
-    """The records of a message in pieces of about ``block_bytes_max``.
+    """Splits the records of a message into payloads of about ``block_bytes_max``.
 
     Raises AlderError: LIMIT for a message or a record that is too large, INVALID_ARGUMENT for bytes
     that are not an Arrow stream of records.

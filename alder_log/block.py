@@ -1,13 +1,14 @@
 """Blocks: the format of records on disk.
 
 A block holds consecutive records of one partition. Its key is (topic id, partition, first offset),
-so a partition is one ascending range of keys. Its value is a header and the records as one Arrow
-IPC stream, compressed: blocks are joined, cut and read without a loop over records. The stream has
-``alder.contract.log_records.SCHEMA``; if a record has types, it has ``TYPES`` as well, and the
-block the newest version of the format. Other blocks stay readable for earlier programs.
+so a partition is one ascending range of keys. Its value is a header and the records as one
+compressed Arrow IPC stream, so blocks are joined, sliced and read without a loop over records. The
+stream has the schema ``alder.contract.log_records.SCHEMA``. If a record declares types, the stream
+also has the column ``TYPES``, and the block uses the newest format version. Other blocks stay
+readable for older releases.
 
-The checksum covers key, header and records: a damaged block, or one that is stored under the key of
-another, is never served.
+The checksum covers key, header and records, so a block that is damaged or stored under the wrong
+key is never served.
 """
 
 import struct
@@ -22,8 +23,11 @@ _KEY: Final = struct.Struct(">16sIQ")
 _HEADER: Final = struct.Struct("<BIq")
 _CHECKSUM: Final = struct.Struct("<I")
 LOG_FORMAT: Final = 3
-"""The version of the format of header and records. All versions have the checksum in the same
-place, so a block with a right checksum and another version is not damaged."""
+"""The format version of header and records.
+
+The checksum has the same position in all versions, so a block of an unknown version can be
+distinguished from a damaged one.
+"""
 _WITHOUT_TYPES: Final = 2
 COMPRESSION: Final = "lz4"
 """Blocks are compressed here and not by the store, because the store would decompress them while
@@ -66,7 +70,7 @@ def block_key(topic_id: bytes, partition: int, first_offset: int) -> bytes:
 
 
 def encode(key: bytes, block: Block) -> bytes:
-    """The value of a block under its key."""
+    """Encodes a block as the value to store under ``key``."""
     version = LOG_FORMAT if block.has_types else _WITHOUT_TYPES
     header = _HEADER.pack(version, block.records, block.first_timestamp_us)
     checksum = _CHECKSUM.pack(_checksum(key, header, block.payload))
@@ -74,7 +78,7 @@ def encode(key: bytes, block: Block) -> bytes:
 
 
 def decode(topic: str, key: bytes, value: bytes) -> Block:
-    """The block under ``key``.
+    """Decodes and verifies the block that is stored under ``key``.
 
     Raises AlderError, naming topic, partition and offset: CORRUPT for a damaged block, UNSUPPORTED
     for one in another version of the format.
@@ -90,9 +94,9 @@ def decode(topic: str, key: bytes, value: bytes) -> Block:
     if version not in (_WITHOUT_TYPES, LOG_FORMAT):
         raise AlderError(
             Reason.UNSUPPORTED,
-            f"the block of topic {topic}, partition {partition} at offset {first_offset} is stored "
-            f"in format {version}, this program knows formats up to {LOG_FORMAT}; run the version "
-            "that wrote it",
+            f"the block of topic {topic}, partition {partition} at offset {first_offset} is "
+            f"stored in format {version}, but this version reads formats up to {LOG_FORMAT}; run "
+            "the version that wrote it",
             **_place(topic, partition, first_offset),
         )
     return Block(first_offset, records, first_timestamp_us, payload, version == LOG_FORMAT)

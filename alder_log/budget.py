@@ -4,7 +4,7 @@ import asyncio
 
 
 class ByteBudget:
-    """Counts bytes in use up to a limit. A piece above the limit may pass while it is alone."""
+    """Counts bytes in use up to a limit. An oversized request is admitted if nothing is in use."""
 
     def __init__(self, limit_bytes: int) -> None:
         self._limit_bytes = limit_bytes
@@ -17,7 +17,7 @@ class ByteBudget:
         return self._used_bytes
 
     async def take(self, size_bytes: int) -> None:
-        """Waits until there is room, then takes it."""
+        """Waits until the bytes fit into the budget, then reserves them."""
         while self._used_bytes and self._used_bytes + size_bytes > self._limit_bytes:
             await self._wait()
         self._used_bytes += size_bytes

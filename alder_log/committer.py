@@ -2,7 +2,7 @@
 
 Payloads wait in one queue. A group takes payloads from its head, gives them offsets and timestamps
 in this order, and writes them in one batch with one fsync. Groups grow with load. Records become
-visible to readers, and are acknowledged, only after the fsync, so a crash can't take them back.
+visible to readers, and are acknowledged, only after the fsync, so a crash can't lose them.
 """
 
 import asyncio
@@ -22,15 +22,15 @@ class Timestamps:
         self.next_us = next_us
 
     def take(self, count: int) -> int:
-        """The first of ``count`` consecutive timestamps."""
+        """Reserves ``count`` consecutive timestamps and returns the first."""
         first = max(self._clock_us(), self.next_us)
         self.next_us = first + count
         return first
 
     def pass_by(self, moment_us: int) -> int:
-        """Makes sure that all timestamps given out later are after ``moment_us``; returns 0.
+        """Ensures that all future timestamps are after ``moment_us``, and returns 0.
 
-        If the moment is still to come, it only returns the microseconds to wait until it is past.
+        If that time is in the future, it only returns the microseconds until it has passed.
         """
         ahead_us = moment_us + 1 - max(self._clock_us(), self.next_us)
         if ahead_us <= 0:
@@ -39,7 +39,7 @@ class Timestamps:
 
 
 class GroupCommitter:
-    """The only writer of blocks. ``exclusive`` keeps it apart from other writes to the store."""
+    """The only writer of blocks. The lock ``exclusive`` serializes it with other store writes."""
 
     def __init__(
         self,
@@ -93,7 +93,7 @@ class GroupCommitter:
         group, placed = self._new_group(), []
         for entry in entries:
             try:
-                # What the log has of a call is its beginning, without a gap.
+                # After a failed payload, reject the rest of its call, so that the log has no gap.
                 entry.call.check()
                 if entry.partition.topic.deleted:
                     raise _deleted(entry)

@@ -1,7 +1,7 @@
-"""The log's store as the event loop uses it: on threads, and opened again after a failure.
+"""Runs the log's store on worker threads for the event loop, and reopens it after a failure.
 
-After a failed write nobody knows what is on disk, so no offset can be given out safely. Writes are
-refused until the store has been opened again and has told what it has.
+After a failed write the state on disk is unknown, so no offset can be assigned safely. Writes are
+rejected until the store has been reopened and its state has been read.
 """
 
 import asyncio
@@ -20,13 +20,16 @@ _Result = TypeVar("_Result")
 
 
 class LogDisk:
-    """One thread writes, some read. Its user keeps writing, opening and closing apart."""
+    """Async access to the store, with one writer thread and several reader threads.
+
+    The caller must serialize writing, opening and closing.
+    """
 
     def __init__(self, place: Place, settings: LogSettings) -> None:
         self.failure: AlderError | None = None
-        """Why the store has to be opened again."""
+        """The error after which the store must be reopened, if any."""
         self.shortage: AlderError | None = None
-        """Says that the disk has too little room for more records."""
+        """The error to report while the disk has too little free space, if any."""
         self._place = place
         self._settings = settings
         self._storage: Storage | None = None
@@ -42,7 +45,7 @@ class LogDisk:
         return recovered
 
     async def reopen(self) -> Recovered | None:
-        """Tries to end a failure; None if its cause is still there."""
+        """Tries to reopen the store after a failure. Returns None if the cause persists."""
         try:
             await self._on_writer(lambda: self._place.check_reopening(self._storage))
             with suppress(AlderError):
@@ -60,11 +63,11 @@ class LogDisk:
         try:
             await self._close_store()
         except AlderError as error:
-            logger.warning("the log did not close well: %s", error)
+            logger.warning("the log did not close cleanly: %s", error)
         self._writer.shutdown()
 
     async def read(self, work: Callable[[Storage], _Result]) -> _Result:
-        """Does work that only reads. Raises AlderError(UNAVAILABLE, CORRUPT)."""
+        """Runs ``work`` on a reader thread. Raises AlderError(UNAVAILABLE, CORRUPT)."""
         try:
             loop = asyncio.get_running_loop()
             return await loop.run_in_executor(self._readers, work, self._open())
@@ -74,7 +77,7 @@ class LogDisk:
             raise self._with_cure(error) from error
 
     async def write(self, work: Callable[[Storage], _Result]) -> _Result:
-        """Does work that writes. Raises AlderError(UNAVAILABLE, CORRUPT)."""
+        """Runs ``work`` on the writer thread. Raises AlderError(UNAVAILABLE, CORRUPT)."""
         if self.failure is not None:
             raise self.failure.with_traceback(None)
         storage = self._open()
@@ -87,15 +90,15 @@ class LogDisk:
             raise self._fail(AlderError(Reason.INTERNAL, repr(error))) from error
 
     async def measure_room(self) -> None:
-        """Keeps the last room of the disk for the catalog, and for the store's own work."""
+        """Checks the free disk space, so that a reserve stays for the catalog and compactions."""
         free_bytes_min = self._settings.disk_free_bytes_min
         try:
             shortage = await self._on_writer(lambda: self._place.shortage(free_bytes_min))
         except OSError:
-            return  # the next write tells why
+            return  # The next write reports the cause.
         if not shortage:
             if self.shortage is not None:
-                logger.info("the disk of the log has room again")
+                logger.info("the disk of the log has enough free space again")
             self.shortage = None
         elif self.shortage is None:
             self.shortage = self._not_now(shortage)
@@ -129,7 +132,9 @@ class LogDisk:
         return failure
 
     def _not_now(self, why: str) -> AlderError:
-        message = f"the log takes no records for now, and goes on by itself afterwards: {why}"
+        message = (
+            f"the log takes no records for now, and resumes automatically once this is fixed: {why}"
+        )
         return AlderError(Reason.UNAVAILABLE, message, self._settings.retry_s)
 
     def _with_cure(self, error: AlderError) -> AlderError:
@@ -144,5 +149,7 @@ class LogDisk:
 
 
 def closed() -> AlderError:
-    """The error for a call that comes while the server stops."""
-    return AlderError(Reason.UNAVAILABLE, "the log is closed, because its server stops; try again")
+    """The error for a call that arrives while the server is stopping."""
+    return AlderError(
+        Reason.UNAVAILABLE, "the log is closed, because its server is stopping; try again"
+    )

@@ -1,4 +1,4 @@
-"""What one write of the log consists of: gives payloads their offsets. Without I/O."""
+"""One group commit of the log: assigns offsets to its payloads. Does no I/O."""
 
 from collections.abc import Callable, Iterator, Mapping
 from typing import Final
@@ -13,11 +13,11 @@ _JOINED_BYTES_MAX: Final = 1 << 20
 
 
 class Group:
-    """Payloads in the order in which they came. Nothing else changes before :meth:`publish`."""
+    """The payloads of one commit, in arrival order. No shared state changes until published."""
 
     def __init__(self, producers: Producers, generation: int, now_us: int) -> None:
         self.histories: dict[Partition, History] = {}
-        """Those of the partitions to which this generation writes for the first time."""
+        """The new history of each partition that this generation writes to for the first time."""
         self.producers: dict[bytes, bytes] = {}
         self._known = producers
         self._generation = generation
@@ -26,9 +26,10 @@ class Group:
         self.ends: dict[Partition, int] = {}
 
     def add(self, entry: Submission) -> Mapping[int, int]:
-        """Takes the records that are new. Returns offsets by partition, before which all are.
+        """Adds the records of a payload that the log does not have yet.
 
-        Raises AlderError(CONFLICT) if records of the producer before these are missing.
+        Returns, by partition, an offset that all of its records are before. Raises
+        AlderError(CONFLICT) if earlier records of the producer are missing.
         """
         partition, payload, key = entry.partition, entry.payload, entry.producer
         if not key:
@@ -44,7 +45,7 @@ class Group:
         return producer.ends_since(entry.sequence)
 
     def blocks(self, timestamps: Callable[[int], int]) -> list[PlacedBlock]:
-        """What is to be written. ``timestamps`` gives the first of so many."""
+        """The blocks to write. ``timestamps(n)`` reserves n timestamps and returns the first."""
         blocks = []
         for partition, payloads in self._payloads.items():
             spec, offset = partition.topic.spec, partition.bounds.end
@@ -57,7 +58,7 @@ class Group:
         return blocks
 
     def publish(self) -> None:
-        """Shows the records to readers, once they are on disk."""
+        """Makes the records visible to readers. Call it once they are durable."""
         self._known.update(self.producers)
         for partition, end in self.ends.items():
             partition.history = self.histories.get(partition, partition.history)
@@ -74,7 +75,7 @@ class Group:
 
 
 def _joined(payloads: list[Payload]) -> Iterator[tuple[Payload, ...]]:
-    """The payloads of each block; small ones share one."""
+    """Groups payloads into blocks; small payloads share a block."""
     parts: list[Payload] = []
     size_bytes = 0
     for payload in payloads:

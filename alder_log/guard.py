@@ -1,9 +1,9 @@
-"""Compares the log with the shards after a start, and lets a log that went back go on.
+"""Detects a rolled-back log by comparing it with the shards after a start, and can resume it.
 
-Only while it is closed can a log be replaced by an older copy, so each collection is compared once,
-and after that only while it is said to have gone back: its shards may be replaced meanwhile.
-If the log's files are a copy, a topic takes no records until all its shards have been heard.
-Otherwise it takes them at once: a leaf that is away must not stop producers.
+A log can be replaced by an older copy only while it is closed, so each collection is compared once.
+A collection whose log was found to be rolled back is compared repeatedly, because its shards may be
+replaced meanwhile. If the log's files are a copy, a topic accepts no records until all its shards
+have responded. Otherwise it accepts them at once: a leaf that is down must not stop producers.
 """
 
 import asyncio
@@ -26,7 +26,7 @@ from alder_log.topics import Topic, TopicSpec
 ASK_TIMEOUT_S: Final = 10.0
 RETRY_S: Final = 0.5
 START_WAIT_S: Final = 2.0
-"""So long a start waits for the first comparison, so that a sound log refuses nobody."""
+"""How long startup waits for the first comparison, so that an intact log rejects no appends."""
 
 
 class _Position(NamedTuple):
@@ -36,7 +36,10 @@ class _Position(NamedTuple):
 
 
 class LogGuard:
-    """Use between :meth:`start` and :meth:`close`, on the event loop of the log."""
+    """Validates the log against the shards.
+
+    Use it on the log's event loop, between :meth:`start` and :meth:`close`.
+    """
 
     def __init__(
         self, log: EmbeddedLog, snapshot: Callable[[], Snapshot], directory: PushDirectory
@@ -49,7 +52,7 @@ class LogGuard:
         self._tried = asyncio.Event()
 
     async def start(self) -> None:
-        """Begins to compare. Call it before the log is served."""
+        """Starts the comparison in the background. Call it before the log is served."""
         self._waiting = {one.log_topic for one in self._snapshot().collections.values()}
         self._task = asyncio.create_task(self._compare_all())
         with suppress(TimeoutError):
@@ -61,10 +64,10 @@ class LogGuard:
         await asyncio.gather(self._task, return_exceptions=True)
 
     async def new_generation(self, collection: Collection) -> None:
-        """Lets each partition go on after the last record that a shard has; the gap is lost.
+        """Resumes each partition after the last record that any shard has; the gap is lost.
 
-        Raises AlderError: UNAVAILABLE if a shard can't be asked, IDENTITY_CHANGED if the log has
-        given offsets of the shards to other records already.
+        Raises AlderError: UNAVAILABLE if a shard can't be reached, IDENTITY_CHANGED if the log has
+        already reused offsets that the shards hold.
         """
         positions = await self._positions(collection, {})
         await self._log.skip_to(topic_of(collection), self._new_ends(collection, positions))
@@ -73,8 +76,10 @@ class LogGuard:
         self._waiting.discard(collection.name)
 
     def _new_ends(self, collection: Collection, positions: list[_Position]) -> dict[int, int]:
-        """The furthest positions. Where a shard is behind one more offset is skipped, so that the
-        entry in quarantine which tells of its loss is new to whichever shard gets it.
+        """The offset at which each partition resumes: the furthest position of any replica.
+
+        If a replica is behind, one more offset is skipped, so that the quarantine entry that
+        reports its loss is new to whichever shard receives it.
         """
         topic = self._topic(collection)
         ends = {one.number: one.bounds.end for one in topic.partitions} if topic else {}
@@ -117,7 +122,10 @@ class LogGuard:
 
     def _compare(self, collection: Collection, positions: list[_Position]) -> None:
         if (topic := self._topic(collection)) is None:
-            how = "it has nothing of this collection (if that was being dropped, drop it again)"
+            how = (
+                "it has no topic for this collection (if the collection was being dropped, drop "
+                "it again)"
+            )
             raise self._topics.went_back(collection.name, how)
         for partition, offset, generation in positions:
             self._topics.compare(topic.partition(partition), offset, generation)
@@ -125,7 +133,10 @@ class LogGuard:
     async def _positions(
         self, collection: Collection, silent: dict[str, AlderError]
     ) -> list[_Position]:
-        """Of all replicas. ``silent`` collects leaves that hang, to wait for each only once."""
+        """The log positions of all replicas.
+
+        ``silent`` collects unresponsive leaves, so that each causes only one timeout.
+        """
         found: list[_Position] = []
         for shard in _replicas(collection):
             try:
@@ -140,10 +151,11 @@ class LogGuard:
                     silent[shard.leaf] = error
                 raise AlderError(
                     Reason.UNAVAILABLE,
-                    f"{shard.leaf} does not tell how far shard {shard.shard} is: {error.message}",
+                    f"can't get the position of shard {shard.shard} from {shard.leaf}: "
+                    f"{error.message}",
                 ) from error
         if collection.name in self._topics.held:
-            # An older copy would give new records offsets that are skipped.
+            # An older copy of the log would assign skipped offsets to new records.
             entries = collection.source(LOG_SOURCE).partitions
             found += [_Position(e.partition, s.end, UNKNOWN) for e in entries for s in e.skipped]
         return found
@@ -159,7 +171,7 @@ class LogGuard:
 
 
 def hold_copy(log: EmbeddedLog, snapshot: Snapshot) -> None:
-    """Keeps all from relying on a log whose files are a copy, until a guard has compared it."""
+    """Blocks appends to a log whose files are a copy, until a guard has validated it."""
     for collection in snapshot.collections.values() if log.is_copy else ():
         log.topics.hold(collection.log_topic)
 
@@ -171,13 +183,16 @@ def topic_of(collection: Collection) -> TopicSpec:
 
 
 def _replicas(collection: Collection) -> list[Replica]:
-    """One that is joining may not be open; it serves only if it has the rows of these."""
+    """The replicas to compare with the log.
+
+    Joining ones are excluded: they may not be open yet, and serve only once they match the others.
+    """
     return [one for one in collection.fed_replicas() if one.state is not ReplicaState.JOINING]
 
 
 def _read_up_to(collection: Collection, shard: leaf_pb2.ShardPositions) -> list[_Position]:
     generations = {(one.source, one.partition): one.leader_epoch for one in shard.leader_epochs}
-    # A seek takes a shard to an offset that the log need not have.
+    # A seek can move a shard to an offset beyond the end of the log.
     sought = {
         (entry.partition, skipped.end): skipped.begin
         for entry in collection.source(LOG_SOURCE).partitions

@@ -1,8 +1,9 @@
-"""What a partition knows of its past: which generation wrote which offsets, and which are lost.
+"""The history of a partition: which generation wrote which offsets, and which offsets are lost.
 
-Each start of the log begins a generation. A reader remembers that of its last record. If the log is
-put back to an older copy and written again, the same offset has another generation, and the reader
-is not given records that continue another past than its own. Kafka's leader epochs do the same.
+Each start of the log begins a new generation. A reader remembers the generation of its last record.
+If the log is rolled back to an older copy and written again, the same offset has another
+generation, so the log can reject a reader whose history has diverged. Kafka's leader epochs work
+the same way.
 """
 
 import json
@@ -13,13 +14,16 @@ from typing import Final, NamedTuple
 from alder.errors import AlderError, Reason
 
 META_FORMAT: Final = 1
-"""The version of stored histories and producers. A log without them has empty ones."""
+"""The format version of stored histories and producers. A log without them has empty ones."""
 UNKNOWN: Final = -1
 GENERATIONS_MAX: Final = 1_000
-"""So many are kept for a partition; that of earlier records is unknown."""
+"""How many generations a partition keeps. The generation of older records is unknown."""
 _YEAR_2020_S: Final = 1_577_836_800
 _CLOCK_MAX: Final = (1 << 31) - (1 << 24)
-"""Generations have 31 bits. This leaves room to count on after a clock that was far ahead."""
+"""The cap on generations derived from the clock.
+
+Generations have 31 bits, and the cap leaves numbers to use after a clock that was far ahead.
+"""
 
 
 class Bounds(NamedTuple):
@@ -30,13 +34,16 @@ class Bounds(NamedTuple):
 
 
 def next_generation(last: int, now_us: int) -> int:
-    """It comes from the clock, because an older copy would count to the same number again."""
+    """Derives a new generation from the clock; a counter would repeat in an older copy."""
     return max(last + 1, min(now_us // 1_000_000 - _YEAR_2020_S, _CLOCK_MAX), 1)
 
 
 @dataclass(frozen=True, slots=True)
 class History:
-    """``generations``: the first offset and the number of each. Both lists ascend."""
+    """The generations and lost ranges of a partition, both in ascending order.
+
+    Each entry of ``generations`` is a first offset and a generation number.
+    """
 
     generations: tuple[tuple[int, int], ...] = ()
     lost: tuple[Bounds, ...] = ()
@@ -47,18 +54,18 @@ class History:
         return self.generations[-1][1] if self.generations else UNKNOWN
 
     def generation_at(self, offset: int, end: int) -> tuple[int, int]:
-        """The generation of a record, and where its records end; at ``end`` at the latest."""
+        """Returns a record's generation, and the offset where that ends, capped at ``end``."""
         after = bisect_right(self.generations, offset, key=lambda one: one[0])
         if after < len(self.generations):
             end = min(end, self.generations[after][0])
         return self.generations[after - 1][1] if after else UNKNOWN, end
 
     def lost_at(self, offset: int) -> Bounds | None:
-        """The lost range that has this offset."""
+        """The lost range that contains this offset, if any."""
         return next((one for one in self.lost if one.begin <= offset < one.end), None)
 
     def stretches(self, bounds: Bounds) -> list[Bounds]:
-        """The parts of a range before, between and after lost ones; they may be empty."""
+        """Splits a range into the parts that are not lost. Parts may be empty."""
         begin, found = bounds.begin, []
         for one in self.lost:
             if one.end > begin:
@@ -67,7 +74,7 @@ class History:
         return [*found, Bounds(begin, bounds.end)]
 
     def contradicts(self, position: int, generation: int) -> bool:
-        """True if the log has other records before a position than a reader who stands there."""
+        """True if a reader at ``position`` has read other records than the log now has there."""
         own, _ = self.generation_at(position - 1, position)
         if UNKNOWN in (own, generation) or own == generation:
             return False
@@ -75,29 +82,29 @@ class History:
         return own > generation or not self.lost_at(position - 1)
 
     def written(self, offset: int, generation: int) -> "History":
-        """With a generation that begins at this offset."""
+        """A copy in which a new generation begins at this offset."""
         generations = (*self.generations, (offset, generation))
         return replace(self, generations=generations[-GENERATIONS_MAX:])
 
     def with_lost(self, lost: Bounds) -> "History":
-        """With a lost range after all others."""
+        """A copy with a lost range appended."""
         return replace(self, lost=(*self.lost, lost))
 
     def before(self, end: int) -> "History":
-        """That of the records before an offset."""
+        """The history of only the records before ``end``."""
         return History(
             tuple(one for one in self.generations if one[0] < end),
             tuple(Bounds(one.begin, min(one.end, end)) for one in self.lost if one.begin < end),
         )
 
     def encode(self) -> bytes:
-        """As it is stored."""
+        """Serializes the history for the store."""
         lists = [self.generations, self.lost]
         return bytes([META_FORMAT]) + json.dumps(lists).encode()
 
     @classmethod
     def decode(cls, data: bytes) -> "History":
-        """The inverse of :meth:`encode`. Raises as :func:`check_format`."""
+        """The inverse of :meth:`encode`. Raises AlderError(UNSUPPORTED) for another format."""
         check_format(data)
         generations, lost = json.loads(data[1:])
         return cls(tuple(map(tuple, generations)), tuple(map(Bounds._make, lost)))
@@ -108,6 +115,6 @@ def check_format(data: bytes) -> None:
     if data[0] != META_FORMAT:
         raise AlderError(
             Reason.UNSUPPORTED,
-            f"the log has entries in format {data[0]}, this program knows format {META_FORMAT}; "
-            "run the version that wrote them",
+            f"the log has entries in format {data[0]}, but this version reads format "
+            f"{META_FORMAT}; run the version that wrote them",
         )

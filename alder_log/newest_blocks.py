@@ -1,7 +1,7 @@
-"""The small blocks that were written last, kept in memory for readers that keep up.
+"""An in-memory cache of the most recently written small blocks, for readers that keep up.
 
-Such a reader asks for records a moment after they were written. To find them in the store, check
-and decompress them on another thread would cost more than it did to write them.
+Such a reader requests records just after they were written. Finding, verifying and decompressing
+them on another thread would cost more than writing them did.
 """
 
 from typing import Final, NamedTuple
@@ -16,9 +16,9 @@ from alder_log.topics import TopicSpec
 
 KEPT_BYTES_MAX: Final = 8 << 20
 ANSWER_BYTES_MAX: Final = 1 << 20
-"""To copy more would hold up the event loop."""
+"""The largest read served from memory. Copying more would stall the event loop."""
 _BLOCK_BYTES: Final = 4 << 10
-"""What a block takes in memory besides its records."""
+"""The estimated memory overhead of a block, in addition to its records."""
 
 
 class _Kept(NamedTuple):
@@ -28,15 +28,15 @@ class _Kept(NamedTuple):
 
 
 class NewestBlocks:
-    """Blocks of all partitions; the oldest go first. For one event loop."""
+    """A cache of recent blocks of all partitions that evicts the oldest. For one event loop."""
 
     def __init__(self) -> None:
         self._blocks: Recent[tuple[bytes, int, int], _Kept] = Recent(KEPT_BYTES_MAX)
 
     def add(self, block: PlacedBlock) -> None:
-        """Keeps a block that is on disk, unless it is large."""
+        """Caches a block that was just written, unless it is large."""
         size_bytes = block.table.get_total_buffer_size() + FIXED_BYTES * block.records
-        # A table may refer to the whole message that it came in.
+        # A table may keep the whole message that it arrived in alive.
         size_bytes = max(size_bytes, sum(one.size_bytes for one in block.payloads)) + _BLOCK_BYTES
         if size_bytes > ANSWER_BYTES_MAX:
             return
@@ -52,9 +52,10 @@ class NewestBlocks:
         size_bytes_max: int,
         types: bool,
     ) -> memoryview | None:
-        """The same as ``LogStorage.read``; None unless whole blocks here have all, and it fits.
+        """Like ``LogStorage.read``, but None unless cached whole blocks cover the range and fit.
 
-        The first record of a block alone is given too: its time tells the lag of a shard.
+        A read of only the first record of a block is also served, because lag is computed from its
+        time.
         """
         first = self._blocks.peek((topic.key, partition, offset))
         if first is not None and size_bytes_max <= FIXED_BYTES:

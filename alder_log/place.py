@@ -1,4 +1,4 @@
-"""What the log needs of the place that keeps it: a directory, or Kafka. Calls block."""
+"""The interfaces of the log's storage backends, a directory or Kafka. All calls block."""
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
@@ -34,7 +34,7 @@ class PlacedBlock:
         return joined([payload.table for payload in self.payloads])
 
     def block(self) -> Block:
-        """As it is stored."""
+        """Encodes the records as a block for the store."""
         payload = arrow_ipc.to_bytes(self.table, COMPRESSION)
         has_types = any(one.has_types for one in self.payloads)
         return Block(self.first_offset, self.records, self.first_timestamp_us, payload, has_types)
@@ -50,9 +50,10 @@ class StoredTopic(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class Recovered:
-    """What a log has. ``next_timestamp_us`` is the lowest that is still free.
+    """The state of a log that was just opened.
 
-    ``is_copy``: the files are not those of the last :meth:`Storage.confirm`.
+    ``next_timestamp_us`` is the lowest unused timestamp. ``is_copy`` is True if the files are not
+    those on which :meth:`Storage.confirm` was last called.
     """
 
     topics: Sequence[StoredTopic]
@@ -62,9 +63,9 @@ class Recovered:
 
 
 class Storage(Protocol):
-    """An open store; :class:`alder_log.storage.LogStorage` says what each call does.
+    """An open store; :class:`alder_log.storage.LogStorage` documents each call.
 
-    Only one thread writes; any may read. A write is stored whole or not at all.
+    Only one thread writes; any thread may read. Writes are atomic.
     """
 
     def recover(self) -> Recovered: ...
@@ -105,25 +106,25 @@ class Storage(Protocol):
 
 
 class Place(Protocol):
-    """Where a log is."""
+    """A storage backend of the log, from which a :class:`Storage` can be opened."""
 
     readers: int
-    """How many reads are worth running at a time."""
+    """The number of reader threads to use."""
     is_shared: bool
-    """True if others read records there without asking the log, and may remove old ones."""
+    """True if other nodes read records directly, and the backend may expire old ones itself."""
 
     def open(self) -> Storage:
-        """Raises AlderError(UNAVAILABLE, CORRUPT)."""
+        """Opens the store. Raises AlderError(UNAVAILABLE, CORRUPT)."""
         ...
 
     def check_reopening(self, failed: Storage | None) -> None:
-        """Raises AlderError(UNAVAILABLE) if it is wrong to open again after a failed write."""
+        """Raises AlderError(UNAVAILABLE) if the store must not be reopened after a failed write."""
         ...
 
     def shortage(self, free_bytes_min: int) -> str:
-        """Why there is no room for records; empty if there is. Raises OSError."""
+        """Describes a shortage of disk space; empty if there is enough. Raises OSError."""
         ...
 
     def cure(self) -> str:
-        """What to do about damage."""
+        """Advice for the operator when the log is damaged."""
         ...

@@ -1,7 +1,7 @@
-"""How far each producer has come, so that records which it sends again are stored once.
+"""Tracks each producer's progress, so that records that it resends are stored only once.
 
-A producer numbers its records from 0 in each topic. Its entry is written in one batch with its
-records, so after any crash the two agree.
+A producer numbers its records from 0 in each topic. Its entry is written in the same batch as its
+records, so the two agree after any crash.
 """
 
 import struct
@@ -23,9 +23,10 @@ _END: Final = struct.Struct(">Iq")
 
 @dataclass(frozen=True, slots=True)
 class Producer:
-    """``ends``: by partition, the offset after its last record there.
+    """The progress of one producer in one topic.
 
-    Its last payload began with ``last_sequence``, and went to ``last_partition`` at ``used_us``.
+    ``ends`` has the offset after its last record in each partition. Its last payload began with
+    ``last_sequence``, and went to ``last_partition`` at ``used_us``.
     """
 
     used_us: int = 0
@@ -35,29 +36,30 @@ class Producer:
     ends: Mapping[int, int] = field(default_factory=dict)
 
     def stored(self, sequence: int, records: int) -> int:
-        """How many of these records the log has. Raises AlderError(CONFLICT) after a gap."""
+        """How many of these records the log already has. Raises AlderError(CONFLICT) on a gap."""
         if sequence > self.next_sequence:
             raise AlderError(
                 Reason.CONFLICT,
-                f"the log has {self.next_sequence} records of this producer, and was sent those "
-                f"from number {sequence} on; go on from there, or begin at 0 under another name",
+                f"the log has {self.next_sequence} records of this producer, but the request "
+                f"starts at number {sequence}; resume at {self.next_sequence}, or start at 0 "
+                "under another producer name",
                 next_sequence=str(self.next_sequence),
             )
         return min(self.next_sequence - sequence, records)
 
     def ends_since(self, sequence: int) -> Mapping[int, int]:
-        """Offsets before which all its records from this number on are."""
+        """By partition, an offset that the producer's records from ``sequence`` on are before."""
         if sequence < self.last_sequence:
             return self.ends
         return {self.last_partition: self.ends[self.last_partition]}
 
     def advanced(self, records: int, partition: int, end: int, now_us: int) -> "Producer":
-        """After further records, which end at this offset."""
+        """A copy with more records added, which end at offset ``end`` of ``partition``."""
         ends = {**self.ends, partition: end}
         return Producer(now_us, self.next_sequence + records, self.next_sequence, partition, ends)
 
     def encode(self) -> bytes:
-        """As it is stored."""
+        """Serializes the producer's entry for the store."""
         header = _HEADER.pack(
             META_FORMAT, self.used_us, self.next_sequence, self.last_sequence, self.last_partition
         )
@@ -73,7 +75,7 @@ class Producer:
 
 
 def producer_key(topic_id: bytes, name: str) -> bytes:
-    """What stands for a producer in a topic. Raises AlderError(LIMIT) for too long a name."""
+    """The store key of a producer in a topic. Raises AlderError(LIMIT) if the name is too long."""
     if len(name) > NAME_CHARACTERS_MAX:
         raise AlderError(
             Reason.LIMIT, f"a producer's name has at most {NAME_CHARACTERS_MAX} characters"
@@ -82,7 +84,7 @@ def producer_key(topic_id: bytes, name: str) -> bytes:
 
 
 class Producers:
-    """The entries of all topics as they are on disk, the one that was idle longest first."""
+    """An in-memory copy of the producer entries of all topics, least recently used first."""
 
     def __init__(self) -> None:
         self._entries: OrderedDict[bytes, bytes] = OrderedDict()
@@ -92,19 +94,19 @@ class Producers:
         self._entries = OrderedDict(sorted(entries.items(), key=lambda entry: entry[1]))
 
     def get(self, key: bytes) -> Producer:
-        """A producer; one that is not known has sent nothing."""
+        """Looks up a producer. An unknown one counts as having sent nothing."""
         entry = self._entries.get(key)
         return Producer() if entry is None else Producer.decode(entry)
 
     def update(self, entries: Mapping[bytes, bytes | None]) -> None:
-        """Notes what was written; None for an entry that was removed."""
+        """Applies entries that were written. None removes an entry."""
         for key, entry in entries.items():
             self._entries.pop(key, None)
             if entry is not None:
                 self._entries[key] = entry
 
     def expired(self, now_us: int) -> list[bytes]:
-        """Those that were idle for too long, or are too many."""
+        """The keys of the producers that were idle for too long, or exceed the limit."""
         found: list[bytes] = []
         for key in self._entries:
             is_surplus = len(self._entries) - len(found) > PRODUCERS_MAX

@@ -1,4 +1,4 @@
-"""Reads of the log: checks where a reader stands, waits for records, and finds them."""
+"""Serves reads of the log: validates the reader's position, waits for records, fetches them."""
 
 import asyncio
 import time
@@ -14,15 +14,15 @@ from alder_log.registry import Topics
 from alder_log.topics import Partition
 
 READ_BYTES_MAX: Final = 32 << 20
-"""Largest answer to one read, whatever is asked for: it has to fit into one message."""
+"""The largest response to one read. It has to fit into one gRPC message."""
 WAIT_S_MAX: Final = 60.0
 """Longest time that a read waits for a new record."""
 _ANSWER_MARGIN_S: Final = 0.05
-"""A wait ends this long before the deadline, or the answer "nothing yet" would come too late."""
+"""A wait ends this long before the deadline, so that the empty response arrives in time."""
 
 
 class Reads:
-    """For one event loop."""
+    """The read path of the log. Use it from one event loop."""
 
     def __init__(self, topics: Topics, disk: LogDisk, newest: NewestBlocks) -> None:
         self._topics = topics
@@ -32,15 +32,15 @@ class Reads:
         """Set when the store no longer has an offset that is within the partition's bounds."""
 
     async def read(self, request: log_pb2.ReadRequest, timeout_s: float | None = None) -> Read:
-        """Consecutive records from an offset; waits if there is none yet.
+        """Reads consecutive records from an offset; waits if there are none yet.
 
         Raises AlderError: UNKNOWN_COLLECTION, IDENTITY_CHANGED (a new topic has the same name, or
-        the log went back), OUT_OF_RANGE (the offset was truncated or is lost; ``begin_offset`` in
-        the metadata is where to go on), CORRUPT, UNAVAILABLE.
+        the log was rolled back), OUT_OF_RANGE (the offset was truncated or is lost;
+        ``begin_offset`` in the metadata is where to resume), CORRUPT, UNAVAILABLE.
         """
         if request.offset < 0 or request.size_bytes_max < 0 or request.wait_ms < 0:
             raise AlderError(
-                Reason.INVALID_ARGUMENT, "offset, size_bytes_max and wait_ms are not negative"
+                Reason.INVALID_ARGUMENT, "offset, size_bytes_max and wait_ms must not be negative"
             )
         partition = self._topics.get(request.topic).partition(request.partition)
         self._check(partition, request)
@@ -62,9 +62,9 @@ class Reads:
         return Read(offset, records, partition.bounds.end, waited_us, max(generation, 0))
 
     async def first_after(self, partition: Partition, moment_us: int) -> int:
-        """The first offset of a record later than a moment; the end if there is none.
+        """The offset of the first record after ``moment_us``; the end offset if there is none.
 
-        Raises AlderError: OUT_OF_RANGE if it may be that of a truncated or lost record, CORRUPT.
+        Raises AlderError: OUT_OF_RANGE if that record may have been truncated or lost, CORRUPT.
         """
         spec, number, bounds = partition.topic.spec, partition.number, partition.bounds
 
@@ -77,11 +77,11 @@ class Reads:
             if (found := await first_in(stretch)) < stretch.end:
                 break
         if found == stretch.begin > 0:
-            begins = "begins" if found == bounds.begin else "goes on after lost records"
+            begins = "begins" if found == bounds.begin else "resumes after lost records"
             raise AlderError(
                 Reason.OUT_OF_RANGE,
                 f"the log of {spec.name} {begins} at offset {found} of partition {number}, which "
-                "is later than the time asked for; ask for a later one",
+                "is later than the requested time; use a later time",
             )
         return found
 
@@ -95,7 +95,7 @@ class Reads:
         try:
             return await self._disk.read(lambda storage: storage.read(*asked))
         except AlderError as error:
-            # What was deleted meanwhile is not damaged.
+            # Records that were deleted meanwhile must not be reported as damaged.
             self._check(partition, request)
             if error.reason is Reason.CORRUPT:
                 partition.topic.damage = error

@@ -1,4 +1,4 @@
-"""Turns stored blocks into the answer to a read."""
+"""Turns stored blocks into the response to a read."""
 
 from collections.abc import Iterable, Sequence
 
@@ -21,9 +21,9 @@ def read_blocks(
 ) -> memoryview:
     """The records of blocks from ``offset`` on, as the Arrow stream of a ``ReadResponse``.
 
-    With ``types`` there is a column of types if any of these blocks has one.
+    With ``types``, the stream has a column of types if any of the blocks has one.
 
-    They have at most ``size_bytes_max`` bytes, but there is at least one record. If a block is
+    The records take at most ``size_bytes_max`` bytes, but at least one is returned. If a block is
     damaged or missing, returns the records before it; raises AlderError(CORRUPT) if there are none.
     """
     found: list[pa.Table] = []
@@ -44,8 +44,8 @@ def read_blocks(
             found.append(table.slice(0, count))
             room -= int(ends[count - 1])
             next_offset += count
-        # Another block of this size would not fit, and to load it only to see that costs
-        # as much as to serve it.
+        # Stop if another block of this size would not fit: loading it only to find that out costs
+        # as much as serving it.
         if count < table.num_rows or room < int(ends[-1]):
             break
     if not found:
@@ -66,13 +66,13 @@ def _records(
         raise corrupt(topic, partition, block.first_offset, error.message) from error
     schema = log_records.SCHEMA.append(log_records.TYPES) if block.has_types else log_records.SCHEMA
     if table.num_rows != block.records or table.schema != schema:
-        raise corrupt(topic, partition, block.first_offset, "its records don't add up")
+        raise corrupt(topic, partition, block.first_offset, "its records don't match its header")
     skipped = offset - block.first_offset
     return with_timestamps(table.slice(skipped), block.first_timestamp_us + skipped, types)
 
 
 def with_timestamps(table: pa.Table, first_us: int, types: bool) -> pa.Table:
-    """Records of a block as they are read: with timestamps, and their types if ``types``."""
+    """Adds the timestamp column to a block's records, and keeps their types only if ``types``."""
     times = pa.array(np.arange(first_us, first_us + table.num_rows, dtype=np.int64))
     wanted = table if types else table.select(log_records.SCHEMA.names)
     return wanted.add_column(len(log_records.SCHEMA), log_records.TIMESTAMP, times)

@@ -1,8 +1,8 @@
-"""The topics of a log by name, and which of them must not be written. For one event loop.
+"""The topics of a log by name, and which of them reject appends. For one event loop.
 
-A log that was put back to an older copy would give out offsets that shards already have, and these
-records would never be seen. So a topic takes nothing once a reader is known to be ahead of it.
-That is not stored: the shards tell it again after each start (:mod:`alder_log.guard`).
+A log that was rolled back to an older copy would assign offsets that shards already have, and the
+new records would never be read. So a topic rejects appends once a reader is known to be ahead of
+it. That state is not stored: it is detected again after each start (:mod:`alder_log.guard`).
 """
 
 import logging
@@ -25,10 +25,10 @@ class Topics:
         self.by_name: dict[str, Topic] = {}
         self.gone_back: dict[str, AlderError] = {}
         self.held: dict[str, AlderError] = {}
-        """Topics that may have gone back, which is not known yet."""
+        """Topics that reject appends until it is known whether they were rolled back."""
 
     def load(self, stored: Iterable[StoredTopic]) -> None:
-        """Takes what a store has that was just opened. Readers that wait go on waiting."""
+        """Loads the topics of a store that was just opened. Waiting readers keep waiting."""
         before = {topic.spec: topic for topic in self.by_name.values()}
         self.by_name = {}
         for spec, bounds, histories in stored:
@@ -53,7 +53,11 @@ class Topics:
             raise closed()
 
     def get(self, name: str) -> Topic:
-        """Raises AlderError: UNKNOWN_COLLECTION, IDENTITY_CHANGED if it is lost, UNAVAILABLE."""
+        """Looks up a topic.
+
+        Raises AlderError: UNKNOWN_COLLECTION, IDENTITY_CHANGED if it was lost in a rollback,
+        UNAVAILABLE.
+        """
         self.check_open()
         topic = self.by_name.get(name)
         if topic is None:
@@ -64,10 +68,10 @@ class Topics:
         return topic
 
     def refusal(self, name: str) -> AlderError | None:
-        """Why a topic takes no records."""
+        """The error with which a topic rejects appends, if any."""
         return self.gone_back.get(name) or self.held.get(name)
 
-    def hold(self, name: str, why: str = "its leaves are being asked") -> None:
+    def hold(self, name: str, why: str = "waiting for its leaves to respond") -> None:
         """Refuses appends to a topic until :meth:`release`."""
         self.held[name] = AlderError(
             Reason.UNAVAILABLE,
@@ -77,25 +81,27 @@ class Topics:
         )
 
     def release(self, name: str) -> None:
-        """Lets a topic take records."""
+        """Lets a topic accept appends again."""
         self.gone_back.pop(name, None)
         self.held.pop(name, None)
 
     def check_not_gone_back(self, name: str) -> None:
-        """Raises AlderError(IDENTITY_CHANGED) if the topic is known to have gone back."""
+        """Raises AlderError(IDENTITY_CHANGED) if the topic is known to have been rolled back."""
         if name in self.gone_back:
             raise self.gone_back[name].with_traceback(None)
 
     def compare(self, partition: Partition, position: int, generation: int) -> None:
-        """Raises AlderError(IDENTITY_CHANGED) if a reader has what the partition has not.
+        """Raises AlderError(IDENTITY_CHANGED) if a reader has records that the partition lacks.
 
         ``generation`` is that of the reader's record before ``position``. Raises
-        AlderError(UNAVAILABLE) if it can't be told yet.
+        AlderError(UNAVAILABLE) if a pending write makes it impossible to decide yet.
         """
         name, number, end = partition.topic.spec.name, partition.number, partition.bounds.end
         if end < position <= partition.sent_end:
-            # Kafka may give records to readers before it has told the writer that it has them.
-            raise AlderError(Reason.UNAVAILABLE, f"a write to {name} has not ended; try again")
+            # Kafka may deliver records to readers before it acknowledges them to the writer.
+            raise AlderError(
+                Reason.UNAVAILABLE, f"a write to {name} is still in progress; try again"
+            )
         if position > end:
             how = f"partition {number} ends at offset {end}, and was read up to {position}"
             raise self.went_back(name, how, not 0 < generation < partition.history.last_generation)
@@ -104,13 +110,13 @@ class Topics:
             raise self.went_back(name, how, can_go_on=False)
 
     def went_back(self, name: str, how: str, can_go_on: bool = True) -> AlderError:
-        """Refuses appends to a topic from now on, with the error that is returned."""
+        """Marks a topic as rolled back. Returns the error with which it now rejects appends."""
         keep = f"keep the rows of the shards with `alder log new-generation {name}`, "
         error = AlderError(
             Reason.IDENTITY_CHANGED,
-            f"the log of {name} went back, and takes no records: {how}. Put the right log back, "
-            f"{keep if can_go_on else ''}or keep only what the log has with "
-            f"`alder log accept-loss {name}`",
+            f"the log of {name} was rolled back, and takes no records: {how}. Put the right log "
+            f"back, {(keep if can_go_on else '')}or keep only what the log has with `alder log "
+            f"accept-loss {name}`",
             state=State.WENT_BACK,
         )
         if name not in self.gone_back:

@@ -52,7 +52,7 @@ class EmbeddedLog:
         settings: LogSettings | None = None,
         new_id: Callable[[], uuid.UUID] = uuid.uuid4,
     ) -> None:
-        """``clock_us`` gives microseconds since 1970 UTC; a path is the store's directory."""
+        """``clock_us`` returns microseconds since 1970 UTC. ``place`` may be a local directory."""
         self.topics = Topics()
         self.is_copy = False
         """True if the files are not those that were last compared with the shards."""
@@ -102,12 +102,12 @@ class EmbeddedLog:
         return bool(self.topics.by_name)
 
     def problems(self) -> list[common_pb2.Problem]:
-        """What is wrong, for each topic of which something is."""
+        """The current problem of each topic that has one."""
         names = sorted({*self.topics.by_name, *self.topics.gone_back})
         return [problem for name in names if (problem := self._problem(name))]
 
     async def samples(self) -> list[metrics.Sample]:
-        """The topics for Prometheus."""
+        """Prometheus samples that describe the log and its topics."""
         names = {*self.topics.by_name, *self.topics.gone_back}
         found = [metrics.LOG_WRITABLE.of(self._refusal(name) is None, name) for name in names]
         if self._directory:
@@ -130,7 +130,7 @@ class EmbeddedLog:
         if not 0 < len(request.topic) <= _NAME_CHARACTERS_MAX:
             raise AlderError(
                 Reason.INVALID_ARGUMENT,
-                f"a topic's name has 1 to {_NAME_CHARACTERS_MAX} characters; choose another",
+                f"a topic's name must have 1 to {_NAME_CHARACTERS_MAX} characters; choose another",
             )
         if not 1 <= request.partitions <= self._settings.partitions_max:
             raise AlderError(
@@ -140,7 +140,8 @@ class EmbeddedLog:
             )
         if request.retention_ms < 0:
             raise AlderError(
-                Reason.INVALID_ARGUMENT, "a retention is not negative; 0 keeps records for ever"
+                Reason.INVALID_ARGUMENT,
+                "the retention must not be negative; 0 keeps records forever",
             )
         spec = TopicSpec(request.topic, self._new_id(), request.partitions, request.retention_ms)
         topic = await self._change(self._writes.create, spec)
@@ -159,7 +160,7 @@ class EmbeddedLog:
     async def append(
         self, requests: AsyncIterator[log_pb2.AppendRequest], timeout_s: float | None = None
     ) -> log_pb2.AppendResponse:
-        """Appends a stream of messages; answers when all of their records are on disk.
+        """Appends a stream of messages, and responds when all of their records are durable.
 
         If a call fails or is cancelled, some of its records may be in the log, and stay there.
         Raises AlderError(UNKNOWN_COLLECTION, INVALID_ARGUMENT, LIMIT, UNAVAILABLE, DEADLINE,
@@ -224,7 +225,7 @@ class EmbeddedLog:
     async def producer(
         self, request: log_pb2.ProducerRequest, timeout_s: float | None = None
     ) -> log_pb2.ProducerResponse:
-        """How far a producer has come. Raises AlderError(UNKNOWN_COLLECTION, LIMIT)."""
+        """Returns a producer's progress. Raises AlderError(UNKNOWN_COLLECTION, LIMIT)."""
         spec = self.topics.get(request.topic).spec
         key = producer_key(spec.key, request.producer)
         found = self._writes.producers.get(key)
@@ -237,15 +238,15 @@ class EmbeddedLog:
         )
 
     async def checkpoint(self, target: Path) -> dict[str, list[Bounds]]:
-        """Makes a new directory a copy of the log; returns the bounds that its topics have."""
+        """Copies the log to a new directory, and returns the bounds of its topics."""
         return await self._change(self._writes.checkpoint, target)
 
     async def skip_to(self, spec: TopicSpec, ends: Mapping[int, int]) -> None:
-        """Lets partitions go on at these offsets or later; the offsets that they skip are lost."""
+        """Moves the ends of partitions forward to these offsets; the skipped offsets are lost."""
         await self._change(self._writes.skip_to, spec, ends)
 
     async def confirm(self) -> None:
-        """Notes that no shard is ahead of these files."""
+        """Records that the log's files were validated: no shard is ahead of them."""
         if self.is_copy:
             await self._change(lambda: self._disk.write(lambda store: store.confirm()))
             self.is_copy = False
@@ -289,7 +290,7 @@ class EmbeddedLog:
             partition = topic.partition(request.partition)
         producer = producer_key(topic.spec.key, request.producer) if request.producer else b""
         if (sequence := request.sequence) < 0:
-            raise AlderError(Reason.INVALID_ARGUMENT, "a sequence is not negative")
+            raise AlderError(Reason.INVALID_ARGUMENT, "the sequence number must not be negative")
         for payload in payloads(request, self._settings):
             await call.budget.take(payload.size_bytes)
             call.check()
@@ -309,7 +310,7 @@ class EmbeddedLog:
     async def _change(
         self, work: Callable[[*_Arguments], Awaitable[_Result]], *given: *_Arguments
     ) -> _Result:
-        """Does ``work`` alone, also if the caller is cancelled: memory and disk must agree."""
+        """Runs ``work`` exclusively, even if the caller is cancelled, so memory and disk agree."""
 
         async def alone() -> _Result:
             async with self._exclusive:
@@ -328,7 +329,7 @@ class EmbeddedLog:
             await asyncio.sleep(self._settings.retry_s)
             await self._disk.measure_room()
             if self._disk.failure is not None:
-                # Opening needs room, and a store that stays open can still be read.
+                # Reopening needs disk space, and a store that stays open can still be read.
                 if self._disk.shortage is None:
                     await self._change(self._writes.recover)
             elif self.reads.found_expired or time.monotonic() >= due_s:

@@ -1,11 +1,11 @@
-"""The limits of the embedded log. Each bounds memory, or keeps a message within what gRPC takes."""
+"""The limits of the embedded log. They bound memory use and the size of gRPC messages."""
 
 from dataclasses import dataclass
 
 
 @dataclass(frozen=True, slots=True)
 class LogSettings:
-    """Sizes are in bytes: of a record, its value and key; of a message, its Arrow stream."""
+    """The log's settings. A record's size is its value plus key; a message's, its Arrow stream."""
 
     record_bytes_max: int = 16 << 20
     message_bytes_max: int = 40 << 20
@@ -19,6 +19,6 @@ class LogSettings:
     """How much of all append calls together may wait for the disk."""
     partitions_max: int = 1024
     disk_free_bytes_min: int = 64 << 20
-    """With less room on its disk the log takes no records."""
+    """The log rejects appends while its disk has less free space than this."""
     retry_s: float = 1.0
-    """Time between two looks at the disk's room, and two tries to go on after a failed write."""
+    """The interval between checks of free disk space, and between reopens after a failed write."""

@@ -1,7 +1,7 @@
-"""The log's store on a disk. Its calls block, so they belong on worker threads.
+"""The log's store on a local disk. Its calls block, so run them on worker threads.
 
-Only one thread writes; any may read. A write returns once it is on disk. Blocks, and the entries
-that describe topics, change in one batch where they belong together.
+Only one thread writes; any thread may read. A write returns once it is durable. Blocks and the
+metadata that belongs to them are written in one batch.
 """
 
 import os
@@ -43,7 +43,7 @@ class LogStorage:
     """The store of one log."""
 
     def __init__(self, path: Path) -> None:
-        """Raises AlderError: UNAVAILABLE if the store is open elsewhere, CORRUPT if it is damaged.
+        """Opens the store. Raises AlderError: UNAVAILABLE if it is in use, CORRUPT if damaged.
 
         A damaged write-ahead log is an error, because it may hold acknowledged records.
         """
@@ -51,7 +51,7 @@ class LogStorage:
         self.check_in_place = self._store.check_in_place
 
     def checkpoint(self, target: Path) -> None:
-        """Makes a new directory a copy of the store."""
+        """Copies the store to a new directory."""
         self._store.checkpoint(target)
 
     def recover(self) -> Recovered:
@@ -82,7 +82,7 @@ class LogStorage:
         return Recovered(topics, producers_in(self._store), next_timestamp_us, is_copy)
 
     def confirm(self) -> None:
-        """Notes that these very files are known to be the newest of this log."""
+        """Marks these files as the validated, newest copy of the log."""
         batch = self._store.batch()
         batch.put(_META, _CONFIRMED, self._store.fingerprint())
         self._store.write(batch, sync=True)
@@ -93,7 +93,10 @@ class LogStorage:
         histories: Mapping[bytes, History],
         producers: Mapping[bytes, bytes | None],
     ) -> None:
-        """Writes all together; None removes a producer. It is on disk when this returns."""
+        """Writes blocks, histories and producers atomically and durably.
+
+        None removes a producer.
+        """
         batch = self._store.batch()
         for key, history in histories.items():
             batch.put(_META, _HISTORY + key, history.encode())
@@ -144,7 +147,7 @@ class LogStorage:
     def expired_until(
         self, topic: TopicSpec, partition: int, bounds: Bounds, horizon_us: int
     ) -> int:
-        """The offset before which every record is older than ``horizon_us``; it cuts no block."""
+        """The block boundary before which every record is older than ``horizon_us``."""
         until = bounds.begin
         with closing(self._blocks(topic, partition, bounds.begin, bounds.end)) as following:
             for key, value in following:
@@ -157,7 +160,7 @@ class LogStorage:
     def truncate(
         self, topic: TopicSpec, partition: int, begin: int, next_timestamp_us: int
     ) -> None:
-        """Removes the records before ``begin``, which must not cut a block."""
+        """Removes the records before ``begin``, which must be a block boundary."""
         batch = self._store.batch()
         prefix = partition_prefix(topic.key, partition)
         batch.put(_META, _BEGIN + prefix, _INT64.pack(begin))
@@ -242,22 +245,23 @@ class LogDirectory:
         return self._open_storage(self._path)
 
     def check_reopening(self, failed: Storage | None) -> None:
-        """Raises AlderError(UNAVAILABLE) where opening would give another log, or an empty one."""
+        """Raises AlderError(UNAVAILABLE) if reopening would yield another log, or an empty one."""
         if isinstance(failed, LogStorage):
             failed.check_in_place()
         if not os.path.exists(self._path / FIRST_FILE):
             raise gone(self._path)
 
     def shortage(self, free_bytes_min: int) -> str:
-        """Tells if the disk has less room. Raises OSError."""
+        """Describes the shortage if less than ``free_bytes_min`` is free. Raises OSError."""
         if shutil.disk_usage(self._path).free >= free_bytes_min:
             return ""
         return (
-            f"less than {free_bytes_min >> 20} MiB are free on the disk of {self._path}; make room"
+            f"less than {free_bytes_min >> 20} MiB are free on the disk of {self._path}; free "
+            "some space"
         )
 
     def cure(self) -> str:
-        """What to do about damage."""
+        """Advice for the operator when the log is damaged."""
         return (
             f"the log in {self._path} is damaged; with the server stopped, `alder log repair "
             f"--data {self._path.parent}` saves what can be read"

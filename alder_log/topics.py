@@ -14,7 +14,7 @@ from alder_log.block import partition_prefix
 from alder_log.history import Bounds, History
 
 TURN_BYTES: Final = 256 << 10
-"""How much goes to one partition before it is the turn of the next one."""
+"""How many bytes go to one partition before the round robin moves to the next."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -63,12 +63,12 @@ class Partition:
         self.bounds = Bounds()
         self.history = History()
         self.sent_end = 0
-        """Where the last write ends, also while nobody knows whether it is stored."""
+        """The end offset of the last write, even while it is unknown whether that was stored."""
         self._changed = Signal()
 
     @property
     def key(self) -> bytes:
-        """What stands for it in the keys of the store."""
+        """The prefix of the partition's keys in the store."""
         return partition_prefix(self.topic.spec.key, self.number)
 
     def move(self, bounds: Bounds) -> None:
@@ -92,7 +92,7 @@ class Topic:
         self.spec = spec
         self.deleted = False
         self.damage: AlderError | None = None
-        """What a read has found."""
+        """The corruption that a read has found, if any."""
         self.partitions = [Partition(self, number) for number in range(spec.partitions)]
         self._turn = 0
         self._turn_bytes = 0
@@ -108,10 +108,11 @@ class Topic:
         return self.partitions[number]
 
     def partition_for(self, size_bytes: int) -> Partition:
-        """The partition for a message whose sender has chosen none.
+        """Chooses the partition for a message that names none.
 
-        Small messages stay together for a while. Each partition that has something new is read,
-        decoded and pushed by itself, which costs the more, the fewer records there are in each.
+        Consecutive small messages go to the same partition. Each partition with new records is
+        read, decoded and pushed separately, so spreading a few records over many partitions is
+        expensive.
         """
         if self._turn_bytes >= TURN_BYTES:
             self._turn = (self._turn + 1) % len(self.partitions)

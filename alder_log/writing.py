@@ -1,4 +1,7 @@
-"""The changes of a log, each on disk and in memory. Its user runs one at a time, to its end."""
+"""Applies changes to the log on disk and in memory. The caller must run them one at a time.
+
+A change must not be cancelled midway.
+"""
 
 import logging
 from collections.abc import Callable, Mapping, Sequence
@@ -25,7 +28,7 @@ TOPICS_MAX: Final = 10_000
 
 
 class Writes:
-    """For one event loop. Methods raise AlderError(UNAVAILABLE, CORRUPT) if the disk fails."""
+    """The log's write path, for one event loop. Disk failures raise UNAVAILABLE or CORRUPT."""
 
     def __init__(
         self, topics: Topics, disk: LogDisk, newest: NewestBlocks, clock_us: Callable[[], int]
@@ -39,7 +42,7 @@ class Writes:
         self._generation = 0
 
     def load(self, recovered: Recovered) -> None:
-        """Begins a generation with what a store has that was just opened."""
+        """Loads the state of a store that was just opened, and begins a new generation."""
         self._topics.load(recovered.topics)
         self.producers.load(recovered.producers)
         self._timestamps.next_us = max(self._timestamps.next_us, recovered.next_timestamp_us)
@@ -47,16 +50,18 @@ class Writes:
         self._generation = next_generation(max([self._generation, *written]), self._clock_us())
 
     async def recover(self) -> None:
-        """Tries to go on after a failed write, whose records may turn out to be on disk."""
+        """Tries to resume after a failed write, whose records may turn out to be on disk."""
         if recovered := await self._disk.reopen():
             self.load(recovered)
 
     def pass_by(self, moment_us: int) -> int:
-        """As :meth:`Timestamps.pass_by`."""
+        """See :meth:`Timestamps.pass_by`."""
         return self._timestamps.pass_by(moment_us)
 
     def clock_problem(self) -> AlderError | None:
-        """Tells if the time of the log, which never goes back, is far ahead of the clock."""
+        """Returns an error if the log's timestamps, which never decrease, are ahead of
+        the clock.
+        """
         ahead_minutes = (self._timestamps.next_us - self._clock_us()) // 60_000_000
         if ahead_minutes < 1:
             return None
@@ -68,11 +73,11 @@ class Writes:
         )
 
     def new_group(self) -> Group:
-        """An empty group."""
+        """Creates an empty commit group."""
         return Group(self.producers, self._generation, self._clock_us())
 
     async def write_group(self, group: Group) -> None:
-        """Brings a group to disk."""
+        """Writes a commit group durably."""
         blocks = group.blocks(self._timestamps.take)
         if not blocks:
             return
@@ -92,7 +97,8 @@ class Writes:
         if spec.name not in topics:
             if len(topics) >= TOPICS_MAX:
                 raise AlderError(
-                    Reason.LIMIT, f"the log has {len(topics)} topics, the limit; drop some first"
+                    Reason.LIMIT,
+                    f"the log has {len(topics)} topics, which is the limit; drop some first",
                 )
             await self._disk.write(lambda store: store.put_topic(spec))
             topics[spec.name] = Topic(spec)
@@ -113,7 +119,7 @@ class Writes:
         self._topics.release(name)
 
     async def skip_to(self, spec: TopicSpec, ends: Mapping[int, int]) -> None:
-        """Notes the offsets up to these as lost; creates the topic if all of it is."""
+        """Marks the offsets up to ``ends`` as lost. Recreates the topic if it is missing."""
         other = self._topics.by_name.get(spec.name)
         if other is not None and other.spec.topic_id != spec.topic_id:
             await self._set_aside(other)
@@ -128,15 +134,20 @@ class Writes:
         for partition, history in skipping.items():
             begin, end = history.lost[-1]
             place = f"{spec.name}/log/{partition.number}"
-            logger.warning("%s goes on at offset %d; those from %d on are lost", place, end, begin)
+            logger.warning(
+                "%s resumes at offset %d; the offsets from %d up to there are lost",
+                place,
+                end,
+                begin,
+            )
             partition.history = history
             partition.move(Bounds(partition.bounds.begin, end))
 
     async def checkpoint(self, target: Path) -> dict[str, list[Bounds]]:
-        """Makes a new directory a copy of the log; returns the bounds that its topics have."""
+        """Copies the log to a new directory, and returns the bounds of its topics."""
         if self._disk.failure is not None:
             raise self._disk.failure.with_traceback(None)
-        # As a read, so that a copy that fails does not stop appends.
+        # Run it as a read, so that a failed copy does not stop appends.
         await self._disk.read(lambda store: store.checkpoint(target))
         topics = self._topics.by_name.items()
         return {name: [one.bounds for one in topic.partitions] for name, topic in topics}
@@ -153,7 +164,7 @@ class Writes:
             await self.forget(expired)
 
     async def expired_until(self, partition: Partition) -> int:
-        """The offset before which all is older than the retention. May run beside changes."""
+        """The offset before which all records have expired. May run concurrently with changes."""
         spec = partition.topic.spec
         horizon_us = self._clock_us() - spec.retention_ms * 1_000
         asked = spec, partition.number, partition.bounds, horizon_us
@@ -167,7 +178,7 @@ class Writes:
             await self._disk.write(lambda store: store.truncate(*asked))
 
     async def _set_aside(self, topic: Topic) -> None:
-        """Keeps the records of another collection of the same name, under a name that is free."""
+        """Renames the topic of another collection with the same name, to keep its records."""
         spec = replace(topic.spec, name=f"aside_{topic.spec.topic_id.hex}")
         await self._disk.write(lambda store: store.put_topic(spec))
         logger.warning(

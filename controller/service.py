@@ -72,20 +72,20 @@ class Controller:
         await guard.start()
 
     def ask_about_sources(self, reach: SourceReach) -> None:
-        """Sets whom to ask whether topics and files still have all records that were read.
+        """Sets the service that checks whether topics and files still have all their records.
 
-        Without it, a rebuild assumes that they have.
+        Without it, a rebuild assumes that they do.
         """
         self._reach = reach
 
     def cluster(self, directory: NodeDirectory, reach: SourceReach) -> Cluster:
-        """What moves replicas. Start it after the controller, and close it before."""
+        """Creates the placement service. Start it after the controller, and close it before."""
         history = SourceHistory(self._log, reach)
         survey = Survey(directory, history, self._revisions_in_use, self._monotonic_s)
         return Cluster(self._catalog, survey, self._settings.placement)
 
     def aggregators_have(self, revision: int) -> bool:
-        """True if all live aggregators have said that they go by this revision or a later one."""
+        """True if all live aggregators have reported that they use this revision or a later one."""
         live = self.snapshot.live_nodes(catalog_pb2.NODE_ROLE_AGGREGATOR)
         return all(self._revisions_in_use.get(one.node_id, 0) >= revision for one in live)
 
@@ -107,7 +107,10 @@ class Controller:
         self._sweeping = asyncio.create_task(self._liveness.run_forever(self._catalog))
 
     def renew_leases(self) -> None:
-        """Call it when nodes can reach the controller: until then, they could renew nothing."""
+        """Renews all live leases.
+
+        Call it once nodes can reach the controller to send heartbeats.
+        """
         self._liveness.renew(node.node_id for node in self.snapshot.nodes.values() if node.live)
 
     async def drain(self) -> None:
@@ -222,7 +225,10 @@ class Controller:
                     return rebuild.aborted(state, self._collection(state, request.name))
 
             case _:
-                raise AlderError(Reason.INVALID_ARGUMENT, "a rebuild needs a step")
+                raise AlderError(
+                    Reason.INVALID_ARGUMENT,
+                    "a rebuild request must have a step: begin, finish or abort",
+                )
         state = await self._redefine(decide)
         begins = request.step == catalog_pb2.REBUILD_STEP_BEGIN
         name = next_name(request.name) if begins else request.name
@@ -233,7 +239,7 @@ class Controller:
     async def new_generation(
         self, request: catalog_pb2.NewGenerationRequest, timeout_s: float | None = None
     ) -> catalog_pb2.NewGenerationResponse:
-        """Lets a log that went back go on. Raises as :meth:`LogValidator.new_generation`."""
+        """Resumes a log that was rolled back. Raises like :meth:`LogValidator.new_generation`."""
         self._catalog.check_open()
         if self._guard is None:
             raise AlderError(Reason.UNSUPPORTED, "this controller does not keep the log")
@@ -291,7 +297,8 @@ class Controller:
         Commits to the catalog only if the node is new or changed. Raises AlderError:
         INVALID_ARGUMENT for a node without id or role, LIMIT.
         """
-        # A drained controller still takes heartbeats: nodes of its own process leave only then.
+        # A drained controller still accepts heartbeats, because the nodes in its own process leave
+        # only after the drain.
         if not self._catalog.is_open:
             self._catalog.check_open()
         node = replace(Node.from_proto(request.node), live=not request.leaving)
@@ -311,7 +318,7 @@ class Controller:
     def watch(
         self, request: catalog_pb2.WatchRequest, timeout_s: float | None = None
     ) -> AsyncIterator[catalog_pb2.CatalogSnapshot]:
-        """Gives the newest snapshot, then newer ones as they come, until the controller drains.
+        """Yields the newest snapshot, then newer ones as they come, until the controller drains.
 
         A slow watcher misses snapshots in between, never the newest. Raises AlderError(DEADLINE).
         """

@@ -1,1 +1,1 @@
-"""Who belongs to a cluster, who owns which partition, and the jobs that move replicas."""
+"""Cluster membership, ownership of partitions, and the jobs that move replicas."""

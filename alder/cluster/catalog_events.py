@@ -1,4 +1,4 @@
-"""What has changed in the catalog, as lines for the controller's output."""
+"""Logs the changes of the catalog that matter to an operator."""
 
 import logging
 from collections.abc import Iterator
@@ -10,14 +10,14 @@ logger = logging.getLogger(__name__)
 
 
 def log_changes(before: Snapshot, after: Snapshot) -> None:
-    """Logs nothing for the first snapshot, which was only loaded."""
+    """Logs the differences between two snapshots. The initial load is not logged."""
     if before.revision:
         for line in (*_of_nodes(before, after), *_of_collections(before, after)):
             logger.info("%s", line, extra=ALWAYS)
 
 
 def _of_nodes(before: Snapshot, after: Snapshot) -> Iterator[str]:
-    """Nodes that come. Only the leases tell whether one that went has stopped or failed."""
+    """Describes nodes that join or are drained. Departures are logged where leases end."""
     for name, node in after.nodes.items():
         known = before.nodes.get(name)
         if known is not None and node.drained != known.drained:

@@ -1,6 +1,6 @@
-"""Jobs that change where replicas are, as values. ``protos/alder/v1/cluster.proto`` explains them.
+"""The data types of jobs that move replicas. ``protos/alder/v1/cluster.proto`` explains them.
 
-Moves, splits and merges are one thing here: an operation that puts replicas in the place of others.
+Moves, splits and merges share one model: an operation that replaces some replicas by others.
 """
 
 import enum
@@ -11,7 +11,7 @@ from alder.v1 import cluster_pb2
 
 
 class JobKind(enum.IntEnum):
-    """What a job is for."""
+    """The purpose of a job."""
 
     MOVE = cluster_pb2.JOB_KIND_MOVE
     SPLIT = cluster_pb2.JOB_KIND_SPLIT
@@ -22,7 +22,7 @@ class JobKind(enum.IntEnum):
 
 
 class JobState(enum.IntEnum):
-    """Whether a job goes on."""
+    """The lifecycle state of a job."""
 
     PLANNED = cluster_pb2.JOB_STATE_PLANNED
     RUNNING = cluster_pb2.JOB_STATE_RUNNING
@@ -34,7 +34,7 @@ class JobState(enum.IntEnum):
 
 
 class Step(enum.IntEnum):
-    """How far an operation is."""
+    """The current step of an operation."""
 
     WAITING = cluster_pb2.OPERATION_STEP_WAITING
     COPYING = cluster_pb2.OPERATION_STEP_COPYING
@@ -49,7 +49,7 @@ class Step(enum.IntEnum):
 
 @dataclass(frozen=True, slots=True)
 class Operation:
-    """Puts the ``added`` replicas in the place of the ``removed`` ones, all or nothing."""
+    """Atomically replaces the ``removed`` replicas by the ``added`` ones."""
 
     collection: str
     collection_id: int
@@ -95,22 +95,22 @@ class Operation:
 
     @property
     def replicas(self) -> tuple[Replica, ...]:
-        """The new and the old ones."""
+        """The added and the removed replicas."""
         return *self.added, *self.removed
 
     @property
     def is_running(self) -> bool:
-        """True if it has begun and not ended."""
+        """True if the operation has started and not ended."""
         return self.step is not Step.WAITING and not self.has_ended
 
     @property
     def is_undecided(self) -> bool:
-        """True while it can still end with the old replicas or with the new ones."""
+        """True until the operation switches from the old replicas to the new ones."""
         return self.step < Step.DRAINING
 
     @property
     def has_ended(self) -> bool:
-        """True once it is done or undone."""
+        """True once the operation is done or undone."""
         return self.step in (Step.DONE, Step.UNDONE)
 
     @property
@@ -121,7 +121,7 @@ class Operation:
 
 @dataclass(frozen=True, slots=True)
 class Job:
-    """Operations that were asked for together. Until it is submitted, it is a plan."""
+    """Operations that were requested together. A job that is not yet submitted is a plan."""
 
     kind: JobKind
     operations: tuple[Operation, ...] = ()
@@ -138,7 +138,7 @@ class Job:
 
     @classmethod
     def from_proto(cls, message: cluster_pb2.Job) -> "Job":
-        """Raises ValueError for a kind, state or step that does not exist."""
+        """Decodes a job. Raises ValueError for an unknown kind, state or step."""
         return cls(
             JobKind(message.kind),
             tuple(map(Operation.from_proto, message.operations)),
@@ -173,5 +173,5 @@ class Job:
 
     @property
     def has_ended(self) -> bool:
-        """True once it is done, cancelled or failed."""
+        """True once the job is done, cancelled or failed."""
         return self.state in (JobState.DONE, JobState.CANCELLED, JobState.FAILED)

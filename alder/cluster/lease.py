@@ -1,15 +1,15 @@
-"""Leases: lets a process notice that it slept so long that others may have taken over its work.
+"""Lets a process detect that it was paused for so long that others may have taken over its work.
 
-The controller grants leases and ends them by its own clock. A process that was stopped, suspended
-or starved while its lease ran out must get a new lease before it continues. It counts the lease
-from the moment when it asked for it, so for this process the lease never ends later than for the
+The controller grants leases and expires them by its own clock. A process that was stopped,
+suspended or starved while its lease expired must get a new lease before it continues. It counts the
+lease from the moment of its request, so the lease never ends later for this process than for the
 controller.
 
-A process that is awake but can't reach the controller continues. If the controller is down, nobody
-can take over. If only the connection is broken, others may take over, and then the leaves refuse
-the rows of this process, because its assignment is out of date.
+A process that is running but can't reach the controller continues. If the controller is down, no
+other node can take over. If only the connection is broken, others may take over, and then the
+leaves reject the rows of this process, because its assignment is out of date.
 
-The clock is a parameter; it must also count while the process is stopped.
+The clock is a parameter; it must keep counting while the process is stopped.
 """
 
 import time
@@ -17,7 +17,7 @@ from collections.abc import Callable
 from typing import Final
 
 SHARE_ASLEEP: Final = 0.5
-"""A process that does not call :meth:`Lease.observe` for this part of a lease was asleep."""
+"""A process counts as paused if it skips :meth:`Lease.observe` for this fraction of a lease."""
 
 
 class Lease:
@@ -35,7 +35,7 @@ class Lease:
         return self._lease_s
 
     def observe(self) -> float:
-        """Notes that the process is awake and returns the time. Must be called often."""
+        """Records that the process is running, and returns the time. Must be called often."""
         now_s = self._monotonic_s()
         was_asleep = now_s - self._awake_s >= SHARE_ASLEEP * self._lease_s
         if was_asleep and now_s >= self._ends_s:
@@ -44,7 +44,7 @@ class Lease:
         return now_s
 
     def renewed(self, asked_s: float, lease_s: float) -> None:
-        """Notes a granted lease. ``asked_s``: the time from :meth:`observe` before the request."""
+        """Records a granted lease. ``asked_s`` is the :meth:`observe` time before the request."""
         self._lease_s, self._ends_s = lease_s, asked_s + lease_s
         self._held = self.observe() < self._ends_s
 

@@ -1,8 +1,8 @@
 """How a node takes part in the cluster: it registers, follows the catalog and finds other nodes.
 
 :attr:`CatalogFollower.snapshot` is the newest catalog that this node has received. It may be older
-than the controller's, but it never goes back. If the controller can't be reached, the node keeps
-working with the snapshot that it has.
+than the controller's, but its revision never decreases. If the controller can't be reached, the
+node keeps working with the snapshot that it has.
 """
 
 import asyncio
@@ -41,20 +41,18 @@ IN_USE_POLL_S: Final = 0.02
 
 
 class _Outage:
-    """One line when something begins to fail, and one when it works again."""
+    """Logs once when an activity starts to fail, and once when it recovers."""
 
     def __init__(self, what: str) -> None:
         self._what = what
         self.since_s: float | None = None
 
     def failed(self, error: AlderError) -> None:
-        """Notes a failure."""
         if self.since_s is None:
             self.since_s = time.monotonic()
             logger.warning("%s fails and is retried: %s", self._what, error, extra=ALWAYS)
 
     def worked(self) -> None:
-        """Notes a success."""
         if self.since_s is not None:
             lasted_s, self.since_s = time.monotonic() - self.since_s, None
             logger.info("%s works again after %.0f s", self._what, lasted_s, extra=ALWAYS)
@@ -70,7 +68,7 @@ class CatalogFollower:
         lease: Lease | None = None,
         revision_in_use: Callable[[], int] | None = None,
     ) -> None:
-        """``revision_in_use``: of an aggregator, the oldest catalog that a query there goes by."""
+        """For an aggregator, ``revision_in_use`` returns the oldest revision that a query uses."""
         self._revision_in_use = revision_in_use
         self.snapshot = Snapshot()
         self._catalog = catalog
@@ -98,10 +96,10 @@ class CatalogFollower:
             try:
                 await self._catalog.heartbeat(leaving, timeout_s=1)
             except AlderError as error:
-                logger.info("the controller was not told that this node stops: %s", error)
+                logger.info("could not notify the controller that this node is stopping: %s", error)
 
     async def wait_until(self, condition: Callable[[Snapshot], bool], timeout_s: float) -> bool:
-        """Waits until a snapshot meets the condition. Returns False if the time is over."""
+        """Waits until a snapshot meets the condition. Returns False on timeout."""
         try:
             async with asyncio.timeout(timeout_s):
                 while not condition(self.snapshot):
@@ -138,7 +136,7 @@ class CatalogFollower:
                     self._take(decoder.decode(message))
                     outage.worked()
             except AlderError as error:
-                if self._node is None:  # Each process has one such follower, which speaks for all.
+                if self._node is None:  # Only one follower per process logs the outage.
                     outage.failed(error)
             await asyncio.sleep(RECONNECT_DELAY_S)
 
@@ -162,7 +160,7 @@ class CatalogFollower:
                 delay_s = self._lease.lease_s / 3
                 outage.worked()
             except Unreachable:
-                pass  # Following the catalog fails as well, and says so.
+                pass  # Following the catalog fails too, and logs it.
             except AlderError as error:
                 outage.failed(error)
             with suppress(TimeoutError):
@@ -170,7 +168,10 @@ class CatalogFollower:
                     await self._uses_newer_than(request.revision_in_use)
 
     async def _uses_newer_than(self, revision: int) -> None:
-        """Returns when there is news for the controller, which waits for it to delete replicas."""
+        """Waits until all queries use a newer revision.
+
+        The controller needs that information promptly, because it waits for it to delete replicas.
+        """
         while self._revision_in_use is None or self.snapshot.revision <= revision:
             await self.changed()
         while True:
@@ -201,7 +202,7 @@ class Directory:
         self._clients: dict[tuple[tuple[str, int], Callable[..., Any]], Any] = {}
 
     def add_leaf(self, node_id: str, leaf: LeafClient, prover: ProofClient) -> None:
-        """Registers a leaf of this process, and the service that compares its shards."""
+        """Registers a leaf of this process, and its verification service."""
         self._leaves[node_id] = leaf
         self._provers[node_id] = prover
 
@@ -214,22 +215,22 @@ class Directory:
         self._tailers[node_id] = tailer
 
     def leaf(self, node_id: str) -> LeafClient:
-        """Raises AlderError(UNAVAILABLE) if the catalog knows no such leaf."""
+        """Returns a leaf's client. Raises AlderError(UNAVAILABLE) if it is not in the catalog."""
         local = self._leaves.get(node_id)
         return local if local is not None else self._remote(node_id, leaf_client)
 
     def prover(self, node_id: str) -> ProofClient:
-        """Raises AlderError(UNAVAILABLE) if the catalog knows no such leaf."""
+        """Returns a leaf's verification client. Raises AlderError(UNAVAILABLE) if it is unknown."""
         local = self._provers.get(node_id)
         return local if local is not None else self._remote(node_id, proof_client)
 
     def checkpoints(self, node_id: str) -> CheckpointClient:
-        """Raises AlderError(UNAVAILABLE) if the catalog knows no such leaf."""
+        """Returns a node's checkpoint client. Raises AlderError(UNAVAILABLE) if it is unknown."""
         local = self._checkpoints.get(node_id)
         return local if local is not None else self._remote(node_id, checkpoint_client)
 
     def tailer(self, node_id: str) -> TailerClient:
-        """Raises AlderError(UNAVAILABLE) if the catalog knows no such tailer."""
+        """Returns a tailer's client. Raises AlderError(UNAVAILABLE) if it is not in the catalog."""
         local = self._tailers.get(node_id)
         return local if local is not None else self._remote(node_id, tailer_client)
 
@@ -244,7 +245,7 @@ class Directory:
             raise AlderError(
                 Reason.UNAVAILABLE, f"node {node_id} is not known here (yet); is it running?"
             )
-        # A leaf that has started again gets a new channel: the old one waits before it reconnects.
+        # A restarted leaf gets a new channel, because the old one is in its reconnect backoff.
         run = node.address, node.generation
         key = run, client
         if key not in self._clients:
@@ -256,7 +257,10 @@ class Directory:
         return made
 
     def _forget_ended_runs(self) -> None:
-        """gRPC closes a channel once no client has it. Closing it here would cancel their calls."""
+        """Drops the channels to nodes that restarted or left.
+
+        gRPC closes a channel once no client uses it. Closing it here would cancel running calls.
+        """
         runs = {(node.address, node.generation) for node in self._follower.snapshot.nodes.values()}
         self._channels = {run: one for run, one in self._channels.items() if run in runs}
         self._clients = {key: one for key, one in self._clients.items() if key[0] in runs}

@@ -1,10 +1,10 @@
-"""Rendezvous hashing: decides which node owns a thing, such as a partition to read.
+"""Rendezvous hashing: decides which node owns an item, such as a partition to read.
 
-All processes that know the same nodes come to the same result without asking each other. Source:
-D. Thaler, C. Ravishankar, "Using Name-Based Mappings to Increase Hit Rates", 1998.
+All processes that have the same list of nodes get the same result without coordination. Source: D.
+Thaler, C. Ravishankar, "Using Name-Based Mappings to Increase Hit Rates", 1998.
 
-:func:`owner` decides for each thing alone: when a node comes or goes, only its own things move, but
-one node may get many things by chance. :func:`owners` decides for all things together and gives no
+:func:`owner` assigns each item independently: when a node joins or leaves, only its own items move,
+but one node may get many items by chance. :func:`owners` assigns all items together and gives no
 node more than its share, as in V. Mirrokni, M. Thorup, M. Zadimoghaddam, "Consistent Hashing with
 Bounded Loads", 2018.
 """
@@ -20,9 +20,10 @@ def owner(thing: str, nodes: Iterable[str]) -> str | None:
 
 
 def owners(things: Collection[str], nodes: Collection[str]) -> dict[str, str]:
-    """The node of each thing: the one with the highest score that has not got its share yet.
+    """Assigns each item to the node with the highest score that is still below its share.
 
-    The share is the number of things per node, rounded up. Empty if there are no nodes.
+    The share is the number of items per node, rounded up. The result is empty if there are no
+    nodes.
     """
     share = -(-len(things) // max(1, len(nodes)))
     loads = Counter[str]()

@@ -1,7 +1,7 @@
-"""How far back the sources of a collection reach, and where they end.
+"""Checks which records the sources of a collection still have, and where they end.
 
-A damaged replica is emptied and read again from its sources. That is only allowed if these still
-have all of its rows.
+A damaged replica is emptied and refilled from its sources. That is allowed only if the sources
+still have all of its rows.
 """
 
 from dataclasses import replace
@@ -16,51 +16,51 @@ from alder.v1 import log_pb2
 
 ASK_TIMEOUT_S: Final = 10.0
 REACH_TIMEOUT_S: Final = 60.0
-"""Each of a collection's files may have to be looked at."""
+"""Long, because every file of a collection may have to be checked."""
 
 
 class History(Protocol):
-    """Tells what the sources of a collection still have."""
+    """Reports which records the sources of a collection still have."""
 
     async def missing(self, collection: Collection, since: PositionVector = BEGINNING) -> str:
-        """What a replica that stands at ``since`` can't read any more; empty if it can read all.
+        """Describes the records after ``since`` that the sources no longer have; empty if none.
 
-        Raises AlderError where the sources can't be asked.
+        Raises AlderError if the sources can't be reached.
         """
         ...
 
     async def ends(self, collection: Collection) -> PositionVector:
-        """Where each partition ends at this moment, of those of which it is known.
+        """The current end offset of each partition whose end is known.
 
-        Raises AlderError where the sources can't be asked.
+        Raises AlderError if the sources can't be reached.
         """
         ...
 
 
 class WholeHistory:
-    """For sources that never lose their beginning."""
+    """A :class:`History` for sources that never lose records."""
 
     async def missing(self, collection: Collection, since: PositionVector = BEGINNING) -> str:
-        """Nothing."""
+        """Reports that no records are missing."""
         return ""
 
     async def ends(self, collection: Collection) -> PositionVector:
-        """None is known."""
+        """Reports no end offsets."""
         return BEGINNING
 
 
 class SourceHistory:
-    """Asks the log for its bounds, and ``reach`` for those of topics and files."""
+    """A :class:`History` that queries the log, and ``reach`` for Kafka topics and files."""
 
     def __init__(self, log: LogClient, reach: SourceReach) -> None:
         self._log = log
         self._reach = reach
 
     async def missing(self, collection: Collection, since: PositionVector = BEGINNING) -> str:
-        """What a replica that stands at ``since`` can't read any more; empty if it can read all.
+        """Describes the records after ``since`` that the sources no longer have; empty if none.
 
-        Files are checked only for an empty replica, and of topics only the beginning. If one ends
-        before the position of a replica, its tailer stops and reports that.
+        Files are checked only for an empty replica. For Kafka topics only the earliest offset is
+        checked: if a topic ends before a replica's position, its tailer stops and reports that.
         """
         if any(source.url == LOG_SOURCE for source in collection.sources):
             request = log_pb2.OffsetsRequest(topic=collection.log_topic)
@@ -75,7 +75,10 @@ class SourceHistory:
         return await self._reach.missing(collection, REACH_TIMEOUT_S, since)
 
     async def ends(self, collection: Collection) -> PositionVector:
-        """Where each partition ends now. Raises AlderError where the sources can't be asked."""
+        """The current end offset of each partition.
+
+        Raises AlderError if sources are unreachable.
+        """
         ends = PositionVector()
         if any(source.url != LOG_SOURCE for source in collection.sources):
             ends = await self._reach.ends(collection, ASK_TIMEOUT_S)
@@ -88,7 +91,7 @@ class SourceHistory:
 
 
 def topics_since(collection: Collection, since: PositionVector) -> Collection:
-    """The collection with only its topics, which begin where a replica at ``since`` reads on."""
+    """The collection with only its Kafka topics, starting where a replica at ``since`` resumes."""
 
     def rest(source: str, partition: SourcePartition) -> SourcePartition:
         offset = max(partition.begin_offset, since[source, partition.partition])
@@ -106,7 +109,9 @@ def topics_since(collection: Collection, since: PositionVector) -> Collection:
 
 
 def target_of(collection: Collection, ends: PositionVector) -> tuple[PositionVector, str]:
-    """The ends of all partitions that are read, and the name of one whose end is not known."""
+    """Returns the ends of all partitions in use, and the name of one whose end is
+    unknown, if any.
+    """
     read = [
         (source.name, one.partition)
         for source in collection.sources

@@ -1,6 +1,6 @@
 """Finds out which records a collection's topics and files still have.
 
-Only tailers have the logins for Kafka brokers and object stores, so they are asked.
+The requests go to tailers, because only they have credentials for Kafka and object stores.
 """
 
 import asyncio
@@ -25,16 +25,16 @@ class TailersReach:
     async def missing(
         self, collection: Collection, timeout_s: float | None, since: PositionVector | None = None
     ) -> str:
-        """Which records a rebuild could not read again, as a sentence; empty if it can read all.
+        """Describes the records that a rebuild could not read again; empty if there are none.
 
-        Raises AlderError(UNAVAILABLE) without a tailer.
+        Raises AlderError(UNAVAILABLE) if no tailer is running.
         """
         tailers = self._follower.snapshot.live_nodes(catalog_pb2.NODE_ROLE_TAILER)
         if not tailers:
             raise AlderError(
                 Reason.UNAVAILABLE,
-                f"no tailer is running that could tell whether the sources of {collection.name} "
-                "have their beginning; start one",
+                f"no tailer is running that could check whether the sources of {collection.name} "
+                "still have all records; start one",
             )
         request = tailer_pb2.ReachRequest(
             collection=collection.name,

@@ -1,6 +1,6 @@
-"""Whether the embedded log still has what a collection is made of.
+"""Checks whether the log still has all records of a collection.
 
-Whoever is about to throw rows away and read them again asks this first.
+Code that is about to discard rows and read them again checks this first.
 """
 
 from typing import Final
@@ -17,9 +17,9 @@ BEGINNING: Final = PositionVector()
 def missing_in_log(
     collection: Collection, offsets: log_pb2.OffsetsResponse, since: PositionVector = BEGINNING
 ) -> str:
-    """What a replica that stands at ``since`` can't read any more; empty if it can read all.
+    """Describes the records after ``since`` that the log no longer has; empty if there are none.
 
-    Raises AlderError(UNAVAILABLE) while it is not known whether the log went back.
+    Raises AlderError(UNAVAILABLE) while it is unknown whether the log was rolled back.
     """
     name = collection.log_topic
     if offsets.problem.state == State.UNCONFIRMED:
@@ -27,7 +27,7 @@ def missing_in_log(
     if offsets.problem.state in (State.WENT_BACK, State.DAMAGED):
         return offsets.problem.message
     if offsets.topic_id != collection.source(LOG_SOURCE).topic_id:
-        return f"the log of {name} is another one by now"
+        return f"the log of {name} has been replaced by another one"
     for bounds in offsets.partitions:
         number, position = bounds.partition, since[LOG_SOURCE, bounds.partition]
         if bounds.end_offset < position:
@@ -42,7 +42,7 @@ def missing_in_log(
             if lost.end > position:
                 return (
                     f"the log of {name} has lost offsets {lost.begin} to {lost.end - 1} in "
-                    f"partition {number} (`alder log accept-loss {name}` does without them)"
+                    f"partition {number} (`alder log accept-loss {name}` continues without them)"
                 )
     return ""
 
@@ -50,7 +50,7 @@ def missing_in_log(
 def unaccepted_losses(
     collection: Collection, bounds: log_pb2.PartitionOffsets
 ) -> list[log_pb2.LostRange]:
-    """The lost ranges of a partition whose rows the collection is meant to have."""
+    """The lost ranges of a partition that the catalog does not list as skipped."""
     return [
         lost
         for lost in bounds.lost

@@ -181,7 +181,7 @@ class Transformation:
             yield from self._runs(records.slice(middle), end)
 
     def _run(self, records: pa.Table) -> pa.Table:
-        """Runs the SQL. Raises _OutputTooLargeError as soon as the documents are too large together."""
+        """Runs the SQL. Raises _OutputTooLargeError as soon as the output exceeds its limit."""
         self._connection.register("records", records)
         try:
             batches, size_bytes = [], 0

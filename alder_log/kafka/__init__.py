@@ -1,7 +1,8 @@
-"""The log in Kafka, where it outlives a controller.
+"""The log stored in Kafka, where it survives the loss of a controller.
 
-A message holds one block of records, so offsets of the log are not Kafka's: they have no gaps, and
-count records. The leading controller writes each group of blocks in one transaction, with the
-entries of the state topic that change: the ends of partitions, and how far producers have come.
-All controllers have one transactional id, so Kafka refuses the writes of all but the last to open.
+A Kafka message holds one block of records, so the log's offsets are not Kafka's: they count records
+and have no gaps. The leading controller writes each group of blocks in one transaction, together
+with the changed entries of the state topic: the ends of partitions and the progress of producers.
+All controllers share one transactional id, so Kafka fences all but the one that opened the log
+last.
 """

@@ -1,8 +1,8 @@
-"""The log for tailers and aggregators, which go on while no controller leads.
+"""The client that tailers and aggregators use for a log in Kafka. It works without a leader.
 
-Records come straight from Kafka. Only where they do not continue what the reader has is the
-controller asked, which knows what was lost. It also has ends and recent times in memory, so these
-are looked up in Kafka only while it does not answer.
+Records are read directly from Kafka. The controller, which tracks lost ranges, is consulted only if
+the records do not continue what the reader has. The controller also has end offsets and recent
+timestamps in memory, so these are looked up in Kafka only while it does not respond.
 """
 
 import asyncio
@@ -28,11 +28,11 @@ from alder_log.reading import READ_BYTES_MAX, WAIT_S_MAX
 
 CONTROLLER_WAIT_S: Final = 1.0
 CONTROLLER_PAUSE_S: Final = 3.0
-"""For so long a controller that did not answer is not asked again."""
+"""How long to bypass a controller after it failed to respond."""
 SETTLED_US: Final = 300_000_000
-"""No write that is still under way has records of so long ago."""
+"""Records older than this can't belong to a write that is still in progress."""
 _READS_MAX: Final = 16_384
-"""Each partition that is followed has a thread that waits for it."""
+"""The limit of reader threads. Each partition that is being followed blocks one."""
 _Result = TypeVar("_Result")
 
 
@@ -53,7 +53,7 @@ class KafkaLogClient:
         self._threads = ThreadPoolExecutor(_READS_MAX, "log-kafka")
         self._silent_until_s = 0.0
         self._silence: AlderError
-        """Why the controller gave no answer, the last time that it gave none."""
+        """The error of the last failed call to the controller."""
 
     async def close(self) -> None:
         """Waits for the reads that are under way, and closes the connections."""
@@ -63,7 +63,7 @@ class KafkaLogClient:
     async def read(
         self, request: log_pb2.ReadRequest, timeout_s: float | None = None
     ) -> ReadFields:
-        """Consecutive records from an offset; waits if there is none yet."""
+        """Reads consecutive records from an offset; waits if there are none yet."""
         partitions = self._partitions(request.topic, request.topic_id)
         if not 0 <= request.partition < len(partitions):
             return await self._controller.read(request, timeout_s)
@@ -81,7 +81,10 @@ class KafkaLogClient:
     async def offsets(
         self, request: log_pb2.OffsetsRequest, timeout_s: float | None = None
     ) -> log_pb2.OffsetsResponse:
-        """The bounds of each partition. Only the controller's answer has losses."""
+        """The bounds of each partition.
+
+        Lost ranges are included only if the controller responds.
+        """
         if not (partitions := self._partitions(request.topic)):
             return await self._controller.offsets(request, timeout_s)
         if request.HasField("at_timestamp_us"):
@@ -96,7 +99,7 @@ class KafkaLogClient:
         return bounds
 
     def _partitions(self, name: str, topic_id: str = "") -> list[KafkaPartition]:
-        """Empty if the catalog, as this node has it, knows no such topic in Kafka."""
+        """The topic's partitions; empty if this node's catalog has no such topic in Kafka."""
         if (collection := self._snapshot().collections.get(name)) is None:
             return []
         topic = topic_of(collection)
@@ -108,7 +111,7 @@ class KafkaLogClient:
     async def _ask(
         self, call: Callable[[float], Awaitable[_Result]], timeout_s: float | None
     ) -> _Result | None:
-        """The controller's answer, if it gives one soon."""
+        """Calls the controller with a short timeout. Returns None if it is unavailable."""
         if time.monotonic() < self._silent_until_s:
             return None
         try:
@@ -132,13 +135,13 @@ class KafkaLogClient:
         except TopicMissing:
             raise AlderError(
                 Reason.UNAVAILABLE,
-                f"the collection has no topic at {self._url}; check that log is the same in the "
-                "files of all nodes, and if the topic was deleted, see 'The log in Kafka' in the "
+                f"the collection has no topic at {self._url}; check that the setting log is the "
+                "same on all nodes, and if the topic was deleted, see 'The log in Kafka' in the "
                 "manual",
             ) from None
 
     def _read(self, partition: KafkaPartition, request: log_pb2.ReadRequest) -> Read | None:
-        """None if the record before the offset is not the one that the reader has (I12)."""
+        """Reads from Kafka. Returns None if the reader's last record is not in the log (I12)."""
         offset = request.offset
         with self._cursors.at(partition, offset) as cursor:
             if request.generation > 0 and cursor.generation_at(offset - 1) != request.generation:
@@ -151,7 +154,7 @@ class KafkaLogClient:
             return Read(offset, records, cursor.end_offset(), generation=generation or 0)
 
     def _bounds(self, partitions: list[KafkaPartition]) -> tuple[log_pb2.OffsetsResponse, int]:
-        """With the time after that of the newest record."""
+        """The bounds of each partition, and the timestamp just after the newest record."""
         search = self._cursors.search
         response = log_pb2.OffsetsResponse(topic_id=str(partitions[0].topic.topic_id))
         newest = [search.newest(partition) for partition in partitions]
@@ -166,7 +169,11 @@ class KafkaLogClient:
     def _bounds_at(
         self, partitions: list[KafkaPartition], moment_us: int
     ) -> log_pb2.OffsetsResponse | None:
-        """None if only the writer can promise that no record of this moment is still to come."""
+        """The bounds, with the offsets at a point in time.
+
+        Returns None if records with that time may still be written, which only the writer can rule
+        out.
+        """
         response, next_us = self._bounds(partitions)
         if moment_us >= max(next_us, time.time_ns() // 1_000 - SETTLED_US):
             return None

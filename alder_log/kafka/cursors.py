@@ -1,4 +1,4 @@
-"""Reads a partition block after block. A reader that goes on where it was needs no search."""
+"""Reads a partition block by block. A reader that resumes where it stopped needs no search."""
 
 import threading
 import time
@@ -21,7 +21,7 @@ _IDLE_PER_PARTITION_MAX: Final = 4
 
 
 class Cursor:
-    """A consumer, and the blocks that it gave from the one with the record before ``offset`` on.
+    """A Kafka consumer and its fetched blocks, starting with the record before ``offset``.
 
     Calls block, and raise AlderError(UNAVAILABLE, CORRUPT).
     """
@@ -35,10 +35,10 @@ class Cursor:
         self._search = search
         self._partition = partition
         self._has_news = False
-        """True if the brokers have given a block since the last move."""
+        """True if a block has been fetched since the last move."""
         self._searched = -1, 0
         """Kafka's stable offset at the last search for the end, and the end that was found."""
-        # A consumer would wait in silence for a topic that is missing.
+        # A consumer would wait for a missing topic without any error.
         brokers.topic(partition.url)
         before = search.last(partition, lambda one: one.first_offset < offset) if offset else None
         self._kept = deque([before] if before else [])
@@ -49,7 +49,7 @@ class Cursor:
 
     @property
     def fetched_end(self) -> int:
-        """The offset after the last record that it has."""
+        """The offset after the last fetched record."""
         return self._kept[-1].block.end_offset if self._kept else 0
 
     def close(self) -> None:
@@ -57,23 +57,23 @@ class Cursor:
         self._consumer.close()
 
     def move(self, offset: int) -> None:
-        """Goes forward to an offset, :attr:`fetched_end` at most."""
+        """Moves forward to an offset, which must be at most :attr:`fetched_end`."""
         self.offset, self.used_s, self._has_news = offset, time.monotonic(), False
         while len(self._kept) > 1 and self._kept[0].block.end_offset < offset:
             self._kept.popleft()
 
     def generation_at(self, offset: int) -> int | None:
-        """That of a record, if the cursor has it."""
+        """The generation of a record, or None if the cursor does not hold that record."""
         for one in self._kept:
             if one.block.first_offset <= offset < one.block.end_offset:
                 return one.generation
         return None
 
     def wait(self, wait_s: float) -> bool:
-        """Waits for a record at its offset or after it. False if the partition has none."""
+        """Waits for a record at or after the cursor's offset. False if the partition has none."""
         if self._fetch_past(self.offset, wait_s):
             return True
-        # A consumer is also silent while it connects, and while the brokers are away.
+        # A consumer also returns nothing while it connects, and while the brokers are down.
         if self.end_offset() <= self.offset:
             return False
         if self._fetch_past(self.offset, self._brokers.timeout_s):
@@ -81,7 +81,7 @@ class Cursor:
         raise self._brokers.failure(self._partition.url, KafkaError(KafkaError._TIMED_OUT))
 
     def records(self, end: int, size_bytes_max: int, types: bool) -> memoryview:
-        """Records of one generation before ``end`` that have come, like ``read_blocks``."""
+        """The available records of one generation before ``end``, encoded like ``read_blocks``."""
         place = self._partition.topic.name, self._partition.number
         return read_blocks(*place, self._blocks(end), self.offset, size_bytes_max, types)
 
@@ -89,7 +89,7 @@ class Cursor:
         """The offset after the last record of the partition."""
         (position,) = self._consumer.position([self._place])
         _, high = self._consumer.get_watermark_offsets(self._place, cached=True)
-        # A further block would take two offsets, with the mark that commits it.
+        # Another block would take two Kafka offsets, including its commit marker.
         if self._has_news and high - position.offset < 2:
             return self.fetched_end
         stable = self._search.stable_offset(self._partition)
@@ -128,7 +128,7 @@ class Cursor:
 
 
 class Cursors:
-    """Keeps cursors between reads, and closes those that nobody came back to. For any thread."""
+    """A pool that keeps cursors between reads and closes idle ones. Thread-safe."""
 
     def __init__(self, brokers: Brokers) -> None:
         self.search = Search(brokers)
@@ -140,7 +140,7 @@ class Cursors:
         self._sweeper.start()
 
     def close(self) -> None:
-        """Closes all. None may be in use."""
+        """Closes all cursors. None of them may be in use."""
         self._closed.set()
         self._sweeper.join()
         self._close_unused_since(time.monotonic())
@@ -148,7 +148,7 @@ class Cursors:
 
     @contextmanager
     def at(self, partition: KafkaPartition, offset: int) -> Iterator[Cursor]:
-        """A cursor at this offset, for the caller alone."""
+        """Yields a cursor at this offset for the caller's exclusive use."""
         cursor = self._take(partition, offset)
         cursor = cursor or Cursor(self._brokers, self.search, partition, offset)
         surplus: Cursor | None = cursor

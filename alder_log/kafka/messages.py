@@ -1,4 +1,4 @@
-"""A block as a message of Kafka: key and value as on disk, with the generation after the key."""
+"""Encodes blocks as Kafka messages: key and value as on disk, with the generation after the key."""
 
 import struct
 from dataclasses import dataclass, field
@@ -14,7 +14,7 @@ _KEY_BYTES: Final = len(block_key(b"", 0, 0))
 
 
 class Outgoing(NamedTuple):
-    """A message to write; one without a value removes an entry of the state."""
+    """A Kafka message to write. Without a value, it removes an entry of the state topic."""
 
     topic: str
     partition: int
@@ -41,13 +41,16 @@ class KafkaPartition:
     number: int
 
     def encode(self, block: Block, generation: int) -> Outgoing:
-        """The message of a block."""
+        """Encodes a block as a Kafka message."""
         key = block_key(self.topic.key, self.number, block.first_offset)
         value = blocks.encode(key, block)
         return Outgoing(self.url.topic, self.number, key + _GENERATION.pack(generation), value)
 
     def decode(self, kafka_offset: int, key: bytes, value: bytes) -> Fetched | None:
-        """None for what another program has written. Raises AlderError(CORRUPT, UNSUPPORTED)."""
+        """Decodes a message; None if another program wrote it.
+
+        Raises AlderError(CORRUPT, UNSUPPORTED).
+        """
         is_ours = key.startswith(partition_prefix(self.topic.key, self.number))
         if not is_ours or len(key) != _KEY_BYTES + _GENERATION.size:
             return None

@@ -1,4 +1,4 @@
-"""Finds blocks in a partition by their offsets or times, which Kafka knows nothing of."""
+"""Finds blocks in a Kafka partition by the log's own offsets or timestamps."""
 
 import time
 from collections.abc import Callable, Iterator
@@ -14,13 +14,13 @@ from alder_log.block import Block
 from alder_log.kafka.messages import Fetched, KafkaPartition
 
 FETCH_WAIT_MS: Final = 5
-"""A consumer neither jumps nor learns of the end while the brokers hold its fetch."""
+"""Short, because a consumer can neither seek nor detect the end while brokers hold its fetch."""
 _SETTLE_PAUSE_S: Final = 0.005
 _IDLE_CONSUMERS_MAX: Final = 4
 
 
 class Search:
-    """For use from any thread. Calls block, and raise AlderError(UNAVAILABLE, CORRUPT)."""
+    """Searches for blocks. Thread-safe. Calls block, and raise AlderError(UNAVAILABLE, CORRUPT)."""
 
     def __init__(self, brokers: Brokers) -> None:
         self._brokers = brokers
@@ -34,11 +34,11 @@ class Search:
     def last(
         self, partition: KafkaPartition, fits: Callable[[Block], bool] = lambda _: True
     ) -> Fetched | None:
-        """The last block that fits; all before it must fit too."""
-        # Questions for offsets do not tell a missing topic from one without leaders.
+        """The last block for which ``fits`` is true. It must be true for all earlier blocks too."""
+        # Offset requests can't distinguish a missing topic from one without leaders.
         self._brokers.topic(partition.url)
         low, high = self._begin(partition), self.stable_offset(partition)
-        # The last offset has the mark that ends a transaction.
+        # The last offset is the marker that ends a transaction.
         high -= 1
         best, step = None, 1
         while low < high:
@@ -53,7 +53,7 @@ class Search:
         return best
 
     def begin_offset(self, partition: KafkaPartition, end: int) -> int:
-        """The first offset of the log that retention has left; ``end`` at most."""
+        """The first log offset that retention has not removed, capped at ``end``."""
         if not (begin := self._begin(partition)):
             return 0
         settle(self._brokers, partition.url, partition.number)
@@ -69,7 +69,7 @@ class Search:
         return Block(0, 0, 0, b"") if last is None else last.block
 
     def first_after(self, partition: KafkaPartition, moment_us: int) -> int:
-        """The offset after the last record of this moment or an earlier one.
+        """The offset after the last record with a timestamp of at most ``moment_us``.
 
         Raises AlderError(OUT_OF_RANGE) if that record, or the next one, may be gone.
         """
@@ -83,8 +83,8 @@ class Search:
         if (last is None and after) or (following and following.block.first_offset != end):
             raise AlderError(
                 Reason.OUT_OF_RANGE,
-                f"the log of {partition.topic.name} no longer has its records of the time asked "
-                "for; ask for a later one",
+                f"the log of {partition.topic.name} no longer has the records of the requested "
+                "time; use a later time",
             )
         return end
 
@@ -120,7 +120,7 @@ class Search:
 
 
 def settle(brokers: Brokers, url: TopicUrl, number: int) -> None:
-    """Waits until all that is committed can be read: Kafka acknowledges a moment before that."""
+    """Waits until all committed data is readable; Kafka acknowledges a commit slightly earlier."""
     end = brokers.end_offsets(url, (number,))[number]
     deadline_s, pause_s = time.monotonic() + brokers.timeout_s, _SETTLE_PAUSE_S
     while brokers.stable_offsets(url, (number,))[number] < end:
@@ -131,7 +131,7 @@ def settle(brokers: Brokers, url: TopicUrl, number: int) -> None:
 
 
 def until_end(brokers: Brokers, url: TopicUrl, consumer: Consumer) -> Iterator[Message]:
-    """The messages that a consumer has before it. Raises AlderError(UNAVAILABLE)."""
+    """Yields a consumer's messages up to the partition's end. Raises AlderError(UNAVAILABLE)."""
     while (message := next_message(brokers, url, consumer, brokers.timeout_s)) is not None:
         if message.error() is not None:
             return
@@ -142,12 +142,15 @@ def until_end(brokers: Brokers, url: TopicUrl, consumer: Consumer) -> Iterator[M
 def next_message(
     brokers: Brokers, url: TopicUrl, consumer: Consumer, wait_s: float
 ) -> Message | None:
-    """One with an error only says that nothing follows yet. Raises AlderError(UNAVAILABLE)."""
+    """Returns the next message, or None on timeout. Raises AlderError(UNAVAILABLE).
+
+    A message that has an error marks the current end of the partition.
+    """
     while messages := consumer.consume(1, wait_s):
         error = messages[0].error()
         if error is None or error.code() == KafkaError._PARTITION_EOF:
             return messages[0]
-        # The library asks for its group although it joins none.
+        # librdkafka looks up its consumer group although it never joins one.
         if error.code() != KafkaError.GROUP_AUTHORIZATION_FAILED:
             raise brokers.failure(url, error)
     return None

@@ -1,4 +1,4 @@
-"""The entries of the state topic: all that a controller needs to go on writing. Without I/O.
+"""The state topic, which has all that a new leader needs to resume writing. Does no I/O.
 
 The topic is compacted, so it keeps the newest value of each key.
 """
@@ -14,7 +14,7 @@ from alder_log.place import Recovered, StoredTopic
 from alder_log.topics import TopicSpec
 
 STATE_FORMAT: Final = 1
-"""The version of these entries, and of the keys of blocks."""
+"""The format version of state entries and of block keys."""
 FORMAT: Final = b"format"
 TIMESTAMP: Final = b"timestamp"
 TOPIC: Final = b"topic/"
@@ -24,7 +24,7 @@ HISTORY: Final = b"history/"
 PRODUCER: Final = b"producer/"
 INT64: Final = struct.Struct(">q")
 Changes = dict[bytes, bytes | None]
-"""None removes an entry."""
+"""Changes to state entries, by key. None removes an entry."""
 
 
 class State:
@@ -34,7 +34,7 @@ class State:
         self._entries: dict[bytes, bytes] = {}
 
     def update(self, changes: Mapping[bytes, bytes | None]) -> None:
-        """Notes what was read or committed."""
+        """Applies entries that were read or committed."""
         for key, value in changes.items():
             if value is None:
                 self._entries.pop(key, None)
@@ -46,21 +46,21 @@ class State:
         return int.from_bytes(self._entries.get(key, b""), signed=True)
 
     def topics(self) -> list[TopicSpec]:
-        """All topics that were to be created."""
+        """All registered topics, including any whose creation in Kafka did not finish."""
         return list(map(TopicSpec.from_json, self._under(TOPIC).values()))
 
     def without(self, topic: TopicSpec) -> Changes:
-        """Removes all entries of a topic."""
+        """The changes that remove all entries of a topic."""
         prefixes = tuple(kind + topic.key for kind in (TOPIC, BEGIN, END, HISTORY, PRODUCER))
         return {key: None for key in self._entries if key.startswith(prefixes)}
 
     def recovered(self, exists: Callable[[TopicSpec], bool]) -> Recovered:
-        """What the log has in the topics that exist. Raises AlderError(UNSUPPORTED, CORRUPT)."""
+        """The state of the topics that exist in Kafka. Raises AlderError(UNSUPPORTED, CORRUPT)."""
         if self._entries and self.number(FORMAT) != STATE_FORMAT:
             raise AlderError(
                 Reason.UNSUPPORTED,
-                f"the state topic of the log is not in format {STATE_FORMAT}, which this program "
-                "knows; run the version that wrote it, or give log another prefix",
+                f"the state topic of the log is not in format {STATE_FORMAT}, which this version "
+                "reads; run the version that wrote it, or use another prefix in the setting log",
             )
         topics = [self._stored(topic) for topic in self.topics() if exists(topic)]
         return Recovered(topics, self._under(PRODUCER), self.number(TIMESTAMP), is_copy=False)

@@ -1,4 +1,4 @@
-"""Kafka as the place and the store of a log: implements ``alder_log.place``."""
+"""Stores the log in Kafka: implements the interfaces of ``alder_log.place``."""
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import closing
@@ -23,12 +23,12 @@ from alder_log.settings import LogSettings
 from alder_log.topics import TopicSpec
 
 _SLACK_BYTES: Final = 2 << 20
-"""What a message may have beyond the largest record or block: types, headers, joined appends."""
+"""A message's allowance beyond the largest record or block, for types, headers, joined appends."""
 _STATE_QUEUE_BYTES: Final = 8 << 20
 
 
 class KafkaPlace:
-    """``leads`` tells whether this controller is still meant to write."""
+    """The :class:`Place` of a log in Kafka. ``leads`` checks that this controller is the leader."""
 
     readers = 8
     is_shared = True
@@ -39,20 +39,20 @@ class KafkaPlace:
         self._largest_bytes = max(settings.record_bytes_max, settings.block_bytes_max)
 
     def open(self) -> "KafkaStorage":
-        """Makes clients, with the logins as they are now."""
+        """Creates the Kafka clients, with the current credentials."""
         return KafkaStorage(self._url, self._largest_bytes + _SLACK_BYTES)
 
     def check_reopening(self, failed: Storage | None) -> None:
-        """Keeps a deposed controller from interrupting its successor. No record depends on it."""
+        """Keeps a former leader from fencing its successor. Safety does not depend on this."""
         if not self._leads():
             raise AlderError(Reason.UNAVAILABLE, "this controller does not lead any more")
 
     def shortage(self, free_bytes_min: int) -> str:
-        """Nothing: brokers without room refuse the write."""
+        """Never reports a shortage: brokers without disk space reject the write themselves."""
         return ""
 
     def cure(self) -> str:
-        """What to do about damage."""
+        """Advice for the operator when the log is damaged."""
         return f"the log at {self._url} is damaged; see 'The log in Kafka' in the manual"
 
 
@@ -74,13 +74,13 @@ class KafkaStorage:
             consumer.assign([TopicPartition(url.topic, 0, OFFSET_BEGINNING)])
             messages = until_end(self._brokers, url, consumer)
             self._state.update({one.key() or b"": one.value() for one in messages})
-        # A write to a topic that is gone would fail those to all others in its transaction.
+        # A write to a deleted topic would fail its whole transaction, with all other topics.
         recovered = self._state.recovered(lambda topic: self._url.topic(topic).topic in names)
         self._check_is_writer()
         return recovered
 
     def confirm(self) -> None:
-        """Nothing: there are no files that could be a copy."""
+        """Does nothing: a log in Kafka has no local files that could be a copy."""
 
     def checkpoint(self, target: Path) -> None:
         """Copies nothing: the records stay in Kafka."""
@@ -91,7 +91,7 @@ class KafkaStorage:
         histories: Mapping[bytes, History],
         producers: Mapping[bytes, bytes | None],
     ) -> None:
-        """Commits all together; None removes a producer."""
+        """Commits blocks, histories and producers in one transaction. None removes a producer."""
         changes: Changes = {state.PRODUCER + key: entry for key, entry in producers.items()}
         changes |= {state.HISTORY + key: history.encode() for key, history in histories.items()}
         blocks = [
@@ -139,11 +139,11 @@ class KafkaStorage:
     def truncate(
         self, topic: TopicSpec, partition: int, begin: int, next_timestamp_us: int
     ) -> None:
-        """Notes that the records before ``begin`` are gone."""
+        """Records that the brokers have removed the records before ``begin``."""
         self._commit({state.BEGIN + partition_prefix(topic.key, partition): INT64.pack(begin)})
 
     def put_topic(self, topic: TopicSpec) -> None:
-        """Adds an empty topic. Its entry comes first, so that a crash leaves no unknown topic."""
+        """Creates a topic. Its state entry is written first, so a crash leaves no unknown topic."""
         for known in self._state.topics():
             if known.key == topic.key and known.name != topic.name:
                 raise AlderError(
@@ -184,7 +184,7 @@ class KafkaStorage:
     def _ends_of_losses(
         self, histories: Mapping[bytes, History]
     ) -> Iterator[tuple[KafkaPartition, Block, int]]:
-        """An empty block after offsets that were just skipped, by which readers see the gap."""
+        """Yields an empty block after each newly skipped range, so that readers see the gap."""
         for topic in self._state.topics() if histories else ():
             for number in range(topic.partitions):
                 if history := histories.get(partition_prefix(topic.key, number)):

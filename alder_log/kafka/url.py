@@ -1,4 +1,4 @@
-"""Where the log is: ``kafka://host:port[,host:port...]/prefix``, and the names of its topics."""
+"""Parses the log's URL, ``kafka://host:port[,host:port...]/prefix``, and names its topics."""
 
 import re
 import uuid
@@ -14,12 +14,12 @@ _PREFIX: Final = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,99}")
 _NUMBER: Final = re.compile(r"[1-9][0-9]?")
 _OPTIONS: Final = ("config_file", "replicas", "timeout_s")
 _ID_VERSION: Final = 8
-"""UUIDs of this version are left to applications. Those of a log on disk have version 4."""
+"""The UUID version of topics in Kafka, which is for custom use. Topics on disk have version 4."""
 
 
 @dataclass(frozen=True, slots=True)
 class LogUrl:
-    """``replicas``: how many brokers keep a new topic; 0 if the URL does not say."""
+    """The parsed URL of a log in Kafka. ``replicas`` is the replication factor, or 0 if unset."""
 
     brokers: str
     prefix: str
@@ -29,21 +29,30 @@ class LogUrl:
 
     @classmethod
     def parse(cls, url: str) -> "LogUrl":
-        """Raises AlderError(INVALID_ARGUMENT) with the mistake and the right form."""
+        """Parses a URL.
+
+        Raises AlderError(INVALID_ARGUMENT) with the mistake and a valid example.
+        """
         place, _, query = url.partition("?")
         try:
             parsed = TopicUrl.parse(place)
         except AlderError:
             raise _wrong("it does not name brokers as host:port, then a prefix") from None
         if not _PREFIX.fullmatch(parsed.topic):
-            raise _wrong("its prefix is not a letter or digit, then up to 99 of these and . _ -")
+            raise _wrong(
+                "its prefix must be a letter or digit, followed by up to 99 letters, digits or . "
+                "_ -"
+            )
         options = dict(parse_qsl(query, keep_blank_values=True))
         if unknown := options.keys() - _OPTIONS:
-            raise _wrong(f"it has an option {min(unknown)!r}; known are {', '.join(_OPTIONS)}")
+            raise _wrong(
+                f"it has an unknown option {min(unknown)!r}; valid options are "
+                f"{', '.join(_OPTIONS)}"
+            )
         config_file = options.pop("config_file", None)
         for name, text in options.items():
             if not _NUMBER.fullmatch(text):
-                raise _wrong(f"its {name} is no number from 1 to 99")
+                raise _wrong(f"its {name} must be a number from 1 to 99")
         numbers = {name: int(text) for name, text in options.items()}
         return cls(parsed.brokers, parsed.topic, config_file, **numbers)
 
@@ -52,27 +61,31 @@ class LogUrl:
 
     @property
     def state(self) -> TopicUrl:
-        """The topic that says what the others have."""
+        """The state topic, which describes all other topics of the log."""
         return TopicUrl(self.brokers, f"{self.prefix}.state")
 
     def topic(self, spec: TopicSpec) -> TopicUrl:
-        """The topic of a collection. No name is used twice, so no late call can hit a newer one."""
+        """The Kafka topic of a collection.
+
+        Names are unique, so a late call can't hit a new topic.
+        """
         return TopicUrl(self.brokers, f"{self.prefix}.{spec.name}.{spec.topic_id.hex[:12]}")
 
 
 def new_topic_id() -> uuid.UUID:
-    """An id by which a catalog knows that the topic is in Kafka."""
+    """Generates a topic id whose UUID version marks the topic as stored in Kafka."""
     digits = uuid.uuid4().hex
     return uuid.UUID(f"{digits[:12]}{_ID_VERSION}{digits[13:]}")
 
 
 def is_in_kafka(topic: TopicSpec) -> bool:
-    """False for a topic of a log on disk."""
+    """True for a topic that is stored in Kafka, False for one on disk."""
     return topic.topic_id.version == _ID_VERSION
 
 
 def _wrong(why: str) -> AlderError:
     return AlderError(
         Reason.INVALID_ARGUMENT,
-        f'log can\'t be used: {why}; write log = "kafka://broker1:9092,broker2:9092/alder"',
+        f"the setting log can't be used: {why}; write log = "
+        '"kafka://broker1:9092,broker2:9092/alder"',
     )

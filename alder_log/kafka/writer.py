@@ -1,4 +1,4 @@
-"""The calls that change Kafka: topics are created and deleted, transactions committed."""
+"""The log's writes to Kafka: creating and deleting topics, and committing transactions."""
 
 import time
 from collections.abc import Iterable, Iterator, Mapping
@@ -25,15 +25,17 @@ _STATE_CONFIG: Final = {
 }
 _ADVICE: Final = {
     KafkaError._FENCED: "another controller writes now, or a write took too long",
-    KafkaError.TOPIC_AUTHORIZATION_FAILED: "the login needs ACLs on all topics with this prefix",
+    KafkaError.TOPIC_AUTHORIZATION_FAILED: (
+        "the Kafka user needs ACLs on all topics with this prefix"
+    ),
     KafkaError.TRANSACTIONAL_ID_AUTHORIZATION_FAILED: (
-        "the login needs an ACL that allows Write on the prefix as a transactional id"
+        "the Kafka user needs an ACL that allows Write on the prefix as a transactional id"
     ),
 }
 
 
 class Writer:
-    """For one thread. Calls block; after an AlderError(UNAVAILABLE) a new writer is needed."""
+    """The log's Kafka producer, for one thread. Calls block. Replace it after an AlderError."""
 
     def __init__(self, brokers: Brokers, url: LogUrl, message_bytes_max: int) -> None:
         self._brokers = brokers
@@ -46,18 +48,18 @@ class Writer:
             "acks": "all",
             "queue.buffering.max.messages": 0,  # no limit: a transaction may remove all producers
             "message.max.bytes": message_bytes_max,
-            # Brokers would give such a topic their usual retention.
+            # An auto-created topic would get the brokers' default retention.
             "allow.auto.create.topics": False,
         }
         self._producer = brokers.producer(url.state, owned)
 
     def take_over(self) -> set[str]:
-        """Ends the writes of all earlier writers. Returns the names of the topics that exist."""
+        """Fences all earlier writers. Returns the names of the topics that exist."""
         url = self._url
         with self._calling():
             listed = self._brokers.admin(url.state).list_topics(timeout=url.timeout_s)
             if (state := listed.topics.get(url.state.topic)) and state.partitions:
-                # Not by the brokers that are up: one may be away just now.
+                # Don't count the live brokers here: one may be down just now.
                 self._replicas = self._replicas or len(state.partitions[0].replicas)
             else:
                 self._replicas = self._replicas or min(len(listed.brokers), REPLICAS_DEFAULT)
@@ -66,7 +68,7 @@ class Writer:
             return set(self._producer.list_topics(timeout=url.timeout_s).topics)
 
     def commit(self, messages: Iterable[Outgoing]) -> None:
-        """Writes all or none. After an error it is not known which."""
+        """Writes the messages atomically. After an error, the outcome is unknown."""
         with self._calling():
             self._producer.begin_transaction()
             for topic, partition, key, value in messages:
@@ -103,7 +105,7 @@ class Writer:
             admin.delete_topics([name], request_timeout=self._url.timeout_s)[name].result()
 
     def close(self) -> None:
-        """Drops the producer, whose own ``close`` would wait for brokers that are away."""
+        """Discards the producer, because its ``close`` would wait for brokers that are down."""
         self._producer.purge(blocking=False)
         del self._producer
 

@@ -1,1 +1,1 @@
-"""Work on a log that no server has open."""
+"""Offline tools for a log that no server has open."""

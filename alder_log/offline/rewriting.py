@@ -1,4 +1,4 @@
-"""Cuts the end off a log, for a restore to a position."""
+"""Truncates the end of a log, for a restore to a position."""
 
 import shutil
 from collections.abc import Mapping
@@ -36,7 +36,7 @@ def cut(log_directory: Path, topic: str, ends: Mapping[int, int]) -> None:
 
 
 def _rewrite(path: Path) -> None:
-    """Deleted blocks stay in blob files, where a later repair would find them again."""
+    """Copies the store, or a later repair would find the deleted blocks in its blob files."""
     new = path.with_name(f"{path.name}.new")
     with closing(Store(path, FAMILIES)) as source, closing(Store(new, FAMILIES)) as target:
         for family in FAMILIES:
@@ -49,7 +49,7 @@ def _rewrite(path: Path) -> None:
 
 
 def forget_producers_ahead(storage: LogStorage) -> None:
-    """Forgets the producers whose last records are gone: sent again, these would be left out."""
+    """Forgets producers whose last records are gone, so that a resend is not deduplicated."""
     recovered = storage.recover()
     bounds = {one.spec.key: one.bounds for one in recovered.topics}
 

@@ -1,8 +1,8 @@
-"""Makes a sound log of all that can be read of a damaged one, which is left as it is.
+"""Builds an intact log from the readable parts of a damaged one, which stays unchanged.
 
-Each block has a checksum over its topic, partition, offset and records. So whatever RocksDB gives
-up can be trusted block by block, and large blocks are found even without RocksDB. Offsets
-between the blocks that are found are noted as lost.
+Each block has a checksum over its topic, partition, offset and records. So every block that RocksDB
+returns can be verified on its own, and large blocks can be found in blob files even without
+RocksDB. Offsets between the recovered blocks are recorded as lost.
 """
 
 import mmap
@@ -29,7 +29,7 @@ _BLOB_HEADER: Final = struct.Struct("<QQ16x")
 
 
 class Salvaged(NamedTuple):
-    """What a partition has now."""
+    """The result for one partition: its new end offset and its lost ranges."""
 
     topic: str
     partition: int
@@ -52,7 +52,10 @@ class _Blob(NamedTuple):
 def salvage(
     damaged: Path, target: Path, topics: Sequence[TopicSpec], tell: Callable[[Salvaged], None]
 ) -> None:
-    """Writes a new log, and tells of each partition. Raises AlderError(UNAVAILABLE), OSError."""
+    """Writes the salvaged log to ``target``, and calls ``tell`` for each partition.
+
+    Raises AlderError(UNAVAILABLE) and OSError.
+    """
     blobs = _blobs(damaged)
     with readable_copies(damaged, FAMILIES) as stores, closing(LogStorage(target)) as log:
         by_name = {spec.name: spec for spec in topics}
@@ -72,7 +75,7 @@ def salvage(
 
 
 class _Remains(NamedTuple):
-    """Where blocks of one partition may be."""
+    """The stores and blob entries in which blocks of one partition may be found."""
 
     spec: TopicSpec
     number: int
@@ -91,7 +94,7 @@ class _Remains(NamedTuple):
         return Salvaged(self.spec.name, self.number, end, history.lost)
 
     def _next(self, offset: int) -> Block | None:
-        """The first sound block from an offset on."""
+        """The first intact block at or after an offset."""
         found = self._in_blobs(offset)
         for store in self.stores:
             before = _OFFSET_MAX if found is None else found.first_offset
@@ -107,7 +110,7 @@ class _Remains(NamedTuple):
         return None
 
     def _in_store(self, store: Store, offset: int, before: int) -> Block | None:
-        """A scan ends at damage, so it is begun again further on, in growing steps."""
+        """Finds a store's first intact block. After damage, the scan restarts in growing steps."""
         begin = offset
         while begin < before:
             scan = store.scan(BLOCKS, self._key(begin), self._key(before))
@@ -121,7 +124,7 @@ class _Remains(NamedTuple):
 
 
 def _blobs(directory: Path) -> Mapping[bytes, list[_Blob]]:
-    """What looks like a block in the blob files, by partition."""
+    """Scans the blob files for entries that look like blocks, and groups them by partition."""
     found = defaultdict(list)
     sign = _KEY_BYTES.to_bytes(8, "little")
     for path in (one for one in directory.glob("*.blob") if one.stat().st_size):

@@ -1,4 +1,4 @@
-"""Tells which shards lack replicas, and compares the digests of replicas all along (I1)."""
+"""Reports under-replicated shards, and periodically compares the digests of replicas (I1)."""
 
 import asyncio
 import logging
@@ -20,23 +20,23 @@ from controller.placement.reports import Reports
 
 logger = logging.getLogger(__name__)
 _REREAD_S: Final = 86_400.0
-"""Comparing stored rows reads both replicas whole."""
+"""The minimum time between comparisons of stored rows, which read both replicas in full."""
 
 
 class Audit:
-    """It only tells: digests don't say which of two replicas is right (I9)."""
+    """Reports diverged replicas but never repairs them: digests don't show which is right (I9)."""
 
     def __init__(self, catalog: Catalog, survey: Survey, interval_s: float) -> None:
         self._catalog = catalog
         self._survey = survey
         self._interval_s = interval_s
         self._differing: set[tuple[int, int, str, str]] = set()
-        """Collection id, shard, and two leaves."""
+        """The diverged pairs of replicas, each as collection id, shard and two leaves."""
         self._read_s: dict[tuple[int, int, str, str], float] = {}
         """When the stored rows of a pair were compared."""
 
     async def run_forever(self) -> None:
-        """Works until cancelled."""
+        """Compares replicas periodically until cancelled."""
         while True:
             await asyncio.sleep(self._interval_s)
             snapshot = self._catalog.state.snapshot
@@ -50,7 +50,7 @@ class Audit:
                         await self._compare(one, shard, reports)
 
     def problems(self) -> list[common_pb2.Problem]:
-        """What is wrong with the replicas of shards, as far as no single leaf can know it."""
+        """The problems that no single leaf can detect: missing and diverged replicas."""
         return [
             common_pb2.Problem(
                 collection=name, part=f"shard {shard.shard}", state=state, message=message
@@ -98,7 +98,7 @@ class Audit:
 def _differ(collection: Collection, shard: Shard, one: str, other: str) -> str:
     name = collection.name
     return (
-        f"the replicas of {name}/{shard.shard} on {one} and {other} have different rows; repeat a "
-        f"redrive that broke off, or else let `alder verify {name}` tell which is wrong, stop its "
-        "leaf and delete its directory"
+        f"the replicas of {name}/{shard.shard} on {one} and {other} have different rows; if a "
+        f"redrive was interrupted, repeat it; otherwise run `alder verify {name}` to find the "
+        "wrong replica, stop its leaf and delete its directory"
     )

@@ -24,7 +24,11 @@ from controller.placement.reports import Reports
 logger = logging.getLogger(__name__)
 PAUSE_S_MIN: Final = 0.02
 PAUSE_S_MAX: Final = 1.0
-"""A new replica has caught up when it is where the old ones were before the last pause."""
+"""The longest pause between polls.
+
+A new replica has caught up when it reaches the positions that the old ones had at the previous
+poll.
+"""
 _BUILD_WAIT_MS: Final = 1_000
 _WATCHING_BOTH: Final = Step.CATCHING_UP, Step.VERIFYING, Step.DRAINING
 
@@ -49,7 +53,7 @@ class StepDriver:
         self.waits_for = ""
 
     async def run(self) -> None:
-        """Returns once the operation has left its step."""
+        """Polls the leaves and commits decisions until the operation has left its current step."""
         pause_s = PAUSE_S_MIN
         while running := self._running(self._catalog.state):
             began_s = time.monotonic()
@@ -100,14 +104,14 @@ class StepDriver:
         if target is None or set(running.operation.removed) <= set(running.answering(reports)):
             self._ends = None
             return target
-        # The silent replica may be the only one with records that a log has dropped since.
+        # The unresponsive replica may be the only one with records that a source no longer has.
         collection = running.collection
         logs = (one for one in collection.sources if one.is_topic or one.url == LOG_SOURCE)
         read = replace(collection, sources=tuple(one for one in logs if not one.paused))
         return target.merged(await self._ends_of(read))
 
     async def _ends_of(self, collection: Collection) -> PositionVector:
-        """Asked once, so that a replica can reach them while records arrive."""
+        """The end offsets of the sources, fetched only once so that the target does not move."""
         if self._ends is None or self._ends[0] != collection.sources:
             self._ends = collection.sources, await self._survey.ends(collection)
         return self._ends[1]
@@ -125,7 +129,11 @@ class StepDriver:
         return await self._survey.reports(running.snapshot, request, (one.leaf for one in asked))
 
     def _is_orphaned(self, running: Running, reports: Reports) -> bool:
-        """True after the grace period, or if all leaves were down when the job was asked for."""
+        """True if no serving replica responds and none is worth waiting for.
+
+        That is the case after the grace period, or if all their leaves were down when the job was
+        submitted.
+        """
         now_s, operation = self._survey.monotonic_s(), running.operation
         if running.served_cut(reports) is not None:
             self._answered_s = now_s

@@ -1,4 +1,4 @@
-"""Runs the jobs that the catalog has, whichever controller began them."""
+"""Runs the jobs in the catalog, including those that another controller started."""
 
 import asyncio
 import logging
@@ -21,15 +21,15 @@ TICK_S: Final = 1.0
 
 
 async def after_each_change(catalog: Catalog, work: Callable[[], Awaitable[None]]) -> None:
-    """Does the work whenever the catalog has changed, and at least once in a tick, for ever."""
+    """Runs ``work`` after each change of the catalog, and at least every ``TICK_S``, forever."""
     while True:
         before = catalog.state
         try:
             await work()
         except AlderError as error:
-            logger.warning("replicas can't be looked after for now: %s", error)
+            logger.warning("replica maintenance is not possible for now: %s", error)
         except Exception:
-            logger.exception("looking after replicas failed, and is tried again")
+            logger.exception("replica maintenance failed, and is retried")
         if catalog.state is before:
             with suppress(TimeoutError):
                 async with asyncio.timeout(TICK_S):
@@ -47,12 +47,12 @@ class JobRunner:
         self._logged = {job.job_id: job.state for job in catalog.state.jobs.values()}
 
     async def run_forever(self) -> None:
-        """Works until cancelled."""
+        """Schedules and drives operations until cancelled."""
         async with asyncio.TaskGroup() as tasks:
             await after_each_change(self._catalog, lambda: self._follow(tasks))
 
     def described(self, job: Job) -> Job:
-        """The job with what its operations wait for, which is not stored."""
+        """Returns the job with the reason why each operation is waiting, which is not stored."""
         operations = list(job.operations)
         for (job_id, index, step), (driver, _) in self._drivers.items():
             if job_id == job.job_id and (one := operations[index]).step is step:

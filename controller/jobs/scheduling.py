@@ -1,4 +1,4 @@
-"""Begins operations, gives them up, and ends jobs, by the catalog alone. Without I/O."""
+"""Decides from the catalog when to start or abort operations and end jobs. Does no I/O."""
 
 from collections.abc import Container, Iterator, Sequence
 from dataclasses import replace
@@ -12,11 +12,14 @@ from controller.jobs.shard_map import at_step, collection_of, without
 
 ENDED_JOBS_MAX: Final = 100
 _ORPHANS_MAX: Final = 32
-"""Shards that nobody serves are urgent, and copying them burdens no other replica."""
+"""The concurrency limit for automatic repairs of shards without a serving replica.
+
+They are urgent, and rebuilding them puts no load on another replica.
+"""
 
 
 def scheduled(state: CatalogState, lost: Container[str], now_us: int) -> Sequence[Change]:
-    """The next changes, of one job; none if there is nothing to do.
+    """Returns the next catalog changes for one job; none if there is nothing to do.
 
     ``lost``: leaves that have been down for longer than the grace period.
     """
@@ -70,10 +73,10 @@ def _advanced(snapshot: Snapshot, job: Job, lost: Container[str]) -> Sequence[Ch
 
 
 def _free_turns(job: Job) -> dict[bool, int]:
-    """How many operations may begin, by whether they are orphaned.
+    """How many more operations may start, counted separately for orphaned and other ones.
 
-    Nothing that may wait for ever holds up the others: a shard with no copy left, or a leaf whose
-    failing disk can't delete.
+    Operations that may wait forever must not block the rest: those for a shard with no replica
+    left, and those that wait for a leaf whose failing disk can't delete.
     """
     free = {False: job.max_concurrent, True: _ORPHANS_MAX if job.automatic else job.max_concurrent}
     for one in job.operations:
@@ -82,17 +85,17 @@ def _free_turns(job: Job) -> dict[bool, int]:
 
 
 def _can_begin(collection: Collection, operation: Operation) -> bool:
-    """Not before a leaf has deleted the replica of the same shard that it had earlier."""
+    """True if the operation is waiting and its leaves have deleted any earlier replica."""
     return operation.step is Step.WAITING and without(collection, operation.added) == collection
 
 
 def _given_up(snapshot: Snapshot, job: Job, operation: Operation, lost: Container[str]) -> str:
-    """Why an operation is to be undone; empty if it goes on."""
+    """The reason why an operation must be undone; empty if it can continue."""
     if not operation.is_undecided:
         return ""
     if job.state is JobState.CANCELLING:
         return "it was cancelled"
-    # These would stand in the way of the job that replaces a lost replica.
+    # Such operations would block the job that replaces a lost replica.
     blocks_repair = (job.state is JobState.PAUSED and not job.automatic) or operation.reshards
     for replica in operation.replicas if blocks_repair else operation.added:
         if replica.leaf in lost:
@@ -109,7 +112,7 @@ def _ended(state: CatalogState, job: Job, now_us: int) -> Iterator[Change]:
     if any(one.step is Step.UNDONE for one in job.operations):
         outcome = JobState.CANCELLED if job.state is JobState.CANCELLING else JobState.FAILED
     yield PutJob(replace(job, state=outcome, ended_us=now_us))
-    # The newest job stays, so that its number is not given again.
+    # Keep the newest job, so that its id is not reused.
     newest = max(state.jobs)
     ended = sorted((one.ended_us, one.job_id) for one in state.jobs.values() if one.has_ended)
     yield from (RemoveJob(old) for _, old in ended[: 1 - ENDED_JOBS_MAX] if old != newest)

@@ -1,4 +1,4 @@
-"""Implements :class:`alder.contract.cluster.ClusterClient`; its proto file says what calls do."""
+"""Implements :class:`alder.contract.cluster.ClusterClient`; see ``cluster.proto`` for the calls."""
 
 import asyncio
 import secrets
@@ -30,7 +30,7 @@ from controller.settings import PlacementSettings
 
 
 class Cluster:
-    """Use between :meth:`start` and :meth:`close`, while the catalog is open."""
+    """The placement service. Use it between start and close, while the catalog is open."""
 
     def __init__(self, catalog: Catalog, survey: Survey, settings: PlacementSettings) -> None:
         self._catalog = catalog
@@ -41,24 +41,24 @@ class Cluster:
         self.problems = self._audit.problems
 
     async def start(self) -> None:
-        """Goes on with the jobs that the catalog has."""
+        """Starts the background tasks, which resume the jobs in the catalog."""
         parts = self._runner, self._audit, Upkeep(self._catalog, self._survey, self._settings)
         self._tasks = [asyncio.create_task(part.run_forever()) for part in parts]
 
     async def close(self) -> None:
-        """Leaves all jobs where they are."""
+        """Stops the background tasks. Jobs stay in their current state."""
         for task in self._tasks:
             task.cancel()
         await asyncio.gather(*self._tasks, return_exceptions=True)
 
     async def samples(self) -> list[Sample]:
-        """The catalog for Prometheus."""
+        """Prometheus samples that describe the catalog."""
         return list(catalog_samples(self._catalog.state))
 
     async def describe_cluster(
         self, request: cluster_pb2.DescribeClusterRequest, timeout_s: float | None = None
     ) -> cluster_pb2.DescribeClusterResponse:
-        """Asks all leaves, unless only the problems are wanted."""
+        """Describes the cluster. Queries all leaves, unless only the problems are requested."""
         self._catalog.check_open()
         machine = await machine_if(request.with_machine)
         if request.only_problems:
@@ -75,7 +75,7 @@ class Cluster:
     async def plan_job(
         self, request: cluster_pb2.PlanJobRequest, timeout_s: float | None = None
     ) -> cluster_pb2.Job:
-        """Raises AlderError with the reason if what is asked for can't be done."""
+        """Plans a job. Raises AlderError with the reason if the request is impossible."""
         self._catalog.check_open()
         state = self._catalog.state
         _check_options(request)
@@ -95,11 +95,13 @@ class Cluster:
     async def submit_job(
         self, request: cluster_pb2.Job, timeout_s: float | None = None
     ) -> cluster_pb2.Job:
-        """Raises as :func:`controller.jobs.submission.submitted`."""
+        """Starts a planned job. Raises like :func:`controller.jobs.submission.submitted`."""
         try:
             planned = replace(Job.from_proto(request), automatic=False)
         except ValueError as error:
-            raise AlderError(Reason.INVALID_ARGUMENT, f"this is no plan: {error}") from error
+            raise AlderError(
+                Reason.INVALID_ARGUMENT, f"this is not a valid plan: {error}"
+            ) from error
         state = await self._change(lambda now: submitted(now, planned, time.time_ns() // 1_000))
         job = job_of_plan(state, planned)
         assert job is not None
@@ -108,7 +110,7 @@ class Cluster:
     async def list_jobs(
         self, request: cluster_pb2.ListJobsRequest, timeout_s: float | None = None
     ) -> cluster_pb2.ListJobsResponse:
-        """Raises AlderError(INVALID_ARGUMENT) for a job that is not known."""
+        """Lists jobs, or waits for one. Raises AlderError(INVALID_ARGUMENT) for an unknown id."""
         self._catalog.check_open()
         with suppress(TimeoutError):
             async with asyncio.timeout(request.wait_ms / 1_000):
@@ -125,14 +127,14 @@ class Cluster:
     async def change_job(
         self, request: cluster_pb2.ChangeJobRequest, timeout_s: float | None = None
     ) -> cluster_pb2.Job:
-        """Raises AlderError(INVALID_ARGUMENT, CONFLICT)."""
+        """Pauses, resumes or cancels a job. Raises AlderError(INVALID_ARGUMENT, CONFLICT)."""
         state = await self._change(lambda now: steered(_job(now, request.job_id), request.state))
         return state.jobs[request.job_id].to_proto()
 
     async def set_replicas(
         self, request: cluster_pb2.SetReplicasRequest, timeout_s: float | None = None
     ) -> cluster_pb2.ClusterChanged:
-        """Also of a copy that is being rebuilt. Raises AlderError."""
+        """Sets the replica count of a collection and of its rebuild, if any. Raises AlderError."""
         requests.check_replicas(request.replicas)
 
         def decide(state: CatalogState) -> Sequence[Change]:
@@ -148,13 +150,13 @@ class Cluster:
     async def change_node(
         self, request: cluster_pb2.ChangeNodeRequest, timeout_s: float | None = None
     ) -> cluster_pb2.ClusterChanged:
-        """Raises AlderError(INVALID_ARGUMENT, CONFLICT)."""
+        """Undrains or removes a node. Raises AlderError(INVALID_ARGUMENT, CONFLICT)."""
         return await self._changed(lambda state: nodes.changed(state, request))
 
     async def set_auto_balance(
         self, request: cluster_pb2.AutoBalance, timeout_s: float | None = None
     ) -> cluster_pb2.ClusterChanged:
-        """Raises AlderError(INVALID_ARGUMENT)."""
+        """Configures automatic rebalancing. Raises AlderError(INVALID_ARGUMENT)."""
         _check_options(request)
         return await self._changed(lambda _: (PutAutoBalance(request),))
 

@@ -1,7 +1,7 @@
-"""What each step of an operation makes of its collection. Without I/O.
+"""Computes a collection's shard map for each step of an operation. Does no I/O.
 
-A step and its shard map are written in one commit. So whoever is killed and whenever, either all
-old replicas serve or all new ones.
+A step and its shard map are written in one commit. So after any crash, either all old replicas
+serve or all new ones.
 """
 
 from collections.abc import Iterable
@@ -13,7 +13,7 @@ from alder.cluster.jobs import Operation, Step
 
 
 def collection_of(snapshot: Snapshot, operation: Operation) -> Collection | None:
-    """None once it is dropped. The end of a rebuild gives it another name."""
+    """Finds an operation's collection by id, since a rebuild renames it. None if it was dropped."""
     named = snapshot.collections.get(operation.collection)
     if named and named.collection_id == operation.collection_id:
         return named
@@ -22,7 +22,7 @@ def collection_of(snapshot: Snapshot, operation: Operation) -> Collection | None
 
 
 def at_step(collection: Collection, operation: Operation, step: Step) -> Collection:
-    """The collection once the operation has gone on to a step."""
+    """Returns the collection as it is when the operation enters ``step``."""
     match step:
         case Step.COPYING:
             return _marked(collection, operation.added, ReplicaState.JOINING)
@@ -63,7 +63,7 @@ def serving(collection: Collection, operation: Operation) -> list[Replica]:
 
 
 def without(collection: Collection, replicas: Iterable[Replica]) -> Collection:
-    """The collection in which these replicas are not in transit."""
+    """Returns the collection with these replicas removed from ``in_transit``."""
     gone = {(one.shard, one.leaf) for one in replicas}
     others = (one for one in collection.in_transit if (one.shard, one.leaf) not in gone)
     return replace(collection, in_transit=tuple(others))

@@ -1,9 +1,9 @@
-"""The state machine of an operation that has begun. Without I/O.
+"""The state machine of an operation that has started. Does no I/O.
 
     COPYING -> CATCHING_UP -> VERIFYING -> DRAINING -> DROPPING -> DONE
        '-------------'------------'-----------'----> UNDOING -> UNDONE
 
-The step is all that is stored. Everything else is observed anew, so any controller can go on.
+The step is all that is stored. The rest is observed again, so any controller can resume.
 """
 
 from collections import Counter
@@ -21,17 +21,18 @@ from controller.jobs.shard_map import at_step, serving, switched, without
 from controller.placement.reports import Reports
 
 Outcome = tuple[Step, str]
-"""The next step, or the same one; and what it waits for, or why it is undone."""
+"""The next (or unchanged) step, and the reason why the operation waits or is undone."""
 
 
 @dataclass(frozen=True, slots=True)
 class Observed:
-    """What was found out for one decision.
+    """The observations on which one decision is based.
 
-    ``target``: what new replicas have to reach; None while that is not known. ``orphaned``: no
-    serving replica answers, and none is waited for any longer. ``difference``: between the stored
-    rows of old and new replicas, if they are compared; empty for none, None before it is known.
-    ``readers``: aggregators that may still use the old shard map.
+    - ``target``: the positions that new replicas must reach; None while unknown.
+    - ``orphaned``: no serving replica responds, and the wait for them is over.
+    - ``difference``: the result of comparing the stored rows of old and new replicas; empty if they
+      are equal, None before the comparison.
+    - ``readers``: the aggregators that may still use the old shard map.
     """
 
     reports: Reports
@@ -43,7 +44,7 @@ class Observed:
 
 @dataclass(frozen=True, slots=True)
 class Running:
-    """An operation in one state of the catalog."""
+    """A running operation, together with the catalog state in which it is evaluated."""
 
     snapshot: Snapshot
     collection: Collection
@@ -52,7 +53,6 @@ class Running:
 
     @property
     def operation(self) -> Operation:
-        """The operation."""
         return self.job.operations[self.index]
 
     def compares_rows(self, reports: Reports) -> bool:
@@ -65,16 +65,18 @@ class Running:
         return not totals_compare(self.collection) and False in verdicts
 
     def answering(self, reports: Reports) -> list[Replica]:
-        """The replicas that serve its slots and can answer."""
+        """The replicas that serve the operation's slots and can answer queries."""
         old = serving(self.collection, self.operation)
         return [one for one in old if reports.answers(self.collection.collection_id, one)]
 
     def positions(self, reports: Reports, replica: Replica) -> PositionVector:
-        """Where a replica stands."""
+        """The positions that a replica has reached."""
         return reports.positions(self.collection.collection_id, replica)
 
     def served_cut(self, reports: Reports) -> PositionVector | None:
-        """The newest cut that queries can read of its slots; None if a shard does not answer."""
+        """The newest cut that queries can read in the operation's slots; None if a
+        shard is down.
+        """
         told: dict[int, list[PositionVector]] = {
             one.shard: [] for one in serving(self.collection, self.operation)
         }
@@ -85,7 +87,7 @@ class Running:
         return cut(reduce(PositionVector.merged, vectors) for vectors in told.values())
 
     def next_step(self, seen: Observed) -> Outcome:
-        """What follows from an observation that was made in the present step."""
+        """Decides the next step from an observation that was made in the current step."""
         step = self.operation.step
         if self.operation.is_undecided:
             return self._building(seen)
@@ -99,7 +101,7 @@ class Running:
         return Step.DONE if step is Step.DROPPING else Step.UNDONE, self.operation.detail
 
     def changes(self, seen: Observed) -> Sequence[Change]:
-        """The commit for :meth:`next_step`; none while it waits."""
+        """The catalog changes for :meth:`next_step`; none while the operation waits."""
         step, detail = self.next_step(seen)
         if step is self.operation.step:
             return ()
@@ -123,7 +125,7 @@ class Running:
         if step is Step.COPYING:
             return Step.CATCHING_UP, ""
         if seen.target is None:
-            return step, "no old replica answers; they are waited for during the grace period"
+            return step, "no old replica responds; waiting for one during the grace period"
         for one in told:
             if not self.positions(seen.reports, one).reaches(seen.target):
                 return step, f"{self._name(one)} has not caught up; see alder status if this lasts"
@@ -132,7 +134,7 @@ class Running:
         return self._verified(seen) or self._switch(seen.reports, seen.target)
 
     def _draining(self, seen: Observed) -> Outcome:
-        """If the new replicas die right after the switch, the old ones may be the last copy."""
+        """Decides when to drop the old replicas. They are the last copy if the new ones fail."""
         if self.served_cut(seen.reports) is None:
             owner, old = self.collection.collection_id, self.operation.removed
             answering = {one.shard for one in old if seen.reports.answers(owner, one)}
@@ -145,7 +147,7 @@ class Running:
         return Step.DROPPING, ""
 
     def _verified(self, seen: Observed) -> Outcome | None:
-        """None if digests let the new replicas serve."""
+        """Checks the digests. Returns None if the new replicas may serve, or else the outcome."""
         if seen.orphaned:
             return None
         if seen.difference:
@@ -159,9 +161,13 @@ class Running:
             verdicts = self._verdicts(one, seen.reports)
             for other, verdict in verdicts.items():
                 if verdict is False:
-                    return Step.UNDOING, f"the digests differ: of {self._name(one)} and on {other}"
+                    return Step.UNDOING, (
+                        f"the digests differ between {self._name(one)} and the replica on {other}"
+                    )
             if not any(verdicts.values()):
-                return Step.VERIFYING, f"{self._name(one)} has no positions in common with another"
+                return Step.VERIFYING, (
+                    f"{self._name(one)} has no positions in common with another replica yet"
+                )
         return None
 
     def _verdicts(self, new: Replica, reports: Reports) -> dict[str, bool | None]:
@@ -169,7 +175,7 @@ class Running:
         if self.operation.reshards:
             others = [one for one in self.operation.added if one.shard == new.shard][:1]
         else:
-            # One that leaves may do so because it is wrong.
+            # Prefer replicas that stay: one may be leaving because its rows are wrong.
             old = self.answering(reports)
             others = [one for one in old if one not in self.operation.removed] or old
         owner = self.collection.collection_id
@@ -187,7 +193,7 @@ class Running:
         gives_up = set(self.operation.removed) & set(self.answering(reports))
         needed = self.job.min_serving if gives_up else 1
         if min(ready.values(), default=0) < needed:
-            return Step.VERIFYING, f"fewer than {needed} replicas would answer"
+            return Step.VERIFYING, f"fewer than {needed} replicas would keep serving"
         return Step.DRAINING, ""
 
     @property

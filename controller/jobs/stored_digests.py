@@ -1,7 +1,8 @@
-"""Compares what two sets of replicas store, before one takes the place of the other.
+"""Compares the stored data of two sets of replicas, before one replaces the other.
 
-Digests are sums over rows, so those of two halves add up to that of the whole. Replicas remove
-expired rows at different times; all leave out what any of them may have removed.
+Digests are sums over rows, so the digests of two halves add up to that of the whole. Replicas
+remove expired rows at different times, so the comparison excludes all rows that any of them may
+have removed.
 """
 
 import asyncio
@@ -18,7 +19,10 @@ from alder.v1.proof_pb2 import DigestRequest, DigestResponse, OffsetRange, Range
 ASK_S_MAX: Final = 10.0
 SCAN_S_MIN: Final = 120.0
 ROWS_PER_S_MIN: Final = 2_000
-"""A scan gives way to queries and waits for other scans, so it gets much time."""
+"""The scan rate assumed for timeouts.
+
+It is low because a scan yields to queries and other scans.
+"""
 _EXPIRED: Final = "rows expired before the replicas could be compared"
 _MODULUS: Final = 1 << 128
 
@@ -30,10 +34,10 @@ async def difference(
     new: Sequence[Replica],
     at: PositionVector,
 ) -> str:
-    """What differs in the rows, deaths and quarantine at some positions; empty if nothing does.
+    """Describes a difference in rows, tombstones or quarantine at ``at``; empty if there is none.
 
-    ``old`` and ``new`` each have the same slots once, and have reached ``at``. Raises AlderError if
-    it can't be told now.
+    ``old`` and ``new`` each cover the same slots once, and have reached ``at``. Raises AlderError
+    if they can't be compared now.
     """
     replicas = [*old, *new]
     request = DigestRequest(collection=collection.name, collection_id=collection.collection_id)
@@ -82,7 +86,7 @@ async def _ask(
 
 
 def _latest_floor(answers: Sequence[DigestResponse]) -> tuple[PositionVector, int | None]:
-    """From which positions and event time on no replica has removed anything."""
+    """The positions and the event time after which no replica has removed anything."""
     floor = PositionVector()
     for answer in answers:
         floor = floor.merged(PositionVector.from_proto(answer.floor))
@@ -104,7 +108,7 @@ def _differences(
 
 
 def _sums(parts: Sequence[RangeDigest]) -> dict[str, tuple[int, int]]:
-    """The number and the digest of each kind of thing."""
+    """The total count and digest of rows, tombstones and quarantined records."""
     kinds = {
         "rows": [(one.rows, one.rows_digest) for one in parts],
         "tombstones": [(one.deaths, one.deaths_digest) for one in parts],

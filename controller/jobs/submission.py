@@ -1,8 +1,8 @@
-"""Makes a job of a plan. Without I/O.
+"""Validates a plan and turns it into a job. Does no I/O.
 
-A plan comes from a client, and may be old or edited. It is taken as it is or not at all. A replica
-belongs to one operation at a time, and so does a shard that is split or merged. So what is checked
-here still holds when the operation's turn comes.
+A plan comes from a client, and may be outdated or edited. It is accepted unchanged or rejected. A
+replica belongs to one operation at a time, and so does a shard that is split or merged. So what is
+checked here still holds when the operation starts.
 """
 
 from collections import Counter, defaultdict
@@ -20,7 +20,7 @@ from controller.jobs.shard_map import collection_of, serving
 from controller.nodes import check_takes_replicas, check_upgraded, found_leaf
 
 OPERATIONS_MAX: Final = 10_000
-"""Of all jobs that have not ended: each step writes its whole job."""
+"""The limit for the unfinished operations of all jobs, because each step rewrites its whole job."""
 _PLAN_ID_CHARACTERS_MAX: Final = 64
 
 
@@ -73,7 +73,10 @@ def _check_limits(plan: Job, others: int) -> None:
         or any(one.step is not Step.WAITING for one in plan.operations)
         or not (plan.automatic or all(one.added and one.removed for one in plan.operations))
     ):
-        raise AlderError(Reason.INVALID_ARGUMENT, "this is no plan; submit one as it was given")
+        raise AlderError(
+            Reason.INVALID_ARGUMENT,
+            "this is not a valid plan; submit a plan unchanged, as the server returned it",
+        )
 
 
 def _is_possible(collection: Collection, operation: Operation) -> bool:
@@ -102,7 +105,7 @@ def _is_possible(collection: Collection, operation: Operation) -> bool:
 
 
 def _bounds(replicas: Sequence[Replica]) -> list[int]:
-    """Where their shards begin and end; nothing if they have gaps or overlap."""
+    """The slot boundaries of the replicas' shards; empty if they have gaps or overlap."""
     ranges = sorted({(one.slot_begin, one.slot_end, one.shard) for one in replicas})
     bounds = sorted({slot for begin, end, _ in ranges for slot in (begin, end)})
     return bounds if [one[:2] for one in ranges] == list(pairwise(bounds)) else []
@@ -115,12 +118,12 @@ def _check_apart(operations: Sequence[Operation]) -> None:
             for other in at_shard[operation.collection_id, shard]:
                 shared = set(operation.replicas) & set(other.replicas)
                 if shared or operation.reshards or other.reshards:
-                    raise _out_of_date(f"another job is at {operation.collection}/{shard}")
+                    raise _out_of_date(f"another job is working on {operation.collection}/{shard}")
             at_shard[operation.collection_id, shard].append(operation)
 
 
 def _check_empties(snapshot: Snapshot, plan: Job, others: Sequence[Operation]) -> None:
-    """A drain that is done must have left nothing."""
+    """Rejects a drain plan that would leave replicas on a drained leaf."""
     if not plan.drained_leaves:
         return
     held = {

@@ -1,4 +1,4 @@
-"""Finds out how the cluster is: what leaves have, who is down, where sources end."""
+"""Observes the cluster: the replicas on leaves, the nodes that are down, the ends of sources."""
 
 import asyncio
 from collections.abc import Callable, Iterable, Mapping
@@ -19,7 +19,7 @@ ASK_TIMEOUT_S: Final = 5.0
 
 @dataclass(slots=True)
 class Survey:
-    """``revisions_in_use``: what each aggregator said in its last heartbeat."""
+    """Collects cluster state. ``revisions_in_use`` is from each aggregator's last heartbeat."""
 
     directory: NodeDirectory
     history: History
@@ -33,7 +33,7 @@ class Survey:
         request: leaf_pb2.ReplicasRequest | None = None,
         leaves: Iterable[str] | None = None,
     ) -> Reports:
-        """Asks the live ones of these leaves, or of all, once they know the snapshot."""
+        """Fetches reports from the live ``leaves`` (default: all), once they have the snapshot."""
         asked = request or leaf_pb2.ReplicasRequest()
         asked.revision = snapshot.revision
         answers: dict[str, leaf_pb2.ReplicasResponse] = {}
@@ -48,7 +48,10 @@ class Survey:
         return Reports(answers)
 
     def down_s(self, snapshot: Snapshot) -> dict[str, float]:
-        """For how long nodes are down, as far as this controller saw. Give the newest snapshot."""
+        """How long each node has been down, as seen by this controller.
+
+        Pass the newest snapshot.
+        """
         now_s = self.monotonic_s()
         self._down_since_s = {
             name: self._down_since_s.get(name, now_s)
@@ -58,13 +61,13 @@ class Survey:
         return {name: now_s - since_s for name, since_s in self._down_since_s.items()}
 
     def readers_before(self, snapshot: Snapshot, revision: int) -> list[str]:
-        """The aggregators whose queries may go by an older revision of the catalog."""
+        """The aggregators whose queries may still use an older revision of the catalog."""
         live = snapshot.live_nodes(catalog_pb2.NODE_ROLE_AGGREGATOR)
         return [one.node_id for one in live if self.revisions_in_use.get(one.node_id, 0) < revision]
 
     async def ends(self, collection: Collection) -> PositionVector:
-        """Where all sources end now. Raises AlderError if that is not known."""
+        """The current end offsets of all sources. Raises AlderError if one is unknown."""
         ends, unknown = target_of(collection, await self.history.ends(collection))
         if unknown:
-            raise AlderError(Reason.UNAVAILABLE, f"where {unknown} ends is not known yet")
+            raise AlderError(Reason.UNAVAILABLE, f"the end offset of {unknown} is not known yet")
         return ends

@@ -1,4 +1,4 @@
-"""Begins the jobs that nobody asks for: lost replicas are made anew, and leaves are kept even."""
+"""The reconciler starts automatic jobs that replace lost replicas and rebalance the leaves."""
 
 import asyncio
 import secrets
@@ -24,13 +24,13 @@ from controller.placement.new_shards import open_leaves
 from controller.settings import PlacementSettings
 
 REPLAN_S: Final = 5.0
-"""So often leaves are asked while replicas are missing and nothing else changes."""
+"""How often to plan again while replicas are missing and nothing else changes."""
 _OPERATIONS_MAX: Final = 1_000
-"""What is left over goes into the next job."""
+"""The limit of operations per automatic job. The rest goes into the next job."""
 
 
 class Upkeep:
-    """Asks no leaf anything while all is as it should be."""
+    """Reconciles the placement with the desired state. It calls no leaf while the two match."""
 
     def __init__(self, catalog: Catalog, survey: Survey, settings: PlacementSettings) -> None:
         self._catalog = catalog
@@ -40,7 +40,7 @@ class Upkeep:
         self._calm_since_s = survey.monotonic_s()
 
     async def run_forever(self) -> None:
-        """Works until cancelled."""
+        """Reconciles after each change of the catalog, until cancelled."""
         await after_each_change(self._catalog, self._look)
 
     async def _look(self) -> None:
@@ -50,7 +50,10 @@ class Upkeep:
         await self._balance(self._catalog.state)
 
     def _without_departed(self, state: CatalogState) -> Sequence[Change]:
-        """Tailers and aggregators store nothing, and under Kubernetes come back by other names."""
+        """Removes tailers and aggregators that have been down for the grace period.
+
+        They store nothing, and under Kubernetes they come back with other names.
+        """
         return [
             RemoveNode(name)
             for name, down_s in self._survey.down_s(state.snapshot).items()
@@ -73,7 +76,7 @@ class Upkeep:
         await self._submit(forecast(layout, JobKind.REPLICATE))
 
     async def _balance(self, state: CatalogState) -> None:
-        """Waits for calm: the load of a replica that has just moved is not known yet."""
+        """Rebalances after a quiet period, since a replica that just moved has no known load."""
         auto, now_s = state.auto_balance, self._survey.monotonic_s()
         if any(job.state is JobState.RUNNING for job in state.jobs.values()):
             self._calm_since_s = now_s
@@ -104,7 +107,7 @@ class Upkeep:
         }
 
     async def _forget_deleted(self, state: CatalogState) -> None:
-        """Notes what leaves have deleted that were down when their replicas were dropped."""
+        """Removes dropped replicas from the catalog once a leaf that was down has deleted them."""
         snapshot = state.snapshot
         dropped = {
             name: [one for one in collection.in_transit if one.state is ReplicaState.DROPPED]
@@ -130,7 +133,9 @@ class Upkeep:
 
 
 def _with_wrong_count(snapshot: Snapshot) -> dict[str, int]:
-    """The collections of which a shard has not as many replicas as it should, with that number."""
+    """The collections with a shard that has the wrong number of replicas, and the
+    desired number.
+    """
     return {
         name: one.replicas
         for name, one in snapshot.collections.items()

@@ -1,4 +1,4 @@
-"""The embedded log: what is acknowledged is there, in order, bounded, and under one identity."""
+"""The embedded log: acknowledged records are stored in order, within limits, per topic id."""
 
 import asyncio
 from pathlib import Path
@@ -29,7 +29,7 @@ def test_each_call_gets_the_token_of_its_own_records(tmp_path: Path) -> None:
     use(tmp_path, scenario)
 
 
-def test_the_log_spreads_what_names_no_partition_but_keeps_small_appends_together(
+def test_appends_without_a_partition_are_spread_but_small_ones_stay_together(
     tmp_path: Path,
 ) -> None:
     async def scenario(log: EmbeddedLog) -> None:
@@ -115,7 +115,7 @@ def test_wrong_requests_are_refused(tmp_path: Path) -> None:
     use(tmp_path, scenario, partitions_max=4)
 
 
-def test_creating_again_answers_with_the_same_topic(tmp_path: Path) -> None:
+def test_creating_an_existing_topic_returns_it(tmp_path: Path) -> None:
     async def scenario(log: EmbeddedLog) -> None:
         known = await create(log, partitions=2)
         await append(log, message("x"))
@@ -127,7 +127,7 @@ def test_creating_again_answers_with_the_same_topic(tmp_path: Path) -> None:
     use(tmp_path, scenario)
 
 
-def test_a_topic_created_again_is_another_one(tmp_path: Path) -> None:
+def test_a_recreated_topic_has_a_new_identity(tmp_path: Path) -> None:
     async def scenario(log: EmbeddedLog) -> None:
         first = await create(log)
         await append(log, message("old", "old"))
@@ -150,7 +150,7 @@ def test_a_topic_created_again_is_another_one(tmp_path: Path) -> None:
     use(tmp_path, reopened)
 
 
-def test_a_restart_goes_on_where_the_log_ended(tmp_path: Path) -> None:
+def test_a_restart_resumes_where_the_log_ended(tmp_path: Path) -> None:
     topic_ids = []
 
     async def first(log: EmbeddedLog) -> None:
@@ -229,7 +229,7 @@ def test_retention_removes_whole_expired_blocks_only(tmp_path: Path) -> None:
     use(tmp_path, reopened, clock)
 
 
-def test_a_record_of_the_horizon_itself_is_kept(tmp_path: Path) -> None:
+def test_a_record_exactly_at_the_retention_limit_is_kept(tmp_path: Path) -> None:
     clock = Clock(1_000)
 
     async def scenario(log: EmbeddedLog) -> None:
@@ -245,7 +245,7 @@ def test_a_record_of_the_horizon_itself_is_kept(tmp_path: Path) -> None:
     use(tmp_path, scenario, clock)
 
 
-def test_without_retention_nothing_goes(tmp_path: Path) -> None:
+def test_without_retention_nothing_is_removed(tmp_path: Path) -> None:
     clock = Clock(0)
 
     async def scenario(log: EmbeddedLog) -> None:
@@ -258,7 +258,7 @@ def test_without_retention_nothing_goes(tmp_path: Path) -> None:
     use(tmp_path, scenario, clock)
 
 
-def test_a_second_process_is_told_so(tmp_path: Path) -> None:
+def test_a_second_process_cannot_open_the_log(tmp_path: Path) -> None:
     async def scenario(log: EmbeddedLog) -> None:
         other = EmbeddedLog(tmp_path / "log", Clock())
         error = await refused(other.start(), Reason.UNAVAILABLE)

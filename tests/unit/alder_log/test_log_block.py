@@ -1,4 +1,4 @@
-"""Blocks of the log: what was written comes back, and nothing else does."""
+"""Blocks of the log survive a round trip, and any damage is detected."""
 
 import pytest
 from hypothesis import given
@@ -41,7 +41,7 @@ def test_any_changed_byte_is_found(block: Block, data: st.DataObject) -> None:
     assert "topic clicks, partition 3" in caught.value.message
 
 
-def test_a_block_of_another_version_is_no_damage(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_block_of_another_version_is_not_damage(monkeypatch: pytest.MonkeyPatch) -> None:
     key = block_key(TOPIC, 3, 7)
     monkeypatch.setattr(block_module, "LOG_FORMAT", 99)
     value = encode(key, Block(7, 2, 1, b"abc", has_types=True))
@@ -53,7 +53,7 @@ def test_a_block_of_another_version_is_no_damage(monkeypatch: pytest.MonkeyPatch
 
 
 @given(BLOCKS, st.data())
-def test_a_cut_value_is_found(block: Block, data: st.DataObject) -> None:
+def test_a_truncated_value_is_detected(block: Block, data: st.DataObject) -> None:
     key = block_key(TOPIC, 0, block.first_offset)
     value = encode(key, block)
     with pytest.raises(AlderError, match="damaged"):

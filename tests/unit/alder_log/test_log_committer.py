@@ -19,7 +19,7 @@ from alder_log.storage import LogDirectory, LogStorage
 
 
 class GatedStorage(LogStorage):
-    """A store whose writes wait for a gate, and fail when told to."""
+    """A store whose writes wait for a gate, and fail while ``failure`` is set."""
 
     def __init__(self, path: Path) -> None:
         super().__init__(path)
@@ -73,7 +73,7 @@ async def end(log: EmbeddedLog) -> int:
     return response.partitions[0].end_offset
 
 
-def test_a_reader_in_the_same_process_gets_what_travels(tmp_path: Path) -> None:
+def test_an_in_process_reader_gets_the_same_as_a_remote_one(tmp_path: Path) -> None:
     async def scenario(log: EmbeddedLog, _: GatedStorage) -> None:
         await log.append(stream("a", "b" * 100_000, "c"))
         for offset in range(4):
@@ -93,7 +93,7 @@ async def values(log: EmbeddedLog) -> list[str]:
 
 
 async def pause() -> None:
-    """Time for everything that can happen to happen."""
+    """Lets all runnable tasks make progress."""
     await asyncio.sleep(0.05)
 
 
@@ -136,7 +136,7 @@ def test_a_write_is_synced(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> N
     use(tmp_path, scenario)
 
 
-def test_what_comes_during_a_sync_shares_the_next(tmp_path: Path) -> None:
+def test_appends_during_a_sync_share_the_next_sync(tmp_path: Path) -> None:
     async def scenario(log: EmbeddedLog, storage: GatedStorage) -> None:
         storage.gate.clear()
         calls = [asyncio.create_task(log.append(stream(f"v{n:02}"))) for n in range(50)]
@@ -165,7 +165,7 @@ def test_a_group_is_bounded(tmp_path: Path) -> None:
     use(tmp_path, scenario, group_bytes_max=10 * PAYLOAD_BYTES)
 
 
-def test_a_call_is_not_read_while_too_much_of_it_waits(tmp_path: Path) -> None:
+def test_a_call_is_not_read_while_too_much_of_it_is_queued(tmp_path: Path) -> None:
     pulled: list[int] = []
 
     async def many() -> AsyncIterator[log_pb2.AppendRequest]:
@@ -239,7 +239,7 @@ def test_a_defect_in_a_write_is_an_error_not_a_hang(tmp_path: Path) -> None:
     use(tmp_path, scenario)
 
 
-def test_what_an_aborted_call_had_written_stays(tmp_path: Path) -> None:
+def test_records_written_by_an_aborted_call_stay(tmp_path: Path) -> None:
     async def broken() -> AsyncIterator[log_pb2.AppendRequest]:
         async for request in stream("a", "b"):
             yield request
@@ -277,7 +277,7 @@ def test_the_deadline_of_an_append_is_kept(tmp_path: Path) -> None:
     use(tmp_path, scenario)
 
 
-def test_what_waits_when_its_topic_goes_is_refused(tmp_path: Path) -> None:
+def test_queued_appends_fail_when_their_topic_is_deleted(tmp_path: Path) -> None:
     async def scenario(log: EmbeddedLog, storage: GatedStorage) -> None:
         storage.gate.clear()
         first = asyncio.create_task(log.append(stream("a")))

@@ -1,4 +1,4 @@
-"""The log against kill -9 and damage: all acknowledged records, or an error that says so."""
+"""After kill -9 or damage, the log has all acknowledged records or reports an error."""
 
 import asyncio
 import os
@@ -68,7 +68,7 @@ def use(path: Path, scenario: Callable[[EmbeddedLog], Awaitable[None]]) -> None:
 
 
 async def append(log: EmbeddedLog, *values: str) -> None:
-    """One block per value."""
+    """Appends each value in its own call, so that each gets its own block."""
     for value in values:
 
         async def one(value: str = value) -> AsyncIterator[log_pb2.AppendRequest]:
@@ -90,7 +90,7 @@ async def fill(log: EmbeddedLog) -> None:
 
 
 def damage(path: Path, change: Callable[[bytes, bytes], tuple[bytes, bytes] | None]) -> None:
-    """Changes blocks behind the log's back: ``change`` gives key and value, or None to remove."""
+    """Edits the stored blocks. ``change`` returns a new key and value, or None to remove one."""
     store = Store(path, FAMILIES)
     for key, value in list(store.scan("blocks")):
         changed = change(key, value)
@@ -115,7 +115,7 @@ def flipped_at(offset: int) -> Callable[[bytes, bytes], tuple[bytes, bytes]]:
 
 
 def killed_appender(path: Path, run: int, delay_s: float) -> dict[tuple[int, int], str]:
-    """Appends in another process, kills it, and returns what it had been acknowledged."""
+    """Appends in another process, kills it, and returns the records that were acknowledged."""
     process = subprocess.Popen(
         [sys.executable, "-c", APPENDER, str(path), str(run)],
         stdout=subprocess.PIPE,
@@ -188,8 +188,11 @@ def test_a_damaged_block_is_reported_and_never_served(tmp_path: Path) -> None:
     ("payload", "why"),
     [
         (b"no stream", "not a valid Arrow stream"),
-        (to_bytes(pa.table({"value": pa.array([b"c"], pa.binary())})), "don't add up"),
-        (to_bytes(log_records.decode(appended(Record(b"c"), Record(b"d")))), "don't add up"),
+        (to_bytes(pa.table({"value": pa.array([b"c"], pa.binary())})), "don't match its header"),
+        (
+            to_bytes(log_records.decode(appended(Record(b"c"), Record(b"d")))),
+            "don't match its header",
+        ),
     ],
 )
 def test_a_block_whose_records_are_not_what_was_written_is_reported(

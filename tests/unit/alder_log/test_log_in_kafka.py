@@ -1,4 +1,4 @@
-"""What the log in Kafka decides without a broker."""
+"""The parts of the log in Kafka that can be tested without a broker."""
 
 import uuid
 from types import SimpleNamespace
@@ -47,7 +47,7 @@ def test_any_text_is_a_url_or_refused(place: int, text: str) -> None:
     "url",
     ["a:1/p", "kafka://a:1", "kafka://u:pw@a:1/p", f"{URL}*", f"{URL}?replicas=0", f"{URL}?x"],
 )
-def test_a_wrong_url_is_told_the_right_form(url: str) -> None:
+def test_the_error_for_an_invalid_url_shows_the_valid_form(url: str) -> None:
     with pytest.raises(AlderError, match='write log = "kafka://'):
         LogUrl.parse(url)
 
@@ -89,7 +89,7 @@ def test_the_other_kind_of_log_is_refused(new_id, right: str, wrong: str, advice
 
 
 def test_bytes_of_the_first_format_are_read() -> None:
-    """They stand for what users have in their topics, so they are never changed."""
+    """These bytes represent data in users' topics, so never change them."""
     topic, partition = map(
         bytes.fromhex,
         ("00000000000000000000000000000007", "0000000000000000000000000000000700000000"),

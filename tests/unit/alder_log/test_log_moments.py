@@ -1,4 +1,4 @@
-"""Where the log's partitions stood at a moment: exactly, for ever, and never with a guess."""
+"""The log's offsets at a point in time are exact, never change, and are never guessed."""
 
 import asyncio
 import random
@@ -13,7 +13,7 @@ from alder_log import EmbeddedLog
 
 
 async def stood(log: EmbeddedLog, moment_us: int) -> tuple[int, list[int]]:
-    """How far the moment is ahead, and the offsets at it."""
+    """Returns how far a time is in the future, and each partition's offset at that time."""
     request = log_pb2.OffsetsRequest(topic="t", at_timestamp_us=moment_us)
     answer = await log.offsets(request)
     given = [entry.at_offset for entry in answer.partitions if entry.HasField("at_offset")]
@@ -34,7 +34,7 @@ async def times_of(log: EmbeddedLog) -> list[list[int]]:
     return found
 
 
-def test_every_moment_is_where_its_first_later_record_is(tmp_path: Path) -> None:
+def test_the_offset_at_a_time_is_that_of_the_first_later_record(tmp_path: Path) -> None:
     chance, clock = random.Random(7), Clock(1_000)
     known: dict[int, list[int]] = {}
 
@@ -62,7 +62,7 @@ def test_every_moment_is_where_its_first_later_record_is(tmp_path: Path) -> None
     use(tmp_path, later, clock)
 
 
-def test_what_is_asked_for_is_over_and_what_comes_is_later(tmp_path: Path) -> None:
+def test_once_a_time_is_resolved_new_records_are_later(tmp_path: Path) -> None:
     clock = Clock(1_000)
 
     async def scenario(log: EmbeddedLog) -> None:
@@ -81,7 +81,7 @@ def test_what_is_asked_for_is_over_and_what_comes_is_later(tmp_path: Path) -> No
     use(tmp_path, scenario, clock)
 
 
-def test_records_on_their_way_to_the_disk_are_waited_for(tmp_path: Path) -> None:
+def test_records_that_are_being_written_are_waited_for(tmp_path: Path) -> None:
     clock = Clock(1_000)
 
     async def scenario(log: EmbeddedLog) -> None:
@@ -101,7 +101,7 @@ def test_records_on_their_way_to_the_disk_are_waited_for(tmp_path: Path) -> None
     use(tmp_path, scenario, clock)
 
 
-def test_moments_before_what_is_left_are_refused(tmp_path: Path) -> None:
+def test_times_before_the_retained_records_are_rejected(tmp_path: Path) -> None:
     clock = Clock(1_000_000)
 
     async def scenario(log: EmbeddedLog) -> None:

@@ -1,4 +1,4 @@
-"""What a producer sends again is stored once."""
+"""Records that a producer resends are stored once."""
 
 import asyncio
 from pathlib import Path
@@ -69,7 +69,9 @@ def test_gaps_and_bad_names_are_refused(tmp_path: Path) -> None:
     use(tmp_path, scenario)
 
 
-def test_producers_are_forgotten_on_wish_by_number_and_by_age(tmp_path: Path, monkeypatch) -> None:
+def test_producers_are_forgotten_on_request_by_count_and_by_age(
+    tmp_path: Path, monkeypatch
+) -> None:
     monkeypatch.setattr("alder_log.producers.PRODUCERS_MAX", 2)
     clock = Clock()
 
@@ -91,7 +93,7 @@ def test_producers_are_forgotten_on_wish_by_number_and_by_age(tmp_path: Path, mo
     use(tmp_path, later, clock)
 
 
-def test_a_log_that_is_cut_forgets_who_wrote_after_the_cut(tmp_path: Path) -> None:
+def test_a_truncated_log_forgets_producers_that_wrote_after_the_cut(tmp_path: Path) -> None:
     async def first(log: EmbeddedLog) -> None:
         await create(log)
         await append(log, sent(0, 2, "early"))
@@ -111,5 +113,5 @@ LARGE, SMALL = st.integers(0, 2**63 - 1), st.integers(0, 1023)
 
 @settings(derandomize=True)
 @given(st.builds(Producer, LARGE, LARGE, LARGE, SMALL, st.dictionaries(SMALL, LARGE)))
-def test_an_entry_comes_back_as_it_was(producer: Producer) -> None:
+def test_a_producer_entry_survives_a_round_trip(producer: Producer) -> None:
     assert Producer.decode(producer.encode()) == producer

@@ -1,4 +1,4 @@
-"""Records in the log: they come back as they were sent, however blocks and reads cut them."""
+"""Records are read back as they were sent, however blocks and reads split them."""
 
 from dataclasses import replace
 from pathlib import Path
@@ -76,7 +76,7 @@ def test_a_long_message_reads_as_one(tmp_path: Path) -> None:
     use(tmp_path, scenario, block_bytes_max=1_000)
 
 
-def test_a_read_joins_blocks_and_ends_with_one(tmp_path: Path) -> None:
+def test_a_read_joins_blocks_and_ends_at_a_block_boundary(tmp_path: Path) -> None:
     values = [f"{index:03}" for index in range(60)]
     block_bytes = 10 * (3 + FIXED_BYTES)
 
@@ -144,7 +144,7 @@ def test_types_are_kept_however_blocks_are_cut_and_joined(tmp_path: Path) -> Non
     assert versions == [2, 3] * 3, "an earlier program reads what has no types"
 
 
-def test_what_is_no_record_is_refused_and_leaves_the_log_usable(tmp_path: Path) -> None:
+def test_invalid_records_are_rejected_and_leave_the_log_usable(tmp_path: Path) -> None:
     streams = [
         b"no stream",
         to_bytes(pa.table({"value": pa.array([None], pa.binary())})),

@@ -1,4 +1,4 @@
-"""A log whose disk is full or gone, that went back, or that is damaged."""
+"""A log whose disk is full or gone, that was rolled back, or that is damaged."""
 
 import random
 import shutil
@@ -53,14 +53,16 @@ def test_nothing_is_acknowledged_while_the_directory_is_gone(tmp_path: Path) -> 
     assert not data.exists()
 
 
-def test_the_log_leaves_the_last_room_and_goes_on_by_itself(tmp_path: Path, monkeypatch) -> None:
+def test_the_log_keeps_a_disk_reserve_and_resumes_automatically(
+    tmp_path: Path, monkeypatch
+) -> None:
     disk = SimpleNamespace(free=1 << 20)
     monkeypatch.setattr(shutil, "disk_usage", lambda _: disk)
 
     async def scenario(log: EmbeddedLog) -> None:
         await create(log)
         error = await refused(append(log, message("a")), Reason.UNAVAILABLE)
-        assert "make room" in error.message
+        assert "free some space" in error.message
         assert [(one.part, one.message) for one in log.problems()] == [("log", error.message)]
         disk.free = 1 << 30
         await until(lambda: not log.problems())
@@ -70,7 +72,7 @@ def test_the_log_leaves_the_last_room_and_goes_on_by_itself(tmp_path: Path, monk
 
 
 @pytest.mark.parametrize("written_again", [0, 2, 5])
-def test_a_reader_finds_out_that_the_log_went_back(tmp_path: Path, written_again: int) -> None:
+def test_a_reader_detects_that_the_log_was_rolled_back(tmp_path: Path, written_again: int) -> None:
     generations = []
 
     async def first(log: EmbeddedLog) -> None:
@@ -145,7 +147,7 @@ def test_a_changed_byte_costs_only_the_records_around_it(tmp_path, files, lost_m
     use(tmp_path / "new", check)
 
 
-def test_generations_grow_whatever_the_clock_says() -> None:
+def test_generations_increase_regardless_of_the_clock() -> None:
     first = next_generation(0, NOW_US)
     far_ahead = next_generation(first, NOW_US * 100)
     assert 0 < first < next_generation(first, 0) < far_ahead
@@ -157,7 +159,7 @@ PAIRS = st.lists(st.builds(Bounds, st.integers(0), st.integers(0))).map(tuple)
 
 @settings(derandomize=True)
 @given(st.builds(History, PAIRS, PAIRS))
-def test_a_history_comes_back_as_it_was(history: History) -> None:
+def test_a_history_survives_a_round_trip(history: History) -> None:
     assert History.decode(history.encode()) == history
 
 

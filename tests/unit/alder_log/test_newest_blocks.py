@@ -1,4 +1,4 @@
-"""Records from memory are those from the disk, and memory holds the newest only."""
+"""Cached records equal those on disk, and only the newest blocks are cached."""
 
 from pathlib import Path
 

@@ -68,7 +68,7 @@ def test_a_collection_gets_a_topic_and_shards_on_live_leaves(tmp_path: Path) -> 
     use(tmp_path, scenario)
 
 
-def test_a_name_is_given_once(tmp_path: Path) -> None:
+def test_a_name_can_be_created_only_once(tmp_path: Path) -> None:
     async def scenario(controller: Controller, log: EmbeddedLog) -> None:
         await beat(controller, "leaf1")
         answers = await asyncio.gather(
@@ -82,7 +82,7 @@ def test_a_name_is_given_once(tmp_path: Path) -> None:
     use(tmp_path, scenario)
 
 
-def test_without_a_leaf_a_collection_waits_or_says_so(tmp_path: Path) -> None:
+def test_without_a_leaf_a_creation_waits_or_times_out(tmp_path: Path) -> None:
     async def scenario(controller: Controller, log: EmbeddedLog) -> None:
         error = await refused(create(controller, "x", timeout_s=0.15), Reason.UNAVAILABLE)
         assert "no leaf is live" in error.message
@@ -114,7 +114,7 @@ def test_a_dropped_collection_is_gone_with_its_records(tmp_path: Path) -> None:
 
 
 def test_of_two_drops_only_one_touches_the_topic(tmp_path: Path) -> None:
-    """The other could hit the topic of a collection created since."""
+    """The second drop could delete the topic of a collection that was created meanwhile."""
     deleted: list[str] = []
 
     async def scenario(controller: Controller, log: EmbeddedLog) -> None:
@@ -169,7 +169,7 @@ def test_a_slow_creation_never_names_a_topic_dropped_meanwhile(tmp_path: Path) -
     use(tmp_path, scenario)
 
 
-def test_a_topic_left_by_a_failed_creation_is_taken_with_its_records(tmp_path: Path) -> None:
+def test_a_topic_left_by_a_failed_creation_is_reused_with_its_records(tmp_path: Path) -> None:
     async def scenario(controller: Controller, log: EmbeddedLog) -> None:
         await beat(controller, "leaf1")
         left = await log.create_topic(log_pb2.CreateTopicRequest(topic="x", partitions=5))
@@ -249,7 +249,7 @@ def test_a_node_lives_as_long_as_its_lease(tmp_path: Path) -> None:
     use(tmp_path, scenario, clock, lease_s=100.0)
 
 
-def test_the_generation_of_a_leaf_never_goes_back(tmp_path: Path) -> None:
+def test_the_generation_of_a_leaf_never_decreases(tmp_path: Path) -> None:
     async def scenario(controller: Controller, log: EmbeddedLog) -> None:
         for told, known in ((3, 3), (0, 3), (4, 4)):
             node = catalog_pb2.Node(node_id="leaf1", role=LEAF, generation=told)
@@ -278,7 +278,7 @@ def test_leases_expire_by_themselves(tmp_path: Path) -> None:
     asyncio.run(run())
 
 
-def test_a_pause_of_the_controller_is_not_held_against_the_nodes(tmp_path: Path) -> None:
+def test_a_pause_of_the_controller_expires_no_leases(tmp_path: Path) -> None:
     clock = Clock()
 
     async def scenario(controller: Controller, log: EmbeddedLog) -> None:
@@ -290,7 +290,7 @@ def test_a_pause_of_the_controller_is_not_held_against_the_nodes(tmp_path: Path)
     use(tmp_path, scenario, clock, lease_s=1.0)
 
 
-def test_a_restart_keeps_the_catalog_and_goes_on(tmp_path: Path) -> None:
+def test_a_restart_keeps_the_catalog(tmp_path: Path) -> None:
     seen: list[Snapshot] = []
 
     async def first(controller: Controller, log: EmbeddedLog) -> None:
@@ -376,7 +376,7 @@ def test_two_controllers_on_one_file_lose_no_change(tmp_path: Path) -> None:
     use(tmp_path, scenario)
 
 
-def test_a_cancelled_change_is_whole_or_not_there(tmp_path: Path) -> None:
+def test_a_cancelled_change_is_atomic(tmp_path: Path) -> None:
     async def scenario(controller: Controller, log: EmbeddedLog) -> None:
         await beat(controller, "leaf1")
         for number in range(20):
@@ -400,7 +400,9 @@ def test_a_cancelled_change_is_whole_or_not_there(tmp_path: Path) -> None:
     use(tmp_path, check)
 
 
-def test_a_rebuild_is_beside_what_serves_until_one_change_swaps_it(tmp_path: Path) -> None:
+def test_a_rebuild_runs_beside_the_serving_collection_until_one_commit_swaps_them(
+    tmp_path: Path,
+) -> None:
     sql = "SELECT _doc FROM _input"
 
     async def scenario(controller: Controller, log: EmbeddedLog) -> None:
@@ -442,7 +444,7 @@ def test_a_rebuild_is_beside_what_serves_until_one_change_swaps_it(tmp_path: Pat
     use(tmp_path, scenario)
 
 
-def test_a_rebuild_says_first_what_the_log_does_not_have_any_more(tmp_path: Path) -> None:
+def test_a_rebuild_is_rejected_if_the_log_no_longer_has_all_records(tmp_path: Path) -> None:
     async def scenario(controller: Controller, log: EmbeddedLog) -> None:
         await beat(controller, "leaf1")
         await create(controller, "x", log_partitions=2)
@@ -455,7 +457,9 @@ def test_a_rebuild_says_first_what_the_log_does_not_have_any_more(tmp_path: Path
     use(tmp_path, scenario)
 
 
-def test_a_rebuild_says_first_what_topics_and_files_do_not_have_any_more(tmp_path: Path) -> None:
+def test_a_rebuild_is_rejected_if_topics_or_files_no_longer_have_all_records(
+    tmp_path: Path,
+) -> None:
     class Sources:
         told = "partition 0 of the topic t begins at offset 9 by now"
 
@@ -468,7 +472,9 @@ def test_a_rebuild_says_first_what_topics_and_files_do_not_have_any_more(tmp_pat
         await create(controller, "x", source_urls=["kafka://a:1/t"])
         sources = Sources()
         controller.ask_about_sources(sources)
-        with pytest.raises(AlderError, match="without loss: partition 0 of the topic") as failure:
+        with pytest.raises(
+            AlderError, match="without losing rows: partition 0 of the topic"
+        ) as failure:
             await rebuild(controller, catalog_pb2.REBUILD_STEP_BEGIN)
         assert failure.value.reason is Reason.OUT_OF_RANGE
         assert list(controller.snapshot.collections) == ["x"]

@@ -1,4 +1,4 @@
-"""Each change of the catalog that an operator cares about is one line."""
+"""Each catalog change that matters to an operator is logged as one line."""
 
 from dataclasses import replace
 from itertools import pairwise
@@ -11,7 +11,7 @@ from alder.cluster.catalog_events import log_changes
 from alder.v1.catalog_pb2 import NODE_ROLE_LEAF
 
 
-def test_the_life_of_a_collection_and_a_node(caplog: pytest.LogCaptureFixture) -> None:
+def test_changes_of_collections_and_nodes_are_logged(caplog: pytest.LogCaptureFixture) -> None:
     leaf = Node("a", NODE_ROLE_LEAF, "host:1")
     old = Collection("c", 1, shards=(Shard(0, 0, 4096, "a"),))
     source = Source("s", "file:///x")

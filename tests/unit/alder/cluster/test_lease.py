@@ -1,4 +1,4 @@
-"""Who has which partition: leases, assignments, and how partitions are shared out."""
+"""Ownership of partitions: leases, assignments, and how partitions are divided among tailers."""
 
 import asyncio
 from collections import Counter
@@ -33,7 +33,7 @@ class Clock:
         return self.now_s
 
     def runs(self, lease: Lease, for_s: float) -> None:
-        """The process runs for so long."""
+        """Simulates the process running normally for ``for_s`` seconds."""
         for _ in range(round(for_s * 10)):
             self.now_s += 0.1
             lease.observe()
@@ -47,7 +47,7 @@ def granted(clock: Clock) -> Lease:
     return lease
 
 
-def test_a_process_that_slept_as_long_as_its_lease_has_none_until_it_is_given_one() -> None:
+def test_a_process_paused_for_a_whole_lease_needs_a_new_one() -> None:
     clock = Clock()
     lease = granted(clock)
     clock.now_s += LEASE_S - 0.1
@@ -60,7 +60,7 @@ def test_a_process_that_slept_as_long_as_its_lease_has_none_until_it_is_given_on
     assert lease.holds()
 
 
-def test_a_lease_that_runs_out_in_a_sleep_shorter_than_it_is_gone() -> None:
+def test_a_lease_that_expires_during_a_shorter_pause_is_lost() -> None:
     clock = Clock()
     lease = granted(clock)
     clock.runs(lease, LEASE_S / 3)
@@ -70,7 +70,7 @@ def test_a_lease_that_runs_out_in_a_sleep_shorter_than_it_is_gone() -> None:
     assert not lease.holds()
 
 
-def test_a_lease_that_was_asked_for_before_the_sleep_is_none() -> None:
+def test_a_lease_requested_before_a_pause_is_not_valid() -> None:
     clock = Clock()
     lease = granted(clock)
     asked_s = lease.observe()
@@ -127,7 +127,7 @@ def test_an_assignment_is_newer_whenever_the_live_tailers_change() -> None:
         state = after
 
 
-def test_a_restarted_controller_never_gives_an_assignment_again(tmp_path: Path) -> None:
+def test_a_restarted_controller_never_reuses_an_assignment(tmp_path: Path) -> None:
     async def main() -> None:
         newest = 0
         for live in (True, False, True):
@@ -142,8 +142,8 @@ def test_a_restarted_controller_never_gives_an_assignment_again(tmp_path: Path) 
     asyncio.run(main())
 
 
-def test_a_partition_has_a_living_tailer_after_a_lease_and_a_sweep(tmp_path: Path) -> None:
-    """At any moment of a random life: none idle longer than the lease, and one sweep."""
+def test_a_partition_has_a_live_tailer_after_a_lease_and_a_sweep(tmp_path: Path) -> None:
+    """With random failures, no partition is idle for longer than a lease plus one sweep."""
     source = Source("kafka1", "kafka://h:1/t", "id", tuple(map(SourcePartition, range(8))))
     seed = Random().randrange(1 << 32)
     chance, clock = Random(seed), Clock()
@@ -193,7 +193,7 @@ def test_no_tailer_has_more_than_its_share_of_a_log(partitions: int, tailers: in
     assert owners(things, []) == {}
 
 
-def test_files_that_come_move_none_that_are_there() -> None:
+def test_new_files_do_not_move_existing_ones() -> None:
     nodes = ["t1", "t2", "t3"]
     known: set[int] = set()
     for count in (10, 11, 200):

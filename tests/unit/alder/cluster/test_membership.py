@@ -27,7 +27,7 @@ LEAF = Node("leaf1", catalog_pb2.NODE_ROLE_LEAF, "127.0.0.1:1")
 
 
 class FlakyCatalog:
-    """A catalog whose watches and heartbeats fail as long as told to; counts heartbeats."""
+    """A catalog whose watches and heartbeats fail while ``down`` is set. It counts heartbeats."""
 
     def __init__(self) -> None:
         self.down = True
@@ -89,7 +89,7 @@ def follow(
     return asyncio.run(run())
 
 
-def test_a_follower_takes_what_is_newer_and_survives_failures() -> None:
+def test_a_follower_accepts_only_newer_snapshots_and_survives_failures() -> None:
     async def scenario(follower: CatalogFollower, catalog: FlakyCatalog) -> None:
         assert not await follower.wait_until(lambda s: s.revision > 0, 0.05)
         await until(lambda: len(catalog.asked) > 1, "another try")
@@ -123,7 +123,7 @@ def test_a_lease_is_kept_over_failures_and_given_back() -> None:
     assert follow(scenario, LEAF).left
 
 
-def test_changed_wakes_all_who_wait() -> None:
+def test_changed_wakes_all_waiters() -> None:
     async def scenario(follower: CatalogFollower, catalog: FlakyCatalog) -> None:
         waiting = [asyncio.create_task(follower.changed()) for _ in range(3)]
         await asyncio.sleep(0.02)
@@ -224,7 +224,7 @@ def test_a_leaf_that_starts_again_leaves_no_connection_behind() -> None:
     asyncio.run(scenario())
 
 
-def test_a_newer_revision_in_use_is_told_without_waiting_for_the_next_heartbeat() -> None:
+def test_a_newer_revision_in_use_is_reported_before_the_next_heartbeat() -> None:
     told, in_use = [], [1]
 
     async def heartbeat(request, timeout_s):

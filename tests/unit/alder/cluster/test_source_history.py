@@ -1,4 +1,4 @@
-"""Whether a topic still has what a replica needs depends on where the replica stands."""
+"""Whether a topic still has what a replica needs depends on the replica's position."""
 
 import asyncio
 from functools import partial

@@ -60,7 +60,9 @@ def test_a_copy_with_another_digest_never_serves(cluster: ModelCluster) -> None:
     cluster.disks["a1"][1, 0] = Copy(wrong=True)
     job = cluster.run()
     assert (job.state, cluster.t, cluster.disks["a1"]) == (JobState.FAILED, before, {})
-    assert job.operations[0].detail == "the digests differ: of t/0 on a1 and on b0"
+    assert job.operations[0].detail == (
+        "the digests differ between t/0 on a1 and the replica on b0"
+    )
 
 
 def test_the_old_replica_stays_while_it_is_needed(cluster: ModelCluster) -> None:
@@ -79,7 +81,9 @@ def test_the_old_replica_stays_while_it_is_needed(cluster: ModelCluster) -> None
 
 
 @pytest.mark.parametrize("rounds", range(7))
-def test_a_cancelled_split_ends_on_one_side(cluster: ModelCluster, rounds: int) -> None:
+def test_a_cancelled_split_is_fully_done_or_fully_undone(
+    cluster: ModelCluster, rounds: int
+) -> None:
     cluster.submit(cluster.plan(JobKind.SPLIT, 0))
     in_time = cluster.run(rounds).operations[0].is_undecided
     steer(cluster, JobState.CANCELLING)
@@ -98,7 +102,7 @@ def test_a_repair_is_given_up_when_the_leaf_is_back(cluster: ModelCluster) -> No
     assert cluster.t.shards[0].leaves == ("a0", "b0")
 
 
-def test_shards_without_any_copy_hold_up_no_other_repair(cluster: ModelCluster) -> None:
+def test_shards_without_any_replica_block_no_other_repair(cluster: ModelCluster) -> None:
     cluster.create(12, name="single")
     cluster.set_live("a0", False, lost=True)
     cluster.submit(cluster.plan_repair())
@@ -170,7 +174,9 @@ def test_a_leaf_is_forgotten_only_when_empty_and_stopped(cluster: ModelCluster) 
     assert "a0" not in cluster.state.snapshot.nodes
 
 
-def test_replicas_and_nodes_that_know_of_none_keep_each_other_out(cluster: ModelCluster) -> None:
+def test_replicas_and_nodes_without_replica_support_exclude_each_other(
+    cluster: ModelCluster,
+) -> None:
     old = Node("tailer", catalog_pb2.NODE_ROLE_TAILER, "here", protocol=0)
     with pytest.raises(AlderError, match="upgrade it"):
         nodes.announced(cluster.state.snapshot, old, 10)
@@ -196,7 +202,7 @@ def random_plan(cluster: ModelCluster, rng: random.Random) -> Job:
 
 
 def edited(plan: Job, rng: random.Random) -> Job:
-    """As by a careless hand in a saved plan."""
+    """Corrupts a plan, as a careless manual edit of a saved plan would."""
     side = rng.choice(["added", "removed"])
     if plan.automatic or not plan.operations:
         return plan

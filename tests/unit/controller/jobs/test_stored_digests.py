@@ -37,7 +37,7 @@ def compared(world: World, old: Fed, new: Sequence[Fed]) -> str:
     return asyncio.run(main())
 
 
-def test_halves_add_up_whatever_each_has_removed_or_read_since(tmp_path: Path) -> None:
+def test_halves_add_up_despite_expired_and_newer_rows(tmp_path: Path) -> None:
     with World(tmp_path, SHORT) as world:
         world.append(0, records(0, 100))
         parent = world.from_start(ALL)
@@ -61,7 +61,7 @@ def test_halves_add_up_whatever_each_has_removed_or_read_since(tmp_path: Path) -
         (("", "{"), ("", "["), "quarantined records"),
     ],
 )
-def test_one_other_record_is_found(
+def test_a_single_different_record_is_detected(
     tmp_path: Path, one: tuple[str, str], other: tuple[str, str], what: str
 ) -> None:
     with World(tmp_path / "a", KEYED) as a, World(tmp_path / "b", KEYED) as b:
