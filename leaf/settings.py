@@ -5,76 +5,79 @@ from dataclasses import dataclass
 
 @dataclass(frozen=True, slots=True)
 class LeafSettings:
-    """Defaults suit one leaf of a few gigabytes of memory."""
+    """The settings of a leaf. The defaults suit one leaf with a few gigabytes of memory."""
 
     seal_rows: int = 65_536
-    """Rows of live tail from which on they are sealed into a segment."""
+    """The live tail is sealed into a segment when it has this many rows."""
     seal_bytes: int = 64 << 20
-    """Bytes of live tail from which on they are sealed, whatever their number."""
+    """The live tail is sealed when it has this many bytes, whatever its row count."""
     seal_age_s: float = 60.0
-    """Age of the live tail from which on it is sealed, if it has ``seal_rows_min`` rows."""
+    """The live tail is sealed at this age, if it has at least ``seal_rows_min`` rows."""
     seal_rows_min: int = 1024
-    """Rows below which the live tail is never sealed for its age."""
+    """A live tail with fewer rows is never sealed because of its age."""
     merge_factor: int = 8
-    """Segments of about the same size that are merged into one; 0: none are."""
+    """How many segments of similar size are merged into one; 0 disables merging."""
     segment_rows_max: int = 1 << 20
-    """Rows that a segment may get by merging."""
+    """The maximum number of rows in a merged segment."""
     segment_bytes_max: int = 256 << 20
-    """Bytes on disk that a segment may get by merging."""
+    """The maximum size on disk of a merged segment."""
     merge_rest_s: float = 10.0
-    """Time without new rows after which segments of different sizes are merged, too."""
+    """After this time without new rows, segments of different sizes are merged too."""
     tail_bytes_max: int = 256 << 20
-    """Bytes of live tail of all shards together from which on pushes wait for the sealing."""
+    """Pushes wait for sealing when the live tails of all shards together reach this size."""
     room_wait_s: float = 20.0
-    """How long a push waits for the sealing before it is refused."""
+    """How long a push waits for sealing to free memory before it is rejected."""
     seal_workers: int = 1
-    """Processes that seal; the first is started with the leaf."""
+    """The number of worker processes that seal segments. The first one starts with the leaf."""
     cache_bytes: int = 256 << 20
-    """Decoded pages, and postings of whole shards, that are kept for queries."""
+    """The size of the cache of decoded pages and shard-wide postings."""
     codes_bytes: int = 256 << 20
-    """Codes and numbers of columns that are kept for the kernels."""
+    """The size of the cache of column codes and numbers that the kernels use."""
     dictionary_bytes: int = 256 << 20
-    """Distinct values that the kernels' codes stand for."""
+    """The memory limit of the dictionaries that map the kernels' codes to values."""
     partials_bytes: int = 128 << 20
-    """Partial aggregates of sealed segments that are kept for queries that come again."""
+    """The size of the cache of sealed segments' partial aggregates, for repeated queries."""
     stored_partials_bytes: int = 4 << 30
-    """Bytes on disk of partials of accelerated views; what goes beyond is computed when asked."""
+    """The disk limit for partials of accelerated views. The rest is computed at query time."""
     accelerate_every_s: float = 10.0
-    """Time between two looks for partials of accelerated views that no longer fit their rows."""
+    """The interval between checks for outdated partials of accelerated views."""
     block_cache_bytes: int = 32 << 20
-    """Blocks of RocksDB that all shards of a process keep."""
+    """The size of RocksDB's block cache, which all shards of a process share."""
     write_buffers_bytes: int = 128 << 20
-    """What all shards of a process may hold in RocksDB's write buffers; beyond it they flush."""
+    """The limit on RocksDB's write buffers of all shards of a process. Above it, they flush."""
     query_threads: int = 4
-    """Fragments that run at the same time; others wait their turn."""
+    """How many fragments run at the same time. Further fragments wait in a queue."""
     query_memory_bytes: int = 2 << 30
-    """Memory of one fragment's engine."""
+    """The DuckDB memory limit for one fragment."""
     scan_bytes_max: int = 4 << 30
-    """Columns that one fragment may gather."""
+    """The limit on the column data that one fragment may load."""
     input_bytes_max: int = 32 << 20
-    """Tables that may come along with one fragment."""
+    """The limit on the size of the input tables that are sent with one fragment."""
     apply_threads: int = 2
-    """Pushes that are applied at the same time."""
+    """How many pushes are applied at the same time."""
     sync_interval_s: float = 1.0
-    """Time between two syncs of a shard's WAL; a crash loses at most this, of a bulk load what is
-    not sealed, and it is sent again."""
+    """The interval between syncs of a shard's WAL.
+
+    A crash loses at most this interval, or the unsealed rows of a bulk load. The tailer then sends
+    the lost rows again.
+    """
     disk_free_bytes_min: int = 256 << 20
-    """Free bytes on the disk below which no rows are taken; queries go on."""
+    """Pushes are rejected when the disk has less free space than this. Queries continue."""
     retry_s: float = 5.0
-    """Time between two attempts to open a shard, or to go on after a write that failed."""
+    """The interval between attempts to open a shard, or to resume after a failed write."""
     repair_retry_s: float = 300.0
-    """Time before a shard that was searched for damage is searched again."""
+    """The minimum time before a shard that was checked for damage is checked again."""
     scrub_every_s: float = 86_400.0
-    """Time in which each replica is read once, on average, to find damage; 0: only new copies."""
+    """The average interval at which each replica is scrubbed; 0 scrubs only new copies."""
     copy_timeout_s: float = 20.0
-    """How long a leaf from which a replica is copied may be silent or fail."""
+    """How long the source leaf of a replica copy may fail or not respond before the copy fails."""
     checkpoint_interval_s: float = 300.0
-    """Time between two checkpoints of a shard that changes, if there is a store for them."""
+    """The interval between checkpoints of a changing shard, if a checkpoint store is set."""
     ready_lag_s: float = 30.0
-    """The leaf is not ready while a replica lacks what another had this long ago."""
+    """The leaf is not ready while one of its replicas lags another replica by more than this."""
     follow_wait_s: float = 2.0
-    """How long a call waits for a collection that the catalog has announced elsewhere already."""
+    """How long a request waits for a collection that has not yet reached this leaf's catalog."""
     catch_up_wait_s: float = 5.0
-    """How long a fragment waits for a shard that is behind the cut it is asked for."""
+    """How long a fragment waits for a shard to catch up with the requested cut."""
     check_time_s_max: float = 60.0
-    """How long a check of indexes may run; it then says what it has not compared."""
+    """The time limit of an index check. A check that reaches it reports what it skipped."""

@@ -1,1 +1,1 @@
-"""DuckDB, as a leaf uses it: a pool of connections, and the tables that a fragment reads."""
+"""The leaf's use of DuckDB: a connection pool, and the tables that a fragment reads."""

@@ -1,9 +1,9 @@
 """A pool of DuckDB connections, which run fragments over Arrow tables.
 
 Each connection has its own in-memory database and runs one query at a time, so that concurrent
-queries never see each other's ``rows``. It has no access to files, extensions or settings. To open
-one costs more than a small query, so connections are reused. One is closed after an error that may
-have broken it.
+queries never see each other's ``rows``. It has no access to files, extensions or settings. Opening
+a connection costs more than a small query, so connections are reused. A connection is closed after
+an error that may have broken it.
 """
 
 import threading
@@ -26,12 +26,12 @@ ROWS: Final = "rows"
 """The table that fragments read."""
 _RELATIONS_MAX: Final = 64
 _KEPT_SQL_MAX: Final = 1 << 13
-"""Characters of a statement that is kept. Longer ones have lists of values, which rarely repeat."""
+"""The maximum length of a cached statement. Longer ones hold value lists and rarely repeat."""
 _NOTHING: Final = pa.table({"nothing": pa.array([], pa.bool_())})
 
 
 class Cancellation:
-    """Stops a query from another thread, before, while or after it runs."""
+    """Lets another thread cancel a query, whether or not the query has started yet."""
 
     def __init__(self) -> None:
         self._lock = threading.Lock()
@@ -39,7 +39,7 @@ class Cancellation:
         self._cancelled = False
 
     def cancel(self) -> None:
-        """Interrupts the query. To be repeated until it has ended: it may be about to start."""
+        """Interrupts the query. Call it until the query ends, since it may be about to start."""
         with self._lock:
             self._cancelled = True
             if self._running is not None:
@@ -52,7 +52,7 @@ class Cancellation:
 
     @contextmanager
     def running(self, connection: duckdb.DuckDBPyConnection) -> Iterator[None]:
-        """Notes the connection while a statement runs on it, so that it can be interrupted."""
+        """Registers the connection while a statement runs on it, so that it can be interrupted."""
         self.check()
         with self._lock:
             self._running = connection
@@ -64,23 +64,23 @@ class Cancellation:
 
 
 class _CurrentTable:
-    """The table of the query that runs now.
+    """A replaceable reference to the Arrow table that the current query reads.
 
-    It is registered once per connection. To register each table would cost a third of a small
-    query.
+    It is registered with DuckDB once per connection. Registering a table for every query would take
+    a third of the time of a small query.
     """
 
     def __init__(self) -> None:
         self.table = _NOTHING
 
     def __arrow_c_stream__(self, requested_schema: object = None) -> object:
-        """A stream over the table, which the engine asks for at each scan (Arrow's PyCapsule)."""
+        """Exports the table as an Arrow stream (PyCapsule). DuckDB calls this for each scan."""
         return self.table.__arrow_c_stream__(requested_schema)
 
 
 @dataclass(frozen=True, slots=True)
 class EngineInput:
-    """A table that a fragment reads beside ``rows``; ``select_list`` names its columns."""
+    """A table that a fragment reads in addition to ``rows``; ``select_list`` names its columns."""
 
     name: str
     physical: pa.Table
@@ -88,41 +88,41 @@ class EngineInput:
 
     @property
     def registered_as(self) -> str:
-        """The name of the physical table."""
+        """The name under which the Arrow table is registered with DuckDB."""
         return f"{TABLE}:{self.name}"
 
 
 class _Relation(Protocol):
-    """A relation of DuckDB, whose package has no type for it."""
+    """The type of a DuckDB relation, which the ``duckdb`` package does not provide."""
 
     def to_arrow_table(self) -> pa.Table: ...
 
 
 @dataclass(frozen=True, slots=True)
 class _Connection:
-    """A connection, and the table of stored columns that is registered with it."""
+    """A DuckDB connection with its registered table and its cache of prepared relations."""
 
     duckdb: duckdb.DuckDBPyConnection
     rows: _CurrentTable
     bound: Recent[str, tuple[pa.Schema, _Relation]]
 
     def relation(self, sql: str) -> _Relation | None:
-        """A SELECT over the current table alone, which reads that anew whenever it runs.
+        """Prepares a SELECT that reads only the current table, and rereads it on every run.
 
-        It is kept, because to make one costs a third of a small query.
+        The relation is cached, because preparing it takes a third of the time of a small query.
         """
         schema, known = self.rows.table.schema, self.bound.get(sql)
         if known is not None and known[0].equals(schema):
             return known[1]
         made = self.duckdb.sql(sql)
-        # Any other kind has run already, and would give the same rows again.
+        # Any other kind of relation has already run, and would return the same rows again.
         if made is not None and made.type == "QUERY_RELATION":
             self.bound.put(sql, (schema, made))
         return cast(_Relation | None, made)
 
 
 class Engine:
-    """A pool of connections. Thread-safe; calls block."""
+    """A pool of DuckDB connections. Thread-safe; calls block."""
 
     def __init__(self, memory_bytes: int) -> None:
         self._memory_bytes = memory_bytes
@@ -137,9 +137,9 @@ class Engine:
         cancellation: Cancellation,
         inputs: Sequence[EngineInput] = (),
     ) -> pa.Table:
-        """The result of ``sql`` over ``rows``, which is ``projection_sql`` over the table.
+        """Runs ``sql`` over ``rows``, the result of applying ``projection_sql`` to ``physical``.
 
-        ``inputs`` are the other tables that it reads.
+        ``inputs`` are the other tables that ``sql`` reads.
 
         Raises AlderError: WRONG_TYPE for values that do not convert, LIMIT for too little memory,
         DEADLINE if cancelled, INVALID_ARGUMENT for a statement that can't be run.
@@ -160,7 +160,7 @@ class Engine:
             raise query_error(error) from error
         except pa.ArrowException as error:
             raise AlderError(
-                Reason.LIMIT, f"the result of the query can't be held in one table: {error}"
+                Reason.LIMIT, f"the query result is too large for one Arrow table: {error}"
             ) from error
         finally:
             connection.rows.table = _NOTHING
@@ -191,7 +191,7 @@ def _result(
     sql: str,
     inputs: Sequence[EngineInput],
 ) -> pa.Table:
-    """The result over ``rows``, which is a common table expression, since a view costs more."""
+    """Runs ``sql``. If possible, ``rows`` and the inputs are CTEs, which cost less than views."""
     tables = {
         entry.name: f"SELECT {entry.select_list} FROM {quote(entry.registered_as)}"
         for entry in inputs
@@ -216,7 +216,7 @@ def _result(
 
 
 def query_error(error: duckdb.Error) -> AlderError:
-    """The error of the engine as one sentence."""
+    """Converts a DuckDB error to an AlderError with a matching reason and a one-line message."""
     kind, separator, rest = str(error).partition(": ")
     sentence = " ".join((rest if separator else kind).split("\n\nLINE")[0].split())
     if TOO_LARGE in sentence:
@@ -226,7 +226,7 @@ def query_error(error: duckdb.Error) -> AlderError:
     if isinstance(error, duckdb.OutOfMemoryException):
         return AlderError(
             Reason.LIMIT,
-            f"the query needs more memory than a leaf gives it; read fewer rows ({sentence})",
+            f"the query needs more memory than a leaf allows; read fewer rows ({sentence})",
         )
     if isinstance(error, duckdb.PermissionException):
         return AlderError(Reason.FORBIDDEN, sentence)

@@ -1,7 +1,7 @@
-"""Tables that come with a fragment, checked and made ready for DuckDB.
+"""Validates the input tables that are sent with a fragment and prepares them for DuckDB.
 
-The SQL of a fragment may join ``rows`` with them or filter by them. They are part of its
-fingerprint, so a cached partial is always one over the same tables.
+A fragment's SQL may join ``rows`` with these tables or filter by them. They are part of the
+fragment's fingerprint, so a cached partial was always computed from the same input tables.
 """
 
 from collections.abc import Iterable
@@ -18,10 +18,10 @@ _KEY: Final = "k"
 
 
 def engine_inputs(fragment: leaf_pb2.Fragment, bytes_max: int) -> tuple[EngineInput, ...]:
-    """The tables of a fragment as the engine takes them, then its filters as tables of keys.
+    """Converts a fragment's input tables, followed by its key filters, to tables for DuckDB.
 
-    Raises AlderError: LIMIT for more bytes than allowed, INVALID_ARGUMENT where a name is taken or
-    columns are not those of the rows, CORRUPT for rows that are no Arrow stream.
+    Raises AlderError: LIMIT if they exceed ``bytes_max``, INVALID_ARGUMENT for a duplicate name or
+    for columns that do not match the data, CORRUPT if the data is not an Arrow stream.
     """
     made: list[EngineInput] = []
     taken = {ROWS, TABLE}
@@ -31,14 +31,16 @@ def engine_inputs(fragment: leaf_pb2.Fragment, bytes_max: int) -> tuple[EngineIn
         if left_bytes < 0:
             raise AlderError(
                 Reason.LIMIT,
-                f"the tables that go along with a query are larger than {bytes_max >> 20} MiB; "
-                "filter more or read fewer columns",
+                f"the tables that are sent to leaves with this query exceed {bytes_max >> 20} "
+                "MiB; filter more or read fewer columns",
             )
         rows = from_bytes(entry.rows)
         names = [column.name for column in entry.columns]
         if entry.name in taken or rows.column_names != names or not names:
             raise AlderError(
-                Reason.INVALID_ARGUMENT, f"the input {entry.name!r} of a fragment does not fit"
+                Reason.INVALID_ARGUMENT,
+                f"the fragment's input table {entry.name!r} has a duplicate name or the wrong "
+                "columns",
             )
         taken.add(entry.name)
         known_as = engine_names(len(names))
@@ -53,7 +55,7 @@ def engine_inputs(fragment: leaf_pb2.Fragment, bytes_max: int) -> tuple[EngineIn
 
 
 def filtered_sql(projection_sql: str, filters: Iterable[leaf_pb2.KeyFilter]) -> str:
-    """The SQL of `rows` without the rows that do not pass."""
+    """Adds a fragment's key filters to the SQL that defines ``rows``."""
     conditions = [
         f"{quote(entry.column)} IN (SELECT {_KEY} FROM {quote(_keys_name(number))})"
         for number, entry in enumerate(filters)

@@ -1,9 +1,9 @@
-"""Makes the table ``rows``, which a fragment reads, of the stored columns of a shard.
+"""Builds the SQL for the table ``rows``, which a fragment reads, from a shard's stored columns.
 
-The columns of ``rows`` have the names that the fragment's bindings give them, so users' field names
-never stand in its SQL. If a path has values of a type that the binding does not list, the binding
-would mean something else. Columns of such types are watched: a value in one makes the aggregator
-plan again.
+The columns of ``rows`` are named by the fragment's bindings, so users' field names never appear in
+the fragment's SQL. If a path has values of a type that its binding does not list, the binding is
+out of date. Columns of such types are watched: a value in one of them makes the aggregator plan the
+query again.
 """
 
 from collections.abc import Iterable, Mapping, Sequence
@@ -17,16 +17,16 @@ from alder.v1 import leaf_pb2
 from leaf.snapshot.selection import ORDINAL, ColumnNeeds
 
 TABLE = "physical"
-"""The name under which the engine knows the stored columns."""
+"""The name under which the stored columns are registered with DuckDB."""
 
 
 @dataclass(frozen=True, slots=True)
 class Projection:
-    """How ``rows`` is made of stored columns.
+    """The SQL that computes ``rows`` from stored columns, and the columns that it needs.
 
-    The engine knows the columns of ``needs.schema()`` by :func:`engine_names`, because it takes
-    names that differ in case for one. ``watched`` are stored columns of bound paths that the
-    bindings do not list.
+    In DuckDB, the columns of ``needs.schema()`` are named by :func:`engine_names`, because DuckDB
+    treats names that differ only in case as equal. ``watched`` are the stored columns of bound
+    paths whose types the bindings do not list.
     """
 
     sql: str
@@ -36,12 +36,12 @@ class Projection:
 
 
 def engine_names(count: int) -> list[str]:
-    """The names under which the engine knows that many physical columns."""
+    """The names (``p0``, ``p1``, ...) that ``count`` stored columns have in DuckDB."""
     return [f"p{number}" for number in range(count)]
 
 
 def is_stored(binding: leaf_pb2.ColumnBinding) -> bool:
-    """True for a field with columns of its own, or without values when the query was planned."""
+    """True if the bound field has stored columns, or had no values when the query was planned."""
     return bool(binding.types) or binding.sql_type == NULL_TYPE
 
 
@@ -64,9 +64,9 @@ def projection(
     fields: Mapping[str, Iterable[str]],
     keyed: bool,
 ) -> Projection:
-    """The projection for these bindings over shards whose paths have these type tags.
+    """Builds the projection for the bindings; ``fields`` has the stored type tags of each path.
 
-    Raises AlderError(INVALID_ARGUMENT) for a binding that is none.
+    Raises AlderError(INVALID_ARGUMENT) for an invalid binding.
     """
     present = [sorted(set(fields.get(one.path, ())) & set(one.types)) for one in columns]
     watched = watched_columns(columns, fields)
@@ -126,7 +126,7 @@ def _expression(
         value = f"nullif({value}, 'null'::JSON)"
         return value if binding.sql_type == "JSON" else f"{value}::{binding.sql_type}"
     if binding.path == "_id" and not keyed:
-        # Leaves out the ordinal of a document that is the only one of its record.
+        # ``concat_ws`` omits the ordinal, which is NULL if the record has only one document.
         return f"concat_ws('/', {', '.join(known_as[name] for name in _ID)})"
     if binding.path == "_doc":
         return f"{known_as['_doc']}::JSON"
@@ -134,7 +134,7 @@ def _expression(
 
 
 def pointer_literal(path: str) -> str:
-    """A path as a JSON pointer in SQL. Raises AlderError(INVALID_ARGUMENT) for no path."""
+    """Converts a path to a JSON pointer literal in SQL. Raises INVALID_ARGUMENT if invalid."""
     try:
         pointer = json_pointer(split(path)).replace("'", "''")
     except ValueError as error:
@@ -147,10 +147,10 @@ def _document_value(path: str, document: str) -> str:
 
 
 def _overflowed(binding: leaf_pb2.ColumnBinding, document: str) -> str:
-    """The value of a row whose value is in the document only.
+    """SQL that reads a field from the document text, for values that have no stored column.
 
-    A value of a type that the column does not have is an error, never a silent NULL: the column's
-    type was decided without it.
+    A value that does not fit the binding's type is an error, never a silent NULL, because the type
+    was chosen without seeing that value.
     """
     value = _document_value(binding.path, document)
     fits, read = _OVERFLOWED.get(binding.sql_type, (None, "{value}::{type}"))
@@ -160,8 +160,8 @@ def _overflowed(binding: leaf_pb2.ColumnBinding, document: str) -> str:
     condition = f"json_type({value}) IN ({fits})" if fits else "true"
     path = binding.path.replace("'", "''")
     message = (
-        f"the field {path} has a value of another type in some documents, and no column for it, "
-        "because the collection has more fields than its limit; read it from _doc"
+        f"the field {path} has a value of another type in some documents; it has no column "
+        "because the collection exceeds its field limit, so read it from _doc"
     )
     return (
         f"CASE WHEN {value} IS NULL OR json_type({value}) IN ({absent}) THEN NULL "
@@ -178,4 +178,4 @@ _OVERFLOWED: Final[Mapping[str, tuple[str | None, str]]] = {
     "DOUBLE": ("'BIGINT', 'UBIGINT', 'DOUBLE'", "{value}::{type}"),
     "BOOLEAN": ("'BOOLEAN'", "{value}::{type}"),
 }
-"""By SQL type: the JSON types whose values the column can take, and how they are read."""
+"""For each SQL type: the JSON types that convert to it, and the SQL that converts them."""

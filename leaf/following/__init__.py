@@ -1,1 +1,1 @@
-"""Shards as query processes hold them: views that follow those of the process that applies."""
+"""Shards in query processes: read-only copies that follow the writer process."""

@@ -1,4 +1,4 @@
-"""Which replica query processes follow, if the leaves of a server have several of a shard."""
+"""Chooses which replica query processes follow if a server has several replicas of a shard."""
 
 from collections import defaultdict
 from collections.abc import Iterable, Mapping, Sequence
@@ -11,7 +11,7 @@ from leaf.shard.shard import Shard
 def chosen(
     replicas: Iterable[tuple[ShardKey, Shard]], before: Mapping[ShardKey, Published]
 ) -> dict[ShardKey, Published]:
-    """One complete replica of each shard, for the edition that follows ``before``."""
+    """Chooses one complete replica per shard, given the previous snapshot version's choice."""
     complete = defaultdict(list)
     for key, shard in replicas:
         if not shard.missing:
@@ -20,9 +20,10 @@ def chosen(
 
 
 def _one_of(replicas: Sequence[Shard], before: Published | None) -> Published:
-    """The same as before while it takes pushes, since a change empties the caches.
+    """Keeps the previous replica while it accepts pushes, since switching empties the caches.
 
-    Another one takes over only when it has come as far, so that answers never go back (I8).
+    Another replica takes over only after it has caught up, so that query results never go back in
+    time (invariant I8).
     """
     replicas = [one for one in replicas if not one.failing] or replicas
     if before is None:

@@ -1,7 +1,7 @@
-"""The shards of a query process: copies of views, changed by updates in their order.
+"""The shards of a query process: copies of the writer's views, kept current by updates.
 
-An update that is not the next one changes nothing, whether it comes late, twice or after a gap. The
-next request says which version is here, and the applying process goes on from there, or anew.
+An update that is late, duplicated or follows a gap is ignored. The next request names the version
+that this process has, and the writer process continues from there or sends everything again.
 """
 
 import logging
@@ -22,7 +22,7 @@ logger = logging.getLogger(__name__)
 
 @dataclass(frozen=True, slots=True)
 class FollowedShard:
-    """Implements :class:`leaf.node.served.ServedShard`."""
+    """A query process's copy of one shard. Implements :class:`leaf.node.served.ServedShard`."""
 
     view: ShardView
     partial_store: PartialStore | None
@@ -32,12 +32,15 @@ class FollowedShard:
 
     @property
     def opening(self) -> int:
-        """That of the replica which it follows."""
+        """The number that identifies this opening of the followed replica in the writer process."""
         return self.store.opening
 
 
 class FollowedShards:
-    """Implements :class:`leaf.node.served.ServedShards`. One thread takes updates, any may read."""
+    """The shards of a query process. Implements :class:`leaf.node.served.ServedShards`.
+
+    One thread applies updates; any thread may read.
+    """
 
     def __init__(self, segments: LinkedSegments) -> None:
         self.version = 0
@@ -48,7 +51,7 @@ class FollowedShards:
         self._shards: Mapping[ShardKey, FollowedShard] = {}
 
     def take(self, update: Update) -> None:
-        """Applies an update if it is the next one. Blocks where :meth:`opens_files`."""
+        """Applies an update if it is the next one. Blocks if :meth:`opens_files` is true."""
         if update.base not in (0, self.version) or update.version < self.version:
             return
         shards = dict(self._shards) if update.base else {}
@@ -65,13 +68,13 @@ class FollowedShards:
         self.revision, self.version = update.revision, update.version
 
     def opens_files(self, update: Update) -> bool:
-        """True if taking the update may need the disk."""
+        """True if applying the update may access the disk."""
         return any(
             one is None or _relinks(self.get(key), one) for key, one in update.shards.items()
         )
 
     def get(self, key: ShardKey) -> FollowedShard | None:
-        """The shard, if it is here."""
+        """The shard, or None if this process does not have it."""
         return self._shards.get(key)
 
     def of_collection(self, collection_id: int) -> list[int]:
@@ -80,12 +83,12 @@ class FollowedShards:
 
     @contextmanager
     def using(self, keys: list[ShardKey]) -> Iterator[dict[ShardKey, FollowedShard]]:
-        """Those of these shards that are here; nothing closes what is referred to."""
+        """Yields those of the shards that this process has. References keep them open."""
         shards = self._shards
         yield {key: shards[key] for key in keys if key in shards}
 
     def refusal(self, keys: Iterable[ShardKey]) -> None:
-        """Only the applying process knows why a shard is not here."""
+        """Always None: only the writer process knows why a shard is unavailable."""
 
     def _followed(
         self, key: ShardKey, before: FollowedShard | None, update: ShardUpdate
@@ -96,9 +99,10 @@ class FollowedShards:
             segments, partials = self._files(before, update)
         except (AlderError, OSError) as error:
             if key not in self.lacking:
-                # As text: a handler that keeps the error would keep the links with its frames.
+                # Log the error as text: a log handler that keeps the exception would keep the hard
+                # links alive through its stack frames.
                 path, why = update.store.path, str(error)
-                logger.warning("the applying process answers for %s, because: %s", path, why)
+                logger.warning("can't open %s here, so the writer process serves it: %s", path, why)
             return None
         view = None if before is None else before.view
         view = changed(view, update.change, lambda name: segments[name][0])

@@ -1,7 +1,7 @@
-"""The segments of a replica in a query process, read through hard links to its files.
+"""Opens a replica's segments in a query process, through hard links to its files.
 
-Links keep a file whatever the applying process deletes, also when that process is gone. They are
-made anew when segments have changed, and the old ones go with the last query that reads them.
+The links keep the files readable even if the writer process deletes them or exits. New links are
+made when the segments change, and the old ones are removed after the last query that reads them.
 """
 
 import shutil
@@ -23,7 +23,7 @@ from leaf.segment.page_cache import PageCache
 from leaf.segment.reader import Segment
 
 LINKS: Final = "links"
-"""The folder of a leaf in which each query process has one for its links."""
+"""The folder in a leaf's directory that has one subfolder of hard links per query process."""
 _FAMILIES: Final = {
     name: keyspace.FAMILIES[name] for name in (*keyspace.SEGMENT_FAMILIES, keyspace.PARTIALS)
 }
@@ -34,13 +34,13 @@ class LinkedSegments:
     """Opens segments for one query process. Calls block, and raise AlderError or OSError."""
 
     def __init__(self, process: str, cache: PageCache, memory: StoreMemory | None = None) -> None:
-        """``process`` names the folder of its links."""
+        """``process`` is the name of this process's folder of links."""
         self._process = process
         self._cache = cache
         self._memory = memory
 
     def store(self, facts: StoreFacts) -> Store:
-        """The replica's files as they are now, for as long as anything refers to the store."""
+        """Opens the replica's current files read-only. The links live as long as the store."""
         folder = facts.path.parents[1] / LINKS / self._process
         folder.mkdir(parents=True, exist_ok=True)
         path = Path(tempfile.mkdtemp(dir=folder))
@@ -56,11 +56,11 @@ class LinkedSegments:
     def open(
         self, store: Store, facts: StoreFacts, names: list[SegmentName], known: OpenSegments
     ) -> OpenSegments:
-        """The segments in a store. Known ones move to it, and keep what is cached of them."""
+        """Opens the named segments. Known segments switch to ``store`` and keep their cache."""
         shard = f"{facts.path.parent.name}/{facts.path.name}"
         found: OpenSegments = {}
         for name in names:
-            # After a crash or a repair the files may be those of another replica by now.
+            # After a crash or a repair, the files may now belong to another replica.
             blocks = SegmentBlocks(store, shard, name.number, self._cache)
             if name in known:
                 found[name] = known[name]

@@ -1,7 +1,7 @@
-"""The applying process' side of following: makes editions, and sends updates to who asks.
+"""The writer process's side of following: publishes snapshot versions to query processes.
 
-The edition that was sent last to a query process is kept until the next one is. That keeps its
-segments on disk until they are linked. Everything here runs on the event loop.
+The version that was last sent to a query process is kept until the next one is sent. This keeps its
+segments on disk until the query process has linked them. Everything here runs on the event loop.
 """
 
 import asyncio
@@ -20,11 +20,11 @@ from leaf.node.open_shards import ShardKey
 from leaf.shard.shard import Shard
 
 HEARTBEAT_S: Final = 1.0
-"""After this time an update is sent even if it is empty, to show that this process lives."""
+"""After this time an update is sent even if it is empty, to show that the writer is alive."""
 
 
 class Publisher:
-    """Lets query processes follow some shards."""
+    """Sends updates of the writer process's shards to query processes over a Unix socket."""
 
     def __init__(
         self,
@@ -32,7 +32,7 @@ class Publisher:
         shards: Callable[[], Iterable[tuple[ShardKey, Shard]]],
         revision: Callable[[], int],
     ) -> None:
-        """``shards`` gives those that are open, ``revision`` that of the catalog."""
+        """``shards`` returns the open shards; ``revision`` returns the catalog's revision."""
         self._address = address
         self._shards = shards
         self._revision = revision
@@ -40,7 +40,7 @@ class Publisher:
         self._published = Signal()
 
     async def start(self) -> None:
-        """Listens on the Unix socket, in the place of a process that was killed."""
+        """Listens on the Unix socket, replacing a socket file that a killed process left."""
         self.publish()
         self._address.unlink(missing_ok=True)
         listener = socket.create_server(str(self._address), family=socket.AF_UNIX)
@@ -48,13 +48,13 @@ class Publisher:
         self._serving = asyncio.create_task(self._serve(listener))
 
     async def close(self) -> None:
-        """Ends all connections."""
+        """Stops listening and closes all connections."""
         self._serving.cancel()
         await asyncio.wait([self._serving])
         self._edition = Edition()
 
     def publish(self) -> int:
-        """Makes a new edition if anything has changed. Returns the newest version."""
+        """Creates a new snapshot version if anything has changed. Returns the newest version."""
         last, revision = self._edition, self._revision()
         shards = chosen(self._shards(), last.shards)
         if (
@@ -62,7 +62,8 @@ class Publisher:
             or len(shards) != len(last.shards)
             or not all(one.same_as(last.shards.get(key)) for key, one in shards.items())
         ):
-            # The clock is the machine's, so versions go on growing after a restart of this process.
+            # The monotonic clock is system-wide, so versions keep growing after this process
+            # restarts.
             self._edition = Edition(max(time.monotonic_ns(), last.version + 1), revision, shards)
             self._published.notify()
         return self._edition.version
@@ -74,7 +75,7 @@ class Publisher:
                 while True:
                     try:
                         connection, _ = await asyncio.get_running_loop().sock_accept(listener)
-                    except OSError:  # Too many files are open, for now.
+                    except OSError:  # Out of file descriptors, which is temporary.
                         await asyncio.sleep(HEARTBEAT_S)
                     else:
                         tasks.create_task(self._feed(connection))

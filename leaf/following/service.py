@@ -1,8 +1,8 @@
-"""The leaves of a server as the aggregator of a query process calls them.
+"""The leaf service that the aggregator in a query process calls.
 
-Positions and fragments are answered here. All other calls go to the leaf in the applying process,
-and so do these two where a shard is not here or seems damaged: that leaf knows why, and it alone
-repairs.
+Position and fragment requests are served locally. All other requests go to the leaf in the writer
+process. These two also go there if a shard is missing here or seems damaged, because only that leaf
+knows the reason and can repair the shard.
 """
 
 import asyncio
@@ -35,12 +35,12 @@ from leaf.settings import LeafSettings
 
 
 class FollowingLeaves:
-    """The shards of all leaves of a server, with one set of caches and threads."""
+    """A query process's copy of all shards of a server, with one set of caches and threads."""
 
     def __init__(
         self, name: str, address: Path, follower: Follower, settings: LeafSettings
     ) -> None:
-        """``name`` is that of the process, ``address`` where updates are published."""
+        """``name`` is the process's name; ``address`` is the socket that publishes updates."""
         self._pages = PageCache(settings.cache_bytes)
         memory = StoreMemory(settings.block_cache_bytes, settings.write_buffers_bytes)
         self.shards = FollowedShards(LinkedSegments(name, self._pages, memory))
@@ -63,13 +63,13 @@ class FollowingLeaves:
         )
 
     async def start(self) -> None:
-        """Returns once the shards are here."""
+        """Starts following the writer process, and returns after the first update."""
         self._following = asyncio.create_task(self.subscriber.run_forever())
         await asyncio.wrap_future(self._workers.threads.submit(warm_up, self._tools))
         await self.subscriber.reach(0)
 
     async def close(self) -> None:
-        """Waits for what runs, and releases the engine."""
+        """Waits for running work to finish, and closes the DuckDB connections."""
         self._readiness.close()
         self._closing.cancel()
         self._following.cancel()
@@ -79,15 +79,15 @@ class FollowingLeaves:
         self._tools.engine.close()
 
     def leaf(self, applying: LeafClient) -> LeafClient:
-        """What stands here for a leaf of the applying process."""
+        """Wraps the client of a writer-process leaf, to serve queries locally if possible."""
         return cast(LeafClient, _FollowingLeaf(self, applying))
 
     def has(self, collection_id: int, numbers: Sequence[int]) -> bool:
-        """True if all these shards are here."""
+        """True if this process has all of the given shards."""
         return all(self.shards.get((collection_id, number)) for number in numbers)
 
     def load_stored_partials(self, collection_id: int, numbers: Sequence[int]) -> None:
-        """Brings partials that a query has read from disk into memory, in the background."""
+        """Loads stored partials that a query has read from disk into memory, in the background."""
         for number in numbers:
             shard = self.shards.get((collection_id, number))
             if shard and shard.partial_store and (cold := shard.partial_store.take_cold()):
@@ -95,12 +95,12 @@ class FollowingLeaves:
                 self._loading.submit(load_into_memory, *arguments)
 
     def caches(self) -> list[leaf_pb2.CacheDescription]:
-        """The caches of this process."""
+        """Describes the usage of this process's caches."""
         kernels, partials = self._tools.kernels.cache_usage(), self._tools.partials.usage()
         return describe_caches({"pages": self._pages.usage(), **kernels, "partials": partials})
 
     def samples(self) -> list[Sample]:
-        """The caches for Prometheus."""
+        """The cache metrics, as Prometheus samples."""
         return list(cache_samples(self.caches()))
 
 

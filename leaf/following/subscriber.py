@@ -1,6 +1,6 @@
-"""A query process' side of following: asks for updates, and knows how old its shards are.
+"""A query process's side of following: requests updates and tracks how stale its shards are.
 
-Without the applying process the shards stay as they are, and it is asked again until it is back.
+While the writer process is down, the shards stay unchanged and the subscriber keeps reconnecting.
 Everything here runs on the event loop.
 """
 
@@ -22,16 +22,19 @@ from leaf.following.updates import Update, UpdateRequest
 logger = logging.getLogger(__name__)
 RECONNECT_S: Final = 0.1
 SILENT_S: Final = 5 * HEARTBEAT_S
-"""An applying process that has said nothing for so long counts as gone."""
+"""The writer process counts as down if it has sent nothing for this long."""
 
 
 class Subscriber:
-    """Keeps shards up to date."""
+    """Keeps a query process's shards up to date by requesting updates from the writer process."""
 
     def __init__(
         self, address: Path, shards: FollowedShards, changed: Callable[[], None], retry_s: float
     ) -> None:
-        """``changed`` is called after each update. ``retry_s``: until files are tried again."""
+        """``changed`` is called after each update.
+
+        ``retry_s`` is the interval between attempts to open shards whose files could not be opened.
+        """
         self._address = address
         self._shards = shards
         self._changed = changed
@@ -43,22 +46,25 @@ class Subscriber:
 
     @property
     def stale_s(self) -> float:
-        """For how long the applying process has not been heard, if it is gone or hangs; else 0."""
+        """Seconds since the last update if the writer process is down or hangs; otherwise 0."""
         lives = self._connected and self._silent_s < SILENT_S
         return 0.0 if lives else time.monotonic() - self._heard_s
 
     async def reach(self, version: int) -> None:
-        """Waits until the shards have a version, unless they are stale. They always have some."""
+        """Waits until the shards reach ``version`` or become stale.
+
+        Always waits for the first update.
+        """
         shards = self._shards
         while not shards.version or (shards.version < version and not self.stale_s):
             await self._updated.wait()
 
     async def run_forever(self) -> None:
-        """Follows until cancelled."""
+        """Receives and applies updates until cancelled."""
         await asyncio.gather(self._count_silence(), self._keep_following())
 
     async def _count_silence(self) -> None:
-        """By beats and not by the clock: while this process is stopped, the other is not silent."""
+        """Counts heartbeat intervals, not clock time, so a pause of this process is ignored."""
         while True:
             await asyncio.sleep(HEARTBEAT_S)
             self._silent_s += HEARTBEAT_S
@@ -70,9 +76,11 @@ class Subscriber:
                 await self._follow()
             except OSError:
                 if self._connected:
-                    logger.warning("the applying process is gone; no new rows until it is back")
+                    logger.warning(
+                        "the writer process is down; no new rows are visible until it is back"
+                    )
             except Exception:
-                logger.exception("an update could not be taken; all shards are loaded anew")
+                logger.exception("an update from the writer process failed; reloading all shards")
             self._connected = False
             self._updated.notify()
             await asyncio.sleep(RECONNECT_S)
@@ -100,7 +108,7 @@ class Subscriber:
         self._connected, self._silent_s, self._heard_s = True, 0.0, time.monotonic()
         self._updated.notify()
         self._changed()
-        if opens_files:  # Most often a live tail has just become a segment.
+        if opens_files:  # Usually a live tail has just been sealed into a segment.
             await asyncio.to_thread(give_back_memory)
 
 

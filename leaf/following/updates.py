@@ -1,7 +1,8 @@
-"""What the applying process tells a query process: all that changed between two editions; no I/O.
+"""The updates that the writer process sends to query processes. This module does no I/O.
 
-An edition is the state of all shards at one moment. A query process asks for the next update when
-it has taken the last one. So nothing queues up for a slow one: it gets fewer, larger updates.
+A snapshot version is the state of all shards at one moment, and an update is the difference between
+two versions. A query process requests the next update after it has applied the previous one. So
+nothing queues up for a slow process: it gets fewer, larger updates.
 """
 
 from collections.abc import Mapping
@@ -16,7 +17,7 @@ from leaf.snapshot.view import ShardView
 
 
 class StoreFacts(NamedTuple):
-    """Where a replica is stored. ``files`` differs whenever its files are to be linked anew."""
+    """Where a replica is stored. ``files`` changes whenever its files must be linked again."""
 
     path: Path
     keyed: bool
@@ -25,27 +26,27 @@ class StoreFacts(NamedTuple):
 
 
 class Published(NamedTuple):
-    """A shard in an edition. While it is held, its segments stay on disk."""
+    """One shard in a snapshot version. Its segments stay on disk while this is referenced."""
 
     view: ShardView
     store: StoreFacts
 
     @classmethod
     def of(cls, shard: Shard) -> "Published":
-        """A shard as it is now."""
+        """Captures the current state of a shard."""
         facts = StoreFacts(shard.path, shard.keyed, shard.opening, shard.files_version)
         return cls(shard.view, facts)
 
     def same_as(self, other: "Published | None") -> bool:
-        """True if nothing has changed between the two."""
+        """True if ``other`` has the same view and the same files."""
         return other is not None and self.view is other.view and self.store == other.store
 
 
 @dataclass(frozen=True, slots=True)
 class Edition:
-    """The shards that can answer, and the revision of the catalog. Later ones have higher versions.
+    """A snapshot version: all shards that can serve queries, and the catalog's revision.
 
-    Version 0 is the edition without anything.
+    Later snapshots have higher version numbers. Version 0 is the empty snapshot.
     """
 
     version: int = 0
@@ -55,7 +56,7 @@ class Edition:
 
 @dataclass(frozen=True, slots=True)
 class UpdateRequest:
-    """The version that a query process has, and shards of it that it wants whole."""
+    """A request for an update: the query process's version, and the shards it needs in full."""
 
     version: int
     lacking: frozenset[ShardKey] = frozenset()
@@ -63,7 +64,7 @@ class UpdateRequest:
 
 @dataclass(frozen=True, slots=True)
 class ShardUpdate:
-    """The change of a shard; ``whole``: from nothing."""
+    """The change to one shard. If ``whole`` is set, it has the shard's complete state."""
 
     store: StoreFacts
     change: ViewChange
@@ -72,7 +73,7 @@ class ShardUpdate:
 
 @dataclass(frozen=True, slots=True)
 class Update:
-    """Makes the edition ``version`` of the edition ``base``. None stands for a shard that went."""
+    """The changes from snapshot version ``base`` to ``version``. None marks a removed shard."""
 
     base: int
     version: int
@@ -81,7 +82,7 @@ class Update:
 
 
 def update_for(request: UpdateRequest, sent: Edition, newest: Edition) -> Update:
-    """The answer to a request; everything anew unless it has the edition that was sent last."""
+    """Builds the update for a request; it is a full one unless the requester has ``sent``."""
     base = sent if request.version == sent.version else Edition()
     shards: dict[ShardKey, ShardUpdate | None] = dict.fromkeys(base.shards - newest.shards.keys())
     for key, now in newest.shards.items():

@@ -1,8 +1,8 @@
-"""What has changed between two views of a replica, and the same change made to a copy; no I/O.
+"""Computes the difference between two views of a replica, and applies it to a copy.
 
-A change is found by comparing the views, so whatever the writer does reaches the copies: pushes,
-seals, merges, expiry, redrives. What has not changed stays the same object in the copy, so that
-partials which were computed from it stay usable.
+The difference is found by comparing the views, so everything that the writer does reaches the
+copies: pushes, seals, merges, expiry and redrives. Unchanged parts stay the same objects in the
+copy, so partials that were computed from them stay usable. This module does no I/O.
 """
 
 from collections.abc import Callable, Mapping, Sequence
@@ -21,12 +21,12 @@ from leaf.snapshot.view import ShardView
 _SMALL: Final = {one.name for one in fields(ShardView)} - {
     "segments", "tail", "tombstones", "replica",
 }  # fmt: skip
-"""The fields of a view that are sent whole when they change."""
+"""The fields of a view that are sent in full when they change."""
 
 
 @dataclass(frozen=True, slots=True)
 class SegmentName:
-    """Which segment is meant. A number alone may be given out again after a crash."""
+    """Identifies a segment. Its number alone is not enough: it may be reused after a crash."""
 
     number: int
     rows: int
@@ -34,16 +34,17 @@ class SegmentName:
 
     @classmethod
     def of(cls, segment: Segment) -> "SegmentName":
-        """The name of a segment."""
+        """The identity of an opened segment."""
         return cls(segment.number, segment.rows, segment.last_row_ids.tobytes())
 
 
 @dataclass(frozen=True, slots=True)
 class ViewChange:
-    """What makes one view of another.
+    """The difference between two views of a replica.
 
-    ``segments``: None if they are the same. ``tail``: for each chunk its first block, and its rows
-    that are new, if any. ``tombstones``: new blocks, and for the others their earlier place.
+    ``segments`` is None if they are unchanged. ``tail`` maps the first block of each chunk to its
+    new rows, if any. ``tombstones`` has each new block itself, and for each known block its index
+    in the earlier view.
     """
 
     small: Mapping[str, Any]
@@ -53,7 +54,7 @@ class ViewChange:
 
 
 def change_between(before: ShardView | None, after: ShardView) -> ViewChange:
-    """The change from an earlier view of the same replica, or from nothing."""
+    """The difference from an earlier view of the same replica, or from an empty view if None."""
     small = {
         name: value
         for name in _SMALL
@@ -77,7 +78,7 @@ def change_between(before: ShardView | None, after: ShardView) -> ViewChange:
 def changed(
     before: ShardView | None, change: ViewChange, segment_of: Callable[[SegmentName], Segment]
 ) -> ShardView:
-    """A copy after a change. Raises what ``segment_of`` raises."""
+    """Applies a change to a copy of a view. Raises the errors of ``segment_of``."""
     if before is None:
         before = ShardView(segments=(), tail=(), tombstones=Tombstones(), **change.small)
     blocks, names = before.tombstones.blocks, change.segments
@@ -96,7 +97,7 @@ def changed(
 def _joined_into(
     first_blocks: Sequence[int], before: ShardView | None
 ) -> list[list[MemtableChunk]]:
-    """For each chunk of a later tail, the earlier ones that it begins with: none is ever split."""
+    """For each chunk of a later tail, the earlier chunks merged into it (chunks never split)."""
     chunks = () if before is None else before.tail
     return [
         [chunk for chunk in chunks if begin <= chunk.first_block < end]

@@ -1,28 +1,32 @@
-"""The newest edition of which any client may have been told, in memory that processes share.
+"""The newest snapshot version that any client may have seen, kept in shared memory.
 
-A query begins only when its process has that edition. So answers never go back from one connection
-to another (I8), and what a call has changed or reported holds for the next query. Pushes do not
-raise the watermark, so no query waits for rows that nobody has seen yet.
+A query starts only when its process has that version. So results never go back in time from one
+connection to another (invariant I8), and whatever a request has changed or reported is visible to
+the next query. Pushes do not raise the watermark, so no query waits for rows that nobody has seen
+yet.
 """
 
 import mmap
 
 
 class Watermark:
-    """Made before the processes are forked. Each writes a number of its own, without a lock."""
+    """One version number per process, which only that process writes, so no lock is needed.
+
+    It must be created before the processes are forked.
+    """
 
     def __init__(self, processes: int) -> None:
         self._versions = memoryview(mmap.mmap(-1, 8 * processes)).cast("q")
 
     def raise_to(self, process: int, version: int) -> None:
-        """Notes that a process tells a client something of this edition."""
+        """Records that a process is about to expose this snapshot version to a client."""
         self._versions[process] = max(self._versions[process], version)
 
     def all_have(self, version: int) -> bool:
-        """True if each process has noted this version or a higher one."""
+        """True if every process has recorded this version or a higher one."""
         return min(self._versions) >= version
 
     @property
     def version(self) -> int:
-        """The highest version noted."""
+        """The highest version that any process has recorded."""
         return max(self._versions)

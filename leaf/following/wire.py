@@ -1,7 +1,8 @@
-"""Requests and updates on a Unix socket between the processes of one server.
+"""Sends requests and updates over a Unix socket between the processes of one server.
 
-They are pickled: both ends are forks of one program, and only their user can open the socket.
-Tables go beside the pickle as Arrow streams, straight into the memory in which they stay.
+Messages are pickled, which is safe because both ends are forks of one program and only their user
+can open the socket. Tables are sent outside the pickle as Arrow streams, and are received directly
+into their final memory.
 """
 
 import asyncio
@@ -17,9 +18,9 @@ import pyarrow as pa
 from alder.contract.arrow_ipc import to_memory
 
 SMALL_ROWS: Final = 2_000
-"""Fewer rows are handled on the event loop, in less time than a thread would need to begin."""
+"""Fewer rows are handled on the event loop, which is faster than handing off to a thread."""
 _HEAD: Final = struct.Struct("<QQ")
-"""The size of a piece, and how many follow it in its message."""
+"""The header of a message part: its size, and the number of parts that follow it."""
 
 
 class _Pickler(pickle.Pickler):
@@ -44,7 +45,7 @@ class _Unpickler(pickle.Unpickler):
 
 
 async def send(connection: socket.socket, message: object) -> None:
-    """Sends a message, one table after the other. Raises OSError."""
+    """Sends a pickled message, followed by its Arrow tables. Raises OSError."""
     pickled, tables = io.BytesIO(), list[pa.Table]()
     _Pickler(pickled, tables).dump(message)
     await _send(connection, pickled.getbuffer(), len(tables))
@@ -55,7 +56,7 @@ async def send(connection: socket.socket, message: object) -> None:
 
 
 async def receive(connection: socket.socket) -> Any:
-    """The next message. Raises OSError, also where the other end has closed."""
+    """Receives the next message. Raises OSError, also if the other end has closed."""
     pieces, following = [], 1
     while following:
         size_bytes, following = _HEAD.unpack(await _receive(connection, _HEAD.size))

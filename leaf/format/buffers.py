@@ -10,8 +10,8 @@ from numpy.typing import NDArray
 def string_parts(values: pa.Array) -> tuple[NDArray[np.int64], NDArray[np.uint8]]:
     """The offsets and the bytes of a string or binary array.
 
-    There is one offset more than there are rows; the first one need not be 0. The bytes of a null
-    have no meaning.
+    There is one more offset than there are rows, and the first offset need not be 0. The bytes of a
+    null value are undefined.
     """
     buffers = values.buffers()
     offsets_buffer, data_buffer = buffers[-2], buffers[-1]
@@ -20,11 +20,11 @@ def string_parts(values: pa.Array) -> tuple[NDArray[np.int64], NDArray[np.uint8]
 
 
 def texts_at(values: pa.Array, places: Sequence[int]) -> list[bytes]:
-    """The bytes of some strings of an array without nulls. Raises IndexError."""
+    """The strings at the given positions of an array without nulls, as bytes. Raises IndexError."""
     if not places:
         return []
     if min(places) < 0 or max(places) >= len(values):
-        raise IndexError("no string of this number")
+        raise IndexError("string index out of range")
     _, offsets_data, data = values.buffers()
     distinct = set(places)
     if 2 * len(distinct) < len(places):
@@ -36,7 +36,7 @@ def texts_at(values: pa.Array, places: Sequence[int]) -> list[bytes]:
 
 
 def list_offsets(values: pa.Array) -> NDArray[np.int64]:
-    """Where each list of a list array begins in its child values, and where the last one ends."""
+    """The start offset of each list in a list array, followed by the end of the last list."""
     return _offsets(values, values.buffers()[1])
 
 
@@ -54,7 +54,7 @@ def offsets_buffer(lengths: NDArray[np.int64], total: int) -> pa.Buffer:
     offsets = np.zeros(len(lengths) + 1, dtype=np.int64)
     np.cumsum(lengths, out=offsets[1:])
     if offsets[-1] != total or total >= 1 << 31 or (len(lengths) and lengths.min() < 0):
-        raise ValueError("lengths that don't add up")
+        raise ValueError("the stored lengths do not match the size of the data")
     return pa.py_buffer(offsets.astype(np.int32))
 
 

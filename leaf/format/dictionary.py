@@ -18,16 +18,17 @@ from leaf.format.pages import decode_values, encode_values
 
 TERMS_MAX: Final = 1 << 18
 REPEATS_MIN: Final = 1.5
-"""How often strings must repeat on average for dictionary encoding to be smaller."""
+"""The average number of occurrences per string from which dictionary encoding saves space."""
 SAMPLE_ROWS: Final = 4096
 _KINDS: Final = {b"s": pa.string(), b"i": pa.int64()}
 
 
 @dataclass(frozen=True, slots=True)
 class Encoded:
-    """A column as codes: ``terms`` are its distinct values, ascending; codes are places in it.
+    """A dictionary-encoded column.
 
-    Codes are int32; the code of a null is null.
+    ``terms`` holds the distinct values in ascending order. ``codes`` holds an int32 index into
+    ``terms`` for each row, or null for a null value.
     """
 
     terms: pa.Array
@@ -35,12 +36,12 @@ class Encoded:
 
 
 def encode(values: pa.Array) -> Encoded:
-    """Encodes a column. Strings are sorted by their bytes."""
+    """Dictionary-encodes a column. Strings are sorted by their bytes."""
     return _sorted(values.dictionary_encode())
 
 
 def encode_if_it_pays(values: pa.Array, repeats_min: float = REPEATS_MIN) -> Encoded | None:
-    """Encodes a column; None if that would not be smaller."""
+    """Dictionary-encodes a column; None if that would not save space."""
     encoded = values.dictionary_encode()
     if not pays(len(values) - values.null_count, len(encoded.dictionary), repeats_min):
         return None
@@ -62,7 +63,10 @@ def repeats_little(values: pa.Array) -> bool:
 
 
 def encode_terms(terms: pa.Array, *, typed: bool = False) -> bytes:
-    """The stored form of a dictionary of strings or int64; see :func:`leaf.format.frame.framed`."""
+    """Serializes a dictionary of strings or int64 values as a block.
+
+    For ``typed``, see :func:`leaf.format.frame.framed`.
+    """
     tag = next(tag for tag, kind in _KINDS.items() if kind == terms.type)
     return framed(tag + encode_values(terms), typed=typed)
 

@@ -1,8 +1,9 @@
-"""Templates: the JSON text of a document in which references to columns replace the values.
+"""Document templates: the JSON text of a document with its values replaced by column references.
 
-Many documents differ only in their values. So one template for all of them is stored, and the text
-of a document is made again from its columns, with the same keys, order and spaces. This does not
-always give exactly the original text; the caller must compare both before it relies on a template.
+Many documents differ only in their values. A segment stores one template for all of them and
+rebuilds each document's text from the columns, with the same keys, order and spacing. The result is
+not always identical to the original, so the caller must compare the two before it relies on a
+template.
 """
 
 import re
@@ -51,17 +52,17 @@ class Style(StrEnum):
     STRINGS = "strings"
     """A list of strings that contain nothing to escape, written ``["a","b"]``."""
     SPACED_STRINGS = "spaced strings"
-    """The same with spaces, written ``["a", "b"]``."""
+    """Like STRINGS, but with spaces: ``["a", "b"]``."""
     NUMBERS = "numbers"
     """A list of values in the style NUMBER, written ``[1,2]``."""
     SPACED_NUMBERS = "spaced numbers"
-    """The same with spaces, written ``[1, 2]``."""
+    """Like NUMBERS, but with spaces: ``[1, 2]``."""
     TIME = "time"
-    """A date, a time or both, as SQL writes them, in quotes."""
+    """A quoted date, time or timestamp in SQL format."""
     ISO_TIME = "iso time"
-    """The same with a T between date and time."""
+    """Like TIME, but with a ``T`` between the date and the time."""
     SHORT_DECIMAL = "short decimal"
-    """A decimal without zeros at its end, but for one after the point: 17.0."""
+    """A decimal without trailing zeros, but with at least one digit after the point: 17.0."""
 
 
 _QUOTED: Final = frozenset({Style.PLAIN, Style.ESCAPED, Style.TIME, Style.ISO_TIME})
@@ -70,7 +71,7 @@ _TIMES: Final = frozenset({Style.TIME, Style.ISO_TIME})
 
 @dataclass(frozen=True, slots=True)
 class Slot:
-    """The place of a column's value."""
+    """A placeholder in a template: the column that supplies the value, and how it is formatted."""
 
     column: str
     style: Style
@@ -78,13 +79,13 @@ class Slot:
 
 @dataclass(frozen=True)
 class Template:
-    """Literal text and places of values, in order."""
+    """A document's JSON text as a sequence of literal text and placeholders for column values."""
 
     parts: tuple[str | Slot, ...]
 
     @cached_property
     def columns(self) -> tuple[str, ...]:
-        """The columns whose values it needs."""
+        """The names of the columns that the template refers to."""
         return tuple(dict.fromkeys(part.column for part in self.parts if isinstance(part, Slot)))
 
     @cached_property
@@ -92,7 +93,7 @@ class Template:
         return [part.encode() if isinstance(part, str) else part for part in self.parts]
 
     def encode(self) -> str:
-        """The stored form of the template."""
+        """Serializes the template for storage."""
         parts = [
             part if isinstance(part, str) else [part.column, part.style] for part in self.parts
         ]
@@ -111,7 +112,7 @@ class Template:
         return cls(tuple(parts))
 
     def render(self, columns: Mapping[str, pa.Array], rows: int) -> pa.Array:
-        """The documents of ``rows`` rows. A document is null if one of its values is null.
+        """Builds the JSON text of ``rows`` documents; a document is null if any of its values is.
 
         Raises pa.ArrowException if the type of a column does not fit its style, KeyError if a
         column is missing.
@@ -127,7 +128,7 @@ class Template:
     def join(
         self, columns: Mapping[str, tuple[pa.DataType, Sequence[Value]]], rows: int
     ) -> list[bytes]:
-        """Like :meth:`render`, but for the few rows of a look-up, from plain Python values.
+        """Like :meth:`render`, but from plain Python values, for the few rows of a point lookup.
 
         Also raises ValueError if a value is null.
         """
@@ -141,8 +142,8 @@ class Template:
 
 
 def are_typed(templates: pa.Array) -> bool:
-    """True if stored templates have times or short decimals, which earlier programs don't know."""
-    # Only the end of a slot is spelt like this: in text a quote has a backslash before it.
+    """True if any template has a time or short-decimal style, which older releases can't read."""
+    # Only the end of a placeholder matches this pattern: in literal text, quotes are escaped.
     return bool(pc.any(pc.match_substring_regex(templates, r'(time|short decimal)"\]')).as_py())
 
 
@@ -160,7 +161,7 @@ def template_of(document: str, columns: Mapping[str, Sequence[str]]) -> Template
 
 
 class _Reader:
-    """Reads one document from left to right."""
+    """Parses one JSON document from left to right and splits it into the parts of a template."""
 
     def __init__(self, text: str, columns: Mapping[str, Sequence[str]]) -> None:
         self._text = text
@@ -176,7 +177,8 @@ class _Reader:
         self._object("")
         self._parts.append(self._text[self._literal_from :])
         if self._decimals_are_short:
-            # Of a value without zeros at its end only the others tell how it is written.
+            # A decimal that has no trailing zeros fits both styles, so use the style of the other
+            # decimals in the document.
             return [_shortened(part) if isinstance(part, Slot) else part for part in self._parts]
         return self._parts
 
@@ -266,7 +268,7 @@ def _style(tag: str, value: str, quoted: Style) -> Style | None:
 
 
 def _is_short(tag: str, value: str) -> bool:
-    """True if a decimal has fewer digits after its point than its type, or more than none."""
+    """True if a decimal's text has a fraction with a different number of digits than its scale."""
     if not tag.startswith("decimal"):
         return False
     _, point, fraction = value.partition(".")
@@ -275,7 +277,10 @@ def _is_short(tag: str, value: str) -> bool:
 
 
 def _shortened(slot: Slot) -> Slot:
-    """DuckDB writes decimals of up to 15 digits like doubles, and others with all digits."""
+    """Switches a placeholder to SHORT_DECIMAL if its column is a decimal of up to 15 digits.
+
+    DuckDB formats such decimals like doubles, and wider ones with all their digits.
+    """
     kind = arrow_type(split_column_name(slot.column)[0])
     is_short = pa.types.is_decimal(kind) and kind.precision <= _SHORT_DIGITS_MAX
     return Slot(slot.column, Style.SHORT_DECIMAL) if is_short else slot
@@ -327,7 +332,9 @@ def _iso_time(values: pa.Array) -> pa.Array:
 
 def _text(values: pa.Array) -> pa.Array:
     if values.type != pa.string():
-        raise pa.ArrowTypeError("JSON text in a column of another type")
+        raise pa.ArrowTypeError(
+            "the template expects a string column, but the column has another type"
+        )
     return values
 
 
@@ -359,7 +366,7 @@ _SPELLED: Final[Mapping[Style, Callable[[pa.Array], pa.Array]]] = {
 
 
 def _spelled_bytes(style: Style, kind: pa.DataType, values: Sequence[Value]) -> Sequence[bytes]:
-    """The values as JSON. Common types are written here; all others in the same way as arrays."""
+    """Formats values as JSON: common types in plain Python, other types through Arrow."""
     if kind == pa.string() and style in {Style.PLAIN, Style.ESCAPED, Style.TEXT}:
         texts = [value for value in values if isinstance(value, bytes)]
         if style is not Style.ESCAPED or not any(map(_ESCAPED_BYTES.search, texts)):

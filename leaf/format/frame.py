@@ -1,7 +1,7 @@
 """The frame around every stored block: a version, a checksum and compression.
 
-The checksum is tested before anything is decoded, so a damaged block causes an error and never a
-wrong answer. Data that compression does not make smaller is stored uncompressed. Each thread keeps
+The checksum is verified before anything is decoded, so a damaged block causes an error and never a
+wrong result. Data that compression does not make smaller is stored uncompressed. Each thread keeps
 its own zstd contexts, because creating one takes longer than decompressing a small page.
 """
 
@@ -15,12 +15,14 @@ from zlib_ng.zlib_ng import crc32
 from alder.errors import AlderError, Reason
 
 FRAME_FORMAT: Final = 5
-"""Only templates of typed rows have this version. All other blocks stay readable for earlier
-programs."""
+"""The newest frame version, used only for templates with time or short-decimal styles.
+
+All other blocks use the previous version, so that older releases can still read them.
+"""
 _UNTYPED: Final = 4
 _HEADER: Final = struct.Struct(">BII")
 _LEVEL: Final = 1
-"""The zstd level. Higher ones take several times as long, and columns get no smaller."""
+"""The zstd level. Higher levels are several times slower and do not make columns smaller."""
 
 
 class _Contexts(threading.local):
@@ -37,7 +39,7 @@ _CONTEXTS: Final = _Contexts()
 def framed(payload: bytes, *, typed: bool = False) -> bytes:
     """Puts data into a frame, compressed if that makes it smaller.
 
-    ``typed``: the data are templates that need the newest version (``document_templates``).
+    Set ``typed`` for templates that need the newest frame version (see ``document_templates``).
     """
     body = _CONTEXTS.compressor.compress(payload) if payload else b""
     version = FRAME_FORMAT if typed else _UNTYPED
@@ -61,7 +63,9 @@ def unframed(data: bytes, what: str) -> bytes:
         return bytes(body)
     try:
         if zstandard.frame_content_size(body) != size_bytes:
-            raise AlderError(Reason.CORRUPT, f"{what} can't be decompressed: it has another size")
+            raise AlderError(
+                Reason.CORRUPT, f"{what} can't be decompressed: its size does not match its header"
+            )
         return _CONTEXTS.decompressor.decompress(body)
     except zstandard.ZstdError as error:
         raise AlderError(Reason.CORRUPT, f"{what} can't be decompressed: {error}") from error
@@ -75,8 +79,8 @@ def check_frame(data: bytes, what: str) -> None:
     if version not in (_UNTYPED, FRAME_FORMAT):
         raise AlderError(
             Reason.UNSUPPORTED,
-            f"{what} is stored in format {version}, this program knows format {FRAME_FORMAT}; "
-            "run the version that wrote it",
+            f"{what} is stored in format {version}, but this version of Alder supports format "
+            f"{FRAME_FORMAT}; run the version that wrote it",
         )
     body = memoryview(data)[_HEADER.size :]
     if crc32(body, crc32(data[: _HEADER.size - 4])) != checksum:
@@ -96,5 +100,6 @@ def _with_head(version: int, payload: bytes, body: bytes) -> bytes:
 def _corrupt(what: str) -> AlderError:
     return AlderError(
         Reason.CORRUPT,
-        f"{what} is damaged on disk; the leaf builds the replica again if the log reaches back",
+        f"{what} is damaged on disk; the leaf will rebuild the replica if the source still has "
+        "its records",
     )

@@ -1,7 +1,7 @@
-"""An Arrow array to which values are appended without a copy of the earlier ones.
+"""An Arrow array that can be appended to without copying the existing values each time.
 
-Its buffers have room behind their end. Appending only writes there, so arrays that were handed out
-before never change.
+Its buffers have spare capacity at the end. An append writes only there, so arrays that were
+returned earlier never change.
 """
 
 import numpy as np
@@ -12,7 +12,10 @@ from leaf.format.buffers import string_parts
 
 
 class GrowingArray:
-    """Strings or values of a fixed width, without nulls; ``array`` has all. Not thread-safe."""
+    """An append-only array of strings or fixed-width values, without nulls. Not thread-safe.
+
+    ``array`` holds all values appended so far.
+    """
 
     def __init__(self, kind: pa.DataType) -> None:
         self.array = pa.array([], kind)
@@ -30,7 +33,7 @@ class GrowingArray:
             offsets, data = string_parts(values)
             ends = offsets + (self._data.size_bytes - offsets[0])
             if ends[-1] >= 1 << 31:
-                raise pa.ArrowCapacityError("more strings than one array can hold")
+                raise pa.ArrowCapacityError("the strings exceed the 2 GiB limit of one array")
             buffers = [
                 self._offsets.extend(ends[1:].astype(np.int32)),
                 self._data.extend(data[offsets[0] : offsets[-1]]),
@@ -47,7 +50,7 @@ class _GrowingBuffer:
         self._room = np.empty(0, dtype=np.uint8)
 
     def extend(self, numbers: NDArray[np.integer]) -> pa.Buffer:
-        """Appends the bytes of numbers, and returns all bytes."""
+        """Appends the bytes of the numbers, and returns a buffer with the whole content."""
         begin, end = self.size_bytes, self.size_bytes + numbers.nbytes
         if end > len(self._room):
             room = np.empty(end + end // 8, dtype=np.uint8)

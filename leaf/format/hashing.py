@@ -17,7 +17,7 @@ _WORDS_MAX: Final = 64
 _MULTIPLIER: Final = np.uint64(0x9E3779B97F4A7C15)
 _SHIFT: Final = np.uint64(29)
 _USED: Final = np.asarray([(1 << 8 * used) - 1 for used in range(_WORD_BYTES + 1)], np.uint64)
-"""For each number of bytes, a mask that keeps so many first bytes of a word."""
+"""Entry ``n`` is a mask that keeps the first ``n`` bytes of a 64-bit word."""
 
 
 def hash_values(values: pa.Array) -> NDArray[np.uint32]:

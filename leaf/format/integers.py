@@ -1,9 +1,9 @@
 """Stores integers in few bytes: as differences from the smallest one, or from the previous one.
 
-Differences from the previous integer are good for values that ascend evenly, such as times and row
-ids; if they are all equal, they need no space at all. Numbers of more than two bytes are stored in
-planes: first the lowest byte of all numbers, then the second one of all, and so on. The planes of
-the high bytes compress well.
+Deltas from the previous integer suit values that ascend evenly, such as times and row ids; if all
+deltas are equal, they take no space. Numbers wider than two bytes are stored in byte planes: first
+the lowest byte of every number, then the second byte of every number, and so on. The planes of the
+high bytes compress well.
 """
 
 import struct
@@ -14,13 +14,13 @@ import numpy as np
 from numpy.typing import NDArray
 
 ARRAY_VALUES_MIN: Final = 24
-"""From so many values of a page on, a few calls of numpy cost less than a loop."""
+"""The number of values read from a page from which numpy is faster than a Python loop."""
 _HEADER: Final = struct.Struct(">?qqB")
 Integers = NDArray[np.int64]
 
 
 def encode_integers(values: Integers) -> bytes:
-    """The stored form of the values, of which there must be at least one."""
+    """Serializes a non-empty array of integers."""
     low, high = int(values.min()), int(values.max())
     unsigned = values.view(np.uint64)
     width = _width(high - low)
@@ -42,7 +42,7 @@ def decode_integers(body: memoryview, count: int) -> Integers:
 
 
 def fill_integers(body: memoryview, values: Integers) -> None:
-    """Decodes integers into an existing array, which has their number. Raises ValueError."""
+    """Decodes integers into an existing array of the right length. Raises ValueError."""
     stepped, base, first, width = _header(body, len(values))
     wrapped = values.view(np.uint64)
     rest = wrapped[1:] if stepped else wrapped
@@ -62,17 +62,17 @@ def fill_numbers(body: memoryview, numbers: NDArray[np.integer], end: int) -> No
     else:
         values = _stored(body[_HEADER.size :], len(numbers), width)
     if base + int(values.min()) < 0 or base + int(values.max()) >= end:
-        raise ValueError("numbers that there are not")
+        raise ValueError("a stored number is out of range")
     numbers[:] = values
     if base:
         numbers += base
 
 
 class IntegerLookup:
-    """Reads single integers without decoding the others."""
+    """Reads individual values from encoded integers without decoding the rest."""
 
     def __init__(self, body: bytes, begin: int, count: int) -> None:
-        """``body`` has ``count`` stored integers from ``begin`` on. Raises ValueError."""
+        """``body`` holds ``count`` encoded integers, starting at ``begin``. Raises ValueError."""
         self._stepped, self._base, self._first, width = _header(memoryview(body)[begin:], count)
         begin += _HEADER.size
         self._wraps = not -(1 << 63) <= self._base <= (1 << 63) - (1 << 8 * width)
@@ -84,7 +84,7 @@ class IntegerLookup:
         ]
 
     def at(self, numbers: Sequence[int]) -> list[int]:
-        """The integers at these places, which must ascend and be below ``count``."""
+        """The integers at the given indexes, which must be ascending and less than ``count``."""
         if len(numbers) >= ARRAY_VALUES_MIN:
             return self._by_arrays(np.asarray(numbers))
         if self._stepped:
@@ -96,7 +96,7 @@ class IntegerLookup:
         return list(map(_signed, found)) if self._wraps else found
 
     def one(self, number: int) -> int:
-        """The integer at this place, which must be below ``count``."""
+        """The integer at the given index, which must be less than ``count``."""
         (found,) = self.at((number,))
         return found
 
@@ -127,16 +127,16 @@ class IntegerLookup:
 
 def _header(body: memoryview, count: int) -> tuple[bool, int, int, int]:
     if len(body) < _HEADER.size:
-        raise ValueError("integers that are cut off")
+        raise ValueError("the integer header is truncated")
     stepped, base, first, width = _HEADER.unpack_from(body)
     stored = count - 1 if stepped else count
     if stored < 0 or width > 8 or len(body) != _HEADER.size + stored * width:
-        raise ValueError("integers of another length")
+        raise ValueError("the integer data has the wrong length")
     return stepped, base, first, width
 
 
 def planes_of(values: NDArray[np.uint64]) -> tuple[int, bytes]:
-    """How many bytes each value needs, and the values in so many planes."""
+    """Splits values into byte planes. Returns the number of bytes per value and the planes."""
     width = _width(int(values.max(initial=0)))
     return width, _planes(values, width)
 
@@ -144,12 +144,12 @@ def planes_of(values: NDArray[np.uint64]) -> tuple[int, bytes]:
 def from_planes(body: memoryview, count: int, width: int) -> NDArray[np.uint64]:
     """The inverse of :func:`planes_of`. Raises ValueError."""
     if width > 8 or len(body) != count * width:
-        raise ValueError("planes of another length")
+        raise ValueError("the byte planes have the wrong length")
     return _stored(body, count, width).astype(np.uint64, copy=False)
 
 
 def _stored(body: memoryview, count: int, width: int) -> NDArray[np.unsignedinteger]:
-    """The values in planes, in the smallest type. The length must have been checked."""
+    """Decodes byte planes into a narrow unsigned type. The caller must check their length."""
     if width == 0:
         return np.zeros(count, dtype=np.uint8)
     if width in {1, 2}:

@@ -48,18 +48,24 @@ COUNTERS_KEY: Final = b"counters"
 SCHEMA_KEY: Final = b"schema"
 MANIFEST_KEY: Final = b"manifest"
 REBUILD_KEY: Final = b"rebuild"
-"""The positions of a replica before it was emptied to be built again. Removed once the replica has
-reached them again."""
+"""The key of the positions that a replica had before it was emptied for a rebuild.
+
+It is removed once the replica has reached these positions again.
+"""
 GENERATION_KEY: Final = b"generation"
-"""The number of the leaf's start in which the replica was opened last."""
+"""The key of the leaf generation (its start counter) in which the replica was last opened."""
 REFILL_KEY: Final = b"refill"
-"""The positions from which a replica that has lost rows reads again. Kept as long as it is unknown
-how far the replica had read before."""
+"""The key of the positions from which a replica that lost rows reads its sources again.
+
+It is kept for as long as it is unknown how far the replica had read before the loss.
+"""
 STREAM_PREFIX: Final = b"stream:"
 TOMBSTONE_PREFIX: Final = b"tomb:"
 SETTLED_PREFIX: Final = b"settled:"
-"""The prefix for records that a user has dropped from quarantine or redriven: the value is DROPPED
-or REDRIVEN."""
+"""The key prefix of quarantined records that a user has dropped or redriven.
+
+The value is DROPPED or REDRIVEN.
+"""
 DROPPED: Final = b"dropped"
 REDRIVEN: Final = b"redriven"
 
@@ -71,10 +77,10 @@ _QUARANTINED: Final = struct.Struct(">qI")
 
 @dataclass(frozen=True, slots=True)
 class StreamRecord:
-    """How far the shard has read one partition, here called a stream.
+    """The shard's progress in one source partition, which the leaf calls a stream.
 
-    The number of a stream is its place in the shard's list. ``log_time_us``: the highest log time
-    of its rows, in microseconds since 1970 UTC. ``step_starts``: see
+    The number of a stream is its index in the shard's list of streams. ``log_time_us``: the highest
+    log time of its rows, in microseconds since 1970 UTC. ``step_starts``: see
     :class:`leaf.rows.retention.LogTime`; stored as ``marks``. ``leader_epoch``: Kafka's leader
     epoch of the last record before ``next_offset``; -1 if it is unknown.
     """
@@ -90,7 +96,7 @@ class StreamRecord:
 
 @dataclass(frozen=True, slots=True)
 class Counters:
-    """Numbers that change with every push of rows.
+    """The counters of a shard, which are updated with every push of rows.
 
     ``block_next``: the number of the next tail block. ``rows_late``: rows that were already older
     than the retention period when they arrived.
@@ -115,7 +121,7 @@ class SegmentEntry:
 
 @dataclass(frozen=True, slots=True)
 class Manifest:
-    """The list of segments.
+    """The list of a shard's segments.
 
     ``sealed_to_block``: the first tail block whose rows are not in a segment yet.
     ``tombstone_from``: the first block of tombstones that still exists.
@@ -149,7 +155,7 @@ def tombstone_key(number: int) -> bytes:
 
 
 def quarantine_prefix(stream: int) -> bytes:
-    """How the keys of a stream's quarantined records begin."""
+    """The key prefix of a stream's quarantined records."""
     return _U32.pack(stream)
 
 
@@ -159,7 +165,7 @@ def quarantine_key(stream: int, offset: int) -> bytes:
 
 
 def settled_key(stream: int, place: int) -> bytes:
-    """The key that says whether a record in quarantine, or one document of it, was settled."""
+    """The key that marks a quarantined record, or one of its documents, as dropped or redriven."""
     return SETTLED_PREFIX + quarantine_key(stream, place)
 
 
@@ -184,14 +190,16 @@ def encode_stream(record: StreamRecord) -> bytes:
 
 
 def decode_stream(data: bytes) -> StreamRecord:
-    """Raises AlderError(CORRUPT)."""
+    """The inverse of :func:`encode_stream`. Raises AlderError(CORRUPT)."""
     try:
         fields = orjson.loads(data)
         step_starts = tuple(StepStart(**start) for start in fields["marks"])
         del fields["marks"]
         return StreamRecord(**fields, step_starts=step_starts)
     except (orjson.JSONDecodeError, TypeError, KeyError) as error:
-        raise AlderError(Reason.CORRUPT, f"a stream's record can't be read: {error}") from error
+        raise AlderError(
+            Reason.CORRUPT, f"the stored position of a partition can't be read: {error}"
+        ) from error
 
 
 def encode_counters(counters: Counters) -> bytes:
@@ -207,9 +215,11 @@ def encode_counters(counters: Counters) -> bytes:
 
 
 def decode_counters(data: bytes) -> Counters:
-    """Raises AlderError(CORRUPT)."""
+    """The inverse of :func:`encode_counters`. Raises AlderError(CORRUPT)."""
     if len(data) != _COUNTERS.size:
-        raise AlderError(Reason.CORRUPT, "the shard's counters can't be read")
+        raise AlderError(
+            Reason.CORRUPT, "the shard's stored counters can't be read: they have the wrong length"
+        )
     block_next, rows_born, quarantined, tombstone_next, digest, late = _COUNTERS.unpack(data)
     return Counters(
         block_next, rows_born, quarantined, tombstone_next, int.from_bytes(digest, "big"), late
@@ -222,13 +232,15 @@ def encode_manifest(manifest: Manifest) -> bytes:
 
 
 def decode_manifest(data: bytes) -> Manifest:
-    """Raises AlderError(CORRUPT)."""
+    """The inverse of :func:`encode_manifest`. Raises AlderError(CORRUPT)."""
     try:
         fields = orjson.loads(data)
         fields["segments"] = tuple(SegmentEntry(**entry) for entry in fields["segments"])
         return Manifest(**fields)
     except (orjson.JSONDecodeError, TypeError, KeyError) as error:
-        raise AlderError(Reason.CORRUPT, f"the manifest can't be read: {error}") from error
+        raise AlderError(
+            Reason.CORRUPT, f"the shard's segment manifest can't be read: {error}"
+        ) from error
 
 
 def encode_positions(positions: PositionVector) -> bytes:
@@ -239,7 +251,7 @@ def encode_positions(positions: PositionVector) -> bytes:
 
 
 def decode_positions(data: bytes) -> PositionVector:
-    """The inverse of :func:`encode_positions`. No bytes give an empty vector.
+    """The inverse of :func:`encode_positions`. Empty data gives an empty vector.
 
     Raises AlderError(CORRUPT).
     """
@@ -256,9 +268,9 @@ def encode_tombstones(block: TombstoneBlock) -> bytes:
 
 
 def decode_tombstones(data: bytes) -> TombstoneBlock:
-    """Raises AlderError(CORRUPT)."""
+    """The inverse of :func:`encode_tombstones`. Raises AlderError(CORRUPT)."""
     if len(data) % 32:
-        raise AlderError(Reason.CORRUPT, "a block of tombstones is cut off")
+        raise AlderError(Reason.CORRUPT, "a stored block of tombstones is truncated")
     return TombstoneBlock(*np.frombuffer(data, dtype=">i8").astype(np.int64).reshape(4, -1))
 
 
@@ -271,7 +283,7 @@ def encode_quarantined(reason: str, value: bytes, size_bytes: int) -> bytes:
 def decode_quarantined(
     record: StreamRecord, key: bytes, data: bytes
 ) -> common_pb2.QuarantinedRecord:
-    """A stored record in quarantine as a protobuf message. Raises AlderError(CORRUPT)."""
+    """Decodes a stored quarantined record into a protobuf message. Raises AlderError(CORRUPT)."""
     try:
         size_bytes, length = _QUARANTINED.unpack_from(data)
         value_begin = _QUARANTINED.size + length

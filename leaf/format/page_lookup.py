@@ -1,8 +1,8 @@
 """Reads single values from a page without decoding the others.
 
-A look-up needs a few values from each of many pages. This module uses plain Python on purpose: a
-call of numpy or Arrow takes some microseconds even for short arrays, a slice of bytes only a tenth
-of a microsecond. If many rows of a page are needed, the whole page is decoded instead.
+A point lookup needs a few values from each of many pages. This module uses plain Python on purpose:
+a call of numpy or Arrow takes some microseconds even for short arrays, a slice of bytes only a
+tenth of a microsecond. If many rows of a page are needed, the whole page is decoded instead.
 """
 
 import struct
@@ -25,7 +25,7 @@ from leaf.format.pages import (
 from leaf.format.strings import StringLookup
 
 _CHOSEN_SHARE: Final = 16
-"""If more than one in so many rows of a page is needed, it is faster to decode the whole page."""
+"""If more than 1/N of a page's rows are needed, decoding the whole page is faster."""
 _FLOAT: Final = struct.Struct("<d")
 Value = object
 """A value in plain Python: strings are bytes; integers, times, dates and codes are int; floats are
@@ -33,7 +33,7 @@ float and booleans bool. Lists and other types are as in Arrow's ``to_pylist``. 
 
 
 class _ValueLookup(Protocol):
-    """Reads single values of a page: several at ascending places, or one."""
+    """Reads individual values of a page: one, or several at ascending indexes."""
 
     def at(self, numbers: Sequence[int]) -> Sequence[Value]: ...
 
@@ -52,13 +52,13 @@ class PageLookup:
 
     @property
     def size_bytes(self) -> int:
-        """An estimate of its memory, including the places where strings end."""
+        """Estimated memory use in bytes, including the end offsets of strings."""
         head = self._payload[: HEADER.size]
         rows = HEADER.unpack(head)[1] if len(head) == HEADER.size else 0
         return len(self._payload) + 4 * min(rows, PAGE_ROWS) + 512
 
     def array(self, rows: Sequence[int]) -> pa.Array:
-        """The values of some rows: at least one, with ascending numbers.
+        """The values of the given rows as an Arrow array. ``rows`` is ascending and not empty.
 
         Raises ValueError, IndexError, OverflowError, struct.error, ArrowException.
         """
@@ -71,12 +71,12 @@ class PageLookup:
         return values
 
     def values(self, rows: Sequence[int]) -> Sequence[Value]:
-        """The values of some rows in plain Python. Strings are not checked to be valid UTF-8."""
+        """The values of the given rows as Python objects. Strings are not validated as UTF-8."""
         values = self._values
         if values is None:
             values = self._opened()
         if rows[-1] >= self._rows:
-            raise ValueError(f"{self._rows} rows")
+            raise ValueError(f"row number out of range: the page has {self._rows} rows")
         bitmap = self._bitmap
         if bitmap is None:
             return values.at(rows)
@@ -93,7 +93,7 @@ class PageLookup:
         if values is None:
             values = self._opened()
         if row >= self._rows:
-            raise ValueError(f"{self._rows} rows")
+            raise ValueError(f"row number out of range: the page has {self._rows} rows")
         bitmap = self._bitmap
         if bitmap is None:
             return values.one(row)
@@ -105,18 +105,18 @@ class PageLookup:
         return values.one(rank + (last & (1 << (row & 7)) - 1).bit_count())
 
     def _opened(self) -> _ValueLookup:
-        """Reads the beginning of the page at the first use. Raises like :func:`decode_values`."""
+        """Parses the page header on first use. Raises the same errors as :func:`decode_values`."""
         payload, kind = self._payload, self._kind
         presence, rows = HEADER.unpack_from(payload)
         if rows > PAGE_ROWS or presence > NONE:
-            raise ValueError(f"{rows} rows, or an unknown encoding")
+            raise ValueError(f"invalid page header: too many rows ({rows}) or an unknown encoding")
         begin, count, bitmap = HEADER.size, rows, None
         if presence == SOME and _is_plain(kind):
             begin += (rows + 7) // 8
             bitmap = payload[HEADER.size : begin]
             count = (int.from_bytes(bitmap, "little") & (1 << rows) - 1).bit_count()
             if len(bitmap) != (rows + 7) // 8:
-                raise ValueError("a bitmap that is cut off")
+                raise ValueError("the null bitmap is truncated")
         if presence == NONE:
             values: _ValueLookup = _Nothing()
         elif not _is_plain(kind):
@@ -143,7 +143,7 @@ class _Nothing:
 
 
 class _Decoded:
-    """For types whose single values can't be read: decodes the whole page."""
+    """A lookup in a fully decoded page, for types whose values can't be read individually."""
 
     def __init__(self, values: pa.Array) -> None:
         self._values = values
@@ -161,7 +161,7 @@ class _Floats:
 
     def __init__(self, body: bytes, begin: int, count: int) -> None:
         if len(body) != begin + 8 * count:
-            raise ValueError("floats of another number")
+            raise ValueError("the float data has the wrong length")
         self._body, self._begin, self._count = body, begin, count
 
     def at(self, numbers: Sequence[int]) -> Sequence[Value]:
@@ -174,7 +174,7 @@ class _Floats:
 class _Bits:
     def __init__(self, body: bytes, begin: int, count: int) -> None:
         if len(body) != begin + (count + 7) // 8:
-            raise ValueError("bits of another number")
+            raise ValueError("the boolean data has the wrong length")
         self._body, self._begin = body, begin
 
     def at(self, numbers: Sequence[int]) -> Sequence[Value]:
@@ -192,7 +192,7 @@ def _is_plain(kind: pa.DataType) -> bool:
 
 
 def _ranks(bitmap: bytes, rows: Sequence[int]) -> tuple[list[int], list[int]]:
-    """Those of the ascending rows that have a value, and how many rows before each have one."""
+    """The rows (ascending) that are not null, and the index of each among the non-null values."""
     if len(rows) >= ARRAY_VALUES_MIN:
         flags = np.unpackbits(np.frombuffer(bitmap, np.uint8), bitorder="little").view(np.bool_)
         wanted = np.asarray(rows)

@@ -1,9 +1,9 @@
-"""Pages: some thousand values of one column, in a compact encoding for their type.
+"""Pages: a few thousand values of one column, in a compact encoding for their type.
 
-A page begins with the number of rows and, if only some of them have a value, one bit per row. Then
-only the existing values follow. Integers, strings, floats and booleans each have their own
-format; times, dates and dictionary codes are stored as integers. Lists are stored as their lengths
-and the elements of all lists, and all other types as an Arrow stream.
+A page begins with the number of rows and, if only some of them have a value, one bit per row. The
+non-null values follow. Integers, strings, floats and booleans each have their own format; times,
+dates and dictionary codes are stored as integers. Lists are stored as their lengths and the
+elements of all lists, and all other types as an Arrow stream.
 """
 
 import struct
@@ -31,9 +31,9 @@ from leaf.format.strings import decode_parts, encode_strings, placed
 
 PAGE_ROWS: Final = 8192
 VALUES_MAX: Final = 1 << 24
-"""The most elements in all lists of a page, so that a damaged page can't need too much memory."""
+"""The limit on list elements per page, so that a damaged page can't exhaust memory."""
 HEADER: Final = struct.Struct(">BI")
-"""The beginning of a page: whether no, some or all rows have a value, and the number of rows."""
+"""The page header: whether all, some or none of the rows have a value, and the row count."""
 UNDECODABLE: Final = (ValueError, IndexError, OverflowError, struct.error, pa.ArrowException)
 """The exceptions that decoding a damaged page can raise."""
 ALL: Final = 0
@@ -47,7 +47,7 @@ def encode_page(values: pa.Array) -> bytes:
 
 
 def encode_pages(values: pa.Array, page_rows: int) -> list[bytes]:
-    """Divides values into pages of ``page_rows`` rows; the last page may have fewer."""
+    """Encodes values as pages of ``page_rows`` rows each; the last page may have fewer."""
     if not values.null_count or len(values) <= page_rows:
         begins = range(0, len(values), page_rows)
         return [encode_page(values.slice(begin, page_rows)) for begin in begins]
@@ -74,7 +74,7 @@ def decode_page(data: bytes, kind: pa.DataType, what: str, rows_max: int = PAGE_
 def fill_codes(data: bytes, what: str, terms_count: int, codes: NDArray[np.integer]) -> None:
     """Decodes a page of dictionary codes into an existing array: code + 1, or 0 for a null.
 
-    ``codes`` has an entry per row, and its type must have room for ``terms_count``. Raises
+    ``codes`` has one entry per row, and its type must be able to hold ``terms_count``. Raises
     AlderError: CORRUPT, also if a code is not in the dictionary, or UNSUPPORTED.
     """
     payload = memoryview(unframed(data, what))
@@ -114,16 +114,16 @@ def fill_page_integers(data: bytes, what: str, values: Integers, valid: NDArray[
 def _of_rows(
     payload: memoryview, rows_count: int
 ) -> tuple[NDArray[np.bool_] | None, int, memoryview]:
-    """Which rows have a value (None: all), how many have one, and the stored values."""
+    """Checks a page's row count. Returns its non-null mask (None: no nulls), count and data."""
     rows, present, body = _presence(payload, PAGE_ROWS)
     if rows != rows_count:
-        raise ValueError(f"{rows} rows")
+        raise ValueError(f"unexpected number of rows in the page: {rows}")
     return present, rows if present is None else int(np.count_nonzero(present)), body
 
 
 @contextmanager
 def decoding(what: str) -> Iterator[None]:
-    """Turns errors of decoding into AlderError(CORRUPT); ``what`` names the block."""
+    """Converts decoding errors to AlderError(CORRUPT); ``what`` names the block in the message."""
     try:
         yield
     except UNDECODABLE as error:
@@ -131,12 +131,12 @@ def decoding(what: str) -> Iterator[None]:
 
 
 def undecodable(what: str, error: Exception) -> AlderError:
-    """The AlderError for one of the exceptions in UNDECODABLE."""
+    """Wraps an exception of one of the UNDECODABLE types in AlderError(CORRUPT)."""
     return AlderError(Reason.CORRUPT, f"{what} can't be decoded: {error}")
 
 
 def encode_values(values: pa.Array) -> bytes:
-    """The values of a page without a frame around them."""
+    """Encodes the values of a page, without the enclosing frame."""
     if values.null_count:
         return _encode(validity(values), values.drop_null())
     return _encode(np.ones(len(values), dtype=bool), values)
@@ -157,10 +157,10 @@ def decode_values(payload: memoryview, kind: pa.DataType, rows_max: int) -> pa.A
 def _presence(
     payload: memoryview, rows_max: int
 ) -> tuple[int, NDArray[np.bool_] | None, memoryview]:
-    """The number of rows, which of them have a value (None: all), and the stored values."""
+    """Splits a page into its row count, its non-null mask (None: no nulls) and its value data."""
     presence, rows = HEADER.unpack_from(payload)
     if rows > rows_max or presence > NONE:
-        raise ValueError(f"{rows} rows, or an unknown encoding")
+        raise ValueError(f"invalid page header: too many rows ({rows}) or an unknown encoding")
     body = payload[HEADER.size :]
     if presence == ALL:
         return rows, None, body
@@ -169,7 +169,7 @@ def _presence(
     bitmap = np.frombuffer(body[: (rows + 7) // 8], np.uint8)
     present = np.unpackbits(bitmap, bitorder="little")[:rows].view(np.bool_)
     if len(present) != rows:
-        raise ValueError("a bitmap that is cut off")
+        raise ValueError("the null bitmap is truncated")
     return rows, present, body[(rows + 7) // 8 :]
 
 
@@ -184,14 +184,14 @@ def is_integral(kind: pa.DataType) -> bool:
 
 
 def integers_of(values: pa.Array) -> NDArray[np.int64]:
-    """The values of an array of integers or times; those of nulls have no meaning."""
+    """The values of an integer or time array as int64. The entries for nulls are undefined."""
     raw = values.view(pa.int32() if values.type.bit_width == 32 else pa.int64())
     filled = raw.fill_null(0) if raw.null_count else raw
     return np.asarray(filled).astype(np.int64)
 
 
 def _encode(mask: NDArray[np.bool_], present: pa.Array) -> bytes:
-    """The stored form of a page: which rows have a value (``mask``), and these values."""
+    """Encodes a page from its non-null mask and its non-null values."""
     if not len(present):
         return HEADER.pack(NONE, len(mask))
     if len(present) == len(mask):
@@ -243,7 +243,7 @@ def _decode_present(
     if pa.types.is_boolean(kind):
         bits = np.unpackbits(np.frombuffer(body, np.uint8), bitorder="little")
         if not count <= len(bits) < count + 8:
-            raise ValueError("bits of another number")
+            raise ValueError("the boolean data has the wrong length")
         return _spread(pa.array(bits[:count].astype(bool)), present)
     try:
         column = from_bytes(body).column("values").combine_chunks()
@@ -251,7 +251,7 @@ def _decode_present(
         raise ValueError(str(error)) from error
     values = column.chunk(0) if isinstance(column, pa.ChunkedArray) else column
     if values.type != kind or len(values) != count:
-        raise ValueError("values of another type")
+        raise ValueError("the values have the wrong type or count")
     return _spread(values, present)
 
 
@@ -290,5 +290,5 @@ def _spread(values: pa.Array, present: NDArray[np.bool_] | None) -> pa.Array:
 
 
 def is_text(kind: pa.DataType) -> bool:
-    """True for types whose values are bytes of any length."""
+    """True for the variable-length types string and binary."""
     return bool(pa.types.is_string(kind) or pa.types.is_binary(kind))

@@ -6,11 +6,11 @@ number of rows of each term, so that counting reads no page.
 
 A term that many rows have is dense. It is also stored as a plain bit per row, so that it can be
 combined quickly with a condition that few rows meet. Sets over several segments are roaring
-bitmaps, which are built in memory (`leaf/indexes/shard_postings.py`).
+bitmaps, which are built in memory (`leaf/query/shard_postings.py`).
 
-For values that hardly repeat, hashes with their rows are stored, for look-ups of single values.
-They are sorted by hash, in pages that are numbered by the top bits of the hash, so a look-up reads
-one small page. It may also find a few other rows, because only a part of each hash is stored.
+For values that rarely repeat, (hash, row) pairs are stored to look up single values. They are
+sorted by hash, in pages that are numbered by the top bits of the hash, so a lookup reads one small
+page. It may also find a few other rows, because only a part of each hash is stored.
 
 Both forms are built by a single sort, without a Python loop over the terms.
 """
@@ -33,22 +33,24 @@ HASHES_PER_PAGE: Final = 4096
 ROWS_PER_PAGE: Final = 8192
 """The number of rows in a page of postings."""
 ROWS_MAX: Final = 1 << 26
-"""The most rows in a segment, so that a damaged block can't need too much memory."""
+"""The limit on rows per segment, so that a damaged block can't exhaust memory."""
 LOW_BITS: Final = 8
-"""So many more bits of a hash are stored than are needed to number all rows."""
+"""How many hash bits are stored in addition to the number of bits in a row number."""
 DENSE_SHARE: Final = 32
-"""A term is dense if at least one in so many rows has it. Then one bit per row takes no more space
-than the row numbers."""
+"""A term is dense if at least 1/N of the rows have it.
+
+From that share on, one bit per row takes no more space than the row numbers.
+"""
 DENSE_MIN: Final = 1024
-"""The fewest rows of a dense term."""
+"""The minimum number of rows of a dense term."""
 _COUNTS_HEADER: Final = struct.Struct(">IB")
 _HASH_HEADER: Final = struct.Struct(">IBB")
 _ROW_BITS: Final = np.uint64(32)
 RowNumbers = NDArray[np.int64]
 Bits = NDArray[np.uint8]
-"""One bit per row of a segment, from the lowest bit on; the bits after the last row are 0."""
+"""A bitmap with one bit per row of a segment, lowest bit first, padded with zeros."""
 HashedRows = NDArray[np.uint64]
-"""Pairs in one integer each: the hash is the upper half, its row the lower half."""
+"""(hash, row) pairs, each packed into one integer: the hash in the upper 32 bits."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -59,12 +61,12 @@ class TermPostings:
     rows: NDArray[np.uint32]
 
     def rows_of(self, term: int) -> RowNumbers:
-        """The rows of a term by its number."""
+        """The rows that have the term with the given number."""
         begin, end = int(self.offsets[term]), int(self.offsets[term + 1])
         return self.rows[begin:end].astype(np.int64)
 
     def encode(self) -> tuple[bytes, list[bytes]]:
-        """The stored form: a block with the number of rows of each term, and pages with the rows.
+        """Serializes the postings: a block with the row count of each term, and pages of rows.
 
         :func:`term_offsets` and :func:`term_rows` read them.
         """
@@ -94,19 +96,19 @@ def are_dense(offsets: NDArray[np.uint32], rows_count: int) -> NDArray[np.bool_]
 
 
 def _dense_min(rows_count: int) -> float:
-    """The least number of rows of a dense term."""
+    """The minimum number of rows that makes a term dense in a segment of ``rows_count`` rows."""
     return max(DENSE_MIN, rows_count / DENSE_SHARE)
 
 
 def bits_of(rows: RowNumbers, rows_count: int) -> Bits:
-    """The bits of these rows."""
+    """Builds a bitmap of ``rows_count`` bits in which the given rows are set."""
     flags = np.zeros(rows_count, dtype=bool)
     flags[rows] = True
     return np.packbits(flags, bitorder="little")
 
 
 def encode_bits(bits: Bits) -> bytes:
-    """The stored form of bits."""
+    """Serializes a row bitmap as a block."""
     return framed(bits.tobytes())
 
 
@@ -115,22 +117,25 @@ def decode_bits(data: bytes, rows_count: int, what: str) -> Bits:
     bits = np.frombuffer(unframed(data, what), np.uint8)
     with decoding(what):
         if len(bits) != -(-rows_count // 8) or (rows_count % 8 and bits[-1] >> rows_count % 8):
-            raise ValueError("bits of another number of rows")
+            raise ValueError("the bitmap does not match the segment's row count")
     return bits
 
 
 def term_offsets(data: bytes, what: str) -> NDArray[np.uint32]:
-    """Where the rows of each term begin, and the last ones end. Raises AlderError(CORRUPT)."""
+    """Decodes the start offset of each term's rows, followed by the total number of rows.
+
+    Raises AlderError(CORRUPT).
+    """
     payload = memoryview(unframed(data, what))
     with decoding(what):
         terms_count, width = _COUNTS_HEADER.unpack_from(payload)
         if terms_count > ROWS_MAX or width > 4:
-            raise ValueError("more than a segment has")
+            raise ValueError("the term count or the width of the counts is too large")
         counts = from_planes(payload[_COUNTS_HEADER.size :], terms_count, width)
         offsets = np.zeros(terms_count + 1, dtype=np.uint64)
         np.cumsum(counts, out=offsets[1:])
         if offsets[-1] > ROWS_MAX:
-            raise ValueError("more rows than a segment has")
+            raise ValueError("the row count exceeds the limit for a segment")
     return offsets.astype(np.uint32)
 
 
@@ -145,7 +150,7 @@ def term_rows(data: bytes, offsets: NDArray[np.uint32], page: int, what: str) ->
     with decoding(what):
         width = payload[0]
         if count <= 0 or width > 4:
-            raise ValueError("a page that there is not")
+            raise ValueError("invalid page number or row width")
         steps = from_planes(payload[1:], count, width)
         inside = np.searchsorted(offsets, [begin, begin + count], "right")
         firsts = offsets[inside[0] : inside[1]].astype(np.int64) - begin
@@ -156,7 +161,7 @@ def term_rows(data: bytes, offsets: NDArray[np.uint32], page: int, what: str) ->
 
 
 def term_postings(codes: pa.Array, terms_count: int) -> TermPostings:
-    """The postings of a column given by codes (null: no term)."""
+    """Builds the postings of a column from its dictionary codes. Null codes are skipped."""
     rows = np.flatnonzero(validity(codes)).astype(np.uint32)
     present = np.asarray(codes.drop_null())
     counts = np.bincount(present, minlength=terms_count)
@@ -165,9 +170,7 @@ def term_postings(codes: pa.Array, terms_count: int) -> TermPostings:
 
 
 def _stable_order(codes: NDArray[np.int32], terms_count: int) -> NDArray[np.int64]:
-    """Like a stable argsort, but faster: it sorts by 16 bits at a time, for which numpy uses a
-    radix sort.
-    """
+    """A faster stable argsort: sorts by 16 bits at a time, for which numpy uses radix sort."""
     order: NDArray[np.int64] = np.argsort(codes.astype(np.uint16), kind="stable")
     if terms_count > 1 << 16:
         high = (codes >> 16).astype(np.uint16)[order]
@@ -176,29 +179,29 @@ def _stable_order(codes: NDArray[np.int32], terms_count: int) -> NDArray[np.int6
 
 
 def hashed_rows(hashes: NDArray[np.uint32], rows: NDArray[np.uint32]) -> HashedRows:
-    """Hashes with their rows, sorted."""
+    """Packs hashes and their rows into pairs, sorted by hash."""
     pairs: HashedRows = (hashes.astype(np.uint64) << _ROW_BITS) | rows
     pairs.sort()
     return pairs
 
 
 def distinct_hashes(pairs: HashedRows) -> int:
-    """How many hashes there are."""
+    """The number of distinct hashes in sorted (hash, row) pairs."""
     return 1 + int(np.count_nonzero(np.diff(pairs >> _ROW_BITS))) if len(pairs) else 0
 
 
 def hash_bits(rows_count: int) -> int:
-    """How many top bits of a hash are the number of its page."""
+    """How many top bits of a hash select its page."""
     return max(0, (rows_count - 1) // HASHES_PER_PAGE).bit_length()
 
 
 def kept_bits(rows_count: int) -> int:
-    """How many top bits of a hash are stored, including those that are the number of its page."""
+    """How many top bits of a hash are stored, including the bits that select its page."""
     return min(32, max(0, rows_count - 1).bit_length() + LOW_BITS)
 
 
 def hash_pages(pairs: HashedRows, bits: int) -> list[tuple[int, bytes]]:
-    """The stored form of sorted hashes: the pages that are not empty, with their numbers."""
+    """Serializes sorted (hash, row) pairs. Returns the number and data of each non-empty page."""
     kept = max(kept_bits(len(pairs)), bits + LOW_BITS)
     hashes = (pairs >> np.uint64(64 - kept)).astype(np.int64)
     rows = (pairs & np.uint64(0xFFFFFFFF)).astype(np.uint32)
@@ -222,7 +225,7 @@ def page_of(hashes: NDArray[np.uint32], bits: int) -> NDArray[np.int64]:
 
 
 def rows_with_hash(data: bytes, wanted: int, bits: int, what: str) -> RowNumbers:
-    """The rows of a hash in a stored page, ascending, and possibly a few other rows.
+    """Looks up a hash in a stored page. The rows ascend and may include false positives.
 
     Raises AlderError(CORRUPT).
     """
@@ -233,15 +236,15 @@ def rows_with_hash(data: bytes, wanted: int, bits: int, what: str) -> RowNumbers
 
 
 def hash_entries(data: bytes, what: str) -> tuple[NDArray[np.int64], NDArray[np.uint32], int]:
-    """The hashes of a stored page, ascending, their rows, and how many bits each hash has.
+    """Decodes a hash page into its hashes (ascending), their rows, and the bits per hash.
 
-    These are the bits after the number of the page. Raises AlderError(CORRUPT).
+    The hashes exclude the top bits, which select the page. Raises AlderError(CORRUPT).
     """
     payload = memoryview(unframed(data, what))
     try:
         count, kept, half_bytes = _HASH_HEADER.unpack_from(payload)
         if not LOW_BITS <= kept <= 32 or not 0 < half_bytes <= 8 or count > ROWS_MAX:
-            raise ValueError("unknown widths")
+            raise ValueError("invalid hash page header")
         middle = _HASH_HEADER.size + (count + (1 << (kept - LOW_BITS)) + 7) // 8
         bits = np.unpackbits(np.frombuffer(payload[_HASH_HEADER.size : middle], np.uint8))
         highs = np.flatnonzero(bits.view(np.bool_)) - np.arange(count)
@@ -264,7 +267,7 @@ def _packed_hashes(hashes: NDArray[np.int64], kept: int) -> bytes:
 
 
 def _packed_rows(rows: NDArray[np.uint32], half_bytes: int) -> bytes:
-    """The stored form of rows: whole bytes; if half a byte remains, two rows share a byte."""
+    """Packs row numbers into ``half_bytes`` nibbles each; two rows share the byte of an odd one."""
     whole = half_bytes // 2
     parts = rows.astype("<u4").view(np.uint8).reshape(len(rows), 4)
     packed = np.ascontiguousarray(parts[:, :whole].T).tobytes()
@@ -279,7 +282,7 @@ def _unpacked_rows(body: memoryview, count: int, half_bytes: int) -> NDArray[np.
     """The inverse of :func:`_packed_rows`. Raises ValueError."""
     whole = half_bytes // 2
     if len(body) != count * whole + (half_bytes % 2) * ((count + 1) // 2):
-        raise ValueError("rows of another length")
+        raise ValueError("the row data has the wrong length")
     parts = np.zeros((count, 4), dtype=np.uint8)
     for plane in range(whole):
         parts[:, plane] = np.frombuffer(body, np.uint8, count, plane * count)

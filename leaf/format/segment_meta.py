@@ -1,6 +1,6 @@
-"""The description of a segment: its columns, how each is stored and indexed, and its zone maps.
+"""Segment metadata: the columns, how each is stored and indexed, and their zone maps.
 
-Also the keys of a segment's blocks, which consist of the segment's number and a suffix.
+This module also defines the keys of a segment's blocks: the segment number and a suffix.
 """
 
 import struct
@@ -54,7 +54,7 @@ class Block:
 
 @dataclass(frozen=True, slots=True)
 class IndexMeta:
-    """An index of a column; ``details`` are numbers that are needed to read its blocks."""
+    """The metadata of one index of a column; ``details`` are parameters for reading its blocks."""
 
     kind: Index
     details: Mapping[str, int] = field(default_factory=dict)
@@ -62,11 +62,11 @@ class IndexMeta:
 
 @dataclass(frozen=True, slots=True)
 class ColumnMeta:
-    """The description of one column.
+    """The metadata of one column of a segment.
 
-    It is stored in pages of ``page_rows`` rows. A zone, for which the zone map has the smallest and
-    largest value, is one or more whole pages with ``zone_rows`` rows. The last page and zone may
-    have fewer rows. Pages of a zone without any value are not stored. ``coded``: the column is
+    The column is stored in pages of ``page_rows`` rows. A zone, the unit of the zone map, consists
+    of one or more whole pages and has ``zone_rows`` rows. The last page and the last zone may be
+    shorter. The pages of an all-null zone are not stored. ``coded`` is True if the column is
     dictionary-encoded.
     """
 
@@ -107,7 +107,7 @@ class ColumnMeta:
 
 @dataclass(frozen=True, slots=True)
 class SegmentMeta:
-    """The description of a segment.
+    """The metadata of a segment.
 
     Its rows are sorted by the fields ``cluster_by``, then by row id. ``last_row_ids`` has the
     largest row id of each stream.
@@ -135,13 +135,13 @@ def parts_of(suffix: bytes) -> tuple[int, int, int]:
             return column, part, page
     raise AlderError(
         Reason.UNSUPPORTED,
-        f"a segment has a block {suffix.hex()} of a kind that this program does not know; run the "
-        "version that wrote it",
+        f"a segment contains a block ({suffix.hex()}) of a kind that this version of Alder does "
+        "not know; run the version that wrote it",
     )
 
 
 def encode_meta(meta: SegmentMeta) -> bytes:
-    """The stored form of the description."""
+    """Serializes a segment's metadata as a block."""
     return framed(
         orjson.dumps(
             {
@@ -172,8 +172,8 @@ def decode_meta(data: bytes, what: str) -> SegmentMeta:
     except (orjson.JSONDecodeError, AttributeError, TypeError, KeyError, ValueError) as error:
         raise AlderError(
             Reason.UNSUPPORTED,
-            f"{what} is sound, but not known to this program ({error}); run the version that wrote "
-            "it",
+            f"{what} is intact, but this version of Alder can't interpret it ({error}); run the "
+            "version that wrote it",
         ) from error
 
 
@@ -203,5 +203,5 @@ def _zone(entry: Mapping[str, Any]) -> Zone:
 def _count(value: object, least: int = 0) -> int:
     """Checks that a value is an integer and at least ``least``. Raises ValueError."""
     if type(value) is not int or value < least:
-        raise ValueError(f"{value!r} is no number of at least {least}")
+        raise ValueError(f"expected an integer of at least {least}, got {value!r}")
     return value

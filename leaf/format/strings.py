@@ -1,7 +1,7 @@
 """Stores strings in few bytes: first their lengths, then the bytes of all strings.
 
-Strings of one length have no lengths, and the bytes that are the same in all of them (the prefix of
-an address, the dashes of a UUID, the year of a time) are kept once.
+If all strings have the same length, no lengths are stored, and bytes that are the same in every
+string (the prefix of an address, the dashes of a UUID, the year of a time) are stored once.
 """
 
 import re
@@ -24,7 +24,7 @@ Bytes = NDArray[np.uint8]
 
 
 def encode_strings(values: pa.Array) -> bytes:
-    """The stored form of string or binary values: at least one, without nulls."""
+    """Serializes a non-empty string or binary array without nulls."""
     offsets, data = string_parts(values)
     data = data[offsets[0] : offsets[-1]]
     lengths = np.diff(offsets)
@@ -44,22 +44,22 @@ def decode_strings(body: memoryview, kind: pa.DataType, count: int) -> pa.Array:
 def decode_parts(body: memoryview, count: int) -> tuple[NDArray[np.int64], Bytes]:
     """The lengths and the bytes of stored strings. Raises ValueError."""
     if len(body) < _HEADER.size:
-        raise ValueError("strings that are cut off")
+        raise ValueError("the string header is truncated")
     width, length = _HEADER.unpack_from(body)
     body = body[_HEADER.size :]
     if width == _FIXED:
         return np.full(count, length, dtype=np.int64), _decode_fixed(body, count, length)
     if width not in _WIDTHS or len(body) < count * width:
-        raise ValueError("strings without lengths")
+        raise ValueError("the string lengths are missing or invalid")
     lengths = np.frombuffer(body, f"<u{width}", count).astype(np.int64)
     return lengths, np.frombuffer(body, np.uint8, offset=count * width)
 
 
 class StringLookup:
-    """Reads single strings without decoding the others."""
+    """Reads individual values from encoded strings without decoding the rest."""
 
     def __init__(self, body: bytes, begin: int, count: int) -> None:
-        """``body`` has ``count`` stored strings from ``begin`` on.
+        """``body`` holds ``count`` encoded strings, starting at ``begin``.
 
         Raises ValueError, struct.error.
         """
@@ -71,22 +71,22 @@ class StringLookup:
         if width == _FIXED:
             self._pieces = self._parse_fixed(begin, count, length)
         elif width not in _WIDTHS or len(body) < begin + count * width:
-            raise ValueError("strings without lengths")
+            raise ValueError("the string lengths are missing or invalid")
         else:
             lengths = np.frombuffer(body, f"<u{width}", count, begin)
             self._begin = begin + count * width
             ends = np.zeros(count + 1, dtype=np.int64)
             np.cumsum(lengths, out=ends[1:])
             if self._begin + ends[-1] != len(body) or len(body) >= 1 << 31:
-                raise ValueError("lengths that don't add up")
+                raise ValueError("the string lengths do not match the size of the data")
             self._ends = ends.astype(np.int32)
 
     def at(self, numbers: Sequence[int]) -> list[bytes]:
-        """The strings at these places, which must be below ``count``."""
+        """The strings at the given indexes, which must be less than ``count``."""
         return [self.one(number) for number in numbers]
 
     def one(self, number: int) -> bytes:
-        """The string at this place, which must be below ``count``."""
+        """The string at the given index, which must be less than ``count``."""
         if self._pieces is None:
             begin, ends = self._begin, self._ends
             return self._body[begin + ends.item(number) : begin + ends.item(number + 1)]
@@ -97,11 +97,10 @@ class StringLookup:
         return b"".join([one if isinstance(one, bytes) else own[one] for one in self._pieces])
 
     def _parse_fixed(self, begin: int, count: int, length: int) -> list[bytes | slice]:
-        """The pieces of strings that have the same length and partly the same bytes.
+        """Parses the layout of fixed-length strings into the pieces that make up each string.
 
-        A piece is either bytes that are equal in all strings, or a slice of the bytes that are
-        stored for each string. The list is empty in the simple case that only the beginning is
-        equal in all strings, or nothing.
+        A piece is either bytes that all strings share, or a slice of the bytes stored per string.
+        The list is empty in the simple case where the strings share only a prefix, or nothing.
         """
         constant = begin + (length + 7) // 8
         mask = int.from_bytes(self._body[begin:constant], "big")
@@ -109,7 +108,7 @@ class StringLookup:
         self._step = varies.count("1")
         self._begin = constant + length - self._step
         if len(self._body) != self._begin + count * self._step:
-            raise ValueError("strings of another length")
+            raise ValueError("the string data has the wrong length")
         pieces: list[bytes | slice] = []
         place = 0
         for run in _RUN.findall(varies):
@@ -154,7 +153,7 @@ def _decode_fixed(body: memoryview, count: int, length: int) -> Bytes:
     varies = np.unpackbits(mask)[:length].astype(bool)
     constants, varying = length - int(varies.sum()), int(varies.sum())
     if len(varies) != length or len(body) != mask_bytes + constants + count * varying:
-        raise ValueError("strings of another length")
+        raise ValueError("the string data has the wrong length")
     stored = np.frombuffer(body, np.uint8, count * varying, mask_bytes + constants)
     matrix = stored.reshape(count, varying)
     if not constants:

@@ -1,7 +1,7 @@
 """Zone maps: the smallest and largest value of a page, so that queries can skip pages.
 
-Bounds must never exclude a page that matches. Of long strings only the beginning is stored, so it
-is compared only with the same beginning of the wanted value. A page with a NaN, which is greater
+The bounds must never exclude a page that has a match. For long strings only a prefix is stored, and
+it is compared with the same prefix of the search value. A page that contains NaN, which is greater
 than all other values, has no bounds.
 """
 
@@ -21,7 +21,10 @@ Bound = int | float | str
 
 @dataclass(frozen=True, slots=True)
 class Zone:
-    """The bounds of one page; None if they are unknown. Times are integers in their unit."""
+    """The row count, null count and value bounds of a page.
+
+    The bounds are None if they are unknown. Times are integers in the unit of their type.
+    """
 
     rows: int
     nulls: int
@@ -35,7 +38,7 @@ class Zone:
 
 
 def zone_of(values: pa.Array) -> Zone:
-    """The zone of a page."""
+    """Computes the zone map entry (row count, null count, minimum and maximum) of a page."""
     nulls = values.null_count
     low: Bound | None = None
     high: Bound | None = None
@@ -55,7 +58,7 @@ def zone_of(values: pa.Array) -> Zone:
 
 
 def zone_of_codes(codes: pa.Array, terms: pa.Array) -> Zone:
-    """The zone of a page of dictionary codes; ``terms`` is the sorted dictionary."""
+    """Computes the zone map entry of a page of codes; ``terms`` is the sorted dictionary."""
     nulls = codes.null_count
     if nulls == len(codes):
         return Zone(len(codes), nulls)
@@ -65,7 +68,7 @@ def zone_of_codes(codes: pa.Array, terms: pa.Array) -> Zone:
 
 
 def joined_zone(zones: Sequence[Zone]) -> Zone:
-    """The zone of several pages together."""
+    """Combines the zone map entries of several pages into one."""
     rows, nulls = sum(zone.rows for zone in zones), sum(zone.nulls for zone in zones)
     lows = [zone.low for zone in zones if zone.low is not None]
     highs = [zone.high for zone in zones if zone.high is not None]

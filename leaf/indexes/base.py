@@ -1,8 +1,8 @@
 """The interfaces of all kinds of index.
 
 An :class:`IndexKind` has no state. It turns the values of a column into blocks to store, and opens
-stored blocks as a :class:`ColumnIndex`, which answers conditions. This reads its blocks through
-:class:`ColumnBlocks`.
+stored blocks as a :class:`ColumnIndex`, which finds the rows for a condition. A
+:class:`ColumnIndex` reads its blocks through :class:`ColumnBlocks`.
 """
 
 from collections.abc import Callable, Mapping, Sequence
@@ -22,12 +22,12 @@ from leaf.indexes.row_sets import RowSet
 T = TypeVar("T")
 Scalar = str | int | float
 Part = tuple[NDArray[np.generic], ...]
-"""The data for the index from one run of rows of a column. Each kind has its own arrays."""
+"""Intermediate index data for one range of a column's rows. The arrays depend on the kind."""
 ROW_ID: Final = "row id"
 """The type tag of the row id column, in a segment that is not sorted by row id."""
 NO_OPTIONS: Final[Mapping[str, str]] = {}
 ALWAYS: Final = "always"
-"""The option of an index that the user has chosen: it is built even if it hardly helps."""
+"""The build option for an index that the user requested: build it even if it helps little."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -50,7 +50,7 @@ class Column:
 
     @property
     def values(self) -> pa.Array:
-        """The values themselves."""
+        """The column's values, decoded if the column is dictionary-encoded."""
         kept = self.kept
         return kept.terms.take(kept.codes) if isinstance(kept, Encoded) else kept
 
@@ -62,7 +62,7 @@ class Column:
 
 @dataclass(frozen=True, slots=True)
 class Built:
-    """A new index: its description for the segment, and its blocks."""
+    """A newly built index: its metadata and its blocks."""
 
     meta: IndexMeta
     blocks: tuple[Block, ...]
@@ -72,10 +72,10 @@ class Built:
 class Candidates:
     """The rows that may meet a condition; all other rows certainly don't.
 
-    ``count``: the most rows that there can be. ``exact``: there are exactly ``count`` rows and all
-    meet the condition, so they need no further check. ``unread``: how many row numbers must still
-    be read or sorted when ``rows`` is called, as an estimate of its cost. ``rows`` may raise
-    AlderError(CORRUPT).
+    ``count`` is an upper bound on the number of rows. If ``exact`` is set, there are exactly
+    ``count`` rows and all meet the condition, so they need no further check. ``unread`` estimates
+    the cost of calling ``rows``: how many row numbers must still be read or sorted. ``rows`` may
+    raise AlderError(CORRUPT).
     """
 
     path: str
@@ -95,7 +95,7 @@ class ColumnBlocks(Protocol):
 
     @property
     def meta(self) -> ColumnMeta:
-        """The column's description."""
+        """The column's metadata."""
         ...
 
     @property
@@ -130,7 +130,7 @@ class ColumnIndex(Protocol):
 
     @property
     def kind(self) -> str:
-        """The name by which queries can switch it off, from `index_settings.ACCESS_KINDS`."""
+        """The name that queries use to disable this index, from `index_settings.ACCESS_KINDS`."""
         ...
 
     @property
@@ -139,23 +139,23 @@ class ColumnIndex(Protocol):
         ...
 
     def find(self, operator: str, values: Sequence[Scalar]) -> Candidates | None:
-        """The rows that may meet a condition; None if this index can't answer it.
+        """The rows that may meet a condition; None if this index does not support it.
 
         The values have the stored type of the column: booleans and times are integers.
         """
         ...
 
     def check(self, column: pa.Array) -> Checked:
-        """Compares all entries with the whole column. Raises AlderError(CORRUPT)."""
+        """Verifies every index entry against the column's values. Raises AlderError(CORRUPT)."""
         ...
 
 
 class IndexKind(Protocol):
-    """One kind of index."""
+    """A kind of index: builds such an index for a column and opens stored ones."""
 
     @property
     def index(self) -> Index:
-        """The name of the kind in the description of a segment."""
+        """The name of this kind in segment metadata."""
         ...
 
     def build(self, column: Column, options: Mapping[str, str]) -> Built | None:
@@ -172,20 +172,20 @@ class IndexKind(Protocol):
 
 
 class PartwiseKind(IndexKind, Protocol):
-    """A kind of index that can be built in several runs of rows.
+    """A kind of index that can be built from several ranges of rows, one at a time.
 
     This is for columns that are too large to be decoded at once.
     """
 
     @property
     def tags(self) -> frozenset[str]:
-        """The types of columns that it can index."""
+        """The type tags of the columns that this kind can index."""
         ...
 
     def part(self, values: pa.Array, first_row: int) -> Part:
-        """The data for the index from one run of rows. It can be sent between processes."""
+        """Builds the index data for one range of rows. The result can be sent between processes."""
         ...
 
     def joined(self, number: int, parts: Sequence[Part]) -> Built:
-        """Joins the parts of all runs of rows to the index of a column."""
+        """Combines the data of all ranges of rows into the index of a column."""
         ...

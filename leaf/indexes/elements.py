@@ -1,7 +1,7 @@
 """Indexes of lists: find the lists that contain an element.
 
-An ordinary index of the elements is used, in which a row has several values
-(`leaf/indexes/entries.py`). It answers ``has`` and ``has any``; ``has all`` is split into several
+The elements go into an ordinary index, in which a row can have several values
+(`leaf/indexes/entries.py`). It supports ``has`` and ``has any``; ``has all`` is split into several
 ``has``. Lists of strings, integers and booleans are indexed; lists of floats, times and objects are
 not.
 """
@@ -30,7 +30,7 @@ class ElementIndex:
         return self._elements.path
 
     def find(self, operator: str, values: Sequence[Scalar]) -> Candidates | None:
-        """The rows that may meet a condition; None if this index can't answer it.
+        """The rows that may meet a condition; None if this index does not support it.
 
         One list may contain several of the values, so the counts of the values can't be added.
         """
@@ -50,5 +50,5 @@ class ElementIndex:
         )
 
     def check(self, column: pa.Array) -> Checked:
-        """Compares all entries with the whole column. Raises AlderError(CORRUPT)."""
+        """Verifies every index entry against the column's values. Raises AlderError(CORRUPT)."""
         return self._elements.check(column)

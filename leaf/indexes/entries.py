@@ -29,9 +29,10 @@ class Entries:
 
 @dataclass(frozen=True, slots=True)
 class Checked:
-    """How many entries of an index were compared with its column, and what is wrong.
+    """The result of verifying an index: the number of entries compared, and the fault, if any.
 
-    ``fault`` is "" if nothing is wrong. In its text ``{row}`` is a placeholder for the row.
+    ``fault`` is empty if the index is correct. It may contain ``{row}`` as a placeholder for
+    ``row``.
     """
 
     entries: int
@@ -43,7 +44,7 @@ CONTRADICTING: Final = Checked(0, "its entries contradict each other")
 
 
 def entries_of(values: pa.Array, first_row: int = 0) -> Entries:
-    """The entries of a run of rows of a column; ``first_row`` is the number of its first row."""
+    """The index entries for a range of a column's rows that starts at row ``first_row``."""
     if pa.types.is_list(values.type):
         rows = np.asarray(pc.list_parent_indices(values)).astype(np.uint64)
         elements = values.flatten()
@@ -65,18 +66,20 @@ def compared(stored: Entries, expected: Entries) -> Checked:
     """Compares the entries of an index, in any order, with those of the column."""
     count = len(pc.unique(stored.values))
     if not np.isin(stored.rows, expected.rows).all():
-        return Checked(count, "it names rows that do not exist or have no value")
+        return Checked(count, "it refers to rows that do not exist or have no value")
     missing = np.setdiff1d(expected.rows, stored.rows)
     if len(missing):
         return Checked(count, "no entry leads to {row}", int(missing[0]))
     if len(stored.rows) != len(expected.rows):
-        return Checked(count, "it has another number of entries than its column has values")
+        return Checked(
+            count, "its number of entries differs from the number of values in the column"
+        )
     one, other = _ordered(stored), _ordered(expected)
     equal = pc.equal(one.values, other.values.cast(one.values.type))
     different = np.flatnonzero((one.rows != other.rows) | ~np.asarray(equal))
     if len(different):
         row = int(one.rows[different[0]])
-        return Checked(count, "{row} is filed under another value", row)
+        return Checked(count, "{row} is indexed under the wrong value", row)
     return Checked(count)
 
 

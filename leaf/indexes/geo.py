@@ -1,10 +1,10 @@
 """Geo index: finds the points in a box, for lists ``[longitude, latitude]``.
 
-A grid divides the Earth into cells, and the index has the rows of each cell. It answers ``within``
-for boxes, never exactly, because cells at the edge of a box are only partly inside.
+A grid divides the Earth into cells, and the index has the rows of each cell. It supports ``within``
+for boxes. The result is never exact, because cells at the edge of a box are only partly inside.
 
-The number of a cell interleaves the bits of its column and its line (the Z-order of Morton, "A
-Computer Oriented Geodetic Data Base", 1966). So every square of a quadtree is one range of cell
+The number of a cell interleaves the bits of its grid column and grid line (the Z-order of Morton,
+"A Computer Oriented Geodetic Data Base", 1966). So every square of a quadtree is one range of cell
 numbers, and a box becomes a few such ranges: squares that are partly outside are divided again, the
 largest first.
 
@@ -37,9 +37,9 @@ from leaf.indexes.sorted_values import PAGES, SortedPairs, blocks_needed, built
 
 PATH: Final = "geo cells"
 CELL_BITS: Final = 20
-"""Bits of a column or line number: cells are 38 m wide at the equator, and 19 m high."""
+"""Bits per grid coordinate. A cell is 38 m wide at the equator and 19 m high."""
 RANGES_MAX: Final = 64
-"""The most ranges for a box. With more, fewer cells outside the box would be read."""
+"""The maximum number of cell ranges per box. More ranges would fit the box more tightly."""
 _SPREADS: Final = (
     (16, 0x0000FFFF0000FFFF),
     (8, 0x00FF00FF00FF00FF),
@@ -50,11 +50,11 @@ _SPREADS: Final = (
 Degrees = NDArray[np.float64]
 Cells = NDArray[np.int64]
 Square = tuple[int, int, int]
-"""The smallest column, the smallest line, and the size: ``2 ** size`` columns and lines."""
+"""A quadtree square: its first grid column and line, and ``n`` for a side of ``2 ** n`` cells."""
 
 
 class Geo:
-    """Builds and opens these indexes. A column can be indexed in several runs of rows."""
+    """Builds and opens geo indexes. A column can be indexed one range of rows at a time."""
 
     index: Final = Index.GEO
     tags: Final = frozenset({"list<float>", "list<int>"})
@@ -66,12 +66,12 @@ class Geo:
         return self.joined(column.number, [self.part(column.values, 0)])
 
     def part(self, values: pa.Array, first_row: int) -> Part:
-        """The cells of the points, and their rows."""
+        """The grid cell and the row number of each point in a range of rows."""
         cells, rows = _points(values)
         return cells, rows + np.uint32(first_row)
 
     def joined(self, number: int, parts: Sequence[Part]) -> Built:
-        """Joins the parts of all runs of rows to the index of a column."""
+        """Combines the data of all ranges of rows into the index of a column."""
         cells = np.concatenate([part[0] for part in parts]).astype(np.int64)
         rows = np.concatenate([part[1] for part in parts]).astype(np.uint32)
         order = np.argsort(cells, kind="stable")
@@ -87,7 +87,7 @@ class Geo:
 
 
 class GeoIndex:
-    """The cells of one column, for readers."""
+    """An opened geo index of one column."""
 
     kind: Final = Index.GEO.value
     path: Final = PATH
@@ -96,7 +96,7 @@ class GeoIndex:
         self._pairs = SortedPairs(blocks, pages)
 
     def find(self, operator: str, values: Sequence[Scalar]) -> Candidates | None:
-        """The rows that may meet a condition; None if this index can't answer it.
+        """The rows that may meet a condition; None if this index does not support it.
 
         The values are the edges of a box: south, west, north and east.
         """
@@ -108,7 +108,7 @@ class GeoIndex:
         return Candidates(PATH, count, not count, count, lambda: self._rows(places))
 
     def check(self, column: pa.Array) -> Checked:
-        """Compares all entries with the whole column. Raises AlderError(CORRUPT)."""
+        """Verifies every index entry against the column's values. Raises AlderError(CORRUPT)."""
         pairs = self._pairs.all()
         if pairs is None:
             return CONTRADICTING
@@ -121,7 +121,7 @@ class GeoIndex:
 
 
 def _points(values: pa.Array) -> tuple[Cells, NDArray[np.uint32]]:
-    """The cells of the lists that are points, and their rows."""
+    """The grid cell and the row number of each list that is a valid point."""
     offsets = list_offsets(values)
     lengths = np.diff(offsets) * np.asarray(values.is_valid())
     rows = np.flatnonzero(lengths >= LATITUDE_PLACE)
@@ -138,13 +138,13 @@ def _points(values: pa.Array) -> tuple[Cells, NDArray[np.uint32]]:
 
 
 def _placed(degrees: Degrees, most: float) -> Cells:
-    """The columns or lines of the grid for some degrees; they ascend with the degrees."""
+    """Converts longitudes to grid columns, or latitudes to grid lines, preserving their order."""
     share = (degrees + most) / (2 * most)
     return np.minimum((share * (1 << CELL_BITS)).astype(np.int64), (1 << CELL_BITS) - 1)
 
 
 def cells_of(columns: Cells, lines: Cells) -> Cells:
-    """The numbers of cells: the bits of their lines and columns, interleaved."""
+    """Computes cell numbers by interleaving the bits of grid columns and grid lines."""
     spread = []
     for numbers in (columns, lines):
         for shift, mask in _SPREADS:
@@ -180,7 +180,7 @@ def cells_of_box(box: Box) -> tuple[tuple[int, int], ...]:
 
 
 def _bounds(box: Box) -> tuple[int, int, int, int]:
-    """The first and last column and the first and last line of a box."""
+    """The first and last grid column and the first and last grid line that a box covers."""
     west, east = _placed(np.asarray([box.west, box.east]), LONGITUDE_MAX).tolist()
     south, north = _placed(np.asarray([box.south, box.north]), LATITUDE_MAX).tolist()
     return west, east, south, north

@@ -1,11 +1,11 @@
-"""Hash index: finds single values that hardly repeat, by the rows of each 32-bit hash.
+"""Hash index: maps 32-bit hashes to rows, for equality lookups of values that rarely repeat.
 
 Used for strings and for elements of lists, and for row ids if a segment is not sorted by them.
 
-Answers ``=`` and ``in``, never exactly, because different values may have the same hash. Stored as
-(hash, row) pairs, sorted by hash, in pages that are numbered by the top bits of the hash
-(`leaf/format/postings.py`). So a look-up reads one small page. If the page has no such hash, the
-value is not in the segment, which is also what a Bloom filter would tell. This is a static hash
+Supports ``=`` and ``in``. The result is never exact, because different values may have the same
+hash. Stored as (hash, row) pairs, sorted by hash, in pages that are numbered by the top bits of the
+hash (`leaf/format/postings.py`). So a lookup reads one small page. If the page has no such hash,
+the value is not in the segment, so the index also serves as a Bloom filter. This is a static hash
 index, like Litwin's linear hashing without the growth.
 """
 
@@ -37,7 +37,7 @@ _BITS: Final = "bits"
 
 
 class Hashes:
-    """Builds and opens these indexes. A column can be indexed in several runs of rows."""
+    """Builds and opens hash indexes. A column can be indexed one range of rows at a time."""
 
     index: Final = Index.HASHES
     tags: Final = frozenset({"string", "int", "list<string>", "list<int>", ROW_ID})
@@ -52,12 +52,12 @@ class Hashes:
         return _built(column.number, pairs)
 
     def part(self, values: pa.Array, first_row: int) -> tuple[postings.HashedRows]:
-        """The hashes of the entries, and their rows."""
+        """The sorted (hash, row) pairs for a range of rows."""
         entries = entries_of(values, first_row)
         return (postings.hashed_rows(hash_values(entries.values), entries.rows),)
 
     def joined(self, number: int, parts: Sequence[Part]) -> Built:
-        """Joins the parts of all runs of rows to the index of a column."""
+        """Combines the data of all ranges of rows into the index of a column."""
         pairs = np.concatenate([part[0] for part in parts]).astype(np.uint64)
         pairs.sort()
         return _built(number, pairs)
@@ -72,7 +72,7 @@ class Hashes:
 
 
 class _HashIndex:
-    """The hash pages of one column, for readers."""
+    """An opened hash index of one column."""
 
     kind: Final = Index.HASHES.value
     path: Final = PATH
@@ -82,14 +82,14 @@ class _HashIndex:
         self._bits = bits
 
     def find(self, operator: str, values: Sequence[Scalar]) -> Candidates | None:
-        """The rows that may meet a condition; None if this index can't answer it."""
+        """The rows that may meet a condition; None if this index does not support it."""
         if operator not in {"=", "in"}:
             return None
         found = union([self._rows(wanted) for wanted in {_hash(value) for value in values}])
         return Candidates(PATH, found.count, not found.count, 0, lambda: found)
 
     def check(self, column: pa.Array) -> Checked:
-        """Compares all entries with the whole column. Raises AlderError(CORRUPT)."""
+        """Verifies every index entry against the column's values. Raises AlderError(CORRUPT)."""
         blocks = (self._blocks.stored(HASH_PAGE, page) for page in range(1 << self._bits))
         what = self._blocks.what()
         pages = [

@@ -42,11 +42,11 @@ _BY_TAG: Final[Mapping[str, tuple[Index, ...]]] = {
     ROW_ID: (Index.HASHES,),
 }
 Indexed = tuple[tuple[IndexMeta, ...], tuple[Block, ...]]
-"""The descriptions of a column's indexes for the segment, and their blocks."""
+"""The metadata and the blocks of all indexes of a column."""
 
 
 def indexed(column: Column, wanted: str = AUTO) -> Indexed:
-    """Builds the indexes of a column from all its values. ``wanted``: the kind in the settings."""
+    """Builds all indexes of a column; ``wanted`` is the kind from the collection's settings."""
     beside = _BESIDE.get(wanted)
     if beside is not None:
         metas, blocks = indexed(column)
@@ -68,7 +68,7 @@ def has_index(tag: str) -> bool:
 
 
 def partwise(tag: str, wanted: str = AUTO) -> PartwiseKind | None:
-    """The kind that can index a column of this type in several runs of rows; None if none can."""
+    """The index kind that can be built in ranges of rows for this type; None if there is none."""
     beside = _BESIDE.get(wanted)
     if beside is not None and tag in beside.tags:
         return beside

@@ -38,7 +38,7 @@ class RowSet:
 
     @property
     def count(self) -> int:
-        """How many rows there are."""
+        """The number of rows in the set."""
         if self.bits is not None:
             return int(np.bitwise_count(self.bits).sum())
         return int((self.ends - self.begins).sum()) if self.numbers is None else len(self.numbers)
@@ -74,7 +74,7 @@ class RowSet:
         return found
 
     def intersected(self, other: "RowSet") -> "RowSet":
-        """The rows of both."""
+        """The intersection of the two sets."""
         if self.numbers is not None and (
             other.numbers is None or len(self.numbers) <= len(other.numbers)
         ):
@@ -88,7 +88,7 @@ class RowSet:
         return _by_steps(self, other, np.logical_and)
 
     def united(self, other: "RowSet") -> "RowSet":
-        """The rows of either."""
+        """The union of the two sets."""
         if self._ranged and other._ranged:
             return _by_steps(self, other, np.logical_or)
         if not other.count:
@@ -108,7 +108,7 @@ class RowSet:
 
 
 def of_numbers(numbers: Numbers) -> RowSet:
-    """The set of these rows, which ascend."""
+    """Builds a set from ascending row numbers."""
     return RowSet(numbers, _BOUNDS, _BOUNDS)
 
 
@@ -118,7 +118,7 @@ def of_bits(bits: Bits) -> RowSet:
 
 
 def of_ranges(begins: Bounds, ends: Bounds) -> RowSet:
-    """The set of these ranges, none empty, which ascend and may touch, but not overlap."""
+    """Builds a set from non-empty, ascending ranges, which may touch but not overlap."""
     if len(begins) < 2:
         return RowSet(None, begins, ends)
     apart = begins[1:] > ends[:-1]
@@ -130,7 +130,7 @@ def of_ranges(begins: Bounds, ends: Bounds) -> RowSet:
 
 
 def all_rows(rows: int) -> RowSet:
-    """All rows of a segment with this number of rows."""
+    """The set of all rows of a segment that has ``rows`` rows."""
     end = np.full(min(rows, 1), rows, dtype=np.int64)
     return RowSet(None, np.zeros_like(end), end)
 
@@ -146,7 +146,7 @@ def union(sets: Sequence[RowSet]) -> RowSet:
 
 
 def _by_steps(one: RowSet, other: RowSet, join: np.ufunc) -> RowSet:
-    """Joins two sets of ranges.
+    """Combines two sets of ranges with the logical operation ``join``.
 
     The bounds of both sets divide the rows into pieces. Each set contains a piece either completely
     or not at all, so one row of each piece is enough to decide.

@@ -1,11 +1,11 @@
 """Sorted index: all numbers or times of a column in order, with their rows.
 
-Answers ``=``, ``<>``, ``in`` and ranges, exactly. It is built only if zone maps would not help:
-they do if the column is nearly in order, so that a value can be in few pages only.
+Supports ``=``, ``<>``, ``in`` and ranges, with exact results. It is not built for a column that is
+nearly in order, because zone maps already narrow a value down to a few pages there.
 
-Stored as (key, row) pairs, sorted by key, in pages of some thousand pairs, and a list with the
-first key of each page: a B+-tree with two levels that never changes. So a look-up reads one page.
-To count the rows of a range, only the pages at its two ends are read.
+Stored as (key, row) pairs, sorted by key, in pages of a few thousand pairs, and a list with the
+first key of each page: a B+-tree with two levels that never changes. So a lookup reads one page. To
+count the rows of a range, only the pages at its two ends are read.
 
 Keys are integers in the order of the values. Floats are converted by their bits (as in Herf, Radix
 Tricks, 2001); NaN is greater than all other values, as in DuckDB.
@@ -36,7 +36,7 @@ PAGES_PER_VALUE_MAX: Final = 2.0
 SAMPLE_ROWS: Final = 4096
 _TAGS: Final = frozenset({"int", "float", "timestamp", "timestamp_ns", "date", "time"})
 PAGES: Final = "pages"
-"""The name of the detail with the number of pages."""
+"""The key in ``IndexMeta.details`` that holds the number of pages."""
 _HEADER: Final = struct.Struct("<IqB")
 _WIDTHS: Final = (1, 2, 4, 8)
 _KEY_MAX: Final = (1 << 63) - 1
@@ -47,7 +47,7 @@ Pairs = tuple[Keys, NDArray[np.uint32]]
 
 
 class Sorted:
-    """Builds and opens these indexes."""
+    """Builds and opens sorted indexes."""
 
     index: Final = Index.SORTED
 
@@ -70,21 +70,21 @@ class Sorted:
 
 
 class SortedPairs:
-    """The stored pairs of one column. Several kinds of index use this format."""
+    """The stored (key, row) pairs of one column. The sorted and geo indexes use this format."""
 
     def __init__(self, blocks: ColumnBlocks, pages: int) -> None:
         self._blocks = blocks
         self._pages = pages
 
     def between(self, low: int, high: int) -> tuple[int, int]:
-        """The range of places at which the pairs with a key in ``[low, high]`` are."""
+        """The range of positions of the pairs whose key is in ``[low, high]``."""
         if low > high:
             return 0, 0
         firsts = self._firsts()
         return self._place(firsts, low, "left"), self._place(firsts, high, "right")
 
     def rows(self, begin: int, end: int) -> NDArray[np.uint32]:
-        """The rows of the pairs at these places, in the order of their keys."""
+        """The rows of the pairs at positions ``[begin, end)``, in key order."""
         parts = []
         for page in range(begin // PAIRS_PER_PAGE, -(-end // PAIRS_PER_PAGE)):
             first = page * PAIRS_PER_PAGE
@@ -92,7 +92,7 @@ class SortedPairs:
         return np.concatenate(parts) if parts else np.empty(0, dtype=np.uint32)
 
     def all(self) -> Pairs | None:
-        """All pairs; None if the stored data contradicts itself."""
+        """All (key, row) pairs; None if the stored data is inconsistent."""
         firsts = self._firsts()
         none = np.empty(0, dtype=np.int64), np.empty(0, dtype=np.uint32)
         pages = [none, *(self._page(page) for page in range(self._pages))]
@@ -113,7 +113,10 @@ class SortedPairs:
         def load(data: bytes, what: str) -> Keys:
             payload = unframed(data, what)
             if len(payload) != 8 * self._pages:
-                raise AlderError(Reason.CORRUPT, f"{what} names another number of pages")
+                raise AlderError(
+                    Reason.CORRUPT,
+                    f"{what} is corrupt: the page directory does not match the page count",
+                )
             return np.frombuffer(payload, dtype="<i8")
 
         return self._blocks.decoded(SORTED_TOP, 0, load, lambda firsts: firsts.nbytes)
@@ -125,7 +128,7 @@ class SortedPairs:
 
 
 class _SortedIndex:
-    """The sorted values of one column, for readers."""
+    """An opened sorted index of one column."""
 
     kind: Final = Index.SORTED.value
     path: Final = PATH
@@ -135,7 +138,7 @@ class _SortedIndex:
         self._floats = blocks.name.startswith("float:")
 
     def find(self, operator: str, values: Sequence[Scalar]) -> Candidates | None:
-        """The rows that may meet a condition; None if this index can't answer it."""
+        """The rows that may meet a condition; None if this index does not support it."""
         if not values:
             return None
         wanted = "=" if operator in {"in", "<>"} else operator
@@ -153,7 +156,7 @@ class _SortedIndex:
         return Candidates(PATH, count, True, count, lambda: self._rows(ranges))
 
     def check(self, column: pa.Array) -> Checked:
-        """Compares all entries with the whole column. Raises AlderError(CORRUPT)."""
+        """Verifies every index entry against the column's values. Raises AlderError(CORRUPT)."""
         pairs = self._pairs.all()
         if pairs is None:
             return CONTRADICTING
@@ -193,7 +196,7 @@ class _SortedIndex:
 
 
 def keys_of(values: pa.Array) -> Keys:
-    """Integers in the order of numbers or times without nulls; equal values have equal keys."""
+    """Maps non-null numbers or times to integer keys that have the same order and equality."""
     if is_integral(values.type):
         return integers_of(values)
     floats = np.asarray(values).astype(np.float64) + 0.0
@@ -236,7 +239,7 @@ def built(number: int, index: Index, keys: Keys, rows: NDArray[np.uint32]) -> Bu
 
 
 def blocks_needed(number: int, details: Mapping[str, int]) -> set[bytes]:
-    """The key suffixes of all blocks of stored pairs."""
+    """The key suffixes of all blocks of an index that consists of sorted (key, row) pairs."""
     pages = {suffix(number, SORTED_PAGE, page) for page in range(details[PAGES])}
     return {suffix(number, SORTED_TOP), *pages}
 

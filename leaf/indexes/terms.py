@@ -1,7 +1,7 @@
 """Term index: the rows of each distinct value, for values or elements of lists that repeat.
 
-This is the inverted index of search engines; a term is a distinct value. It answers ``=``, ``<>``,
-``in``, ranges and ``prefix``, exactly.
+This is the inverted index of search engines; a term is a distinct value. It supports ``=``, ``<>``,
+``in``, ranges and ``prefix``, with exact results.
 
 Stored as a sorted dictionary of the terms and as postings (`leaf/format/postings.py`): the number
 of rows of each term, and pages with all rows in the order of (term, row). If the column itself is
@@ -45,12 +45,12 @@ _TAGS: Final = frozenset({"string", "int", "bool", "list<string>", "list<int>", 
 
 
 class Terms:
-    """Builds and opens these indexes."""
+    """Builds and opens term indexes."""
 
     index: Final = Index.TERMS
 
     def build(self, column: Column, options: Mapping[str, str]) -> Built | None:
-        """Builds the index; None if values hardly repeat or are too many for a dictionary."""
+        """Builds the index; None if values rarely repeat or are too many for a dictionary."""
         if column.tag not in _TAGS:
             return None
         encoded = column.encoded
@@ -82,7 +82,7 @@ class Terms:
 
 
 class _TermIndex:
-    """The postings of one column, for readers."""
+    """An opened term index of one column."""
 
     kind: Final = Index.TERMS.value
     path: Final = PATH
@@ -92,7 +92,7 @@ class _TermIndex:
         self._pages = pages
 
     def find(self, operator: str, values: Sequence[Scalar]) -> Candidates | None:
-        """The rows that may meet a condition; None if this index can't answer it."""
+        """The rows that may meet a condition; None if this index does not support it."""
         if not values:
             return None
         terms = self._blocks.terms()
@@ -121,7 +121,7 @@ class _TermIndex:
         return Candidates(PATH, count, True, count, lambda: _rows(self._slices(places), one))
 
     def check(self, column: pa.Array) -> Checked:
-        """Compares all entries with the whole column. Raises AlderError(CORRUPT)."""
+        """Verifies every index entry against the column's values. Raises AlderError(CORRUPT)."""
         terms = self._blocks.terms()
         offsets = term_offsets(self._blocks)
         counts = offsets[1:].astype(np.int64) - offsets[:-1]
@@ -149,7 +149,7 @@ class _TermIndex:
         )
 
     def _slices(self, places: Sequence[tuple[int, int]]) -> list[NDArray[np.uint32]]:
-        """The rows at these places in the order of (term, row)."""
+        """The rows in each range of positions of the postings, which are ordered by (term, row)."""
         slices = []
         for begin, end in places:
             parts = [np.empty(0, dtype=np.uint32)]
@@ -161,7 +161,10 @@ class _TermIndex:
 
     def _page(self, page: int) -> NDArray[np.uint32]:
         if page >= self._pages:
-            raise AlderError(Reason.CORRUPT, f"{self._blocks.what()} are more than their pages")
+            raise AlderError(
+                Reason.CORRUPT,
+                f"{self._blocks.what()} is corrupt: the entry count exceeds its pages",
+            )
         return self._blocks.decoded(
             TERM_PAGE,
             page,
@@ -171,7 +174,7 @@ class _TermIndex:
 
 
 def term_offsets(blocks: ColumnBlocks) -> NDArray[np.uint32]:
-    """Where the rows of each term begin among all rows, and where those of the last term end.
+    """The start offset of each term's rows in the postings, followed by the total row count.
 
     Raises AlderError(CORRUPT).
     """
@@ -181,7 +184,7 @@ def term_offsets(blocks: ColumnBlocks) -> NDArray[np.uint32]:
 def _built(
     number: int, found: postings.TermPostings, rows_count: int, blocks: tuple[Block, ...]
 ) -> Built:
-    """The index of a column with ``rows_count`` rows; ``blocks`` are stored with the index."""
+    """Serializes the postings of a column with ``rows_count`` rows, adding ``blocks`` to them."""
     top, pages = found.encode()
     dense = np.flatnonzero(postings.are_dense(found.offsets, rows_count)).tolist()
     bits = [
@@ -202,7 +205,7 @@ def _built(
 
 
 def _rows(slices: Sequence[NDArray[np.uint32]], one: bool) -> RowSet:
-    """The set of the rows in these slices; ``one``: they belong to a single term and ascend."""
+    """Builds a set from slices of postings; ``one`` means a single term, whose rows are sorted."""
     if one:
         return of_numbers(slices[0])
     return of_numbers(np.sort(np.concatenate(slices)))
@@ -235,10 +238,10 @@ def _bounds(terms: pa.Array, operator: str, value: Scalar) -> tuple[int, int] | 
 
 
 def _below(terms: pa.Array, value: Scalar) -> int:
-    """How many terms are smaller. Strings are sorted by bytes, which is also Python's order."""
+    """Counts the terms less than ``value``. Strings sort by bytes, which matches Python's order."""
     return bisect_left(range(len(terms)), value, key=lambda n: terms[n].as_py())
 
 
 def _up_to(terms: pa.Array, value: Scalar) -> int:
-    """How many terms are smaller or equal."""
+    """Counts the terms less than or equal to ``value``."""
     return bisect_right(range(len(terms)), value, key=lambda n: terms[n].as_py())

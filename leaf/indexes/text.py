@@ -1,10 +1,10 @@
 """Text index: the rows of each word, for full-text search.
 
-Answers ``match``. For a single word the answer is exact. For the beginning of a word, all words
-that begin so are looked up. For a phrase, the index finds the rows that contain all its words, in
-any order; the query then checks these texts. The rules for words are in `alder/sql/text_search.py`.
+Supports ``match``. For a single word the result is exact. For a prefix, all words with that prefix
+are looked up. For a phrase, the index finds the rows that contain all its words, in any order; the
+query then checks these texts. The tokenization rules are in `alder/sql/text_search.py`.
 
-Stored as the sorted words, each with the end of its rows, and pages with the rows as differences. A
+Stored as the sorted words, each with the end offset of its rows, and pages of delta-encoded rows. A
 page has only complete words, so a search reads few pages. This is an inverted file as in Zobel and
 Moffat, "Inverted Files for Text Search Engines" (2006), but without the positions of words.
 """
@@ -34,13 +34,13 @@ from leaf.indexes.row_sets import RowSet, no_rows, of_numbers, union
 
 PATH: Final = "text index"
 WORD_CHARACTERS_MAX: Final = 64
-"""Of longer words only the beginning is in the index."""
+"""Longer words are truncated to this many characters in the index."""
 RUN_BYTES_MAX: Final = 16 << 20
 """How many bytes of text are split into words at once."""
 PAGE_ROWS: Final = 1 << 16
-"""Page ``n`` has the words whose rows begin between ``n`` and ``n + 1`` times this number."""
+"""Page ``n`` holds the words whose rows start at an offset from ``n * PAGE_ROWS`` on."""
 EAGER_ROWS_MAX: Final = 1 << 16
-"""Up to this number, rows are combined immediately, so that their exact number is known."""
+"""Postings of up to this many rows are combined immediately, which gives an exact count."""
 _VERSION: Final = "words"
 _ROW_BYTES: Final = 4
 _ROW_BITS: Final = np.uint64(32)
@@ -54,7 +54,7 @@ Rows = NDArray[np.uint32]
 
 
 class Text:
-    """Builds and opens these indexes. A column can be indexed in several runs of rows."""
+    """Builds and opens text indexes. A column can be indexed one range of rows at a time."""
 
     index: Final = Index.TEXT
     tags: Final = frozenset({"string"})
@@ -66,8 +66,10 @@ class Text:
         return self.joined(column.number, [self.part(column.values, 0)])
 
     def part(self, values: pa.Array, first_row: int) -> Part:
-        """The data from one run: the bytes of its distinct words, the end of each word, and pairs
-        of a word's number and a row that contains it.
+        """Builds the index data for one range of rows.
+
+        Returns the bytes of the distinct words, the end offset of each word, and two parallel
+        arrays of word numbers and the rows that contain them.
         """
         found, codes, rows = [], [], []
         total = 0
@@ -80,7 +82,7 @@ class Text:
         return (*_as_arrays(pa.concat_arrays(found)), np.concatenate(codes), np.concatenate(rows))
 
     def joined(self, number: int, parts: Sequence[Part]) -> Built:
-        """Joins the parts of all runs of rows to the index of a column."""
+        """Combines the data of all ranges of rows into the index of a column."""
         own = [_as_strings(part[0], part[1]) for part in parts]
         distinct = pc.unique(pa.concat_arrays(own))
         distinct = distinct.take(pc.array_sort_indices(distinct))
@@ -122,7 +124,7 @@ class _Words:
 
 @dataclass(frozen=True, slots=True)
 class _Top:
-    """The words, ascending; the rows of word ``n`` end at ``ends[n]``."""
+    """The dictionary of a text index: sorted words. The rows of word ``n`` end at ``ends[n]``."""
 
     words: pa.Array
     ends: Rows
@@ -132,7 +134,7 @@ class _Top:
         return int(self.words.nbytes) + self.ends.nbytes
 
     def begin(self, word: int) -> int:
-        """Where the rows of a word begin."""
+        """The offset in the postings at which the rows of a word start."""
         return int(self.ends[word - 1]) if word else 0
 
     def pages(self, begin: int, end: int) -> list[int]:
@@ -141,13 +143,13 @@ class _Top:
         return list(dict.fromkeys(found.tolist()))
 
     def page_bounds(self, page: int) -> tuple[int, int]:
-        """Where the rows of a page begin and end."""
+        """The start and end offsets in the postings of the rows that a page holds."""
         first, after = np.searchsorted(self.ends[:-1], [page * PAGE_ROWS, (page + 1) * PAGE_ROWS])
         return self.begin(int(first) + 1 if page else 0), self.begin(int(after) + 1)
 
 
 class _TextIndex:
-    """The words of one column, for readers."""
+    """An opened text index of one column."""
 
     kind: Final = Index.TEXT.value
     path: Final = PATH
@@ -157,9 +159,9 @@ class _TextIndex:
         self._version = version
 
     def find(self, operator: str, values: Sequence[Scalar]) -> Candidates | None:
-        """The rows that may meet a condition; None if this index can't answer it.
+        """The rows that may meet a condition; None if this index does not support it.
 
-        An index that was built with other rules for words can't answer anything.
+        An index that was built with other tokenization rules supports no condition.
         """
         if operator != text_search.OPERATOR or self._version != text_search.VERSION:
             return None
@@ -182,7 +184,7 @@ class _TextIndex:
         return Candidates(PATH, found.count, exact or not found.count, 0, lambda: found)
 
     def check(self, column: pa.Array) -> Checked:
-        """Compares all entries with the whole column. Raises AlderError(CORRUPT)."""
+        """Verifies every index entry against the column's values. Raises AlderError(CORRUPT)."""
         top = self._top()
         rows = [top.ends[:0]]
         for page in top.pages(0, len(top.ends)):
@@ -203,7 +205,7 @@ class _TextIndex:
     ) -> tuple[list[tuple[int, int]], bool]:
         """For each word of a phrase, the range of matching words in the index.
 
-        The second value is True if the index alone decides: for a single word that is not cut off.
+        The second value is True if the result is exact: for a single word that is not truncated.
         """
         last = len(row) - 1
         ranges = [
@@ -242,7 +244,9 @@ class _TextIndex:
         def load(data: bytes, what: str) -> Rows:
             found = _unpacked(unframed(data, what), rows, what)
             if found.max(initial=0) >= self._blocks.rows:
-                raise AlderError(Reason.CORRUPT, f"{what} name rows that do not exist")
+                raise AlderError(
+                    Reason.CORRUPT, f"{what} is corrupt: it refers to rows that do not exist"
+                )
             return found
 
         return self._blocks.decoded(TEXT_PAGE, page, load, lambda found: found.nbytes)
@@ -251,41 +255,40 @@ class _TextIndex:
 def _decoded_top(data: bytes, what: str) -> _Top:
     table = from_bytes(unframed(data, what))
     if table.schema != _TOP:
-        raise AlderError(Reason.CORRUPT, f"{what} have other columns than an index of words")
+        raise AlderError(
+            Reason.CORRUPT, f"{what} is corrupt: its word dictionary has the wrong schema"
+        )
     found, ends = (table.column(name).combine_chunks() for name in _TOP.names)
     numbers = np.asarray(ends)
     if ends.null_count or found.null_count or (np.diff(numbers.astype(np.int64)) <= 0).any():
-        raise AlderError(Reason.CORRUPT, f"{what} contradict each other")
+        raise AlderError(Reason.CORRUPT, f"{what} is corrupt: its word dictionary is inconsistent")
     return _Top(found, numbers)
 
 
 def _packed(rows: Rows) -> bytes:
-    """Rows as differences modulo 2**32: first the lowest bytes of all, then the second ones, etc.
-
-    In this order they compress better.
-    """
+    """Delta-encodes rows modulo 2**32 and splits them into byte planes, which compress better."""
     differences = np.diff(rows, prepend=np.uint32(0)).astype("<u4")
     return differences.view(np.uint8).reshape(-1, _ROW_BYTES).T.tobytes()
 
 
 def _unpacked(payload: bytes, rows: int, what: str) -> Rows:
-    """The inverse of :func:`_packed`. Raises AlderError(CORRUPT) for another number of rows."""
+    """The inverse of :func:`_packed`. Raises AlderError(CORRUPT) if the row count is wrong."""
     if len(payload) != rows * _ROW_BYTES:
-        raise AlderError(Reason.CORRUPT, f"{what} have another number of rows than is said")
+        raise AlderError(Reason.CORRUPT, f"{what} is corrupt: a page has the wrong number of rows")
     planes = np.frombuffer(payload, np.uint8).reshape(_ROW_BYTES, -1)
     differences = np.ascontiguousarray(planes.T).view("<u4").reshape(-1)
     return np.cumsum(differences, dtype=np.uint32)
 
 
 def _runs(values: pa.Array) -> Iterator[tuple[int, pa.Array]]:
-    """Divides texts into runs that are split into words at once, each with its first row."""
+    """Splits strings into batches for tokenization. Yields each batch's first row and the batch."""
     count = max(1, RUN_BYTES_MAX * len(values) // max(1, values.nbytes))
     for begin in range(0, len(values), count):
         yield begin, values.slice(begin, count)
 
 
 def _split(texts: pa.Array, first_row: int) -> _Words:
-    """The distinct words of each text; long words are cut off."""
+    """Tokenizes strings into the distinct words of each row. Long words are truncated."""
     cursor = _engine().cursor()
     try:
         cursor.register("texts", pa.table({"t": texts}))
@@ -307,7 +310,7 @@ def _engine() -> duckdb.DuckDBPyConnection:
 
 
 def _as_arrays(strings: pa.Array) -> tuple[NDArray[np.generic], NDArray[np.generic]]:
-    """The bytes of strings without nulls, and the end of each."""
+    """The concatenated bytes of non-null strings, and the end offset of each string."""
     ends = np.cumsum(np.asarray(pc.binary_length(strings)), dtype=np.int64)
     return np.frombuffer(b"".join(strings.cast(pa.binary()).to_pylist()), np.uint8), ends
 
@@ -318,7 +321,7 @@ def _as_strings(data: NDArray[np.generic], ends: NDArray[np.generic]) -> pa.Arra
 
 
 def _range(found: pa.Array, word: str, prefix: bool) -> tuple[int, int]:
-    """The range of the words that are equal to a word, or with ``prefix`` begin with it."""
+    """The range of the sorted words that equal ``word``, or start with it if ``prefix`` is set."""
     numbers = range(len(found))
     begin = bisect_left(numbers, word, key=lambda n: found[n].as_py())
     if not prefix:

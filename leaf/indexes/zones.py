@@ -1,11 +1,12 @@
 """Zone maps: the smallest and the largest value of each page, for every column.
 
-Answers ``=``, ``in``, ranges and ``prefix`` with the pages that may contain such a value. Answers
-``null`` and ``not null`` with the pages that have such rows, exactly if these pages have no others.
+For ``=``, ``in``, ranges and ``prefix``, returns the pages that may contain a matching value. For
+``null`` and ``not null``, returns the pages that have such rows; the result is exact if these pages
+have no other rows.
 
-Zone maps are a part of the column's description (`leaf/format/zonemap.py`), so they need no read.
-They help if rows that are stored together have similar values, as is usual for times. Source:
-Moerkotte, "Small Materialized Aggregates" (VLDB 1998).
+Zone maps are a part of the column's metadata (`leaf/format/zonemap.py`), so they need no read. They
+help if rows that are stored together have similar values, as is usual for times. Source: Moerkotte,
+"Small Materialized Aggregates" (VLDB 1998).
 """
 
 from collections.abc import Sequence
@@ -31,7 +32,7 @@ Pages = NDArray[np.bool_]
 
 
 class ZoneMap:
-    """The zones of one column. Implements ColumnIndex."""
+    """The zone map of one column. Implements ColumnIndex."""
 
     kind: Final = KIND
     path: Final = PATH
@@ -41,7 +42,7 @@ class ZoneMap:
         self._rows = rows
 
     def find(self, operator: str, values: Sequence[Scalar]) -> Candidates | None:
-        """The rows that may meet a condition; None if this index can't answer it."""
+        """The rows that may meet a condition; None if this index does not support it."""
         if operator == _NULL:
             return self._chosen(self._nulls > 0, self._nulls == self._sizes)
         if operator == _NOT_NULL:
@@ -53,12 +54,12 @@ class ZoneMap:
         return self._chosen(pages, np.zeros_like(pages))
 
     def check(self, column: pa.Array) -> Checked:
-        """Compares all entries with the whole column. Raises AlderError(CORRUPT)."""
+        """Verifies every zone against the column's values. Raises AlderError(CORRUPT)."""
         for page, zone in enumerate(self._meta.zones):
             real = zone_of(column.slice(page * self._meta.zone_rows, self._meta.zone_rows))
             known = [bound for bound in (real.low, real.high) if bound is not None]
             if (zone.rows, zone.nulls) != (real.rows, real.nulls):
-                return Checked(page, f"the zone of page {page} counts other rows")
+                return Checked(page, f"the zone of page {page} has the wrong row or null count")
             if zone.low is not None and not (
                 known and all(may_hold(zone, "=", bound) for bound in known)
             ):
@@ -75,13 +76,13 @@ class ZoneMap:
 
     @cached_property
     def _integers(self) -> NDArray[np.int64] | None:
-        """The bounds of all pages with values; None if one has no bounds, or no integers."""
+        """The minimum and maximum of each page; None unless all non-empty pages have int bounds."""
         bounds = self._bounds(int)
         return None if bounds is None else bounds.astype(np.int64)
 
     @cached_property
     def _floats(self) -> NDArray[np.float64] | None:
-        """The bounds of all pages with values; None if one has no bounds, or no floats."""
+        """The minimum and maximum of each page; None unless all pages with values have floats."""
         bounds = self._bounds(float)
         return None if bounds is None else bounds.astype(np.float64)
 

@@ -1,1 +1,1 @@
-"""Splits and merges: the store of a new shard, made of checkpoints of those that it replaces."""
+"""Shard splits and merges: builds a new shard from checkpoints of the shards that it replaces."""

@@ -1,10 +1,11 @@
 """Builds the store of a new shard, the child, from checkpoints of its parents, without the log.
 
-A split has one parent. A merge has two, which stand at different positions: the child begins at the
-smaller position of each partition, and gets from the log what only one of them had.
+A split has one parent. A merge has two, which are at different positions: the child starts at the
+smaller position of each partition, and reads from the log what only one parent had.
 
-The child has its parents' whole schema, so the columns of the collection stay as they are. Memory
-holds one segment of rows, the parents' live tails and tombstones, and a few numbers for each row.
+The child inherits its parents' whole schema, so the columns of the collection stay as they are.
+Memory holds one segment of rows, the parents' live tails and tombstones, and a few numbers for each
+row.
 """
 
 from collections.abc import Mapping, Sequence
@@ -45,11 +46,11 @@ def build_shard(
     settings: LeafSettings,
     documents: MakeDocumentColumns | None,
 ) -> PositionVector:
-    """Makes the new directory ``target`` a replica of some slots, and returns its positions.
+    """Builds a replica of ``slots`` in the new directory ``target``, and returns its positions.
 
-    ``parents`` are checkpoints, with their slots, that nobody else has open. After an error the
-    caller deletes ``target``. Raises AlderError: UNAVAILABLE if it may work later, with newer
-    checkpoints; CORRUPT if one is damaged; other reasons if trying again won't help.
+    ``parents`` maps checkpoint directories, which nobody else may have open, to their slots. After
+    an error, the caller deletes ``target``. Raises AlderError: UNAVAILABLE if newer checkpoints may
+    work, CORRUPT if a checkpoint is damaged, and other reasons if a retry won't help.
     """
     cache = PageCache(CACHE_BYTES)
     with ExitStack() as stack:
@@ -75,15 +76,15 @@ def build_shard(
 def _stream_records(
     parents: Sequence[Recovered], at: PositionVector
 ) -> dict[PartitionKey, StreamRecord]:
-    """The records of the child's streams, but for their times."""
+    """The child's stream records, without their log times."""
     records: dict[PartitionKey, StreamRecord] = {}
     for one in (record for parent in parents for record in parent.streams):
         key = one.source, one.partition
         if records.setdefault(key, StreamRecord(*key, one.identity)).identity != one.identity:
             raise AlderError(
                 Reason.IDENTITY_CHANGED,
-                f"the shards have read different topics or files as {one.source}/{one.partition}; "
-                "alder rebuild NAME builds the collection anew",
+                "the shards to merge have read different topics or files as "
+                f"{one.source}/{one.partition}; run alder rebuild NAME to rebuild the collection",
             )
         if one.next_offset == at[key]:
             records[key] = one
@@ -94,14 +95,15 @@ def _check_parents(parents: Sequence[Parent], slots: range) -> None:
     if sorted(slot for parent in parents for slot in parent.inherited) != list(slots):
         raise AlderError(
             Reason.INVALID_ARGUMENT,
-            f"the checkpoints don't have each of the slots {slots.start} to {slots.stop - 1} once",
+            f"the checkpoints do not cover each of the slots {slots.start} to {slots.stop - 1} "
+            "exactly once",
         )
     if any(parent.view.log_time.missing(parent.ends) is not None for parent in parents):
-        raise too_far_apart("the history of one does not reach back to the other")
+        raise too_far_apart("the history of one does not reach back to the other's positions")
 
 
 def _copy(parents: Sequence[Parent], keyed: bool, finder: SlotFinder, writer: ChildWriter) -> None:
-    # First, so that a record which one parent has dropped stays dropped.
+    # Copy the redrive marks first, so that a record which one parent has dropped stays dropped.
     for parent in parents:
         copy_redriven(parent, writer)
     for parent in parents:
@@ -116,7 +118,7 @@ def _meta(
     records: Mapping[PartitionKey, StreamRecord],
     log_times_us: Sequence[int],
 ) -> dict[bytes, bytes]:
-    """The child's schema and streams, and how far it has to come before it answers (I8)."""
+    """The child's schema, streams, and the positions it must reach before serving queries (I8)."""
     schema = reduce(Schema.merged, (parent.view.schema for parent in parents))
     reached = reduce(PositionVector.merged, (parent.view.positions for parent in parents))
     meta = {

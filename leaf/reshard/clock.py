@@ -1,8 +1,8 @@
-"""The log time that a new shard begins with (:mod:`leaf.rows.retention`): that of its parents.
+"""Derives the initial log time of a new shard (:mod:`leaf.rows.retention`) from its parents.
 
-The child's own rows could make it an earlier time. Rows that had expired would then be in answers
-again, as far as they were not removed yet. With the next row that it gets, the child has the same
-time as a shard that was fed from the start.
+The child's own rows could give an earlier log time, and expired rows that were not removed yet
+would then reappear in query results. After its next row, the child has the same log time as a shard
+that was fed from the start.
 """
 
 from collections.abc import Iterable, Sequence
@@ -16,7 +16,7 @@ from leaf.rows.row_ids import places_of
 
 
 def step_starts(parents: Sequence[Parent]) -> list[tuple[StepStart, ...]]:
-    """For each stream of the child, where its steps begin."""
+    """For each stream of the child, the positions at which its log time steps begin."""
     count = len(parents[0].child.streams)
     before_history: list[list[StepStart]] = [[] for _ in range(count)]
     in_history: list[list[StepStart]] = [[] for _ in range(count)]
@@ -35,7 +35,7 @@ def step_starts(parents: Sequence[Parent]) -> list[tuple[StepStart, ...]]:
             np.maximum.at(whole_from, parent.numbers, floors)
     joined = [_rising(old + new) for old, new in zip(before_history, in_history, strict=True)]
     floors = places_of(replace(parents[0].view.log_time, streams=tuple(joined)).floor())
-    # History must not reach back to cuts of which a parent has removed rows.
+    # The child's history must not reach back to cuts from which a parent has removed rows.
     for stream in np.flatnonzero(floors < whole_from).tolist():
         first = int(whole_from[stream])
         later = [replace(one, place=max(one.place, first)) for one in in_history[stream]]
@@ -44,7 +44,7 @@ def step_starts(parents: Sequence[Parent]) -> list[tuple[StepStart, ...]]:
 
 
 def _rising(starts: Iterable[StepStart]) -> tuple[StepStart, ...]:
-    """Those at which the time moves on."""
+    """Sorts step starts by position, and keeps only those that advance the log time."""
     found: list[StepStart] = []
     for start in sorted(starts, key=lambda one: (one.place, -one.step)):
         if not found or start.step > found[-1].step:

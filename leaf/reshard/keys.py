@@ -1,9 +1,10 @@
-"""Copies what a shard keeps about keys: the key map, tombstones, and documents that patches made.
+"""Copies a shard's key data to a child: the key map, tombstones and merge-patched documents.
 
-A tombstone names no key, and deletions are no rows. But within a stream every version of a key is
-deleted by exactly one other, except the last, which the key map has (:mod:`leaf.rows.upserts`).
-Forwards, that chain leads from a tombstone to its key. Backwards, it leads to the version that a
-key had at earlier positions, which takes a parent back to where the other one stands.
+A tombstone does not name its key, and deletions are not stored as rows. But within a stream, every
+version of a key is deleted by exactly one other version, except the last, which is in the key map
+(:mod:`leaf.rows.upserts`). Following this chain forwards leads from a tombstone to its key.
+Following it backwards finds the version that a key had at earlier positions, which rolls one parent
+back to the positions of the other.
 """
 
 from collections.abc import Mapping, Sequence
@@ -30,7 +31,8 @@ from leaf.snapshot.view import ShardView
 class _Earlier:
     """The last version of a key in a stream at the child's positions; None if it had none.
 
-    ``may_be_removed``: if it has no row, that does not prove that it is a deletion.
+    If ``may_be_removed`` is set, a version without a row may have expired, so it is not necessarily
+    a deletion.
     """
 
     version: Version | None
@@ -38,7 +40,7 @@ class _Earlier:
 
 
 class KeyCopier:
-    """Copies the child's keys from one parent."""
+    """Copies the key data that belongs to the child from one parent."""
 
     def __init__(self, parent: Parent, writer: ChildWriter) -> None:
         self._parent = parent
@@ -53,16 +55,17 @@ class KeyCopier:
             for row_id, by, time_us, number in np.stack(ahead.columns, axis=1).tolist()
             if row_id < by
         }
-        """The version that each one after the child's positions has replaced."""
+        """Maps each version after the child's positions to the version that it replaced."""
         self._taken_back: dict[int, dict[bytes, _Earlier]] = {}
-        """By stream, the keys that changed after the child's positions."""
+        """For each stream, the keys that changed after the child's positions."""
 
     def copy(self, rows: RowIds) -> None:
-        """``rows`` are those that the child has got from this parent."""
+        """Copies the key data. ``rows`` are the row ids that were copied from this parent."""
         parent, writer, every = self._parent, self._writer, self._tombstones
         chunks = map(self._copy_entries, parent.chunks(keyspace.KEYS))
         lasts = np.concatenate([np.empty(0, dtype=np.int64), *chunks])
-        # Expiry breaks chains, but only of tombstones that are of no use without their rows.
+        # Expiry breaks chains, but only those of tombstones whose rows are gone, which are not
+        # needed.
         mine = every.chosen(np.isin(every.deleted, rows) | np.isin(_chain_ends(every), lasts))
         deleted, deleted_by = map(parent.renumbered, (mine.deleted, mine.deleted_by))
         writer.add_tombstones(TombstoneBlock(deleted, deleted_by, mine.times, mine.numbers))
@@ -76,7 +79,7 @@ class KeyCopier:
         return dict(compress(by_key.items(), self._parent.hands_down(slots_of_keys(by_key))))
 
     def _copy_entries(self, chunk: Mapping[bytes, bytes]) -> RowIds:
-        """Copies the child's part of some entries of the key map. Returns their row ids."""
+        """Copies the key map entries that belong to the child. Returns their row ids."""
         entries = self._inherited(chunk)
         keys = list(entries)
         versions, owners = key_map.all_versions(list(entries.values()))
@@ -92,7 +95,7 @@ class KeyCopier:
         return lasts
 
     def _take_back(self, key: bytes, entry: bytes) -> bytes:
-        """The entry as it was at the child's positions."""
+        """Rolls a key map entry back to the child's positions."""
         parent, lasts = self._parent, key_map.decode(entry)
         can_expire = parent.view.log_time.retain_us > 0 or len(lasts) > 1
         earlier = {}
@@ -108,7 +111,7 @@ class KeyCopier:
         return key_map.encode(earlier)
 
     def _copy_documents(self, stream: int) -> None:
-        """Copies the documents that the next patches of a stream build on."""
+        """Copies the current documents that a stream's next merge patches will apply to."""
         old, new = name_prefix(stream), name_prefix(int(self._parent.numbers[stream]))
         taken_back = self._taken_back.get(stream, {})
         for chunk in self._parent.chunks(keyspace.LIVING, old):
@@ -121,12 +124,12 @@ class KeyCopier:
 
 
 def _chains(tombstones: TombstoneBlock) -> TombstoneBlock:
-    """The tombstones that stay within a stream."""
+    """The tombstones whose deleted row and deleting row are in the same stream."""
     return tombstones.chosen(streams_of(tombstones.deleted) == streams_of(tombstones.deleted_by))
 
 
 def _chain_ends(tombstones: TombstoneBlock) -> RowIds:
-    """For each tombstone, the last version of its key in the stream of the one that deletes."""
+    """For each tombstone, the last version of its key in the stream of the deleting row."""
     links = _chains(tombstones)
     if not len(links):
         return tombstones.deleted_by
@@ -143,14 +146,14 @@ def _chain_ends(tombstones: TombstoneBlock) -> RowIds:
 
 
 def _with_versions(entries: Mapping[bytes, bytes], versions: Versions) -> dict[bytes, bytes]:
-    """The entries with other versions, each with as many as it has."""
+    """Rewrites key map entries with new versions; each entry keeps its number of versions."""
     data = versions.astype(">i8").tobytes()
     bounds = pairwise(accumulate(map(len, entries.values()), initial=0))
     return {key: data[begin:end] for key, (begin, end) in zip(entries, bounds, strict=True)}
 
 
 def _documents(view: ShardView, row_ids: Sequence[int]) -> dict[int, bytes]:
-    """The documents of those of some rows that are stored."""
+    """The documents of the given rows by row id, omitting rows that are not stored."""
     wanted = np.sort(row_ids)
     found: dict[int, bytes] = {}
     for part in parts_of(view):
@@ -166,5 +169,7 @@ def _document(earlier: _Earlier, texts: Mapping[int, bytes]) -> KeyDocument:
         return KeyDocument()
     text = texts.get(earlier.version.row_id)
     if text is None and earlier.may_be_removed:
-        raise too_far_apart("a key changed between them whose earlier document may have expired")
+        raise too_far_apart(
+            "a key changed between the two, and its earlier document may have expired"
+        )
     return KeyDocument(earlier.version.number, text)

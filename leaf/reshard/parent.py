@@ -1,4 +1,4 @@
-"""A parent: a shard that has some of the new shard's slots, and which part of it is wanted."""
+"""A parent of a split or merge: a shard that has some of the new shard's slots."""
 
 from collections.abc import Iterator
 from dataclasses import dataclass
@@ -22,7 +22,7 @@ Slots = NDArray[np.int32]
 
 @dataclass(frozen=True, slots=True)
 class Child:
-    """The new shard. It begins at the positions ``at``, which every parent has reached."""
+    """The new shard. It starts at the positions ``at``, which every parent has reached."""
 
     slots: range
     streams: Streams
@@ -31,7 +31,7 @@ class Child:
 
 @dataclass(frozen=True)
 class Parent:
-    """An opened checkpoint. Row ids are the parent's, unless they were :meth:`renumbered`."""
+    """An opened checkpoint of a parent. :meth:`renumbered` converts its row ids for the child."""
 
     store: Store
     view: ShardView
@@ -40,7 +40,7 @@ class Parent:
 
     @cached_property
     def numbers(self) -> NDArray[np.int64]:
-        """For each of its streams, the number that the child has for it."""
+        """Maps each of the parent's stream numbers to the child's number for that stream."""
         numbers = {key: number for number, key in enumerate(self.child.streams)}
         return np.asarray([numbers[key] for key in self.view.streams], dtype=np.int64)
 
@@ -51,13 +51,13 @@ class Parent:
 
     @property
     def inherited(self) -> range:
-        """The slots that the child takes from it."""
+        """The slots that the child takes over from this parent."""
         mine, wanted = self.slots, self.child.slots
         return range(max(mine.start, wanted.start), min(mine.stop, wanted.stop))
 
     @property
     def rows_removed(self) -> int:
-        """Rows that expiry has removed from it, or from its own parents."""
+        """How many rows expiry has removed from this parent or from its own parents."""
         return self.view.counters.rows_born - self.view.rows_stored
 
     def in_cut(self, row_ids: RowIds) -> Mask:
@@ -65,26 +65,26 @@ class Parent:
         return before(row_ids, self.ends)
 
     def renumbered(self, row_ids: RowIds) -> RowIds:
-        """The ids that the child has for these rows."""
+        """Converts the parent's row ids to the child's row ids."""
         return self.numbers[streams_of(row_ids)] << PLACE_BITS | places_of(row_ids)
 
     def hands_down(self, slots: Slots) -> Mask:
-        """True for the slots that are the child's. Raises AlderError(INTERNAL) for foreign ones."""
+        """True for each slot that the child inherits. Raises INTERNAL if one isn't the parent's."""
         if not _within(slots, self.slots).all():
             raise AlderError(
                 Reason.INTERNAL,
-                f"the shard of slots {self.slots.start} to {self.slots.stop - 1} has rows of other "
-                "slots, which a split would lose; alder verify names them",
+                f"the shard of slots {self.slots.start} to {self.slots.stop - 1} has rows of "
+                "other slots, which a split would lose; run alder verify to list them",
             )
         return _within(slots, self.inherited)
 
     def share(self, count: int) -> int:
-        """The child's part of something whose slots are unknown. The parts of siblings add up."""
+        """The child's proportional share of a count. The shares of all children sum to it."""
         begin, end = (at - self.slots.start for at in (self.inherited.start, self.inherited.stop))
         return count * end // len(self.slots) - count * begin // len(self.slots)
 
     def chunks(self, family: str, prefix: bytes = b"") -> Iterator[dict[bytes, bytes]]:
-        """The entries of a column family whose keys have a prefix, some at a time."""
+        """Yields the entries of a column family that have a key prefix, in bounded batches."""
         chunk: dict[bytes, bytes] = {}
         size_bytes = 0
         for key, value in self.store.scan(family, prefix, prefix_end(prefix)):
@@ -98,11 +98,11 @@ class Parent:
 
 
 def too_far_apart(why: str) -> AlderError:
-    """The error for a parent that can't be taken back to the positions of the other."""
+    """The error for a parent that can't be rolled back to the positions of the other parent."""
     return AlderError(
         Reason.UNAVAILABLE,
-        f"the checkpoints of the shards to merge are too far apart: {why}; newer ones are tried; "
-        "if this lasts, pause the sources of the collection until the merge is done",
+        f"the checkpoints of the shards to merge are too far apart: {why}; retrying with newer "
+        "ones; if this persists, pause the collection's sources until the merge is done",
     )
 
 

@@ -1,4 +1,4 @@
-"""Copies the child's records in quarantine, and what users have done about them."""
+"""Copies quarantined records to a child shard, with their dropped and redriven marks."""
 
 from collections.abc import Sequence
 from itertools import compress
@@ -18,7 +18,7 @@ from leaf.rows.row_ids import places_of
 
 
 def copy_redriven(parent: Parent, writer: ChildWriter) -> None:
-    """Copies all marks of redriven rows: a shard looks only at those of rows that it is sent."""
+    """Copies all redrive marks. Extra marks are harmless: a shard checks only rows it receives."""
     ends = places_of(parent.ends)
     for chunk in parent.chunks(keyspace.META, keyspace.SETTLED_PREFIX):
         marks = {}
@@ -32,7 +32,7 @@ def copy_redriven(parent: Parent, writer: ChildWriter) -> None:
 
 
 def copy_quarantine(parent: Parent, finder: SlotFinder, writer: ChildWriter) -> None:
-    """Copies the records that wait, and the dropped ones with their marks."""
+    """Copies the child's quarantined records, including dropped ones and their marks."""
     bits = parent.view.streams.ordinal_bits
     for stream, key in enumerate(parent.view.streams):
         number, named = int(parent.numbers[stream]), StreamRecord(*key, identity="")
@@ -62,9 +62,10 @@ def _homes(
     records: Sequence[common_pb2.QuarantinedRecord],
     slots: Slots,
 ) -> Slots:
-    """The slots of records: those of their offsets, but a refused patch waits with its key.
+    """The slot of each quarantined record: by offset, or by key for a rejected merge patch.
 
-    Where the key is not in the patch, any slot of the parent will do, so that one child has it.
+    If the patch does not contain the key, any slot of the parent will do, so that exactly one child
+    gets the record.
     """
     patches = [n for n, record in enumerate(records) if record.reason.startswith(REFUSALS)]
     if patches:

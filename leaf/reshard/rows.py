@@ -1,4 +1,7 @@
-"""Copies the child's rows, dead ones too. Columns stay as they are: texts lack some types."""
+"""Copies a parent's rows to the child, including deleted ones.
+
+Columns are copied as they are, not decoded again from the documents, whose text lacks some types.
+"""
 
 from collections.abc import Iterator
 
@@ -15,7 +18,7 @@ from leaf.snapshot.view import ShardView
 
 
 def copy_rows(parent: Parent, finder: SlotFinder, writer: ChildWriter) -> RowIds:
-    """Returns the parent's ids of the rows that were copied."""
+    """Copies the rows that belong to the child. Returns their row ids in the parent."""
     view = parent.view
     copied = [np.empty(0, dtype=np.int64)]
     late_unseen = view.counters.rows_late
@@ -34,7 +37,7 @@ def copy_rows(parent: Parent, finder: SlotFinder, writer: ChildWriter) -> RowIds
             writer.add_rows(rows.add_column(0, "_birth", pa.array(parent.renumbered(copied[-1]))))
     writer.rows_late += parent.share(max(0, late_unseen))
     if parent.rows_removed:
-        # A later merge has to know that rows may be missing, however few.
+        # A later shard merge must know that rows may be missing, however few.
         writer.rows_removed += max(1, parent.share(parent.rows_removed))
     return np.concatenate(copied)
 

@@ -1,4 +1,4 @@
-"""The slots of stored rows. No row keeps its slot, so it is found again as the tailer found it."""
+"""Computes the slots of stored rows. Slots are not stored, so this repeats the tailer's rules."""
 
 from functools import cached_property
 
@@ -14,21 +14,21 @@ from leaf.rows.row_ids import RowIds, Streams, streams_of
 
 
 class SlotFinder:
-    """Finds slots by the rules of one collection."""
+    """Computes the slots of rows by the sharding rules of one collection."""
 
     def __init__(self, collection: Collection, documents: MakeDocumentColumns | None) -> None:
         self._collection = collection
         self._make_documents = documents
 
     def of_rows(self, streams: Streams, rows: pa.Table) -> Slots:
-        """By key, else by the ``shard_by`` value, else by offset."""
+        """The slot of each row: by its key, else by its ``shard_by`` value, else by its offset."""
         if self._collection.keyed:
             return _of_texts(rows.column("_key").combine_chunks())
         slots = _of_offsets(streams, rows.column("_birth").to_numpy())
         return self.of_documents(rows, slots) if self._collection.shard_by_path else slots
 
     def of_documents(self, rows: pa.Table, otherwise: Slots) -> Slots:
-        """By the key or ``shard_by`` value in each document, where it has one."""
+        """The slot of each document by its key or ``shard_by`` value, else from ``otherwise``."""
         texts = self._documents.slot_texts(rows)
         slots = otherwise.copy()
         slots[texts.is_valid().to_numpy(zero_copy_only=False)] = _of_texts(texts.drop_null())
@@ -37,7 +37,11 @@ class SlotFinder:
     @cached_property
     def _documents(self) -> DocumentColumns:
         if self._make_documents is None:
-            raise AlderError(Reason.UNSUPPORTED, "this leaf can't read values out of documents")
+            raise AlderError(
+                Reason.UNSUPPORTED,
+                "this leaf was started without a document decoder, so it can't compute the slots "
+                "of rows",
+            )
         return self._make_documents(self._collection, ())
 
 

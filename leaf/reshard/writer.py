@@ -1,4 +1,4 @@
-"""Fills the store of a new shard. Nothing is logged: a store that is not finished is deleted."""
+"""Writes the store of a new shard. It skips the WAL, because an unfinished store is deleted."""
 
 import threading
 from collections.abc import Mapping
@@ -20,7 +20,7 @@ from leaf.shard.expiry import TOMBSTONES_PER_BLOCK
 
 
 class ChildWriter:
-    """Takes what the child inherits, with the child's row ids, and counts it."""
+    """Writes and counts the data that the child inherits. Row ids must be the child's."""
 
     def __init__(
         self, store: Store, streams: Streams, kept: CollectionSettings, settings: LeafSettings
@@ -29,7 +29,7 @@ class ChildWriter:
         self.rows_late = 0
         self.quarantined = 0
         self.log_times_us = np.full(len(streams), np.iinfo(np.int64).min)
-        """For each stream, the latest time of a version of a key."""
+        """For each stream, the latest log time of any version of a key."""
         self._store = store
         self._origins = origins(streams)
         self._kept = kept
@@ -41,13 +41,13 @@ class ChildWriter:
         self._unsealed_rows = self._unsealed_bytes = 0
 
     def put(self, family: str, entries: Mapping[bytes, bytes]) -> None:
-        """Writes entries as they are."""
+        """Writes entries to a column family unchanged."""
         batch = self._store.batch()
         batch.put_all(family, entries)
         self._store.write_unlogged(batch)
 
     def add_rows(self, rows: pa.Table) -> None:
-        """Adds at least one row, and seals what has gathered if that makes a segment."""
+        """Adds a non-empty table of rows, and seals a segment once enough rows have accumulated."""
         self._add_to_digest(rows.column("_birth").to_numpy(), rows.column("_doc"))
         self._unsealed.append(rows)
         self._unsealed_rows += rows.num_rows
@@ -57,11 +57,11 @@ class ChildWriter:
             self._seal()
 
     def add_deletions(self, row_ids: RowIds) -> None:
-        """Deletions are not stored, but they are in the digest."""
+        """Adds deletions to the digest. They are not stored as rows."""
         self._add_to_digest(row_ids, pa.chunked_array([pa.nulls(len(row_ids), pa.string())]))
 
     def add_tombstones(self, tombstones: TombstoneBlock) -> None:
-        """Adds any number of tombstones."""
+        """Writes tombstones, split into blocks."""
         for begin in range(0, len(tombstones), TOMBSTONES_PER_BLOCK):
             some = (column[begin : begin + TOMBSTONES_PER_BLOCK] for column in tombstones.columns)
             key = keyspace.tombstone_key(self._tombstone_next)
@@ -69,7 +69,10 @@ class ChildWriter:
             self._tombstone_next += 1
 
     def finish(self, records: Mapping[bytes, bytes]) -> None:
-        """Writes the rest, and these records. Until then the store can't be opened as a replica."""
+        """Seals the remaining rows and writes ``records`` and the metadata of the replica.
+
+        Until then, the store can't be opened as a replica.
+        """
         if self._unsealed:
             self._seal()
         self._store.flush_all()

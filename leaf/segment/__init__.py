@@ -1,1 +1,1 @@
-"""Sealed segments: built, read and merged."""
+"""Building, reading and merging sealed segments."""

@@ -1,7 +1,7 @@
-"""The stored blocks of one segment: read when they are needed, kept decoded in the leaf's cache.
+"""Reads the stored blocks of one segment on demand and caches them in decoded form.
 
-Everything above (columns, documents, indexes) reads through here, so that each read is counted, and
-each error names the segment and the shard.
+Columns, documents and indexes all read through this module, so that every read is counted and every
+error names the segment and the shard.
 """
 
 import struct
@@ -25,26 +25,26 @@ class SegmentBlocks:
     """The blocks of a segment. Thread-safe; calls may block on the store."""
 
     def __init__(self, store: Store, name: str, number: int, cache: PageCache) -> None:
-        """``name`` is that of the shard, for errors."""
+        """``name`` is the shard's name, for error messages."""
         self.number: Final = number
         self.scope: Final = cache.scope()
-        """A number that no other opened segment has, to begin names in the cache with."""
+        """A number that is unique to this opened segment, used as the prefix of its cache keys."""
         self._store = store
         self._name = name
         self._cache = cache
-        # Names are bytes, not tuples, which the collector of garbage would have to look through.
+        # Cache keys are bytes, not tuples, which the garbage collector would have to traverse.
         self._names = _SCOPE.pack(self.scope)
 
     def reopened(self, cache: PageCache) -> "SegmentBlocks":
-        """The same blocks with another cache."""
+        """A reader for the same blocks that uses another cache."""
         return SegmentBlocks(self._store, self._name, self.number, cache)
 
     def move_to(self, store: Store) -> None:
-        """Reads from another store that has the same segment, so that the old one can go."""
+        """Switches to another store that has the same segment, so the old store can be closed."""
         self._store = store
 
     def stored(self, family: str, key: bytes) -> bytes | None:
-        """A block under the segment's number; None where there is none. Raises CORRUPT."""
+        """Reads a block of this segment; None if it does not exist. Raises CORRUPT."""
         note_read(self.scope)
         try:
             return self._store.get(family, keyspace.number_key(self.number) + key)
@@ -52,14 +52,14 @@ class SegmentBlocks:
             raise self._unread(error) from error
 
     def block(self, family: str, key: bytes) -> bytes:
-        """A block that must be there. Raises AlderError(CORRUPT)."""
+        """Reads a block that must exist. Raises AlderError(CORRUPT)."""
         data = self.stored(family, key)
         if data is None:
             raise AlderError(Reason.CORRUPT, f"{self.what('a block')} is missing")
         return data
 
     def columns(self, keys: Sequence[bytes]) -> list[bytes]:
-        """Blocks of columns that must be there, all in one read. Raises AlderError(CORRUPT)."""
+        """Reads several column blocks, which must exist, in one call. Raises CORRUPT."""
         prefix = keyspace.number_key(self.number)
         note_read(self.scope, len(keys))
         try:
@@ -72,25 +72,25 @@ class SegmentBlocks:
         return blocks
 
     def at_hand(self, key: bytes) -> object | None:
-        """What was kept under this name, if it is still there."""
+        """The value cached for this segment under ``key``; None on a miss."""
         found = self._cache.get(self._names + key)
         if found is not None:
             note_cached(self.scope)
         return found
 
     def all_at_hand(self, keys: Sequence[bytes]) -> list[object | None]:
-        """What was kept under each of these names, None for what is not there any more."""
+        """The values cached for this segment under each key, with None for each miss."""
         names = self._names
         found = self._cache.get_all([names + key for key in keys])
         note_cached(self.scope, len(found) - found.count(None))
         return found
 
     def keep(self, key: bytes, value: object, size_bytes: int) -> None:
-        """Keeps a value in the cache under this name, as long as there is room."""
+        """Caches a value for this segment under ``key``."""
         self._cache.put(self._names + key, value, size_bytes, replace=False)
 
     def cached(self, key: bytes, load: Callable[[], T], size_bytes: Callable[[T], int]) -> T:
-        """What ``load`` makes of the block ``key``, which need not be a stored one."""
+        """The value cached under ``key``; on a miss, calls ``load`` and caches its result."""
         found = self.at_hand(key)
         if found is not None:
             return cast(T, found)
@@ -99,9 +99,9 @@ class SegmentBlocks:
         return made
 
     def terms(self, name: str, meta: ColumnMeta) -> pa.Array:
-        """The terms of a column that has some, ascending. Raises AlderError(CORRUPT)."""
+        """The sorted dictionary of a column, which must have one. Raises AlderError(CORRUPT)."""
         key = suffix(meta.number, TERMS)
-        what = self.what(f"the terms of column {name!r}")
+        what = self.what(f"the dictionary of column {name!r}")
         return self.cached(
             key,
             lambda: dictionary.decode_terms(self.block(keyspace.COLUMNS, key), what),
@@ -109,11 +109,14 @@ class SegmentBlocks:
         )
 
     def what(self, part: str) -> str:
-        """A part of the segment as errors name it."""
+        """Describes a part of this segment for error messages."""
         return f"{part} in segment {self.number} of shard {self._name}"
 
     def _unread(self, error: AlderError) -> AlderError:
-        """What the store says, with the segment named. Only some of it is damage."""
+        """Adds the segment's name to a store error.
+
+        Keeps its reason, since it may not be damage.
+        """
         return AlderError(error.reason, f"{self.what('a block')} can't be read: {error.message}")
 
 
@@ -131,18 +134,18 @@ class IndexBlocks:
         return self._blocks.terms(self.name, self.meta)
 
     def stored(self, part: int, page: int = 0) -> bytes | None:
-        """A block of the index; None where there is none."""
+        """Reads a block of the index; None if it does not exist."""
         return self._blocks.stored(keyspace.POSTINGS, suffix(self.meta.number, part, page))
 
     def decoded(
         self, part: int, page: int, load: Callable[[bytes, str], T], size_bytes: Callable[[T], int]
     ) -> T:
-        """A block that must be there, from the cache or by ``load``."""
+        """A decoded block that must exist: from the cache, or read and decoded by ``load``."""
         key = suffix(self.meta.number, part, page)
         return self._blocks.cached(
             key, lambda: load(self._blocks.block(keyspace.POSTINGS, key), self.what()), size_bytes
         )
 
     def what(self) -> str:
-        """The index's name in errors."""
-        return self._blocks.what(f"the postings of column {self.name!r}")
+        """The name of the index in error messages."""
+        return self._blocks.what(f"the index of column {self.name!r}")

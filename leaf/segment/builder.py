@@ -1,8 +1,8 @@
-"""Sealing: rows in, the blocks of a segment out.
+"""Sealing: turns rows into the blocks of a segment.
 
-A pure function without a store, so that it can run in another process and be compared with the rows
-it came from. Rows are ordered by the paths that the collection is clustered by, then by row id; a
-column without a value is left out.
+This is a pure function without a store, so it can run in another process and its output can be
+compared with its input. Rows are ordered by the collection's clustering paths, then by row id.
+Columns without any value are omitted.
 """
 
 from collections.abc import Callable, Iterable, Sequence
@@ -43,7 +43,7 @@ PAGE_ROWS_MIN: Final = 16
 _SYSTEM_TAGS: Final = {"_key": "string", "_doc": "json", "_time": "timestamp"}
 
 Pages = tuple[tuple[Zone, ...], tuple[Block, ...]]
-"""Zones of PAGE_ROWS rows each, and the pages of those that hold a value."""
+"""A column's zones (PAGE_ROWS rows each), and the pages of the zones that are not all null."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -64,7 +64,7 @@ def seal(
     cluster_by: Sequence[str] = (),
     indexes: Sequence[IndexSetting] = (),
 ) -> SealedSegment:
-    """The segment of these rows, whose row ids are distinct."""
+    """Builds a segment from rows, whose row ids must be distinct."""
     table = pa.concat_tables(tables, promote_options="default").combine_chunks()
     row_ids = np.asarray(table.column("_birth"))
     if cluster_by or not (np.diff(row_ids) > 0).all():
@@ -98,14 +98,14 @@ def seal(
 
 
 def meta_block(meta: SegmentMeta) -> Block:
-    """The description of a segment, without which there is none."""
+    """The block with a segment's metadata. A segment does not exist without this block."""
     return Block(keyspace.COLUMNS, META_SUFFIX, encode_meta(meta))
 
 
 def seal_column(
     number: int, tag: str, values: pa.Array, wanted: str
 ) -> tuple[ColumnMeta, tuple[Block, ...]]:
-    """A column with at least one value, with the kind of index that is wanted for its path."""
+    """Encodes and indexes a column that has at least one value; ``wanted`` is the index kind."""
     if tag != "string":
         return plain_column(number, tag, values, wanted)
     pairs = _hashes_if_distinct(values)
@@ -118,10 +118,10 @@ def seal_column(
 
 
 def _hashes_if_distinct(values: pa.Array) -> postings.HashedRows | None:
-    """The hashes of strings that can't have a dictionary; None where they may.
+    """Hashes strings that are too diverse for a dictionary; None if a dictionary may pay off.
 
-    Strings are at least as many as their hashes. Hashes are looked at only where a sample hardly
-    repeats, because otherwise the dictionary is the cheaper test.
+    There are at least as many distinct strings as distinct hashes. The hashes are computed only if
+    a sample rarely repeats, because otherwise building the dictionary is the cheaper test.
     """
     present = values.drop_null()
     if not dictionary.repeats_little(present):
@@ -134,7 +134,7 @@ def _hashes_if_distinct(values: pa.Array) -> postings.HashedRows | None:
 def coded_column(
     number: int, encoded: dictionary.Encoded, wanted: str
 ) -> tuple[ColumnMeta, tuple[Block, ...]]:
-    """A column of strings as codes into its terms."""
+    """Builds the metadata and blocks of a dictionary-encoded string column."""
     terms = encoded.terms
     zones, pages = _pages(
         number, encoded.codes, PAGE_ROWS, 0, lambda zone: zone_of_codes(zone, terms)
@@ -147,7 +147,7 @@ def coded_column(
 def template_column(
     number: int, encoded: dictionary.Encoded
 ) -> tuple[ColumnMeta, tuple[Block, ...]]:
-    """The templates of documents, by which nobody looks for rows."""
+    """Builds the column of document templates. It has no index, since queries never search it."""
     zones, pages = _pages(number, encoded.codes, PAGE_ROWS, 0, _zone_without_bounds)
     meta = ColumnMeta(number, PAGE_ROWS, PAGE_ROWS, True, (), zones)
     terms = dictionary.encode_terms(encoded.terms, typed=are_typed(encoded.terms))
@@ -161,7 +161,7 @@ def plain_column(
     wanted: str,
     hashes: postings.HashedRows | None = None,
 ) -> tuple[ColumnMeta, tuple[Block, ...]]:
-    """A column as its values; ``hashes`` of strings where they are known."""
+    """Builds a column without dictionary encoding; ``hashes`` are string hashes, if known."""
     page_rows = page_rows_of(values)
     zones, pages = plain_pages(number, tag, values, page_rows)
     indexes, blocks = indexed(Column(number, tag, values, hashes), wanted)
@@ -171,7 +171,7 @@ def plain_column(
 def plain_pages(
     number: int, tag: str, values: pa.Array, page_rows: int, first_row: int = 0
 ) -> Pages:
-    """The pages of values from row ``first_row`` on, which begins a zone, kept as they are."""
+    """Encodes values as pages without a dictionary. ``first_row`` must be the start of a zone."""
     zone_of_rows = _zone_without_bounds if tag == "json" else zone_of
     return _pages(number, values, page_rows, first_row, zone_of_rows)
 
@@ -181,16 +181,17 @@ def _terms_block(number: int, terms: bytes) -> Block:
 
 
 def index_of(name: str, indexes: Iterable[IndexSetting]) -> str:
-    """The kind of index that is wanted for a column."""
+    """The kind of index that the collection's settings request for a column."""
     if name in SYSTEM_COLUMNS:
         return AUTO
     return wanted_kind(indexes, split_column_name(name)[1])
 
 
 def tag_of(name: str, clustered: bool = False) -> str:
-    """The type tag of a column; keys are strings to be found, documents are not, nor log times.
+    """The type tag of a column, which determines how it is indexed.
 
-    RowIds have one of their own where rows are not ordered by them.
+    Keys are indexed like strings; documents and log times are not indexed. Row ids have their own
+    tag in a clustered segment, where rows are not ordered by row id.
     """
     if name == "_birth" and clustered:
         return ROW_ID
@@ -220,7 +221,7 @@ def _pages(
 
 
 def page_rows_of(values: pa.Array) -> int:
-    """Long values get fewer to a page, so that reading one row stays cheap."""
+    """Chooses the rows per page: fewer for long values, so that reading one row stays cheap."""
     rows = PAGE_ROWS
     if pa.types.is_primitive(values.type):
         return rows

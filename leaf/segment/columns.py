@@ -1,8 +1,8 @@
-"""The values of a segment's columns: whole zones for scans, single rows of pages for look-ups.
+"""Reads a segment's columns: whole zones for scans, single rows for point lookups.
 
-A scan keeps what it has decoded by zones, so that the engine gets arrays of some thousands of rows.
-A reader of few rows gets all pages with these rows by one read of the store, keeps them as they
-are, and reads the values of these rows alone.
+A scan caches decoded values by zone, so that DuckDB gets arrays of a few thousand rows. A lookup
+fetches all pages with its rows in one store read, caches the pages undecoded, and extracts only the
+values of those rows.
 """
 
 from bisect import bisect_right
@@ -30,24 +30,24 @@ from leaf.rows.pushed_rows import column_type
 from leaf.segment.blocks import SegmentBlocks
 
 _ZONE: Final = b"zone"
-"""Follows the key of a zone's first page in the name under which its values are kept."""
+"""Appended to the key of a zone's first page to form the cache key of the zone's values."""
 _MANY_SHARE: Final = 32
-"""Of the rows of a zone; where more are wanted, all are decoded, and kept for later scans."""
+"""If at least 1/N of a zone's rows are needed, the whole zone is decoded and cached."""
 _READ_PAGES_MAX: Final = 256
-"""Pages of a scan that are read at once."""
+"""The maximum number of pages that a scan fetches in one store read."""
 Rows = NDArray[np.int64]
 
 
 _Runs = tuple[list[int], list[list[int]]]
-"""Pages, and for each the places of rows in it, counted from its first row."""
+"""Page numbers, and for each page the needed rows, counted from the page's first row."""
 _Wanted = tuple[str, _Runs, list[bytes | None]]
-"""A column, its pages, and the keys of those that are stored."""
+"""A column's name, its needed pages and rows, and each page's key (None if not stored)."""
 _Pages = list[tuple[PageLookup | None, Sequence[int]]]
-"""Pages, None for those that are not stored, with the places of the rows that are wanted."""
+"""Pages (None if not stored), each with the indexes of the needed rows in it."""
 
 
 class ColumnPages:
-    """Reads the columns of one segment. Thread-safe. Everything raises AlderError(CORRUPT)."""
+    """Reads the columns of one segment. Thread-safe. Any method may raise AlderError(CORRUPT)."""
 
     def __init__(self, blocks: SegmentBlocks, columns: Mapping[str, ColumnMeta]) -> None:
         self._blocks = blocks
@@ -55,7 +55,7 @@ class ColumnPages:
         self._gaps: dict[str, bool] = {}
 
     def zone(self, name: str, zone: int) -> pa.Array:
-        """The values of a zone."""
+        """The decoded values of one zone of a column."""
         meta = self._columns[name]
 
         def load() -> pa.Array:
@@ -65,7 +65,7 @@ class ColumnPages:
         return self._blocks.cached(_zone_key(meta, zone), load, lambda array: int(array.nbytes))
 
     def zones(self, name: str, wanted: Sequence[int] | None = None) -> list[pa.Array]:
-        """The values of some zones, or of all."""
+        """The decoded values of the given zones of a column, or of all zones."""
         meta = self._columns[name]
         numbers = range(len(meta.zones)) if wanted is None else wanted
         terms = self._blocks.terms(name, meta) if meta.coded else None
@@ -78,7 +78,7 @@ class ColumnPages:
         return cast(list[pa.Array], arrays)
 
     def many(self, name: str, rows: Rows) -> list[pa.Array] | None:
-        """The values in the rows of ascending numbers, by zones; None where they are too few."""
+        """Reads ascending rows by decoding whole zones; None if too few rows make that pay."""
         meta = self._columns[name]
         if len(rows) * _MANY_SHARE < meta.zone_rows:
             return None
@@ -101,9 +101,9 @@ class ColumnPages:
         return found
 
     def codes(self, name: str) -> NDArray[np.integer]:
-        """The code of each row of a coded column from 1 on, 0 for NULL, in the narrowest type.
+        """The dictionary code of each row, starting at 1, with 0 for NULL.
 
-        Nothing is kept.
+        The array has the narrowest type that fits. It is not cached.
         """
         meta = self._columns[name]
         terms_count = len(self._blocks.terms(name, meta))
@@ -114,14 +114,14 @@ class ColumnPages:
         return codes
 
     def uncached(self, name: str) -> pa.ChunkedArray:
-        """All values of a column that is not coded. Nothing is kept."""
+        """All values of a column that is not dictionary-encoded, bypassing the cache."""
         zones = range(len(self._columns[name].zones))
         return pa.chunked_array(list(self._zones_as_stored(name, zones)))
 
     def integers(self, name: str) -> tuple[NDArray[np.int64], NDArray[np.bool_]]:
-        """The integers of a column that :func:`fill_page_integers` reads, and where there is one.
+        """All values of an integer column and its non-null mask, bypassing the cache.
 
-        Nothing is kept.
+        The column's type must be one that :func:`fill_page_integers` can read.
         """
         meta = self._columns[name]
         values = np.zeros(meta.rows, dtype=np.int64)
@@ -132,7 +132,7 @@ class ColumnPages:
         return values, valid
 
     def rows(self, names: Sequence[str], rows: Rows) -> list[pa.Array]:
-        """The values of columns in the rows of ascending numbers."""
+        """The values of each named column in the given ascending rows."""
         found = []
         for name, pages in zip(
             names, self._pages_of([(name, rows) for name in names]), strict=True
@@ -148,7 +148,7 @@ class ColumnPages:
         return found
 
     def values(self, wanted: Sequence[tuple[str, Rows]]) -> list[list[Value]]:
-        """For each column and rows of ascending numbers their values, in plain Python."""
+        """For each (column, ascending rows) pair, the values of these rows as Python objects."""
         found = []
         name = ""
         try:
@@ -163,15 +163,16 @@ class ColumnPages:
         return found
 
     def codes_at(self, name: str, rows: Rows) -> list[Value]:
-        """The codes of a coded column in the rows of ascending numbers, in plain Python."""
+        """The dictionary codes of a column in the given ascending rows, as Python objects."""
         (pages,) = self._pages_of([(name, rows)])
         with decoding(self._what(name)):
             return _values(pages)
 
     def _pages_of(self, wanted: Sequence[tuple[str, Rows]]) -> list[_Pages]:
-        """For each column and rows the pages that they are in, all by one read.
+        """For each (column, rows) pair, the pages that hold the rows, fetched in one read.
 
-        A column is wanted once. Rows that are the same array are taken apart once.
+        Each column may appear only once. If columns share the same array of rows, it is split into
+        pages only once.
         """
         taken: dict[tuple[int, int], _Runs] = {}
         keys: list[bytes | None] = []
@@ -197,7 +198,7 @@ class ColumnPages:
     def _lookups(
         self, named: Sequence[_Wanted], keys: Sequence[bytes | None]
     ) -> list[PageLookup] | list[PageLookup | None]:
-        """The pages of columns, which have these keys in their order; None where there is none."""
+        """The page for each key, from the cache or the store; None where the key is None."""
         stored = [key for key in keys if key is not None]
         cached = self._blocks.all_at_hand(stored)
         lookups = [one for one in cached if isinstance(one, PageLookup)]
@@ -218,7 +219,7 @@ class ColumnPages:
     def _read_lookups(
         self, named: Sequence[_Wanted], keys: Sequence[bytes], cached: Sequence[object | None]
     ) -> list[PageLookup]:
-        """The pages, which are all stored; those that are not cached are read."""
+        """Completes ``cached`` by reading the missing pages from the store and caching them."""
         blocks = iter(
             self._blocks.columns(
                 [key for key, one in zip(keys, cached, strict=True) if one is None]
@@ -256,7 +257,7 @@ class ColumnPages:
             yield parts[0] if len(parts) == 1 else pa.concat_arrays(parts)
 
     def _read(self, name: str, pages: Iterable[int]) -> Iterator[tuple[int, bytes]]:
-        """Those of the pages that are stored, in their order, by few reads of the store."""
+        """Yields those of the given pages that are stored, in order, reading them in batches."""
         meta = self._columns[name]
         stored = (page for page in pages if not meta.zone_of_page(page).empty)
         while run := list(islice(stored, _READ_PAGES_MAX)):
@@ -272,7 +273,7 @@ _CODES: Final = pa.int32()
 
 
 def _values(pages: _Pages) -> list[Value]:
-    """Raises what PageLookup does."""
+    """Extracts the needed values from pages. Raises the same errors as PageLookup."""
     found: list[Value] = []
     for lookup, places in pages:
         if lookup is None:
@@ -285,13 +286,13 @@ def _values(pages: _Pages) -> list[Value]:
 
 
 def _texts(terms: pa.Array, codes: Sequence[Value]) -> list[Value]:
-    """The terms of codes, None for none. Raises IndexError."""
+    """Looks up codes in a dictionary; a null code gives None. Raises IndexError."""
     texts = iter(texts_at(terms, [code for code in codes if isinstance(code, int)]))
     return [None if code is None else next(texts) for code in codes]
 
 
 def _runs(rows: Rows, page_rows: int) -> _Runs:
-    """The pages that rows are in, each once."""
+    """Groups ascending row numbers by the page that holds them."""
     if len(rows) == 1:
         page, place = divmod(int(rows[0]), page_rows)
         return [page], [[place]]

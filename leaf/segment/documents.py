@@ -1,8 +1,7 @@
-"""The documents of a segment, byte for byte as they came.
+"""Reads the documents of a segment, byte for byte as they were ingested.
 
-Most rows store no text, only the number of a template (:mod:`leaf.segment.template_search`). Their
-documents are made again from the template and the values of the columns. The others have their
-text.
+Most rows store only the number of a template (:mod:`leaf.segment.template_search`), and their
+documents are rebuilt from the template and the column values. The other rows store their text.
 """
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
@@ -25,19 +24,19 @@ from leaf.segment.columns import ColumnPages
 
 DOCUMENTS: Final = "_doc"
 FEW_ROWS_MAX: Final = 1024
-"""Rows that are read one by one; documents of more that lie close are made as arrays."""
+"""Up to this many documents are built one by one. More are built as arrays if they are close."""
 CLOSE_ROWS: Final = 16
-"""Up to so many rows from one to the next, arrays of whole pages pay."""
+"""Rows count as close if their average distance is below this, so decoding whole pages pays."""
 BLOCK_ROWS: Final = 32
-"""Documents of neighbours are made and kept in blocks of so many rows, like decoded pages."""
+"""Documents of adjacent rows are built and cached in blocks of this many rows."""
 _NONE: Final = -1
 Rows = NDArray[np.int64]
 Values = Callable[[Sequence[str], Rows], list[pa.Array]]
-"""Gives the values of columns in some rows."""
+"""A function that returns the values of the named columns in the given rows."""
 
 
 class DocumentReader:
-    """Reads the documents of one segment. Thread-safe. Everything raises AlderError(CORRUPT)."""
+    """Reads the documents of one segment. Thread-safe. Any method may raise CORRUPT."""
 
     def __init__(self, blocks: SegmentBlocks, pages: ColumnPages, meta: SegmentMeta) -> None:
         self._blocks = blocks
@@ -45,7 +44,7 @@ class DocumentReader:
         self._columns = meta.columns
 
     def zone(self, zone: int) -> pa.Array:
-        """The documents of a zone, null for rows that only delete."""
+        """The documents of a zone; null for rows that represent a deletion."""
         meta = self._columns.get(TEMPLATES)
         if meta is None:
             return self._pages.zone(DOCUMENTS, zone)
@@ -62,7 +61,7 @@ class DocumentReader:
         return self._made(whole, values)
 
     def rows(self, rows: Rows) -> pa.Array:
-        """The documents of the rows of ascending numbers."""
+        """The documents of the given ascending rows."""
         if TEMPLATES not in self._columns:
             return self._pages.rows([DOCUMENTS], rows)[0]
         if len(rows) > FEW_ROWS_MAX and rows[-1] - rows[0] < CLOSE_ROWS * len(rows):
@@ -72,7 +71,7 @@ class DocumentReader:
         return self._few(rows)
 
     def _of_neighbours(self, rows: Rows) -> pa.Array:
-        """The documents of rows that lie close, such as the newest ones, by whole blocks."""
+        """The documents of nearby rows, such as the newest ones, built and cached in blocks."""
         first = int(rows[0]) // BLOCK_ROWS * BLOCK_ROWS
         begins = range(first, int(rows[-1]) + 1, BLOCK_ROWS)
         keys = [b"documents:%d" % begin for begin in begins]
@@ -81,7 +80,7 @@ class DocumentReader:
             end = min(begins[-1] + BLOCK_ROWS, self._columns[TEMPLATES].rows)
             made = self._few(np.arange(first, end))
             for place, key in enumerate(keys):
-                # A copy, since a slice would keep the bytes of all blocks.
+                # Copy, because a slice would keep the memory of all blocks alive.
                 blocks[place] = block = pa.concat_arrays(
                     [made.slice(place * BLOCK_ROWS, BLOCK_ROWS)]
                 )
@@ -89,9 +88,9 @@ class DocumentReader:
         return pa.concat_arrays(blocks).take(pa.array(rows - first))
 
     def _few(self, rows: Rows) -> pa.Array:
-        """Template by template, with the values of all of them by one read, in plain Python.
+        """Builds a few documents in plain Python, fetching all their values in one read.
 
-        Arrays cost more to set up than a few values to join.
+        For a few values, setting up Arrow arrays costs more than joining the strings.
         """
         places: dict[Value, list[int]] = {}
         for place, code in enumerate(self._pages.codes_at(TEMPLATES, rows)):
@@ -112,9 +111,9 @@ class DocumentReader:
             return pa.array(documents, pa.string())
 
     def _values(self, places: Mapping[Value, list[int]], rows: Rows) -> dict[str, list[Value]]:
-        """Every column that a template needs, with the values of the rows that are made by it.
+        """Reads every column that the templates need, for the rows that use those templates.
 
-        ``places`` are those of the rows of each template; each column is read once.
+        ``places`` maps each template's code to its indexes in ``rows``. Each column is read once.
         """
         users: dict[str, list[Value]] = {}
         for code in places:
@@ -135,7 +134,7 @@ class DocumentReader:
         return found
 
     def _needs(self, code: Value) -> Sequence[str]:
-        """The columns of which a document is made; ``code`` is that of its template, or None."""
+        """The columns needed to build a document with template ``code`` (None: no template)."""
         if isinstance(code, int):
             return self._template(code).columns
         return [DOCUMENTS] if DOCUMENTS in self._columns else []
@@ -154,11 +153,13 @@ class DocumentReader:
         templates = [Template.decode(text, self._what()) for text in terms.to_pylist()]
         for name in {name for template in templates for name in template.columns}:
             if name not in self._columns:
-                raise AlderError(Reason.CORRUPT, f"{self._what()} needs the column {name!r}")
+                raise AlderError(
+                    Reason.CORRUPT, f"{self._what()} refers to the missing column {name!r}"
+                )
         return templates
 
     def _made(self, rows: Rows, values: Values) -> pa.Array:
-        """Template by template, then in the order of the rows."""
+        """Builds documents with Arrow, one template at a time, and returns them in row order."""
         codes = self._pages.codes_at(TEMPLATES, rows)
         numbers = np.asarray([_NONE if code is None else code for code in codes], dtype=np.int64)
         parts, places = [pa.array([], pa.string())], [np.empty(0, dtype=np.int64)]
@@ -195,7 +196,7 @@ class DocumentReader:
 
     @contextmanager
     def _using(self) -> Iterator[None]:
-        """Tells which template values can't be put into."""
+        """Converts an error from filling in a template to AlderError(CORRUPT)."""
         try:
             yield
         except (pa.ArrowException, ValueError, TypeError) as error:
@@ -206,5 +207,5 @@ class DocumentReader:
 
 
 def _places_of(codes: Sequence[Value], places: Mapping[Value, list[int]]) -> list[int]:
-    """The places of the rows of some templates, ascending."""
+    """The ascending indexes of the rows that use one of the given templates."""
     return sorted(chain.from_iterable(places[code] for code in codes))

@@ -1,13 +1,13 @@
-"""The segments of a store: their numbers, their files, and when those may go.
+"""Manages the segments in a store: allocates their numbers, writes them and deletes them.
 
-A number is given out once, and its blocks are deleted when no manifest names it and no reader holds
-the segment any more: the collector of unused objects tells, so that a view that is in use needs no
-counting of its own. What a crash leaves is removed at the next opening.
+A number is allocated once. Its blocks are deleted when no manifest lists it and no reader holds the
+segment. Python's garbage collector detects the latter, so views need no reference counting of their
+own. Blocks that a crash leaves behind are removed when the shard is next opened.
 
-Blocks of a segment are written in small batches (a large one would hold the interpreter's lock and
-the writer's queue) under a number that no manifest names yet. They do not go through the
-write-ahead log: their files are on disk before the commit that names the segment. Each segment has
-files of its own, which go at once when the segment is deleted.
+A segment's blocks are written in small batches (a large one would hold the GIL and block the
+writer's queue) under a number that no manifest lists yet. They bypass the write-ahead log: their
+files are on disk before the commit that adds the segment. Each segment has its own files, which are
+removed as soon as the segment is deleted.
 """
 
 import threading
@@ -27,10 +27,10 @@ BATCH_BYTES_MAX: Final = 1 << 20
 
 
 class BlockWriter:
-    """Writes the blocks of a segment that no manifest names yet.
+    """Writes the blocks of a segment that is not in the manifest yet.
 
-    ``lock`` is the store's, so that a seal and a merge that write at the same time do not share
-    files: the one that holds it for long flushes before and after.
+    ``lock`` is shared by all writers of the store, so that a concurrent seal and merge do not share
+    files: a writer that holds it for a whole segment flushes before and after.
     """
 
     def __init__(self, store: Store, segment: int, lock: threading.RLock) -> None:
@@ -50,7 +50,7 @@ class BlockWriter:
                 self._write()
 
     def finish(self) -> int:
-        """Brings everything to disk and returns its bytes. Raises AlderError(UNAVAILABLE)."""
+        """Flushes all blocks to disk and returns their total size. Raises UNAVAILABLE."""
         self._write()
         flush_segments(self._store)
         return self._size_bytes
@@ -73,30 +73,30 @@ class SegmentFiles:
         self._writing = threading.RLock()
         self._unused: list[int] = []
         self.removed = 0
-        """How many segments were deleted so far."""
+        """How many segments have been deleted so far."""
 
     def new_number(self) -> int:
-        """A number that no segment has had since the replica was opened."""
+        """Allocates a segment number that has not been used since the replica was opened."""
         with self._numbering:
             number, self._number_next = self._number_next, self._number_next + 1
         return number
 
     def open(self, number: int) -> Segment:
-        """A segment on disk, whose blocks are deleted after its last reader. Raises CORRUPT."""
+        """Opens a stored segment, whose blocks are deleted after its last use. Raises CORRUPT."""
         segment = Segment(SegmentBlocks(self._store, self._name, number, self._cache))
         self.watch(segment, number)
         return segment
 
     def watch(self, segment: Segment, number: int) -> None:
-        """Has the blocks deleted when nobody refers to the segment any more."""
+        """Schedules the segment's blocks for deletion when the segment is garbage-collected."""
         weakref.finalize(segment, self._unused.append, number).atexit = False
 
     def writer(self, number: int) -> BlockWriter:
-        """Writes a segment little by little; others may be written meanwhile."""
+        """A writer that stores a segment incrementally, while others may be written too."""
         return BlockWriter(self._store, number, self._writing)
 
     def write(self, number: int, blocks: Iterable[Block]) -> None:
-        """Brings a whole segment to files of its own. Raises AlderError(UNAVAILABLE)."""
+        """Writes a whole segment to its own files. Raises AlderError(UNAVAILABLE)."""
         with self._writing:
             flush_segments(self._store)
             writer = self.writer(number)
@@ -104,7 +104,7 @@ class SegmentFiles:
             writer.finish()
 
     def discard(self, number: int) -> None:
-        """Gives up a number whose segment was not published."""
+        """Schedules the blocks of a segment that was never published for deletion."""
         self._unused.append(number)
 
     @property
@@ -113,7 +113,7 @@ class SegmentFiles:
         return bool(self._unused)
 
     def collect(self) -> None:
-        """Deletes what nobody can read any more. Raises UNAVAILABLE; it is tried again then."""
+        """Deletes the unused segments. Raises UNAVAILABLE, in which case the next call retries."""
         with self._numbering:
             numbers, self._unused[:] = set(self._unused), []
         try:
@@ -125,13 +125,13 @@ class SegmentFiles:
 
 
 def flush_segments(store: Store) -> None:
-    """Brings what was written of segments to disk. Raises AlderError(UNAVAILABLE)."""
+    """Flushes the written segment blocks to disk. Raises AlderError(UNAVAILABLE)."""
     for family in keyspace.SEGMENT_FAMILIES:
         store.flush(family)
 
 
 def remove_segments(store: Store, segments: Iterable[int]) -> None:
-    """Deletes all blocks under these numbers and frees their room. Raises UNAVAILABLE."""
+    """Deletes all blocks of these segments and frees their disk space. Raises UNAVAILABLE."""
     ranges = [(keyspace.number_key(n), keyspace.number_key(n + 1)) for n in sorted(set(segments))]
     if not ranges:
         return

@@ -1,8 +1,8 @@
-"""How one column of several segments becomes a column of the one that they are merged into.
+"""Merges one column of several segments into a column of the new segment.
 
-Columns are made one by one, large ones in runs of pages, from stored blocks alone, so that a worker
-process holds neither a store nor more than a part of a segment. RowIds stay what they were, so key
-map and tombstones, which name row ids, are not touched.
+Columns are merged one at a time, large ones a range of pages at a time, from stored blocks only. So
+a worker process needs no store and holds only a part of a segment. Row ids do not change, so the
+key map and the tombstones, which refer to row ids, are not touched.
 """
 
 from collections.abc import Mapping, Sequence
@@ -33,7 +33,7 @@ from leaf.segment.row_order import row_order
 
 @dataclass(frozen=True, slots=True)
 class ColumnPart:
-    """What one segment stores of a column: its description (None: nothing), terms, some pages."""
+    """One input segment's data for a column: metadata (None if absent), dictionary and pages."""
 
     meta: ColumnMeta | None = None
     terms: bytes | None = None
@@ -42,7 +42,7 @@ class ColumnPart:
 
 @dataclass(frozen=True, slots=True)
 class Order:
-    """Where the rows of the result come from: ``rows[i]`` of the segment ``segments[i]``."""
+    """The source of each merged row: row ``i`` is row ``rows[i]`` of input ``segments[i]``."""
 
     segments: NDArray[np.uint16]
     rows: NDArray[np.uint32]
@@ -51,13 +51,13 @@ class Order:
         return len(self.rows)
 
     def part(self, begin: int, end: int) -> "Order":
-        """The rows ``[begin, end)`` of the result."""
+        """The sources of the merged rows ``[begin, end)``."""
         return Order(self.segments[begin:end], self.rows[begin:end])
 
 
 @dataclass(frozen=True, slots=True)
 class MergedRowIds:
-    """The order of the result's rows, and the largest row id of each stream in it."""
+    """The row order of the merged segment, and the largest row id of each stream in it."""
 
     order: Order
     last_row_ids: tuple[int, ...]
@@ -65,7 +65,7 @@ class MergedRowIds:
 
 @dataclass(frozen=True, slots=True)
 class MergedPages:
-    """Some pages of the result, and what the index of the column is to know of them."""
+    """A range of pages of the merged column, and the index data for these rows."""
 
     pages: Pages
     part: Part | None
@@ -77,10 +77,10 @@ def merge_row_ids(
     dropped: Sequence[NDArray[np.int64]],
     what: str,
 ) -> MergedRowIds:
-    """The order by these columns, the most significant first, and then by row id.
+    """Computes the merged row order: by the ``keys`` columns in turn, and then by row id.
 
-    ``dropped`` has the numbers of each segment's rows that are not in the result. Raises
-    AlderError(CORRUPT), as everything here that reads pages.
+    ``dropped`` lists, for each input segment, the rows to leave out. Like every function here that
+    reads pages, it raises AlderError(CORRUPT).
     """
     found = [np.asarray(_pages("_birth", part, what)) for part in parts]
     segments = np.repeat(np.arange(len(found), dtype=np.uint16), [len(part) for part in found])
@@ -100,7 +100,7 @@ def merge_row_ids(
 
 
 def _sortable(name: str, parts: Sequence[ColumnPart], order: Order, what: str) -> pa.Array:
-    """Values that are ordered as those of the column are."""
+    """An array that sorts like the column: its dictionary codes if possible, else its values."""
     if tag_of(name) == "string" and _all_coded(parts):
         return _encoded(name, parts, order, what).codes
     return _values(name, parts, order, what)
@@ -109,7 +109,7 @@ def _sortable(name: str, parts: Sequence[ColumnPart], order: Order, what: str) -
 def merge_column(
     number: int, name: str, parts: Sequence[ColumnPart], order: Order, wanted: str, what: str
 ) -> tuple[ColumnMeta, tuple[Block, ...]] | None:
-    """A column with its index, from all of its pages; None where no row has a value."""
+    """Merges and indexes a whole column at once; None if no row has a value."""
     if name == TEMPLATES:
         templates = _used(_encoded(name, parts, order, what))
         return template_column(number, templates) if len(templates.terms) else None
@@ -136,9 +136,10 @@ def merge_pages(
     kind: PartwiseKind | None,
     what: str,
 ) -> MergedPages:
-    """The pages of the rows from ``first_row`` of the result on, which begins a zone.
+    """Merges a range of a column's rows into pages without dictionary encoding.
 
-    They are kept as values, and made from the stored pages that they need.
+    The range starts at ``first_row`` of the merged segment, which must be the start of a zone.
+    ``parts`` needs to hold only the input pages that these rows come from.
     """
     values = _values(name, parts, order, what)
     pages = plain_pages(number, tag_of(name), values, page_rows, first_row)
@@ -147,7 +148,7 @@ def merge_pages(
 
 
 def _values(name: str, parts: Sequence[ColumnPart], order: Order, what: str) -> pa.Array:
-    """The values of the rows of the result."""
+    """The column's values in the merged row order."""
     kind = column_type(name)
     arrays = []
     for part in parts:
@@ -159,7 +160,7 @@ def _values(name: str, parts: Sequence[ColumnPart], order: Order, what: str) -> 
 
 
 def _encoded(name: str, parts: Sequence[ColumnPart], order: Order, what: str) -> dictionary.Encoded:
-    """Coded columns as one, over the terms of all of them."""
+    """Merges dictionary-encoded columns into one that uses the union of their dictionaries."""
     own = [_terms(part, what) for part in parts]
     union = pc.unique(pa.concat_arrays(own))
     union = union.take(pc.array_sort_indices(union))
@@ -171,7 +172,7 @@ def _encoded(name: str, parts: Sequence[ColumnPart], order: Order, what: str) ->
 
 
 def _used(encoded: dictionary.Encoded) -> dictionary.Encoded:
-    """The same values, without the terms that no row has any more."""
+    """Removes the dictionary terms that no row uses."""
     occurs = np.bincount(encoded.codes.drop_null(), minlength=len(encoded.terms)) > 0
     if occurs.all():
         return encoded
@@ -182,7 +183,7 @@ def _used(encoded: dictionary.Encoded) -> dictionary.Encoded:
 def _ordered(
     kind: pa.DataType, arrays: Sequence[pa.Array], parts: Sequence[ColumnPart], order: Order
 ) -> pa.Array:
-    """The rows of the result out of the pages at hand, copied only where they are not in a row."""
+    """Arranges decoded input values in the merged row order; copies only if not contiguous."""
     places = np.empty(len(order), dtype=np.int64)
     begin = 0
     columns = []
@@ -208,7 +209,7 @@ def _all_coded(parts: Sequence[ColumnPart]) -> bool:
 
 
 def _pages(name: str, part: ColumnPart, what: str) -> pa.Array:
-    """The pages at hand as they are stored, one after the other; codes of a coded column."""
+    """Decodes and concatenates a part's pages. A dictionary-encoded column yields its codes."""
     if part.meta is None:
         return pa.array([], pa.int32())
     kind = pa.int32() if part.meta.coded else column_type(name)

@@ -1,8 +1,8 @@
-"""A merge from the store's side: reads stored blocks, has them merged elsewhere, writes the result.
+"""Runs a segment merge: reads stored blocks, has a worker merge them, and writes the result.
 
-Column by column, and large columns by runs of pages, so that memory stays bounded by a run and not
-by a segment. Nothing that is written counts before the manifest names the segment, so a merge that
-ends early, by an error or a crash, leaves garbage and no change.
+Columns are merged one at a time, large ones a range of pages at a time, so memory use does not
+depend on the segment's size. Nothing is visible until the manifest lists the new segment, so a
+merge that fails or crashes leaves only unused blocks behind.
 """
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
@@ -37,28 +37,28 @@ from leaf.segment.merge_columns import ColumnPart, Order, merge_column, merge_pa
 from leaf.segment.row_order import key_columns
 
 RUN_BYTES_MAX: Final = 8 << 20
-"""Stored pages that are merged at once."""
+"""The size of the stored pages that are merged in one step."""
 WHOLE_BYTES_MAX: Final = 128 << 20
-"""Decoded bytes up to which a column with an index is merged at once, and may have any index."""
+"""An indexed column up to this decoded size is merged in one step, and may have any index."""
 
 P = ParamSpec("P")
 T = TypeVar("T")
 
 
 class Compute(Protocol):
-    """Runs a function, perhaps in another process, and waits for what it returns."""
+    """Runs a function, possibly in another process, and waits for its result."""
 
     def __call__(self, function: Callable[P, T], *args: P.args, **kwargs: P.kwargs) -> T:
-        """Raises what the function raises, and AlderError(UNAVAILABLE) where it can't be run."""
+        """Raises the function's exceptions, or AlderError(UNAVAILABLE) if it can't be run."""
         ...
 
 
 @dataclass(frozen=True, slots=True)
 class MergePlan:
-    """The segments ``inputs`` become the segment ``segment``, ordered by some paths.
+    """A plan to merge the segments ``inputs`` into the new segment ``segment``.
 
-    ``indexes`` are those that the collection's settings name.
-    ``dropped`` has the numbers of each input's rows that go; empty: none do.
+    Rows are sorted by the paths ``cluster_by``. ``indexes`` come from the collection's settings.
+    ``dropped`` lists, for each input, the rows to leave out; it is empty if there are none.
     """
 
     segment: int
@@ -71,10 +71,10 @@ class MergePlan:
 def merge_stored(
     store: Store, name: str, plan: MergePlan, writer: BlockWriter, compute: Compute
 ) -> SegmentEntry | None:
-    """Merges segments of the shard ``name`` into blocks on disk, which no manifest names yet.
+    """Merges segments of the shard ``name`` into a new one that is not in the manifest yet.
 
-    None where no row is left. Raises AlderError: CORRUPT for a damaged block, UNAVAILABLE where the
-    store can't be written, and what ``compute`` raises.
+    Returns None if no row is left. Raises AlderError: CORRUPT for a damaged block, UNAVAILABLE if
+    the store can't be written, and any error of ``compute``.
     """
     return _Merge(store, name, plan, writer, compute).run()
 
@@ -111,7 +111,7 @@ class _Merge:
         return SegmentEntry(self._writer.segment, meta.rows, self._writer.finish())
 
     def _keys(self, names: Iterable[str]) -> dict[str, list[ColumnPart]]:
-        """The columns to order rows by, up to the first that is too large to be decoded at once."""
+        """Reads the sort columns, stopping at the first that is too large to decode at once."""
         keys: dict[str, list[ColumnPart]] = {}
         for name in key_columns(self._cluster_by, names):
             parts = self._whole_parts(name)
@@ -121,7 +121,7 @@ class _Merge:
         return keys
 
     def _column(self, number: int, name: str, order: Order) -> ColumnMeta | None:
-        """A column of the result; None where no row has a value any more."""
+        """Merges and writes one column. Returns its metadata, or None if no row has a value."""
         wanted = index_of(name, self._indexes)
         if has_index(tag_of(name)) or name == TEMPLATES:
             parts = self._whole_parts(name)
@@ -134,9 +134,9 @@ class _Merge:
         return self._column_in_runs(number, name, order)
 
     def _whole_parts(self, name: str) -> list[ColumnPart] | None:
-        """All of a column; None where it is too large to be decoded at once.
+        """Reads a whole column from all inputs; None if it is too large to decode at once.
 
-        Templates never are: each seal limits their bytes.
+        The template column is never too large, because each seal limits its size.
         """
         parts, decoded_bytes = [], 0
         for i in range(len(self._inputs)):
@@ -185,7 +185,7 @@ class _Merge:
     def _run(
         self, name: str, order: Order, first: int, zone_rows: int
     ) -> tuple[list[ColumnPart], int]:
-        """The stored pages for a run of zones of the result from ``first`` on, and its end."""
+        """Reads the input pages for merged zones from ``first`` on; also returns the end zone."""
         pages: list[dict[int, bytes]] = [{} for _ in self._inputs]
         stored_bytes, end = 0, first
         while end * zone_rows < len(order) and (end == first or stored_bytes < RUN_BYTES_MAX):
@@ -198,7 +198,7 @@ class _Merge:
         return [self._part(i, name, found) for i, found in enumerate(pages)], end
 
     def _pages_of(self, name: str, rows: Order) -> list[tuple[int, int]]:
-        """The segments and pages that hold these rows."""
+        """The (input index, page number) pairs of the pages that hold the given rows."""
         found: list[tuple[int, int]] = []
         for i in np.unique(rows.segments).tolist():
             meta = self._metas[i].columns.get(name)
@@ -208,7 +208,7 @@ class _Merge:
         return found
 
     def _part(self, i: int, name: str, pages: Mapping[int, bytes] | None) -> ColumnPart:
-        """A segment's part of a column, with these pages or all."""
+        """The data of input ``i`` for a column, with the given pages, or all pages if None."""
         meta = self._metas[i].columns.get(name)
         if meta is None:
             return ColumnPart()
@@ -220,7 +220,7 @@ class _Merge:
         return ColumnPart(meta, terms, pages)
 
     def _page(self, i: int, name: str, page: int) -> bytes:
-        """A stored page; nothing for one without a value."""
+        """Reads a stored page; empty for an all-null page, which is not stored."""
         meta = self._metas[i].columns[name]
         if meta.zone_of_page(page).empty:
             return b""
@@ -236,7 +236,10 @@ class _Merge:
 def merged_entries(
     entries: Sequence[SegmentEntry], inputs: Sequence[int], merged: SegmentEntry | None
 ) -> tuple[SegmentEntry, ...]:
-    """A manifest's segments with the merged one, if any, in the place of the first it replaces."""
+    """Replaces the inputs in a manifest's segment list with the merged segment, if there is one.
+
+    The merged segment takes the position of the first input.
+    """
     replaced = set(inputs)
     found: list[SegmentEntry] = []
     for entry in entries:

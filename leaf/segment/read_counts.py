@@ -1,4 +1,4 @@
-"""How many blocks of each segment a query reads, counted by the thread that runs it."""
+"""Per-thread counts of how many blocks of each segment a query reads."""
 
 from collections import Counter
 from collections.abc import Iterator
@@ -9,7 +9,7 @@ from dataclasses import dataclass, field
 
 @dataclass(slots=True)
 class ReadCounts:
-    """By scope of a segment: blocks read from the store, and decoded ones that were at hand."""
+    """Blocks read from the store and blocks found in the cache, by the segment's scope number."""
 
     read: Counter[int] = field(default_factory=Counter)
     cached: Counter[int] = field(default_factory=Counter)
@@ -20,7 +20,7 @@ _current: ContextVar[ReadCounts | None] = ContextVar("counts", default=None)
 
 @contextmanager
 def counting_reads() -> Iterator[ReadCounts]:
-    """Counts what this thread reads meanwhile."""
+    """Counts the blocks that this thread reads inside the ``with`` block."""
     counts = ReadCounts()
     token = _current.set(counts)
     try:
@@ -30,14 +30,14 @@ def counting_reads() -> Iterator[ReadCounts]:
 
 
 def note_read(scope: int, blocks: int = 1) -> None:
-    """Blocks of a segment were read from the store."""
+    """Records that blocks of a segment were read from the store."""
     counts = _current.get()
     if counts is not None:
         counts.read[scope] += blocks
 
 
 def note_cached(scope: int, blocks: int = 1) -> None:
-    """Decoded blocks of a segment were at hand."""
+    """Records that decoded blocks of a segment were found in the cache."""
     counts = _current.get()
     if counts is not None:
         counts.cached[scope] += blocks

@@ -1,4 +1,4 @@
-"""A sealed segment as readers use it: columns by pages, and the indexes of its columns.
+"""The read interface of a sealed segment: its columns, documents and indexes.
 
 Blocks are read from the store when they are needed, checked, and kept decoded in the leaf's cache.
 """
@@ -33,25 +33,28 @@ _TIMES_KEY = b"times"
 _WHOLE_KEY = b"whole:"
 _SHORT_PAGE_ROWS_MIN: Final = 256
 _ZONES_FEW: Final = 16
-"""For row ids in more zones than so many, all row ids are read."""
+"""If the wanted row ids span more zones than this, the whole row id column is read."""
 Rows = NDArray[np.int64]
 
 
 @dataclass(frozen=True, slots=True)
 class WholeColumn:
-    """The values of all rows, and their bytes, which take time to count."""
+    """All values of a column, with their size in bytes, which is expensive to compute."""
 
     values: pa.ChunkedArray
     size_bytes: int
 
 
 class Segment:
-    """One segment of a store. Thread-safe; calls may block on the store."""
+    """An opened sealed segment. Thread-safe; calls may block on the store.
+
+    A column that is passed to a method must exist in the segment (see :meth:`has`).
+    """
 
     def __init__(self, blocks: SegmentBlocks) -> None:
-        """Raises AlderError(CORRUPT) where the segment's description is damaged or missing."""
+        """Raises AlderError(CORRUPT) if the segment's metadata is damaged or missing."""
         self._blocks = blocks
-        what = blocks.what("its description")
+        what = blocks.what("the metadata")
         self._meta = decode_meta(blocks.block(keyspace.COLUMNS, META_SUFFIX), what)
         self._pages = ColumnPages(blocks, self._meta.columns)
         self._documents = DocumentReader(blocks, self._pages, self._meta)
@@ -60,31 +63,31 @@ class Segment:
 
     @property
     def blocks(self) -> SegmentBlocks:
-        """Its blocks, and its part of the cache."""
+        """The reader of the segment's blocks, which also gives access to its cache entries."""
         return self._blocks
 
     @property
     def number(self) -> int:
-        """Its number in the shard, which no other segment ever gets."""
+        """The segment's number, which is unique within the shard and never reused."""
         return self._blocks.number
 
     @property
     def rows(self) -> int:
-        """Number of rows, dead ones included."""
+        """The number of rows, including deleted and replaced ones."""
         return self._meta.rows
 
     @cached_property
     def last_row_ids(self) -> Rows:
-        """The largest row id of each stream in it."""
+        """The largest row id of each stream in the segment."""
         return np.asarray(self._meta.last_row_ids, dtype=np.int64)
 
     @property
     def scope(self) -> int:
-        """A number that no other opened segment has, to begin names in the cache with."""
+        """A number that is unique to this opened segment, used as the prefix of its cache keys."""
         return self._blocks.scope
 
     def row_ids(self) -> Rows:
-        """The row ids of all rows, which ascend unless it is clustered. Raises CORRUPT."""
+        """The row id of every row; ascending unless the segment is clustered. Raises CORRUPT."""
         return self._blocks.cached(
             _ROW_IDS_KEY,
             lambda: np.asarray(self.column("_birth", None)),
@@ -110,7 +113,7 @@ class Segment:
         return max(int(zone.high) for zone in self.zones("_time") if zone.high is not None)
 
     def rows_with_ids(self, row_ids: Rows) -> RowSet:
-        """The rows of row ids, which ascend; reads only zones that may hold one. Raises CORRUPT."""
+        """Finds the rows with ascending ``row_ids``, skipping zones if it can. Raises CORRUPT."""
         meta = self._meta.columns["_birth"]
         if not len(row_ids) or row_ids[-1] < self._row_id_low or row_ids[0] > self._row_id_high:
             return no_rows()
@@ -140,7 +143,7 @@ class Segment:
         return np.asarray([zone.low for zone in zones], dtype=np.int64)
 
     def _rows_with_ids_unordered(self, row_ids: Rows) -> RowSet:
-        """The rows by the index of row ids, which a clustered segment has."""
+        """Finds rows by row id through the hash index that a clustered segment has."""
         answers = (index.find("in", row_ids.tolist()) for index in self.indexes("_birth"))
         rows = next(answer for answer in answers if answer is not None).rows().rows()
         mine = np.isin(np.asarray(self.column("_birth", rows)), row_ids)
@@ -152,7 +155,7 @@ class Segment:
         return made or column in self._meta.columns
 
     def indexes(self, column: str) -> Sequence[ColumnIndex]:
-        """The indexes of a column that it has, the best for equality first, its zones last."""
+        """The indexes of a column: the best one for equality first, the zone map last."""
         found = self._indexes.get(column)
         if found is None:
             meta = self._meta.columns[column]
@@ -162,43 +165,44 @@ class Segment:
         return found
 
     def zones(self, column: str) -> Sequence[Zone]:
-        """The zones of a column that it has, which are the chunks of :meth:`column`."""
+        """The zones of a column, which correspond to the chunks that :meth:`column` returns."""
         return self._meta.columns[column].zones
 
     def bounds(self, column: str) -> Zone:
-        """The zone of all rows of a column that it has."""
+        """The row count, null count and value bounds of a whole column."""
         if column not in self._bounds:
             self._bounds[column] = joined_zone(self.zones(column))
         return self._bounds[column]
 
     def reopened(self, cache: PageCache) -> "Segment":
-        """The same segment, its description read again, with another cache. Raises CORRUPT."""
+        """Opens the segment again with another cache, rereading its metadata. Raises CORRUPT."""
         return Segment(self._blocks.reopened(cache))
 
     def has_index(self, column: str, kind: Index) -> bool:
-        """True if a column that it has has an index of this kind."""
+        """True if the column has an index of the given kind."""
         return self._meta.columns[column].has(kind)
 
     def has_long_values(self, column: str) -> bool:
-        """True if the pages of a column it has take more than about 100 bytes for each row."""
+        """True if the column's values take more than about 100 bytes per row."""
         return self._meta.columns[column].page_rows < _SHORT_PAGE_ROWS_MIN
 
     def has_repeated_values(self, column: str) -> bool:
-        """True if the values of a column it has are few for its rows."""
+        """True if the column has few distinct values compared with its number of rows."""
         return self.has_index(column, Index.TERMS)
 
     def dictionary_codes(self, name: str) -> tuple[pa.Array, NDArray[np.integer]] | None:
-        """Terms, and the code of each row from 1 on, 0 for NULL; None where it isn't kept so.
+        """A column's dictionary and each row's code (from 1, 0 for NULL). Raises CORRUPT.
 
-        The codes are not cached here: who asks keeps what is made of them. Raises CORRUPT.
+        Returns None if the column is not dictionary-encoded. The codes are not cached here, because
+        the caller caches what it derives from them.
         """
         meta = self._meta.columns[name]
         return (self._blocks.terms(name, meta), self._pages.codes(name)) if meta.coded else None
 
     def term_counts(self, name: str) -> tuple[pa.Array, Rows] | None:
-        """Terms of strings and how many rows have each, by their postings alone.
+        """A string column's distinct values and their row counts, read from the postings only.
 
-        None where a column that it has is not kept and indexed so. Raises CORRUPT.
+        Returns None unless the column is dictionary-encoded and has a term index. Raises CORRUPT.
         """
         meta = self._meta.columns[name]
         if not meta.coded or not meta.has(Index.TERMS):
@@ -206,13 +210,16 @@ class Segment:
         blocks = IndexBlocks(self._blocks, name, meta, self.rows)
         terms, offsets = blocks.terms(), term_offsets(blocks).astype(np.int64)
         if len(offsets) != len(terms) + 1 or offsets[-1] > self.rows:
-            raise AlderError(Reason.CORRUPT, f"{blocks.what()} are not those of its terms")
+            raise AlderError(
+                Reason.CORRUPT,
+                f"{blocks.what()} is corrupt: it does not match the column's dictionary",
+            )
         return terms, np.diff(offsets)
 
     def postings(self, name: str) -> tuple[pa.Array, TermPostings]:
-        """The distinct values of a column it has, and the rows of each. Raises CORRUPT.
+        """The distinct values of a column and the rows of each value. Raises CORRUPT.
 
-        They are made of its pages, so they are exact whichever index it has.
+        They are computed from the column's pages, so they are exact whatever index it has.
         """
         coded = self.dictionary_codes(name)
         if coded is None:
@@ -223,9 +230,9 @@ class Segment:
         return terms, term_postings(codes, len(terms))
 
     def integers(self, name: str) -> pa.Array:
-        """A column it has of integers or timestamps, in one array. Raises CORRUPT.
+        """A whole integer or timestamp column as one array. Raises CORRUPT.
 
-        It is not cached here: who asks keeps what is made of it.
+        The array is not cached here, because the caller caches what it derives from it.
         """
         values, valid = self._pages.integers(name)
         bitmap = None if valid.all() else pa.py_buffer(np.packbits(valid, bitorder="little"))
@@ -233,7 +240,7 @@ class Segment:
         return pa.Array.from_buffers(column_type(name), len(values), buffers)
 
     def documents(self, zone: int) -> pa.Array:
-        """The documents of all rows of a zone, for less than by their numbers. Raises CORRUPT."""
+        """All documents of a zone, which is cheaper than reading them by row. Raises CORRUPT."""
         return self._documents.zone(zone)
 
     def tables(self) -> Iterator[pa.Table]:
@@ -247,7 +254,7 @@ class Segment:
             yield pa.table({**columns, DOCUMENTS: self.documents(zone)})
 
     def whole(self, name: str) -> WholeColumn:
-        """A column it has, all of it, kept as long as there is room. Raises CORRUPT."""
+        """All values of a column, cached. Raises CORRUPT."""
 
         def load() -> WholeColumn:
             values = self.column(name, None)
@@ -256,7 +263,7 @@ class Segment:
         return self._blocks.cached(_WHOLE_KEY + name.encode(), load, lambda made: made.size_bytes)
 
     def column(self, name: str, rows: Rows | None) -> pa.ChunkedArray:
-        """A column it has, all of it or the rows of ascending numbers. Raises CORRUPT."""
+        """A column's values in the given ascending rows, or in all rows. Raises CORRUPT."""
         if rows is None:
             if name == DOCUMENTS:
                 zones = range(len(self.zones("_birth")))
@@ -271,7 +278,7 @@ class Segment:
 
 
 def _places_in(values: Rows, wanted: Rows) -> Rows:
-    """Where those of the wanted ones are that are among the values; both ascend."""
+    """The indexes in ``values`` of the ``wanted`` values that it contains. Both are sorted."""
     places = np.searchsorted(values, wanted)
     there = places < len(values)
     there[there] = values[places[there]] == wanted[there]

@@ -1,10 +1,10 @@
-"""Clustering: in which order the rows of a segment lie.
+"""Clustering: the order in which the rows of a segment are stored.
 
-Rows are ordered by some paths in turn, and then by row id. Values of a path are ordered by type
-first, because a path may hold several and they have no order in common (numbers of different types
-neither), then by value; NaN follows all other numbers. Rows without a value, or with one that has
-no order (lists, JSON), come last. The order decides where rows lie, so that equal values lie
-together and zone maps leave out more; no answer depends on it.
+Rows are sorted by the clustering paths in turn, and then by row id. The values of a path are sorted
+by type first, because a path may hold several types that have no common order (this includes
+numbers of different types), and then by value; NaN follows all other numbers. Rows without a value,
+or with an unordered value (lists, JSON), come last. Clustering stores equal values together, so
+that zone maps skip more pages; no query result depends on it.
 """
 
 from collections.abc import Iterable, Sequence
@@ -30,7 +30,7 @@ _KINDS: Final = (
     "string",
     "binary",
 )
-"""Types that have an order, as they follow each other."""
+"""The sortable types, in the order in which their values are stored."""
 
 
 def key_columns(paths: Sequence[str], stored: Iterable[str]) -> list[str]:
@@ -49,7 +49,7 @@ def key_columns(paths: Sequence[str], stored: Iterable[str]) -> list[str]:
 
 
 def row_order(keys: Sequence[pa.Array | pa.ChunkedArray], row_ids: NDArray[np.int64]) -> pa.Array:
-    """The rows in their order, by these columns and then by row id; row ids are distinct."""
+    """The permutation that sorts rows by the ``keys`` columns and then by distinct row ids."""
     if not keys:
         return pa.array(np.argsort(row_ids, kind="stable"))
     columns = [*keys, pa.array(row_ids)]

@@ -1,9 +1,9 @@
-"""Documents without their text: which template gives each row's document back from its columns.
+"""Finds templates that rebuild documents from their columns, so their text need not be stored.
 
 The rows of a segment are grouped by the columns in which they have a value. The template of a
-group's first document is put to all of its rows and what it gives is compared with their documents,
-byte for byte. Rows that are equal keep the number of the template alone; the others try the next
-one, or keep their text. So a document always comes back as it came, whatever it is.
+group's first document is applied to all rows of the group, and the result is compared with their
+documents byte for byte. Rows that match store only the template's number; the others try the next
+template, or store their text. So every document is returned exactly as it was ingested.
 """
 
 from collections.abc import Mapping, Sequence
@@ -22,30 +22,36 @@ from leaf.format.document_templates import Template, template_of
 
 TEMPLATES_MAX: Final = 256
 TEMPLATES_BYTES_MAX: Final = 1 << 20
-"""Of one seal; a merge puts those of its segments together."""
+"""The limit on the size of one seal's templates. A merge combines those of its inputs."""
 GROUP_ROWS_MIN: Final = 4
-"""A template takes about as much room as a document, and as much time as many."""
+"""The minimum number of rows for which a template is tried.
+
+A template takes about as much space as one document, and as much time as many.
+"""
 TRIES_MAX: Final = 6
 SAMPLE_ROWS: Final = 32
 RUN_ROWS: Final = 8192
-"""Rows whose documents are made at once; more of them would not stay in the processor's caches."""
+"""How many documents are built at once. More would not fit in the CPU caches."""
 DOCUMENT_BYTES_MAX: Final = 64 << 10
-"""A longer document is kept as text, so that a page of them fits into one array."""
+"""A longer document is stored as text, so that a page of rebuilt documents fits in one array."""
 _MULTIPLIER: Final = 0x9E3779B97F4A7C15
 Rows = NDArray[np.int64]
 
 
 @dataclass(frozen=True, slots=True)
 class Documents:
-    """``templates``: per row a template's text (null: none). ``texts``: the documents of rows
-    without one; None where there are none."""
+    """The storage form of a segment's documents.
+
+    ``templates`` has each row's template, or null for a row without one. ``texts`` has the
+    documents of the rows without a template. Each is None if no row uses it.
+    """
 
     templates: Encoded | None
     texts: pa.Array | None
 
 
 def templated(documents: pa.Array, fields: Mapping[str, pa.Array]) -> Documents:
-    """How to keep these documents beside the columns of their fields."""
+    """Splits documents into those that a template can rebuild and those stored as text."""
     numbers, templates = _Search(documents, fields).run()
     if not templates:
         return Documents(None, documents)
@@ -71,7 +77,7 @@ class _Search:
         self._bytes = 0
 
     def run(self) -> tuple[Rows, Sequence[Template]]:
-        """Per row the number of its template, -1 for none; and the templates."""
+        """Returns each row's template number (-1 for none) and the templates."""
         lengths = pc.binary_length(self._documents).fill_null(DOCUMENT_BYTES_MAX + 1)
         candidates = np.flatnonzero(np.asarray(lengths) <= DOCUMENT_BYTES_MAX)
         for rows in _groups(self._fields, candidates, len(self._documents)):
@@ -79,7 +85,7 @@ class _Search:
         return self._numbers, list(self._templates)
 
     def _search(self, rows: Rows) -> None:
-        """Rows that have values in the same columns."""
+        """Finds templates for a group of rows that have values in the same columns."""
         columns: dict[str, list[str]] = {}
         for name, values in self._fields.items():
             if values[rows[0].item()].is_valid:
@@ -100,11 +106,11 @@ class _Search:
             rows = rows[~equal]
 
     def _room(self) -> bool:
-        """True while another template may be found."""
+        """True while the limits on the number and size of templates allow another one."""
         return len(self._templates) < TEMPLATES_MAX and self._bytes < TEMPLATES_BYTES_MAX
 
     def _equal(self, template: Template, rows: Rows) -> NDArray[np.bool_]:
-        """True for the rows whose documents the template gives."""
+        """For each row, whether the template reproduces its document exactly."""
         if len(rows) == len(self._documents):
             chosen, documents = dict(self._fields), self._documents
         else:
@@ -119,9 +125,9 @@ class _Search:
 
 
 def _groups(fields: Mapping[str, pa.Array], candidates: Rows, rows_count: int) -> list[Rows]:
-    """The candidates by the columns in which they have values, the largest groups first.
+    """Groups the candidate rows by the columns in which they have values, largest group first.
 
-    Two groups whose keys collide are one, which costs tries and nothing else.
+    Groups whose hashes collide are combined, which only wastes some attempts.
     """
     keys = np.zeros(rows_count, dtype=np.uint64)
     factor = 1

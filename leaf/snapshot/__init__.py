@@ -1,1 +1,1 @@
-"""What readers of a shard use: immutable, replaced after each commit."""
+"""The read side of a shard: immutable snapshots that are replaced after each commit."""

@@ -1,11 +1,11 @@
 """The memtable, which Alder calls the live tail: pushed rows that no segment holds yet.
 
-On disk it is a run of blocks, one for each push: a header and an Arrow stream under one checksum.
-Blocks are numbered without gaps, because a gap is the only sign that RocksDB lost the middle of an
-unsynced log.
+On disk it is a sequence of blocks, one for each push: a header and an Arrow stream under one
+checksum. Blocks are numbered without gaps, because a gap is the only sign that RocksDB lost the
+middle of an unsynced log.
 
-In memory it is a few tables, the chunks. A query pays for every table that it reads, so small ones
-are merged into larger ones. Each merge at least doubles the smaller side, so a row is copied a
+In memory it is a few Arrow tables, called chunks. Each table adds overhead to a query, so small
+ones are merged into larger ones. Each merge at least doubles the smaller side, so a row is copied a
 logarithmic number of times.
 """
 
@@ -30,14 +30,14 @@ _HEADER: Final = struct.Struct(">BIqqI")
 TAIL_FORMAT: Final = 1
 _NUMBERS: Final = itertools.count()
 MERGED_BYTES_MAX: Final = 16 << 20
-"""Merging tables of this size costs more time than it saves the queries that read them."""
+"""Chunks are merged only up to this size. Beyond it, merging costs more than queries gain."""
 COMPRESSED_BYTES_MIN: Final = 64 << 10
-"""Compressing a small block costs more time than its bytes are worth."""
+"""Smaller blocks are not compressed, because the saved bytes are not worth the time."""
 
 
 @dataclass(frozen=True, slots=True)
 class TailBlock:
-    """One push to one shard. The table may have no rows."""
+    """The rows of one push to one shard, with their offset range. The table may be empty."""
 
     stream: int
     from_offset: int
@@ -45,7 +45,7 @@ class TailBlock:
     table: pa.Table
 
     def encode(self) -> bytes:
-        """The block as it is stored."""
+        """Serializes the block for storage, with a header and a checksum."""
         compression = "lz4" if exceeds(self.table, COMPRESSED_BYTES_MIN) else None
         payload = to_bytes(self.table, compression)
         head = _HEADER.pack(TAIL_FORMAT, self.stream, self.from_offset, self.to_offset, 0)
@@ -56,13 +56,13 @@ class TailBlock:
     def decode(cls, data: bytes) -> "TailBlock":
         """The inverse of :meth:`encode`. Raises AlderError(CORRUPT, UNSUPPORTED)."""
         if len(data) < _HEADER.size:
-            raise AlderError(Reason.CORRUPT, "a block of the live tail is cut off")
+            raise AlderError(Reason.CORRUPT, "a block of the live tail is truncated")
         version, stream, from_offset, to_offset, checksum = _HEADER.unpack_from(data)
         if version != TAIL_FORMAT:
             raise AlderError(
                 Reason.UNSUPPORTED,
-                f"a block of the live tail is stored in format {version}, this program knows "
-                f"format {TAIL_FORMAT}; run the version that wrote it",
+                f"a block of the live tail is stored in format {version}, but this version of "
+                f"Alder supports format {TAIL_FORMAT}; run the version that wrote it",
             )
         payload = data[_HEADER.size :]
         head = _HEADER.pack(version, stream, from_offset, to_offset, 0)
@@ -72,13 +72,13 @@ class TailBlock:
 
 
 class MemtableChunk:
-    """Rows of one or several blocks, the first of which is ``first_block``. Immutable.
+    """An immutable table with the rows of one or more tail blocks, from ``first_block`` on.
 
-    ``number`` is one that no other chunk of this process has.
+    ``number`` is unique among the chunks of this process.
     """
 
     def __init__(self, first_block: int, table: pa.Table) -> None:
-        """``table`` has ``_birth``."""
+        """``table`` must include the row id column ``_birth``."""
         self.number: Final = next(_NUMBERS)
         self.first_block: Final = first_block
         self.table: Final = table
@@ -87,27 +87,26 @@ class MemtableChunk:
 
     @property
     def rows(self) -> int:
-        """Number of rows."""
         return len(self._row_ids)
 
     @cached_property
     def size_bytes(self) -> int:
-        """Bytes of the buffers that it holds."""
+        """The size of the chunk's Arrow buffers."""
         return int(self.table.get_total_buffer_size())
 
     def has(self, column: str) -> bool:
-        """True if it has this column."""
+        """True if the chunk has this column."""
         return bool(self.table.schema.get_field_index(column) >= 0)
 
     def bounds(self, column: str) -> Zone:
-        """The zone of all rows of a column that it has."""
+        """The row count, null count and value bounds of a column, which must exist in the chunk."""
         if column not in self._bounds:
             zones = [zone_of(values) for values in self.table.column(column).chunks]
             self._bounds[column] = joined_zone(zones)
         return self._bounds[column]
 
     def rows_with_ids(self, row_ids: NDArray[np.int64]) -> NDArray[np.int64]:
-        """The ascending numbers of the rows with these row ids, which ascend."""
+        """The ascending numbers of the rows that have one of the ascending ``row_ids``."""
         begin, end = row_ids.searchsorted(self._row_id_range)
         if begin == end:
             return np.empty(0, dtype=np.int64)
@@ -120,12 +119,12 @@ class MemtableChunk:
         return np.asarray([self._row_ids.min(), self._row_ids.max() + 1])
 
     def row_ids(self) -> NDArray[np.int64]:
-        """The row ids of all rows, in any order."""
+        """The row id of every row. They are not necessarily sorted."""
         return self._row_ids
 
     @cached_property
     def last_row_ids(self) -> NDArray[np.int64]:
-        """The largest row id of each stream in it."""
+        """The largest row id of each stream in the chunk."""
         return last_row_ids(self._row_ids)
 
     def times(self) -> NDArray[np.int64]:
@@ -146,9 +145,10 @@ class MemtableChunk:
 def appended(
     tail: tuple[MemtableChunk, ...], chunk: MemtableChunk, merge_from_block: int
 ) -> tuple[MemtableChunk, ...]:
-    """The tail with one more chunk. Chunks that begin before ``merge_from_block`` stay as they are.
+    """Appends a chunk to the live tail and merges small chunks.
 
-    Those are being sealed, and must still be there one by one when their segment replaces them.
+    Chunks that begin before ``merge_from_block`` are not merged: they are being sealed, and must
+    still exist individually when their segment replaces them.
     """
     chunks = [*tail, chunk]
     while len(chunks) > 1:

@@ -1,9 +1,8 @@
-"""Partials of sealed segments, kept for the next query that asks the same.
+"""An in-memory cache of sealed segments' partials, for queries that repeat.
 
-A segment never changes, so a fragment always gives the same partial for the same rows of it. The
-key of a partial is made of the fragment (its SQL, bindings and conditions), the segment as this
-process has it open, and which of its rows are alive. So nothing is ever invalidated; what has not
-been asked for the longest is dropped first.
+A segment never changes, so a fragment always gives the same partial for the same rows. The cache
+key consists of the fragment (its SQL, bindings and conditions), the opened segment, and the set of
+live rows. So entries are never invalidated; the least recently used ones are evicted.
 """
 
 import hashlib
@@ -27,7 +26,7 @@ _SMALL_ROWS: Final = 64
 class PartialCache(PageCache):
     """A thread-safe LRU of partials with a byte budget.
 
-    Fragments whose partials are hardly fewer rows than they read are refused from then on.
+    If a fragment's partial is not much smaller than its input, the fragment is no longer cached.
     """
 
     def __init__(self, bytes_max: int) -> None:
@@ -35,11 +34,11 @@ class PartialCache(PageCache):
         self._refused: Recent[bytes, bool] = Recent(_REFUSED_MAX)
 
     def is_refused(self, name: bytes) -> bool:
-        """True if keeping the partials of this fragment does not pay."""
+        """True if this fragment's partials were found to be too large to be worth caching."""
         return self._refused.get(name) is not None
 
     def keep(self, name: bytes, key: Hashable, partial: pa.Table, rows: int) -> bool:
-        """Keeps the partial of so many rows, unless it does not pay; tells which."""
+        """Caches a partial that was computed from ``rows`` rows; False if it is not worth it."""
         if partial.num_rows > _SMALL_ROWS and partial.num_rows * 2 > rows:
             self._refused.put(name, True)
             return False
@@ -48,13 +47,13 @@ class PartialCache(PageCache):
 
 
 def fingerprint(fragment: leaf_pb2.Fragment, keyed: bool) -> bytes:
-    """Names what a fragment means over a shard's rows."""
+    """A hash that identifies what a fragment computes over a shard's rows."""
     data = fragment.SerializeToString(deterministic=True)
     return hashlib.blake2b(data + bytes([keyed]), digest_size=_DIGEST_BYTES).digest()
 
 
 def rows_key(segment: Segment, selected: SelectedRows) -> tuple[int, bytes]:
-    """Names the selected rows of a segment."""
+    """A cache key that identifies an opened segment and the selected rows in it."""
     if selected.rows is None:
         return segment.scope, b""
     mask = np.zeros(segment.rows, dtype=bool)

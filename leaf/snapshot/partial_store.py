@@ -1,15 +1,15 @@
-"""The partials of accelerated views on disk, beside the segments from which they were computed.
+"""Stores the partials of accelerated views on disk, next to their segments.
 
-A view is accelerated by keeping some fragments of queries, and for each of these and each segment
-the partial that the fragment gives. Partials can always be computed again. So they are written
-after their segment was published, and losing some costs only time.
+To accelerate a view, the leaf stores some query fragments and, for each fragment and segment, the
+resulting partial. Partials can always be recomputed, so they are written after their segment is
+published, and losing some costs only time.
 
-A partial is stored with a digest of its segment's description and of the rows that were alive. It
-is used only where both are still the same. So an earlier cut, a later deletion, or a segment number
-that was given out again after a crash can make a partial useless, but never wrong.
+A partial is stored with a digest of its segment's metadata and of the set of live rows, and is used
+only if both are unchanged. So an earlier cut, a later deletion, or a segment number that was reused
+after a crash can make a partial useless, but never wrong.
 
-One column family has three kinds of key: the fragments that are kept (``f``), digest and size of
-each partial (``i``), and the partial itself (``p``), an Arrow IPC stream.
+One column family has three kinds of key: the stored fragments (``f``), the digest and size of each
+partial (``i``), and the partial itself (``p``), an Arrow IPC stream.
 """
 
 import hashlib
@@ -47,15 +47,15 @@ class _Entry:
 
 
 class PartialStore:
-    """The kept fragments of one shard and their partials. Thread-safe; calls may block."""
+    """The stored fragments of one shard and their partials. Thread-safe; calls may block."""
 
     def __init__(self, store: Store, keyed: bool) -> None:
-        """Raises AlderError(CORRUPT) where what is kept can't be read."""
+        """Raises AlderError(CORRUPT) if the stored fragments can't be read."""
         self._store = store
         self._keyed = keyed
         self._lock = threading.Lock()
         self.version = 0
-        """Grows when partials have changed in the files, where query processes read them."""
+        """Incremented when partials change in the files that query processes read."""
         self._cold: set[bytes] = set()
         self._kept = {key[1:]: _decoded(value) for key, value in self._scan(_FRAGMENT)}
         self._entries = {
@@ -67,7 +67,7 @@ class PartialStore:
 
     @property
     def kept(self) -> Mapping[bytes, leaf_pb2.KeptFragment]:
-        """The fragments that are kept, by their fingerprint."""
+        """The stored fragments, by fingerprint."""
         return self._kept
 
     @property
@@ -77,9 +77,9 @@ class PartialStore:
             return sum(entry.size_bytes for entry in self._entries.values())
 
     def keep(self, view: str, kept: Iterable[leaf_pb2.KeptFragment]) -> None:
-        """Keeps these fragments of a view from now on, and no others of it.
+        """Replaces the stored fragments of a view with the given ones.
 
-        Raises AlderError(UNAVAILABLE) where the store can't write.
+        Raises AlderError(UNAVAILABLE) if the store can't be written.
         """
         wanted = {fingerprint(one.fragment, self._keyed): one for one in kept}
         with self._lock:
@@ -91,7 +91,7 @@ class PartialStore:
         self.forget(lambda name, one: one.view == view and name not in wanted)
 
     def forget(self, which: Callable[[bytes, leaf_pb2.KeptFragment], bool]) -> None:
-        """Keeps some fragments no more, and removes their partials. Raises UNAVAILABLE."""
+        """Removes the fragments that ``which`` selects, and their partials. Raises UNAVAILABLE."""
         with self._lock:
             gone = [name for name, one in self._kept.items() if which(name, one)]
             if not gone:
@@ -110,7 +110,7 @@ class PartialStore:
             }
 
     def forget_segments(self, numbers: Iterable[int]) -> None:
-        """Removes the partials of all segments but these. Raises UNAVAILABLE."""
+        """Removes the partials of all segments except the given ones. Raises UNAVAILABLE."""
         left = set(numbers)
         with self._lock:
             gone = [key for key in self._entries if key[1] not in left]
@@ -143,7 +143,10 @@ class PartialStore:
         return None if data is None else from_bytes(data)
 
     def put(self, name: bytes, selected: SelectedRows, table: pa.Table, room_bytes: int) -> bool:
-        """Stores a partial unless it needs more room; tells which. Raises UNAVAILABLE."""
+        """Stores a partial; False if it exceeds ``room_bytes`` or its fragment was removed.
+
+        Raises AlderError(UNAVAILABLE).
+        """
         segment = selected.part
         if not isinstance(segment, Segment):
             raise ValueError("only partials of sealed segments are stored")
@@ -164,18 +167,18 @@ class PartialStore:
         return True
 
     def asked_cold(self, name: bytes) -> None:
-        """Notes that a query read partials of this fragment from disk, not from memory."""
+        """Records that a query read this fragment's partials from disk, not from memory."""
         with self._lock:
             self._cold.add(name)
 
     def take_cold(self) -> list[leaf_pb2.KeptFragment]:
-        """The fragments noted since the last call."""
+        """Returns and resets the fragments that :meth:`asked_cold` has recorded."""
         with self._lock:
             names, self._cold = self._cold, set()
             return [self._kept[name] for name in names if name in self._kept]
 
     def progress(self, view: str, segments: Iterable[Segment]) -> tuple[int, int]:
-        """Pairs of a fragment of a view and a segment that are stored, and all of them."""
+        """How many (fragment, segment) partials of a view are stored, and how many are needed."""
         names = [name for name, one in self._kept.items() if one.view == view]
         pairs = [(name, segment.number) for name in names for segment in segments]
         return sum(pair in self._entries for pair in pairs), len(pairs)
@@ -193,7 +196,9 @@ def _decoded(data: bytes) -> leaf_pb2.KeptFragment:
     try:
         return leaf_pb2.KeptFragment.FromString(data)
     except DecodeError as error:
-        raise AlderError(Reason.CORRUPT, f"a kept fragment can't be read: {error}") from error
+        raise AlderError(
+            Reason.CORRUPT, f"a stored fragment of an accelerated view can't be read: {error}"
+        ) from error
 
 
 def _key(kind: bytes, name: bytes, number: int) -> bytes:
@@ -201,7 +206,7 @@ def _key(kind: bytes, name: bytes, number: int) -> bytes:
 
 
 def _digest(segment: Segment, selected: SelectedRows) -> bytes:
-    """Names the rows that a partial covers: the segment's description, and which rows are alive."""
+    """A hash of the rows that a partial covers: the segment's metadata and its live rows."""
     described = struct.pack(">qqq", segment.rows, segment.time_low_us, segment.time_high_us)
     alive = rows_key(segment, selected)[1]
     data = described + segment.last_row_ids.astype(">i8").tobytes() + b"\0" + alive

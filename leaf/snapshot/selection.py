@@ -1,8 +1,8 @@
-"""Selecting rows: those of a shard that a fragment reads, in the columns that it needs.
+"""Selects the rows of a shard that a fragment reads, and loads the columns that it needs.
 
-The rows of a shard lie in parts: chunks of the memtable, and segments. Each part gives a table with
-the same columns, nulls where it has no such column, so that the tables of all shards can be put
-together without a copy.
+The rows of a shard are stored in parts: chunks of the live tail, and segments. Every part yields a
+table with the same columns (all null if the part lacks a column), so the tables of all shards can
+be concatenated without copying.
 """
 
 from collections.abc import Callable, Sequence
@@ -23,16 +23,16 @@ from leaf.snapshot.view import ShardView
 
 Rows = NDArray[np.int64]
 ORDINAL: Final = "_ordinal"
-"""A document's number in its record; null where a record becomes one document at most."""
+"""The column with a document's number within its record; null if records are not split."""
 COUNTING_COLUMN: Final = "counting"
-"""Stands in where a fragment needs no column, because a table without one has no rows."""
+"""A dummy column for fragments that need no column, since a table without columns has no rows."""
 
 
 @dataclass(frozen=True, slots=True)
 class ColumnNeeds:
-    """Columns of the table that the engine gets.
+    """The columns that a fragment needs from each part of a shard.
 
-    ``stored`` are columns as they are kept; the others are computed from a row's row id.
+    ``stored`` are read from storage; the others are computed from the row id.
     """
 
     stored: tuple[str, ...]
@@ -48,7 +48,7 @@ class ColumnNeeds:
         return self.source or self.partition or self.offset or self.ordinal or self.causes
 
     def schema(self) -> pa.Schema:
-        """The columns and types of every part's table; at least one."""
+        """The schema of the table that each part yields. It has at least one column."""
         fields = [(name, column_type(name)) for name in self.stored]
         if self.source:
             fields.append(("_source", pa.string()))
@@ -65,32 +65,32 @@ class ColumnNeeds:
 
 @dataclass(frozen=True, slots=True)
 class SelectedRows:
-    """Some rows of a part: all (``rows`` None), or those with these ascending numbers."""
+    """A selection of a part's rows: ascending row numbers, or None for all rows."""
 
     part: MemtableChunk | Segment
     rows: Rows | None
 
     @property
     def rows_count(self) -> int:
-        """Number of rows chosen."""
+        """The number of selected rows."""
         return self.part.rows if self.rows is None else len(self.rows)
 
     def numbers(self) -> Rows:
-        """The numbers of the rows chosen, ascending."""
+        """The numbers of the selected rows, ascending."""
         return np.arange(self.part.rows) if self.rows is None else self.rows
 
     def between(self, begin: int, end: int) -> "SelectedRows":
-        """The rows chosen from the one at ``begin`` to before the one at ``end``."""
+        """The slice ``[begin, end)`` of the selection."""
         if self.rows is None:
             return SelectedRows(self.part, np.arange(begin, min(end, self.part.rows)))
         return SelectedRows(self.part, self.rows[begin:end])
 
     def taken(self, places: Rows) -> "SelectedRows":
-        """The rows chosen that are at these ascending places among them."""
+        """The selected rows at the given ascending indexes into the selection."""
         return SelectedRows(self.part, places if self.rows is None else self.rows[places])
 
     def narrowed(self, rows: Rows | None) -> "SelectedRows":
-        """The rows that are also among these; None: all of them."""
+        """Intersects the selection with ``rows``; None stands for all rows."""
         if rows is None:
             return self
         if self.rows is None:
@@ -100,7 +100,7 @@ class SelectedRows:
 
 
 def select_alive(part: MemtableChunk | Segment, at: Horizon) -> SelectedRows:
-    """The rows of a part that are alive. Raises AlderError(CORRUPT)."""
+    """Selects the rows of a part that are visible at a horizon. Raises AlderError(CORRUPT)."""
     if _all_alive([part], at):
         return SelectedRows(part, None)
     if at.oldest_us is not None and part.time_high_us < at.oldest_us:
@@ -112,14 +112,14 @@ def select_alive(part: MemtableChunk | Segment, at: Horizon) -> SelectedRows:
 
 
 def select_alive_of(parts: Sequence[MemtableChunk | Segment], at: Horizon) -> list[SelectedRows]:
-    """The same for several parts, by one comparison where all their rows are alive."""
+    """Like :func:`select_alive` for several parts, with one check if all rows are visible."""
     if parts and _all_alive(parts, at):
         return [SelectedRows(part, None) for part in parts]
     return [select_alive(part, at) for part in parts]
 
 
 def whole_table(segment: Segment, needs: ColumnNeeds) -> tuple[pa.Table, int]:
-    """All rows of a segment in stored columns, and their bytes. Raises AlderError(CORRUPT)."""
+    """The needed stored columns of a whole segment, and their size in bytes. Raises CORRUPT."""
     columns, size_bytes = [], 0
     for name in needs.stored:
         if segment.has(name):
@@ -141,7 +141,7 @@ def selected_table(
 ) -> pa.Table:
     """The selected rows in the columns of ``needs.schema()``. Raises AlderError(CORRUPT).
 
-    ``causes`` gives those of rows by their row ids, where changes are read.
+    ``causes`` computes the causes column from row ids; it is given when changes are read.
     """
     schema = needs.schema()
     columns = [stored_column(selected, name) for name in needs.stored]
@@ -156,7 +156,7 @@ def selected_table(
 
 
 def stored_column(selected: SelectedRows, name: str) -> pa.ChunkedArray:
-    """A column of the selected rows; nulls where their part lacks it. Raises CORRUPT."""
+    """A column's values in the selected rows; all null if the part lacks it. Raises CORRUPT."""
     part = selected.part
     if not part.has(name):
         return pa.chunked_array([pa.nulls(selected.rows_count, column_type(name))])
@@ -181,7 +181,7 @@ def parts_of(view: ShardView) -> tuple[MemtableChunk | Segment, ...]:
 
 
 def are_stored(view: ShardView, row_ids: RowIds) -> Mask:
-    """True for the row ids that a part of the shard has. Raises AlderError(CORRUPT)."""
+    """For each row id, whether the shard stores that row. Raises AlderError(CORRUPT)."""
     wanted = np.unique(row_ids)
     found = np.zeros(len(wanted), dtype=bool)
     for part in parts_of(view) if len(wanted) else ():
@@ -192,7 +192,7 @@ def are_stored(view: ShardView, row_ids: RowIds) -> Mask:
 
 
 def _all_alive(parts: Sequence[MemtableChunk | Segment], at: Horizon) -> bool:
-    """True if every row is surely alive, found without looking at each."""
+    """True if the parts' metadata alone proves that all their rows are visible."""
     if at.oldest_us is not None and min(part.time_low_us for part in parts) < at.oldest_us:
         return False
     last = np.concatenate([part.last_row_ids for part in parts])

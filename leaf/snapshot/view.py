@@ -1,6 +1,6 @@
-"""What readers of a shard see: one immutable value, replaced after each commit.
+"""The snapshot of a shard that readers use: an immutable value, replaced after each commit.
 
-A reader takes the view once and then neither waits for a writer nor sees half of a push.
+A reader takes the view once, and then never waits for the writer or sees half of a push.
 """
 
 import itertools
@@ -22,9 +22,9 @@ _REPLICAS: Final = itertools.count()
 
 @dataclass(frozen=True, slots=True)
 class ShardView:
-    """A shard at one moment. ``streams`` are the partitions in the order of their numbers.
+    """An immutable snapshot of a shard. ``streams`` lists its partitions by stream number.
 
-    ``replica`` is a number that all views of one opened replica have and no other has.
+    ``replica`` identifies the opened replica: all its views have the same, unique number.
     """
 
     streams: Streams
@@ -40,15 +40,15 @@ class ShardView:
 
     @property
     def tail_rows(self) -> int:
-        """Rows that are not sealed."""
+        """The number of rows in the live tail."""
         return sum(chunk.rows for chunk in self.tail)
 
     @property
     def rows_stored(self) -> int:
-        """Rows that are here, dead ones included."""
+        """The number of stored rows, including deleted and replaced ones."""
         return self.tail_rows + sum(segment.rows for segment in self.segments)
 
     @property
     def tail_bytes(self) -> int:
-        """Bytes of the rows that are not sealed, in memory."""
+        """The memory size of the live tail."""
         return sum(chunk.size_bytes for chunk in self.tail)

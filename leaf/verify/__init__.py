@@ -1,1 +1,1 @@
-"""Compares indexes with scans, and replicas with what the log makes."""
+"""Verification: compares indexes with scans, and replicas with a rebuild from the log."""

@@ -1,9 +1,8 @@
 """Compares the ways in which a leaf may run the same fragment; part of CHECK INDEX.
 
-The rows that meet a predicate are counted by a scan in DuckDB, and then by every other execution
-path of queries: a scan of the rows that indexes leave, kept partials, kernels on dictionary codes,
-and point lookup. All of them read the shard as queries do, with its live tail, its dead rows and
-its caches.
+The rows that meet a predicate are counted by a DuckDB scan, and then by every other execution path:
+a scan narrowed by indexes, cached partials, kernels on dictionary codes, and point lookup. All of
+them read the shard as queries do, including its live tail, its deleted rows and its caches.
 """
 
 from collections.abc import Iterator
@@ -47,7 +46,7 @@ def count_by_every_path(
         return run_fragment({0: view}, asked, None, keyed, tools, cancellation, mode)
 
     def counted(result: FragmentResult) -> int:
-        # The state of a count is the count, and states of parts add up.
+        # The exported state of a count is the count itself, so the states can be summed.
         return pc.sum(result.table.column(_COUNT)).as_py() or 0
 
     plain = leaf_pb2.Fragment()

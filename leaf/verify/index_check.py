@@ -3,15 +3,15 @@
 For each field of each sealed segment:
 
 - Every entry of every index, and every zone, is compared with the stored column.
-- Predicates made of values in the column run once through the index filter of queries, and once as
-  a scan in DuckDB.
+- Predicates built from values in the column run once through the index filter of queries, and once
+  as a scan in DuckDB.
 
-All rows of the segment count, also dead ones, which indexes do not know. Everything is read from
-disk, never from the caches of queries. Then some predicates run over the whole shard by each
-execution path of queries (`leaf/verify/execution_paths.py`).
+All rows of the segment are compared, including deleted ones, because indexes ignore deletions.
+Everything is read from disk, never from the caches of queries. Then some predicates run over the
+whole shard by each execution path of queries (`leaf/verify/execution_paths.py`).
 
-An index that leaves out a matching row violates invariant I3. One that offers a row in vain is
-right, unless it claims to be exact.
+An index that misses a matching row violates invariant I3. A false positive is allowed, unless the
+index reports its result as exact.
 """
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
@@ -43,7 +43,7 @@ LIVE_TAIL: Final = "live tail"
 CACHE_BYTES: Final = 64 << 20
 PREDICATES_PER_SCAN: Final = 32
 PREDICATES_PER_SHARD: Final = 2
-"""Predicates per field that run over the whole shard by each execution path."""
+"""How many predicates per field run over the whole shard on each execution path."""
 _DAMAGE: Final = frozenset({Reason.CORRUPT, Reason.UNSUPPORTED})
 _RANK: Final = (
     leaf_pb2.INDEX_VERDICT_EQUAL,
@@ -56,10 +56,10 @@ Rows = NDArray[np.int64]
 
 @dataclass(frozen=True, slots=True)
 class CheckContext:
-    """What a check runs with. ``stop`` tells whether its time is over.
+    """The parameters of an index check. ``stop`` returns True when the time limit is reached.
 
-    ``values_max`` bounds the values per field and segment of which predicates are made; ``seed``
-    decides which values those are.
+    Predicates are built from at most ``values_max`` values per field and segment; ``seed`` decides
+    which values.
     """
 
     tools: FragmentTools
@@ -71,7 +71,7 @@ class CheckContext:
 
 @dataclass(frozen=True, slots=True)
 class _Field:
-    """A path as queries bind it, and the stored columns behind it."""
+    """A field to check: its binding, as a query would use it, and its stored columns."""
 
     binding: leaf_pb2.ColumnBinding
     columns: tuple[str, ...]
@@ -118,7 +118,7 @@ class _Report:
 def check_shards(
     views: Mapping[int, ShardView], keyed: bool, context: CheckContext
 ) -> list[leaf_pb2.IndexCheck]:
-    """Checks some shards: one message per shard and access path."""
+    """Checks the indexes of several shards. Returns one message per shard and access path."""
     return [
         check
         for number, view in sorted(views.items())
@@ -129,9 +129,9 @@ def check_shards(
 def check_shard(
     number: int, view: ShardView, keyed: bool, context: CheckContext
 ) -> list[leaf_pb2.IndexCheck]:
-    """One message per access path of a shard, at least one.
+    """Checks the indexes of one shard. Returns one message per access path, at least one.
 
-    Raises AlderError: DEADLINE once cancelled, LIMIT where a column exceeds the engine's memory.
+    Raises AlderError: DEADLINE if cancelled, LIMIT if a column exceeds DuckDB's memory limit.
     """
     report = _Report()
     if not view.segments:
@@ -170,12 +170,13 @@ def _stopped(report: _Report, done: int, count: int) -> None:
     for tally in report.tallies.values():
         tally.note(
             leaf_pb2.INDEX_VERDICT_UNFINISHED,
-            f"the time ran out after {done} of {count} fields of segments; allow a longer timeout",
+            f"the time ran out after {done} of {count} (segment, field) pairs; allow a longer "
+            "timeout",
         )
 
 
 def _fields(view: ShardView, keyed: bool) -> list[_Field]:
-    """Every field, the time and the identity; at least two."""
+    """The fields to check: all fields of the schema, plus ``_id`` and ``_time``."""
     found = [
         _Field(
             leaf_pb2.ColumnBinding(
@@ -197,7 +198,7 @@ def _fields(view: ShardView, keyed: bool) -> list[_Field]:
 
 @dataclass(frozen=True, slots=True)
 class _Comparison:
-    """One field of one segment."""
+    """Compares the indexes of one field in one segment with a scan."""
 
     segment: Segment
     target: _Field
@@ -241,7 +242,7 @@ class _Comparison:
                     tally.note(leaf_pb2.INDEX_VERDICT_DIFFERENT, text)
 
     def _check_entries(self, name: str, values: pa.ChunkedArray) -> bool:
-        """Compares each index with its column, entry by entry. False if one is unusable."""
+        """Verifies each index of a column entry by entry. False if any index is unusable."""
         column = values.combine_chunks()
         usable = True
         for index in self.segment.indexes(name):
@@ -287,7 +288,7 @@ class _Comparison:
                 self._check_picked_rows(by_index.rows, columns)
 
     def _scan(self, found: Sequence[Predicate]) -> Iterator[tuple[Predicate, Rows]]:
-        """Each predicate with the rows that the engine finds without any index."""
+        """Yields each predicate with the rows that DuckDB finds without any index."""
         if not found:
             return
         fields = self.view.schema.fields
@@ -313,7 +314,9 @@ class _Comparison:
         for name, values in columns.items():
             chosen, scanned = self.segment.column(name, rows), values.take(pa.array(rows))
             if not _same(chosen, scanned):
-                tally.note(*self._differs("reading some rows gives other values than a scan"))
+                tally.note(
+                    *self._differs("reading individual rows gives different values than a scan")
+                )
 
     def _row(self, row: int) -> str:
         return self.view.streams.format_ids(self.segment.row_ids()[row : row + 1])[0]
@@ -324,7 +327,7 @@ class _Comparison:
 
 
 def _same(some: pa.ChunkedArray, others: pa.ChunkedArray) -> bool:
-    """Equal, with every NaN like any other."""
+    """True if the arrays are equal, treating all NaNs as equal."""
     if some.equals(others):
         return True
     if not pa.types.is_floating(some.type) or some.null_count != others.null_count:

@@ -1,6 +1,7 @@
-"""`alder shard inspect`: what the directory of a closed replica contains, and how many bytes of it.
+"""`alder shard inspect`: reports the contents and sizes of a closed replica's directory.
 
-Reads every key once and changes nothing. It needs no catalog, so a copy of the directory will do.
+It reads every key once and changes nothing. It needs no catalog, so it also works on a copy of the
+directory.
 """
 
 from collections import Counter
@@ -25,12 +26,12 @@ from leaf.segment.page_cache import PageCache
 from leaf.segment.reader import Segment
 
 COLUMN_BYTES: Final = 4
-"""A block's key has its column's number after that of its segment."""
+"""The size of the column number, which follows the segment number in a block's key."""
 
 
 @dataclass(frozen=True, slots=True)
 class FamilySummary:
-    """Keys of a column family, and the bytes of keys and values as they are written."""
+    """The number of keys in a column family, and the total size of its keys and values."""
 
     family: str
     keys: int
@@ -39,9 +40,10 @@ class FamilySummary:
 
 @dataclass(frozen=True, slots=True)
 class SegmentSummary:
-    """A segment; times are microseconds since 1970 UTC, None where no row has one.
+    """Statistics of one segment. Times are microseconds since 1970 UTC; None if no row has one.
 
-    ``dead`` counts the rows that died, whether or not an earlier cut may still ask for them.
+    ``dead`` counts deleted and replaced rows, even if a query at an earlier cut can still read
+    them.
     """
 
     segment: int
@@ -56,7 +58,7 @@ class SegmentSummary:
 
 @dataclass(frozen=True, slots=True)
 class FieldSummary:
-    """A stored column over all segments; ``terms`` counts a term once per segment that has it."""
+    """Statistics of one column over all segments; ``terms`` sums their dictionary sizes."""
 
     column: str
     segments: int
@@ -70,9 +72,10 @@ class FieldSummary:
 
 @dataclass(frozen=True, slots=True)
 class ShardSummary:
-    """A replica; ``disk_bytes`` counts files, which may hold what is deleted and not yet freed.
+    """Statistics of one replica.
 
-    ``rows_late`` were older than what is retained when they came.
+    ``disk_bytes`` is the size of its files, which may include deleted data that is not freed yet.
+    ``rows_late`` counts rows that were already older than the retention period when they arrived.
     """
 
     format: str
@@ -91,15 +94,15 @@ class ShardSummary:
 
 
 def inspect_store(path: Path) -> ShardSummary:
-    """What the directory of a shard replica holds.
+    """Summarizes the contents of a replica's directory.
 
-    Raises AlderError: INVALID_ARGUMENT where it is no replica's, UNAVAILABLE where a leaf has it
-    open, UNSUPPORTED for another format, CORRUPT.
+    Raises AlderError: INVALID_ARGUMENT if it is not a replica's directory, UNAVAILABLE if a leaf
+    has it open, UNSUPPORTED for another format, CORRUPT if it is damaged.
     """
     if not (path / "CURRENT").is_file():
         raise AlderError(
             Reason.INVALID_ARGUMENT,
-            f"{path} is not the directory of a shard; name one like DATA/leaf-0/1-events/0",
+            f"{path} is not the directory of a shard; give a path like DATA/leaf-0/1-events/0",
         )
     store = Store(path, keyspace.FAMILIES)
     try:
@@ -113,8 +116,9 @@ def _summary(store: Store) -> ShardSummary:
     if found != keyspace.LEAF_FORMAT:
         raise AlderError(
             Reason.UNSUPPORTED,
-            f"the shard is stored in format {(found or b'unknown').decode(errors='replace')}, this "
-            f"program knows format {keyspace.LEAF_FORMAT.decode()}; use the version that wrote it",
+            f"the shard is stored in format {(found or b'unknown').decode(errors='replace')}, but "
+            f"this version of Alder supports format {keyspace.LEAF_FORMAT.decode()}; "
+            "run the version that wrote it",
         )
     manifest = keyspace.decode_manifest(_record(store, keyspace.MANIFEST_KEY))
     counters = keyspace.decode_counters(_record(store, keyspace.COUNTERS_KEY))
@@ -150,13 +154,13 @@ def _summary(store: Store) -> ShardSummary:
 def _record(store: Store, key: bytes) -> bytes:
     value = store.get(keyspace.META, key)
     if value is None:
-        raise AlderError(Reason.CORRUPT, f"the record {key.decode()!r} of the shard is missing")
+        raise AlderError(Reason.CORRUPT, f"the shard's metadata record {key.decode()!r} is missing")
     return value
 
 
 def _meta(store: Store, entry: SegmentEntry) -> SegmentMeta:
     data = store.get(keyspace.COLUMNS, keyspace.number_key(entry.segment) + META_SUFFIX)
-    return decode_meta(data or b"", f"the description of segment {entry.segment}")
+    return decode_meta(data or b"", f"the metadata of segment {entry.segment}")
 
 
 def _family(store: Store, family: str) -> FamilySummary:
@@ -167,7 +171,7 @@ def _family(store: Store, family: str) -> FamilySummary:
 
 
 def _segment(store: Store, entry: SegmentEntry, meta: SegmentMeta, dead: RowIds) -> SegmentSummary:
-    """``dead`` has the row ids of dead rows, ascending."""
+    """Summarizes a segment. ``dead`` has the ascending row ids of all deleted rows."""
     blocks = SegmentBlocks(store, "inspected", entry.segment, PageCache(0))
     row_ids = Segment(blocks).row_ids()
     zones = meta.columns["_time"].zones if "_time" in meta.columns else ()
@@ -188,7 +192,7 @@ def _segment(store: Store, entry: SegmentEntry, meta: SegmentMeta, dead: RowIds)
 def _fields(
     store: Store, manifest: Manifest, metas: Mapping[int, SegmentMeta]
 ) -> tuple[FieldSummary, ...]:
-    """The largest first."""
+    """Summarizes every stored column, the largest first."""
     sizes: Counter[tuple[str, str]] = Counter()
     terms: Counter[str] = Counter()
     for entry in manifest.segments:
@@ -205,7 +209,9 @@ def _fields(
                 sizes[name, family] += len(key) + len(value)
                 if block in terms_keys:
                     sizes[name, "terms"] += len(value)
-                    terms[name] += len(dictionary.decode_terms(value, f"the terms of {name!r}"))
+                    terms[name] += len(
+                        dictionary.decode_terms(value, f"the dictionary of {name!r}")
+                    )
     found = [
         FieldSummary(
             column=name,

@@ -1,7 +1,8 @@
-"""Lets a long scan give way to queries and pushes, with which it shares the interpreter's lock.
+"""Throttles a long scan in favour of queries and pushes, with which it shares the GIL.
 
-A lower priority would make it worse: the thread would lose the processor while it holds the lock.
-So it works in short steps and rests between them, unless the process has nothing else to do.
+A lower thread priority would make things worse, because the thread could be descheduled while it
+holds the GIL. So the scan works in short steps and sleeps between them, unless the process is
+otherwise idle.
 """
 
 import time
@@ -10,24 +11,24 @@ from typing import Final
 
 STEP_S: Final = 0.0005
 REST_FACTOR: Final = 4
-"""A rest is so many times as long as the step before it."""
+"""Each sleep lasts this many times as long as the step before it."""
 BUSY_SHARE: Final = 0.1
-"""If other threads use this part of the scan's processor time, the process is busy."""
+"""The process counts as busy if other threads use this fraction of the scan's CPU time."""
 BUSY_FOR_S: Final = 0.05
-"""How long it then counts as busy: the next query is likely to come."""
+"""How long the process then keeps counting as busy, since another query is likely to follow."""
 
 
 class Pacer:
-    """Belongs to the thread that scans."""
+    """Throttles one scan. It must be created and called on the thread that scans."""
 
     def __init__(self, check: Callable[[], None]) -> None:
-        """``check`` raises an error to end the scan."""
+        """``check`` is called regularly, and raises an exception to end the scan."""
         self._check = check
         self._own_s, self._all_s = time.thread_time(), time.process_time()
         self._busy_until_s = 0.0
 
     def __call__(self) -> None:
-        """To be called often; rests if a step is over."""
+        """Sleeps if a step has ended and the process is busy. Call it often during the scan."""
         self._check()
         own_s = time.thread_time()
         if (worked_s := own_s - self._own_s) < STEP_S:

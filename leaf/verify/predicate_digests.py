@@ -1,7 +1,8 @@
 """For `alder verify`: how many rows of a shard meet a condition, and a digest of their row ids.
 
-Two replicas at the same cut are asked the same, so that what their indexes find can be compared
-without the rows: one through its indexes, the other, which is built anew, by a scan.
+The same conditions are evaluated on two replicas at the same cut, so that the results can be
+compared without sending rows: on the live replica through its indexes, and on a replica rebuilt
+from the log by a scan.
 """
 
 from collections.abc import Sequence
@@ -27,22 +28,22 @@ from leaf.verify.predicates import PREDICATE_COLUMN, parse_predicate, sample_pre
 from leaf.verify.range_digests import Range, RangeLookup
 
 ROWS_LOOKED_AT: Final = 64
-"""Rows of which the values of conditions are taken."""
+"""How many rows per part of a shard are sampled for the values in conditions."""
 VALUES_PER_PATH: Final = 2
 CONDITIONS_MAX: Final = 256
-"""Conditions of one call."""
+"""The maximum number of conditions in one request."""
 _NAMES: Final = ("_source", "_partition", "_offset")
 _TYPES: Final = ("VARCHAR", "INTEGER", "BIGINT")
 _CHOSEN: Final = ("s", "p", "o")
 _UNANSWERABLE: Final = frozenset(
     {Reason.SCHEMA_CHANGED, Reason.WRONG_TYPE, Reason.INVALID_ARGUMENT, Reason.LIMIT}
 )
-"""Why a condition has no answer: other types are at its path, or it leaves too many rows."""
+"""Errors that mean a condition can't be evaluated, e.g. for changed types or too many rows."""
 
 
 @dataclass(frozen=True, slots=True)
 class Condition:
-    """A condition on one path; ``description`` is for people."""
+    """A condition on one path, with a human-readable ``description``."""
 
     path: str
     types: tuple[str, ...]
@@ -51,7 +52,7 @@ class Condition:
     description: str
 
     def to_proto(self) -> proof_pb2.ProbeCondition:
-        """The condition as a message."""
+        """Converts the condition to its protobuf message."""
         return proof_pb2.ProbeCondition(
             path=self.path,
             types=self.types,
@@ -62,9 +63,9 @@ class Condition:
 
 @dataclass(frozen=True, slots=True)
 class PredicateDigests:
-    """Answers conditions on a shard at a cut, for the rows in some ranges (none: all rows).
+    """Evaluates conditions on a shard at a cut, within offset ranges (all rows if empty).
 
-    ``scan``: no index is used.
+    If ``scan`` is set, no index is used.
     """
 
     view: ShardView
@@ -76,9 +77,9 @@ class PredicateDigests:
     cancellation: Cancellation
 
     def answer(self, condition: proof_pb2.ProbeCondition) -> proof_pb2.ProbeAnswer:
-        """The number and the digest of the rows that meet a condition, or why it has no answer.
+        """The count and digest of the rows that meet a condition, or why it can't be evaluated.
 
-        Raises AlderError for damage and a passed deadline.
+        Raises AlderError if the shard is damaged or the deadline has passed.
         """
         fragment = self._fragment(condition)
         try:
@@ -136,9 +137,9 @@ class PredicateDigests:
 
 
 def sample_conditions(view: ShardView, keyed: bool, seed: int, count: int) -> list[Condition]:
-    """Conditions on every path that the shard has, made of values in it; ``count`` at most.
+    """Builds up to ``count`` conditions on the shard's paths from values that it stores.
 
-    Which ones is decided by the seed. Raises AlderError(CORRUPT).
+    ``seed`` decides which conditions are chosen. Raises AlderError(CORRUPT).
     """
     chance = Random(seed)
     selections = [

@@ -1,9 +1,9 @@
-"""Makes predicates of values that a column holds, for CHECK INDEX and `alder verify`.
+"""Builds test predicates from a column's values, for CHECK INDEX and `alder verify`.
 
-There is one for every form of condition that an index can answer: comparisons, prefixes, elements
-of lists, null or not, searches for words, and boxes around points. A seed decides which values are
-taken. They are spread evenly over the rows, with the smallest and largest values of pages among
-them, because indexes are most often wrong at their edges.
+There is a predicate for every kind of condition that an index supports: comparisons, prefixes, list
+elements, null checks, word searches, and boxes around points. A seed decides which values are used.
+They are spread evenly over the rows and include the minimum and maximum of pages, because index
+bugs are most common at boundaries.
 """
 
 import re
@@ -39,14 +39,14 @@ TEXT_CHARACTERS_MAX: Final = 1_024
 TEXT_SHOWN_MAX: Final = 80
 _RANGES: Final = ("<", "<=", ">", ">=", "<>")
 _COMPARED: Final = frozenset({"VARCHAR", "BIGINT", "DOUBLE", "BOOLEAN", "TIMESTAMP"})
-"""Types of columns whose comparisons aggregators turn into terms."""
+"""The column types for which the aggregator turns comparisons into index terms."""
 _LISTS: Final = frozenset({"VARCHAR[]", "BIGINT[]", "BOOLEAN[]"})
 """Types of columns whose elements are indexed."""
 _POINTS: Final = frozenset({"DOUBLE[]", "BIGINT[]"})
 """Types of columns that may hold points."""
 _BOX_DEGREES: Final = (0.0, 0.001, 1.0, 60.0)
 _MIXED: Final = frozenset({"VARIANT", "JSON"})
-"""Types of columns that no term is about."""
+"""Mixed column types, for which there are no index terms."""
 _PREFIX_CHARACTERS: Final = (1, 3, 9)
 _WORD: Final = re.compile("[0-9a-z]+")
 _ORDERED: Final = (pa.string(), pa.int64(), pa.float64(), pa.timestamp("us"))
@@ -63,14 +63,14 @@ _VALUES_OF: Final[Mapping[str, int | None]] = {
     "in": None,
     "has any": None,
 }
-"""How many values an operator takes that is no comparison; None: at least one."""
+"""How many values each operator takes, other than comparisons; None means one or more."""
 
 
 @dataclass(frozen=True, slots=True)
 class Predicate:
-    """A predicate in three forms: a term for indexes, SQL for a scan, and a description for people.
+    """A predicate in three forms: a term for indexes, SQL for a scan, and a readable description.
 
-    ``exact``: the term says all that the SQL does.
+    ``exact`` is True if the term is equivalent to the SQL.
     """
 
     term: leaf_pb2.Term
@@ -87,11 +87,11 @@ def sample_predicates(
     seed: int,
     indexes: Container[Index] = (),
 ) -> list[Predicate]:
-    """Predicates made of up to ``values_max`` values, and of the ends of as many pages.
+    """Builds predicates from up to ``values_max`` values and the bounds of as many pages.
 
     ``columns`` are the stored columns behind the binding, one chunk per page. ``indexes`` are the
-    kinds of index that one of them has. For types that no index supports there is only "is null",
-    or nothing.
+    kinds of index that any of these columns has. For types that no index supports there is only "is
+    null", or nothing.
     """
     made: list[Predicate] = []
     if binding.sql_type in _COMPARED:
@@ -137,7 +137,7 @@ def _bounds(
     values_max: int,
     seed: int,
 ) -> list[tuple[str, Scalar]]:
-    """The ends of pages, each with the comparison that just includes it."""
+    """The minimum and maximum of sample pages, each with a comparison that just includes it."""
     found: list[tuple[str, Scalar]] = []
     for name, values in columns.items():
         if name in {"_birth", "_key"} or values.type not in _ORDERED:
@@ -170,7 +170,7 @@ def _prefixes(binding: leaf_pb2.ColumnBinding, texts: Sequence[str]) -> list[Pre
 
 
 def _searches(binding: leaf_pb2.ColumnBinding, texts: Sequence[str]) -> list[Predicate]:
-    """Searches for a word, for the beginning of one, and for two words in a row, from texts."""
+    """Builds text searches from ``texts``: for a word, a word prefix, and a two-word phrase."""
     wanted: dict[tuple[tuple[str, ...], bool], None] = {}
     for place, text in enumerate(texts):
         found = _WORD.findall(text.lower())
@@ -193,7 +193,7 @@ def _searches(binding: leaf_pb2.ColumnBinding, texts: Sequence[str]) -> list[Pre
 
 
 def _boxes(binding: leaf_pb2.ColumnBinding, values: pa.ChunkedArray) -> list[Predicate]:
-    """Boxes that begin at a point and end some degrees further on."""
+    """Builds geo predicates for boxes of various sizes that have a corner at a stored point."""
     made = []
     for point, degrees in zip(values.to_pylist(), cycle(_BOX_DEGREES), strict=False):
         lon, lat = (*point, None, None)[:2]
@@ -226,21 +226,26 @@ def _box_predicate(binding: leaf_pb2.ColumnBinding, box: Box) -> Predicate:
 def parse_predicate(
     path: str, types: Sequence[str], operator: str, values_json: Sequence[str]
 ) -> tuple[leaf_pb2.ColumnBinding, Predicate]:
-    """The predicate with this operator and these values, which another replica was asked, too.
+    """Rebuilds a predicate from the operator and values in a verification request.
 
     It can have all forms that :func:`sample_predicates` makes, except searches for words and boxes.
 
-    Raises AlderError(INVALID_ARGUMENT) if there is no such predicate.
+    Raises AlderError(INVALID_ARGUMENT) if the predicate is invalid.
     """
     try:
         kind = sql_type(types) if types else _SYSTEM_TYPES[path]
         values = [orjson.loads(text) for text in values_json]
     except (KeyError, ValueError) as error:
-        raise AlderError(Reason.INVALID_ARGUMENT, f"no condition on {path!r}: {error}") from error
+        raise AlderError(
+            Reason.INVALID_ARGUMENT, f"invalid condition on {path!r}: {error}"
+        ) from error
     count = _VALUES_OF.get(operator, 1 if operator in {"=", *_RANGES} else -1)
     fits = len(values) == count if count is not None else bool(values)
     if not fits or not all(isinstance(value, Scalar) for value in values):
-        raise AlderError(Reason.INVALID_ARGUMENT, f"no condition on {path!r}: {operator!r}")
+        raise AlderError(
+            Reason.INVALID_ARGUMENT,
+            f"invalid condition on {path!r}: unknown operator {operator!r} or wrong values",
+        )
     binding = leaf_pb2.ColumnBinding(
         name=PREDICATE_COLUMN, path=path, sql_type=kind, types=sorted(types)
     )
@@ -264,7 +269,7 @@ def _ends(ends: Sequence[pa.StructScalar], bound: str, kind: pa.DataType) -> pa.
 
 
 def _values(name: str, values: pa.ChunkedArray, streams: Streams) -> list[Scalar]:
-    """The values as scalars of JSON, without those that can't be one or are too long."""
+    """Converts values to JSON scalars, skipping those that JSON can't hold or that are too long."""
     if name == "_birth":
         return [*streams.format_ids(values.to_numpy())]
     if name == "_time":

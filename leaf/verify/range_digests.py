@@ -1,14 +1,15 @@
 """For `alder verify`: digests of what a shard stores, by ranges of offsets, at a cut of the log.
 
-A replica is compared with one that is built anew from the log. A range whose digests differ is
-asked for in parts, until single rows remain. Everything is read from the store, never from the
-caches of queries.
+A replica is compared with one that is rebuilt from the log. A range whose digests differ is
+requested again in smaller parts, down to single rows. Everything is read from the store, never from
+the query caches.
 
-Rows that are in no answer any more may have been removed from one replica and not from the other
-(:mod:`leaf.shard.expiry`). So both leave them out, by the same rule and with the same beginning of
-the history, the floor.
+Rows that no query can see any more may have been removed from one replica but not from the other
+(:mod:`leaf.shard.expiry`). So both replicas exclude them, by the same rule and with the same start
+of history, called the floor.
 
-Rows that can't be read are in no digest. They are listed with the offsets between which they lie.
+Unreadable rows are excluded from the digests, and are reported with the range of offsets that
+contains them.
 """
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
@@ -42,17 +43,17 @@ from leaf.snapshot.selection import SelectedRows, stored_column
 from leaf.snapshot.view import ShardView
 
 BLOCK_ROWS: Final = 8_192
-"""Rows of a live tail that are looked at together; of a segment it is a zone."""
+"""How many live tail rows are hashed at a time. Segments are hashed one zone at a time."""
 ZONE_SHARE: Final = 4
-"""From this part of a zone on it is read whole."""
+"""If at least 1/N of a zone's rows are needed, the whole zone is read."""
 CACHE_BYTES: Final = 32 << 20
-"""Decoded pages that are kept while a segment is read: those that several blocks need."""
+"""The size of the page cache while a segment is read, for pages that several zones need."""
 UNREADABLE_MAX: Final = 256
-"""From so many unreadable rows of a block on, more are not told from those beside them."""
+"""After this many unreadable parts of a zone, no more are separated from their neighbours."""
 RECORDS_AT_ONCE: Final = 64
 _DAMAGE: Final = frozenset({Reason.CORRUPT, Reason.UNSUPPORTED})
 Quarantine = Callable[[PartitionKey, int, int], Iterable[common_pb2.QuarantinedRecord]]
-"""The quarantined records of a partition between two offsets."""
+"""A function that returns the quarantined records of a partition between two offsets."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -66,10 +67,10 @@ class Range:
 
 @dataclass(frozen=True, slots=True)
 class Floor:
-    """Where the history of a shard begins.
+    """The start of a shard's retained history.
 
-    Rows that were written or deleted before ``positions`` are so in every cut. Rows with an event
-    time before ``oldest_us`` are in no answer (None: rows of any age are).
+    Inserts and deletions before ``positions`` apply to every cut that can be queried. Rows with an
+    event time before ``oldest_us`` have expired; it is None if rows never expire.
     """
 
     positions: PositionVector = field(default_factory=PositionVector)
@@ -86,7 +87,7 @@ class Floor:
 
 @dataclass(slots=True)
 class RangeSums:
-    """What is in one range: rows, deaths and quarantined records, each with their digest."""
+    """The count and digest of a range's rows, tombstones (``deaths``) and quarantined records."""
 
     rows: int = 0
     rows_digest: int = 0
@@ -98,7 +99,7 @@ class RangeSums:
 
 @dataclass(frozen=True, slots=True)
 class Row:
-    """A stored row with the hash that is compared; ``killers`` ascend."""
+    """A stored row, with the hash by which replicas are compared."""
 
     row_id: int
     digest: int
@@ -108,7 +109,7 @@ class Row:
 
 @dataclass(frozen=True, slots=True)
 class Damage:
-    """Rows of a segment that can't be read; ``row_ids`` are empty where these can't be either."""
+    """Unreadable rows of a segment. ``row_ids`` is empty if the row ids are unreadable too."""
 
     what: str
     segment: int
@@ -118,10 +119,10 @@ class Damage:
 
 @dataclass(slots=True)
 class RangeReport:
-    """What is in some ranges, in their order.
+    """The counts and digests of the requested ranges, in their order.
 
     ``rows`` and ``deaths`` (pairs of a deleted row and the row that deleted it) are filled only if
-    single rows are asked for.
+    single rows were requested.
     """
 
     sums: list[RangeSums]
@@ -132,7 +133,7 @@ class RangeReport:
 
 
 class RangeReader:
-    """Reads some ranges of a view at a cut."""
+    """Computes the counts and digests of offset ranges of a shard at a cut."""
 
     def __init__(
         self,
@@ -143,9 +144,9 @@ class RangeReader:
         check: Callable[[], None],
         single: bool = False,
     ) -> None:
-        """``check`` is called between blocks, and raises an error to end the reading.
+        """``check`` is called between blocks, and raises an exception to stop reading.
 
-        ``single``: the report also lists each row.
+        If ``single`` is set, the report also lists each row.
         """
         self._view = view
         self._ranges = ranges
@@ -164,7 +165,7 @@ class RangeReader:
         self.report = RangeReport([RangeSums() for _ in ranges])
 
     def read(self, quarantine: Quarantine) -> RangeReport:
-        """What is in the ranges. Raises AlderError, but not for damage."""
+        """Reads all ranges. Damage is listed in the report; other failures raise AlderError."""
         for segment in self._view.segments:
             self._read_segment(segment)
         for chunk in self._view.tail:
@@ -175,7 +176,7 @@ class RangeReader:
         return self.report
 
     def _victims(self, chosen: Callable[[TombstoneBlock], Mask]) -> RowIds:
-        """Victims of some deaths, ascending, each once."""
+        """The sorted, distinct ids of the rows that the ``chosen`` tombstones delete."""
         found = [block.deleted[chosen(block)] for block in self._view.tombstones.blocks]
         return np.unique(np.concatenate([np.empty(0, dtype=np.int64), *found]))
 
@@ -228,7 +229,7 @@ class RangeReader:
         zone: int | None,
         found: dict[str, list[RowIds]],
     ) -> None:
-        """Adds the readable rows of a zone. If that fails, it is tried again with each half."""
+        """Adds the readable rows of a zone to the report, bisecting to isolate unreadable ones."""
         try:
             self._add(segment, rows, _documents(segment, rows, zone))
         except AlderError as error:
@@ -244,7 +245,7 @@ class RangeReader:
     def _add(
         self, part: MemtableChunk | Segment, rows: NDArray[np.int64], documents: pa.ChunkedArray
     ) -> None:
-        """Adds rows of ascending numbers. Raises AlderError(CORRUPT); nothing is added then."""
+        """Adds ascending rows to the report. Raises CORRUPT, in which case nothing is added."""
         mine = part.row_ids()[rows]
         hashes = row_hashes(self._seeds(mine), documents, self._check)
         places = self._range_lookup.of(mine)
@@ -261,7 +262,7 @@ class RangeReader:
     def _by_range(
         self, hashes: Hashes, places: NDArray[np.int64]
     ) -> Iterator[tuple[RangeSums, int, int]]:
-        """For each range that has some of these: its sums so far, their number and digest."""
+        """Groups hashes by range. Yields each range's sums so far, and the new count and digest."""
         present, groups, counts = np.unique(places, return_inverse=True, return_counts=True)
         digests = group_sums(hashes, groups.reshape(-1), len(present))
         for place, count, digest in zip(present.tolist(), counts.tolist(), digests, strict=True):
@@ -308,7 +309,7 @@ class RangeReader:
 
 
 def _documents(segment: Segment, rows: NDArray[np.int64], zone: int | None) -> pa.ChunkedArray:
-    """The documents of rows of a zone, which is read whole if they are many. Raises CORRUPT."""
+    """The documents of rows in one zone; reads the whole zone if they are many. Raises CORRUPT."""
     zones = segment.zones("_birth")
     if zone is None or ZONE_SHARE * len(rows) < zones[zone].rows:
         return stored_column(SelectedRows(segment, rows), DOCUMENTS)
@@ -318,7 +319,7 @@ def _documents(segment: Segment, rows: NDArray[np.int64], zone: int | None) -> p
 
 
 class RangeLookup:
-    """Finds the range in which a row id lies. Ranges don't overlap."""
+    """Finds the offset range that contains a row id. The ranges must not overlap."""
 
     def __init__(self, streams: Streams, ranges: Sequence[Range]) -> None:
         numbers = {key: number for number, key in enumerate(streams)}
@@ -330,13 +331,14 @@ class RangeLookup:
         found.sort()
         firsts, begins, ends, _ = np.asarray(found, dtype=np.int64).reshape(-1, 4).T
         self._begins = firsts | streams.first_places(begins)
-        # The end of the last offset of a stream is no row id, so the last one inside is compared.
+        # Compare with the last row id in each range, because the end of a stream's last offset is
+        # not a valid row id.
         last = (1 << streams.ordinal_bits) - 1
         self._lasts = firsts | streams.first_places(ends - 1) | last
         self._numbers = np.asarray([place for *_, place in found], dtype=np.int64)
 
     def of(self, mine: RowIds) -> NDArray[np.int64]:
-        """For each row id the place of its range, -1 for none."""
+        """For each row id, the index of the range that contains it, or -1."""
         if not len(self._begins):
             return np.full(len(mine), -1, dtype=np.int64)
         at = np.searchsorted(self._begins, mine, side="right") - 1

@@ -1,4 +1,4 @@
-"""Queries that share DuckDB connections: each sees its own tables, and none is kept."""
+"""Queries that share DuckDB connections each see their own tables, and no table is retained."""
 
 from concurrent.futures import ThreadPoolExecutor
 
@@ -36,7 +36,7 @@ def test_each_query_reads_its_own_table(engine: Engine) -> None:
     engine.close()
 
 
-def test_queries_at_the_same_time_do_not_see_each_other(engine: Engine) -> None:
+def test_concurrent_queries_do_not_see_each_others_tables(engine: Engine) -> None:
     def one(number: int) -> bool:
         table = pa.table({f"c{number % 3}": [number] * (number + 1)})
         sql = f"SELECT min(c{number % 3}) AS low, count(*) AS n FROM rows"
@@ -47,7 +47,7 @@ def test_queries_at_the_same_time_do_not_see_each_other(engine: Engine) -> None:
     engine.close()
 
 
-def test_a_table_is_given_back_after_its_query(engine: Engine) -> None:
+def test_a_table_is_released_after_its_query(engine: Engine) -> None:
     before = pa.total_allocated_bytes()
     table = pa.table({"a": pa.array(range(1 << 17), pa.int64())})
     assert asked(engine, table, "SELECT count(*) AS n FROM rows") == [{"n": 1 << 17}]

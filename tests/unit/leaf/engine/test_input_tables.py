@@ -1,4 +1,4 @@
-"""Tables that come along with a fragment are joined with the rows, and with nothing else."""
+"""The input tables of a fragment can be joined with its rows and are invisible to other queries."""
 
 import json
 from collections.abc import Iterable
@@ -46,7 +46,9 @@ async def run(leaf: Leaf, fragment: leaf_pb2.Fragment) -> tuple[pa.Table, leaf_p
     return join_chunks(parts), scans[0]
 
 
-def test_rows_are_joined_with_an_input_and_partials_know_its_content(tmp_path: Path) -> None:
+def test_rows_are_joined_with_an_input_and_cached_partials_depend_on_its_content(
+    tmp_path: Path,
+) -> None:
     rows = documents(900)
 
     def expected(words: dict[str, int]) -> tuple[int, int, int]:
@@ -81,7 +83,7 @@ def test_rows_are_joined_with_an_input_and_partials_know_its_content(tmp_path: P
     with_rows(tmp_path, [rows[:600], rows[600:]], body, seal_rows=400)
 
 
-def test_an_input_filters_rows_beside_the_indexes_and_keeps_its_types(tmp_path: Path) -> None:
+def test_an_input_filters_rows_together_with_indexes_and_keeps_its_types(tmp_path: Path) -> None:
     rows = documents(300)
 
     async def body(leaf: Leaf, asker: Asker) -> None:
@@ -106,14 +108,14 @@ def test_an_input_filters_rows_beside_the_indexes_and_keeps_its_types(tmp_path: 
         assert found == sorted(wanted, key=repr)
         assert scan.rows_scanned < scan.rows_total
         assert set(result.column("t").to_pylist()) == {"HUGEINT"}
-        # Nothing of it is left for the next query.
+        # The input must not be visible to the next query.
         with pytest.raises(AlderError, match="keys"):
             await run(leaf, leaf_pb2.Fragment(sql="SELECT * FROM keys", columns=COLUMNS))
 
     with_rows(tmp_path, [rows], body, seal_rows=200)
 
 
-def test_only_rows_with_one_of_the_keys_pass(tmp_path: Path) -> None:
+def test_a_key_filter_passes_only_rows_with_one_of_its_keys(tmp_path: Path) -> None:
     rows = documents(300)
 
     async def body(leaf: Leaf, asker: Asker) -> None:
@@ -136,7 +138,7 @@ def test_only_rows_with_one_of_the_keys_pass(tmp_path: Path) -> None:
     with_rows(tmp_path, [rows], body, seal_rows=200)
 
 
-def test_inputs_are_bounded_and_have_names_of_their_own() -> None:
+def test_inputs_are_limited_in_size_and_need_unique_names() -> None:
     table = pa.table({"k": list(range(1000))})
     with pytest.raises(AlderError, match="filter more") as caught:
         engine_inputs(

@@ -1,4 +1,4 @@
-"""Columns for DuckDB: names that differ in case only, and values that only the document has."""
+"""Projection of names that differ only in case, and of values that have no stored column."""
 
 import pyarrow as pa
 import pytest
@@ -36,7 +36,7 @@ def _binding(
     )
 
 
-def test_paths_that_differ_in_case_stay_apart() -> None:
+def test_paths_that_differ_in_case_stay_distinct() -> None:
     bindings = [_binding("c0", "T", "BIGINT", "int"), _binding("c1", "t", "BIGINT", "int")]
     stored = {"int:T": pa.array([1, 2]), "int:t": pa.array([30, 40])}
     assert _rows(bindings, stored) == [(1, 30), (2, 40)]

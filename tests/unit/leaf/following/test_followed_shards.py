@@ -1,4 +1,4 @@
-"""A copy of a shard: what it is sent, what it keeps, and which files stay for it."""
+"""A query process's copy of a shard: the updates it receives, its caches and its linked files."""
 
 import asyncio
 import errno
@@ -49,7 +49,7 @@ def seal(shard, begin, end):
     seal_now(shard)
 
 
-def test_each_row_is_sent_once_and_what_is_cached_stays_usable(tmp_path):
+def test_each_row_is_sent_once_and_cached_data_stays_usable(tmp_path):
     copy = Copy()
     with opened(tmp_path) as shard:
         seal(shard, 0, 10)
@@ -105,7 +105,7 @@ def test_files_stay_while_a_query_reads_them_and_no_longer(tmp_path):
     assert only_linked() == []
 
 
-def test_a_shard_whose_files_cannot_be_linked_is_left_out_until_they_can(tmp_path, monkeypatch):
+def test_a_shard_whose_files_cannot_be_linked_is_skipped_until_they_can(tmp_path, monkeypatch):
     def full(*_):
         raise OSError(errno.ENOSPC, "No space left on device")
 
@@ -124,7 +124,7 @@ def test_a_shard_whose_files_cannot_be_linked_is_left_out_until_they_can(tmp_pat
 
 
 @pytest.mark.parametrize("known", [False, True])
-def test_another_segment_of_the_same_number_is_not_taken(tmp_path, known):
+def test_a_different_segment_with_the_same_number_is_rejected(tmp_path, known):
     copy = Copy()
     with opened(tmp_path) as shard:
         seal(shard, 0, 10)

@@ -1,4 +1,4 @@
-"""What is stored comes back; what is damaged is refused; indexes find every row."""
+"""Stored formats round-trip, damaged blocks are rejected, and postings find every row."""
 
 import datetime
 import random
@@ -37,7 +37,7 @@ from leaf.format.segment_meta import (
 from leaf.format.zonemap import Zone, may_hold, zone_of
 
 OFFSETS = np.asarray([0, 3, 3, 9], np.uint32)
-"""Of three terms with nine rows in all."""
+"""The offsets of three terms that have nine rows in total."""
 INT64 = st.integers(-(1 << 63), (1 << 63) - 1)
 TEXT = st.text(st.characters(codec="utf-8"), max_size=80)
 MICROS = st.datetimes(datetime.datetime(1, 1, 1), datetime.datetime(9999, 1, 1))
@@ -58,7 +58,7 @@ fast = settings(max_examples=60)
 
 @fast
 @given(st.data())
-def test_a_page_gives_its_values_back(data: st.DataObject) -> None:
+def test_a_page_round_trips(data: st.DataObject) -> None:
     kind = data.draw(st.sampled_from(list(VALUES)))
     values = data.draw(st.lists(st.none() | VALUES[kind], min_size=1, max_size=70))
     array = pa.array(values, kind)
@@ -71,7 +71,7 @@ def test_a_page_gives_its_values_back(data: st.DataObject) -> None:
 
 
 def check_picked(lookup: PageLookup, array: pa.Array, rows: Sequence[int]) -> None:
-    """One by one or as an array, the rows are those of the whole."""
+    """Checks that rows read one by one or as an array match the fully decoded page."""
     wanted = array.take(pa.array(rows))
     assert lookup.array(rows).equals(wanted)
     assert pa.array(lookup.values(rows), array.type).equals(wanted)
@@ -95,7 +95,7 @@ def test_codes_are_counted_from_one(values: list[int | None]) -> None:
 
 @fast
 @given(st.lists(st.none() | st.integers(0, 254), min_size=1, max_size=70))
-def test_codes_fit_in_the_type_of_their_number(values: list[int | None]) -> None:
+def test_codes_use_a_type_that_fits_the_dictionary_size(values: list[int | None]) -> None:
     codes = np.full(len(values), 77, dtype=np.uint8)
     fill_codes(encode_page(pa.array(values, pa.int32())), "it", 255, codes)
     assert codes.tolist() == [0 if value is None else value + 1 for value in values]
@@ -103,7 +103,7 @@ def test_codes_fit_in_the_type_of_their_number(values: list[int | None]) -> None
 
 @fast
 @given(st.lists(st.none() | INT64 | st.integers(-300, 70_000), min_size=1, max_size=70))
-def test_integers_of_a_page_are_those_that_were_stored(values: list[int | None]) -> None:
+def test_integer_pages_round_trip(values: list[int | None]) -> None:
     page = encode_page(pa.array(values, pa.int64()))
     found, valid = np.full(len(values), 7), np.zeros(len(values), dtype=bool)
     fill_page_integers(page, "it", found, valid)
@@ -126,7 +126,9 @@ LARGE: dict[pa.DataType, Callable[[random.Random], object]] = {
 
 @pytest.mark.parametrize("kind", LARGE, ids=str)
 @pytest.mark.parametrize("nulls", [False, True])
-def test_few_rows_of_a_large_page_are_read_alone(kind: pa.DataType, nulls: bool) -> None:
+def test_few_rows_of_a_large_page_are_read_without_decoding_it(
+    kind: pa.DataType, nulls: bool
+) -> None:
     chance = random.Random(3)
     values = [None if nulls and n % 7 == 3 else LARGE[kind](chance) for n in range(900)]
     array = pa.array(values, kind)
@@ -137,8 +139,8 @@ def test_few_rows_of_a_large_page_are_read_alone(kind: pa.DataType, nulls: bool)
 
 @settings(max_examples=300)
 @given(st.data())
-def test_hostile_blocks_are_refused_or_hold_values(data: st.DataObject) -> None:
-    """The frame is right and what is in it is not."""
+def test_malformed_blocks_are_rejected_or_decode_to_valid_values(data: st.DataObject) -> None:
+    """The frame is valid, but its payload is not."""
     kind = data.draw(st.sampled_from(list(VALUES)))
     values = data.draw(st.lists(st.none() | VALUES[kind], min_size=1, max_size=20))
     payload = bytearray(encode_values(pa.array(values, kind)))
@@ -164,7 +166,7 @@ def test_hostile_blocks_are_refused_or_hold_values(data: st.DataObject) -> None:
 
 
 def filled(payload: bytes, rows: int) -> None:
-    """Codes have terms, and integers fill their arrays, or the page is refused."""
+    """Checks that a page either decodes to valid codes and integers or is rejected."""
     codes = np.zeros(rows, dtype=np.uint8)
     told, _ = outcome(lambda: fill_codes(framed(payload), "the page", 9, codes))
     assert told is None or told.reason is Reason.CORRUPT
@@ -180,21 +182,21 @@ def picked(payload: bytes, kind: pa.DataType) -> Sequence[Value]:
 
 
 def outcome(read: Callable[[], object]) -> tuple[AlderError | None, object]:
-    """What it raises or gives."""
+    """Calls ``read`` and returns its error and its result."""
     try:
         return None, read()
     except AlderError as error:
         return error, None
 
 
-def test_what_strings_have_in_common_is_kept_once() -> None:
+def test_bytes_common_to_all_strings_are_stored_once() -> None:
     chance = random.Random(1)
     ids = [f"{chance.getrandbits(32):08x}" for _ in range(1000)]
     plain = len(encode_page(pa.array(ids)))
     assert len(encode_page(pa.array([f"at://did:plc:{one}/app.post/" for one in ids]))) < plain + 40
 
 
-def test_even_steps_take_no_room() -> None:
+def test_evenly_spaced_integers_take_no_space() -> None:
     assert len(encode_page(pa.array([10**15 + 813 * n for n in range(8192)]))) < 60
 
 
@@ -219,7 +221,7 @@ def test_a_damaged_frame_is_refused(payload: bytes, data: st.DataObject) -> None
         unframed(bytes(stored[:place]), "the page")
 
 
-def test_another_version_is_refused_by_name() -> None:
+def test_an_unknown_format_version_is_rejected_and_named_in_the_error() -> None:
     stored = bytes([FRAME_FORMAT + 1]) + framed(b"x")[1:]
     with pytest.raises(
         AlderError, match=f"format {FRAME_FORMAT + 1}.*format {FRAME_FORMAT}"
@@ -239,7 +241,9 @@ def test_a_dictionary_is_sorted_and_exact(values: list[str | None]) -> None:
 
 @fast
 @given(st.lists(st.none() | st.integers(0, 5), min_size=1, max_size=50), st.integers(1, 60))
-def test_term_postings_name_exactly_the_rows(values: list[int | None], page_rows: int) -> None:
+def test_term_postings_list_exactly_the_matching_rows(
+    values: list[int | None], page_rows: int
+) -> None:
     encoded = dictionary.encode(pa.array(values, pa.int64()))
     built = postings.term_postings(encoded.codes, len(encoded.terms))
     with patch.object(postings, "ROWS_PER_PAGE", page_rows):
@@ -256,7 +260,9 @@ def test_term_postings_name_exactly_the_rows(values: list[int | None], page_rows
 
 @fast
 @given(st.sets(st.integers(0, 29)), st.binary(max_size=6), st.integers(1, 40))
-def test_bits_of_a_dense_term_are_its_rows(rows: set[int], other: bytes, count: int) -> None:
+def test_the_bitmap_of_a_dense_term_matches_its_rows(
+    rows: set[int], other: bytes, count: int
+) -> None:
     bits = postings.bits_of(np.asarray(sorted(rows), dtype=np.int64), 30)
     stored = postings.decode_bits(postings.encode_bits(bits), 30, "it")
     assert set(np.flatnonzero(np.unpackbits(stored, bitorder="little")).tolist()) == rows
@@ -294,7 +300,7 @@ def test_hash_postings_are_small() -> None:
     assert sum(len(data) for _, data in pages) <= 4 * (1 << 20)
 
 
-def test_hashes_tell_strings_apart() -> None:
+def test_different_strings_have_different_hashes() -> None:
     values = [f"https://example.org/a/long/common/prefix/{n}/with/a/tail" for n in range(20_000)]
     values += [str(n) for n in range(20_000)]
     assert len(set(hash_strings(pa.array(values)).tolist())) > 39_900
@@ -326,7 +332,7 @@ def test_a_zone_never_excludes_a_match(data: st.DataObject) -> None:
             assert may_hold(zone, operator, value)
 
 
-def test_a_zone_excludes_what_is_outside() -> None:
+def test_a_zone_excludes_values_outside_its_bounds() -> None:
     zone = zone_of(pa.array([3, 7, None], pa.int64()))
     assert not may_hold(zone, "=", 8)
     assert not may_hold(zone, "<", 3) or may_hold(zone, "<=", 3)
@@ -334,7 +340,7 @@ def test_a_zone_excludes_what_is_outside() -> None:
     assert not may_hold(zone_of(pa.array([None], pa.int64())), "=", 3)
 
 
-def test_the_description_of_a_segment_comes_back() -> None:
+def test_segment_metadata_round_trips() -> None:
     zones = (Zone(10, 2, -(1 << 63), (1 << 63) - 1), Zone(5, 0, "a", "b"), Zone(5, 5))
     column = ColumnMeta(3, 1024, 8192, True, (IndexMeta(Index.HASHES, {"bits": 4}),), zones)
     meta = SegmentMeta(20, (7, 1 << 50), {"string:a:b": column}, ("a", "_time"))
@@ -350,8 +356,8 @@ MUTATED = st.recursive(
 
 @settings(max_examples=200)
 @given(st.data())
-def test_a_hostile_description_is_refused_or_one(data: st.DataObject) -> None:
-    """The frame is right, and some field of the JSON in it holds something else."""
+def test_malformed_segment_metadata_is_rejected_or_decodes(data: st.DataObject) -> None:
+    """The frame is valid, but one field of its JSON payload has a wrong value."""
     zones = (Zone(10, 2, 1, 5), Zone(5, 5))
     column = ColumnMeta(3, 1024, 8192, True, (IndexMeta(Index.HASHES, {"bits": 4}),), zones)
     stored = orjson.loads(unframed(encode_meta(SegmentMeta(15, (7,), {"int:a": column})), "it"))
@@ -376,7 +382,7 @@ def test_a_hostile_description_is_refused_or_one(data: st.DataObject) -> None:
 
 @fast
 @given(st.lists(st.text(max_size=3) | st.lists(st.sampled_from(["int:a", "plain", "x"]))) | MUTATED)
-def test_a_hostile_template_is_refused_or_one(parts: object) -> None:
+def test_a_malformed_template_is_rejected_or_decodes(parts: object) -> None:
     error, found = outcome(lambda: Template.decode(orjson.dumps(parts).decode(), "the template"))
     if error is None:
         assert isinstance(found, Template)

@@ -1,4 +1,4 @@
-"""An array that grows has all values, and seldom copies them."""
+"""A growing array holds all appended values and rarely copies them."""
 
 import pyarrow as pa
 import pytest
@@ -7,7 +7,7 @@ from leaf.format.growing_array import GrowingArray
 
 
 @pytest.mark.parametrize("kind", [pa.string(), pa.int16(), pa.int64(), pa.date32()], ids=str)
-def test_values_are_appended_in_place_and_earlier_arrays_stay(kind: pa.DataType) -> None:
+def test_values_are_appended_in_place_and_earlier_arrays_do_not_change(kind: pa.DataType) -> None:
     values = pa.array(range(1_500), pa.int32()).cast(kind)
     growing, earlier = GrowingArray(kind), []
     for begin in range(0, len(values), 3):

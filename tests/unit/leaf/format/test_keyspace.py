@@ -1,4 +1,4 @@
-"""The small records of a shard and the blocks of its live tail: they come back, or are refused."""
+"""A shard's metadata records and live tail blocks round-trip, and damaged ones are rejected."""
 
 from collections.abc import Callable
 from dataclasses import replace
@@ -49,7 +49,7 @@ VERSIONS = st.lists(
 
 
 @given(STREAMS, COUNTERS, MANIFESTS, POSITIONS)
-def test_records_come_back(
+def test_records_round_trip(
     stream: StreamRecord,
     counters: Counters,
     manifest: Manifest,
@@ -63,7 +63,7 @@ def test_records_come_back(
 
 
 @given(st.lists(st.tuples(INT64, INT64, INT64, INT64), max_size=9), VERSIONS)
-def test_deaths_and_keys_come_back(
+def test_tombstones_and_key_map_entries_round_trip(
     deaths: list[tuple[int, int, int, int]], versions: list[Version]
 ) -> None:
     columns = np.asarray(sorted(deaths), dtype=np.int64).reshape(-1, 4).T
@@ -74,7 +74,7 @@ def test_deaths_and_keys_come_back(
 
 
 @given(NAMES, st.binary(max_size=20), INT64, st.integers(0, (1 << 64) - 1).map(lambda n: n >> 1))
-def test_quarantined_records_come_back(
+def test_quarantined_records_round_trip(
     reason: str, value: bytes, size_bytes: int, offset: int
 ) -> None:
     data = keyspace.encode_quarantined(reason, value, size_bytes)
@@ -84,7 +84,7 @@ def test_quarantined_records_come_back(
     assert (found.reason, found.value, found.size_bytes) == (reason, value, size_bytes)
 
 
-def test_stored_names_stay() -> None:
+def test_stored_field_names_do_not_change() -> None:
     stream = StreamRecord("log", 0, "t", 5, 6, (StepStart(1, 2),), 3)
     assert keyspace.encode_stream(stream) == (
         b'{"source":"log","partition":0,"identity":"t","next_offset":5,"log_time_us":6,'
@@ -126,7 +126,7 @@ DECODERS: dict[str, tuple[Callable[[bytes], object], bytes]] = {
 @pytest.mark.parametrize("name", DECODERS)
 @settings(max_examples=150)
 @given(data=st.data())
-def test_hostile_records_are_refused_or_read(name: str, data: st.DataObject) -> None:
+def test_malformed_records_are_rejected_or_decode(name: str, data: st.DataObject) -> None:
     decode, stored = DECODERS[name]
     decode(stored)
     changed = bytearray(stored)
@@ -146,7 +146,7 @@ def refusal_of(decode: Callable[[bytes], object], data: bytes) -> Reason | None:
 
 
 @given(st.lists(st.none() | INT64, max_size=20), COUNTS, COUNTS)
-def test_a_block_of_the_tail_comes_back_or_is_refused(
+def test_a_tail_block_round_trips_or_is_rejected(
     values: list[int | None], begin: int, end: int
 ) -> None:
     block = TailBlock(7, begin, end, pa.table({"int:a": pa.array(values, pa.int64())}))

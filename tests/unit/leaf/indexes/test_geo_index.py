@@ -1,4 +1,4 @@
-"""The index of points against plain Python, and shapes over shards, sealed, merged and live."""
+"""The geo index against a Python model, and geo queries over live, sealed and merged rows."""
 
 import random
 from collections.abc import Iterator, Sequence
@@ -82,7 +82,7 @@ def test_every_point_in_a_box_is_found(
 
 
 @given(BOXES)
-def test_a_box_is_a_few_ranges_apart(box: tuple[float, float, float, float]) -> None:
+def test_a_box_becomes_a_few_disjoint_cell_ranges(box: tuple[float, float, float, float]) -> None:
     ranges = cells_of_box(Box(*box))
     assert 0 < len(ranges) <= 67
     ends = [place for pair in ranges for place in pair]
@@ -90,7 +90,7 @@ def test_a_box_is_a_few_ranges_apart(box: tuple[float, float, float, float]) -> 
     assert all(after > before + 1 for (_, before), (after, _) in pairwise(ranges))
 
 
-def test_little_more_than_a_box_is_read() -> None:
+def test_few_points_outside_the_box_are_read() -> None:
     random_points = np.random.default_rng(5).uniform([-180, -90], [180, 90], (100_000, 2))
     column = pa.array(random_points.tolist(), FLOATS)
     index = opened(Geo().build(Column(0, "list<float>", column), {}), "list<float>", len(column))
@@ -111,7 +111,7 @@ def test_lists_of_integers_are_points_too() -> None:
 @pytest.mark.parametrize(
     ("stored", "fault"),
     [
-        ([[8.0, 47.0], [8.0, 47.0]], "{row} is filed under another value"),
+        ([[8.0, 47.0], [8.0, 47.0]], "{row} is indexed under the wrong value"),
         ([[8.0, 47.0], None], "no entry leads to {row}"),
     ],
 )
@@ -161,7 +161,7 @@ def planned() -> Iterator["Planned"]:
 
 
 class Planned:
-    """Fragments as the aggregator makes them."""
+    """Builds fragments the way the aggregator does."""
 
     def __init__(self) -> None:
         self.parser = Parser()
@@ -219,7 +219,7 @@ def test_shapes_find_the_points_of_all_segments(tmp_path: Path, planned: Planned
 
 
 def checked_and_broken(shard: Shard, means: CheckContext) -> None:
-    """CHECK INDEX is silent, and not where the index leaves out a row."""
+    """Checks that CHECK INDEX passes, and that it fails once the index omits a row."""
     found = {one.path: one for one in check_shard(0, shard.view, False, means)}
     assert {one.verdict for one in found.values()} == {leaf_pb2.INDEX_VERDICT_EQUAL}, found
     assert found[PATH].predicates > 8
@@ -239,7 +239,7 @@ def checked_and_broken(shard: Shard, means: CheckContext) -> None:
     assert found[PATH].detail.startswith("p in segment ")
 
 
-def test_two_numbers_are_narrowed_by_their_own_indexes(planned: Planned) -> None:
+def test_separate_coordinate_fields_are_narrowed_by_their_own_indexes(planned: Planned) -> None:
     fields = {"a.lat": frozenset({"float", "int"}), "a.lon": frozenset({"float"})}
     sql = "SELECT a.lat FROM c WHERE geo_within_radius(a.lat, a.lon, 47, 8, 1000)"
     node = planned.parser.parse(sql).node

@@ -1,4 +1,4 @@
-"""Every kind of index against a plain model: what it finds, what it counts, what it refuses."""
+"""Every kind of index against a simple model: results, counts and rejected data."""
 
 import itertools
 import math
@@ -104,13 +104,13 @@ def test_dense_terms_find_exactly_the_rows(values: list[str | None], dense_min: 
             assert wrong.check(column).fault
 
 
-def test_nan_is_above_everything_as_in_sql() -> None:
+def test_nan_sorts_above_everything_as_in_sql() -> None:
     keys = keys_of(pa.array([math.nan, math.inf, 1.0, -1.0, -math.inf, -math.nan]))
     assert keys.argsort(kind="stable").tolist() == [4, 3, 2, 1, 0, 5]
     assert keys[0] == keys[5]
 
 
-def test_what_is_clustered_has_zone_maps_alone() -> None:
+def test_a_nearly_sorted_column_has_only_zone_maps() -> None:
     chance = random.Random(3)
     rising = [n + chance.randrange(100) for n in range(40_000)]
     shuffled = chance.sample(rising, len(rising))
@@ -188,8 +188,8 @@ def test_terms_find_exactly_the_rows(values: list[str | None], data: st.DataObje
 
 @fast
 @given(st.data())
-def test_hash_pages_of_runs_find_every_row(data: st.DataObject) -> None:
-    """However a column is cut into runs, its index is that of the whole."""
+def test_a_hash_index_built_in_row_ranges_finds_every_row(data: st.DataObject) -> None:
+    """The index is the same however the column is split into ranges of rows."""
     tag, kind, one = data.draw(
         st.sampled_from(
             [
@@ -231,7 +231,7 @@ ZONED = {
 
 @fast
 @given(st.data())
-def test_zone_maps_leave_no_row_out_and_know_where_none_is(data: st.DataObject) -> None:
+def test_zone_maps_miss_no_row_and_exclude_pages_without_matches(data: st.DataObject) -> None:
     kind, one = ZONED[data.draw(st.sampled_from(list(ZONED)))]
     values = data.draw(st.lists(st.none() | one, min_size=1, max_size=14))
     column = pa.array(values, kind)
@@ -295,7 +295,7 @@ def entries_from(pairs: Sequence[tuple[int, str]]) -> Entries:
 
 @fast
 @given(st.lists(INT64, min_size=1, max_size=50), st.data())
-def test_a_page_of_pairs_comes_back_or_is_refused(keys: list[int], data: st.DataObject) -> None:
+def test_a_page_of_pairs_round_trips_or_is_rejected(keys: list[int], data: st.DataObject) -> None:
     pairs = np.sort(np.asarray(keys, dtype=np.int64)), np.arange(len(keys), dtype=np.uint32)
     found = decode_pairs(encode_pairs(*pairs), "it")
     assert [part.tolist() for part in found] == [part.tolist() for part in pairs]
@@ -304,7 +304,7 @@ def test_a_page_of_pairs_comes_back_or_is_refused(keys: list[int], data: st.Data
     assert caught.value.reason is Reason.CORRUPT
 
 
-def test_a_setting_chooses_the_kind() -> None:
+def test_a_setting_chooses_the_index_kind() -> None:
     rising, texts = pa.array(range(9_000)), pa.array([f"t{n}" for n in range(900)])
     repeated = pa.array([f"t{n % 9}" for n in range(900)])
     lists = pa.array([[f"t{n}"] for n in range(900)])

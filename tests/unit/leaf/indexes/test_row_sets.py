@@ -1,4 +1,4 @@
-"""Sets of rows do what sets of Python do."""
+"""Row sets behave like Python sets."""
 
 import numpy as np
 from hypothesis import given, settings
@@ -13,7 +13,7 @@ fast = settings(max_examples=200)
 
 
 def of_rows(rows: set[int], kind: str) -> RowSet:
-    """The same rows in each way; ranges as many as can be, so that some touch."""
+    """Builds a row set in the given representation; ranges are split so that some touch."""
     ascending = np.asarray(sorted(rows), dtype=np.int64)
     if kind == "numbers":
         return row_sets.of_numbers(ascending.astype(np.uint32))
@@ -28,7 +28,9 @@ SETS = st.tuples(st.sets(st.integers(0, ROWS - 1)), KINDS)
 
 @fast
 @given(SETS, SETS)
-def test_two_sets(one: tuple[set[int], str], other: tuple[set[int], str]) -> None:
+def test_operations_on_two_sets_match_python_sets(
+    one: tuple[set[int], str], other: tuple[set[int], str]
+) -> None:
     first, second = of_rows(*one), of_rows(*other)
     assert first.count == len(one[0])
     assert first.rows().tolist() == sorted(one[0])
@@ -45,12 +47,12 @@ def test_two_sets(one: tuple[set[int], str], other: tuple[set[int], str]) -> Non
 
 @fast
 @given(st.lists(SETS, max_size=5))
-def test_many_sets(drawn: list[tuple[set[int], str]]) -> None:
+def test_the_union_of_many_sets_matches_python_sets(drawn: list[tuple[set[int], str]]) -> None:
     found = row_sets.union([of_rows(*one) for one in drawn])
     assert set(found.rows().tolist()) == set().union(*(one for one, _ in drawn))
 
 
-def test_ranges_that_touch_are_one() -> None:
+def test_adjacent_ranges_are_merged() -> None:
     touching = row_sets.of_ranges(np.asarray([0, 5, 9]), np.asarray([5, 7, 12]))
     assert (touching.begins.tolist(), touching.ends.tolist()) == ([0, 9], [7, 12])
     assert row_sets.all_rows(3).rows().tolist() == [0, 1, 2]

@@ -1,4 +1,4 @@
-"""The index of words against a plain model, and against faults in what it has stored."""
+"""The text index against a simple model, and with faults in its stored data."""
 
 import dataclasses
 from collections.abc import Sequence
@@ -21,8 +21,8 @@ from leaf.indexes.base import NO_OPTIONS, Built, Column
 from leaf.indexes.text import Text
 
 KIND = Text()
-NAMES = "it names rows that do not exist or have no value"
-FEWER = "it has another number of entries than its column has values"
+NAMES = "it refers to rows that do not exist or have no value"
+FEWER = "its number of entries differs from the number of values in the column"
 ROWS = st.lists(
     st.sampled_from(["a", "b", "ab", "abc", "ecole", "x1", "日本", "é"]), min_size=1, max_size=2
 )
@@ -32,7 +32,7 @@ COLUMNS = st.lists(st.none() | texts(), min_size=1, max_size=30).filter(any)
 
 @pytest.fixture(autouse=True)
 def small_limits(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Pages, runs and words so small that every example has several, and words are cut."""
+    """Lowers the limits so that every example has several pages and runs, and truncated words."""
     monkeypatch.setattr(text, "PAGE_ROWS", 3)
     monkeypatch.setattr(text, "RUN_BYTES_MAX", 64)
     monkeypatch.setattr(text, "EAGER_ROWS_MAX", 4)
@@ -74,7 +74,7 @@ def test_a_search_finds_at_least_the_rows_that_match(
 
 @fast
 @given(COLUMNS, st.data())
-def test_runs_of_rows_make_the_index_of_all_of_them(
+def test_an_index_built_in_row_ranges_equals_one_built_at_once(
     values: list[str | None], data: st.DataObject
 ) -> None:
     cuts = sorted(data.draw(st.lists(st.integers(0, len(values)), max_size=3)))
@@ -89,12 +89,12 @@ def test_runs_of_rows_make_the_index_of_all_of_them(
 
 @fast
 @given(COLUMNS)
-def test_a_column_of_codes_has_the_same_index(values: list[str | None]) -> None:
+def test_a_dictionary_encoded_column_has_the_same_index(values: list[str | None]) -> None:
     encoded = dictionary.encode(pa.array(values, pa.string()))
     assert KIND.build(Column(0, "string", encoded), NO_OPTIONS) == built(values)
 
 
-def test_long_words_are_found_by_their_beginning() -> None:
+def test_long_words_are_found_by_their_prefix() -> None:
     long = "x" * text.WORD_CHARACTERS_MAX
     values = [f"{long}1 a", f"{long}2", long, "a"]
     index = opened(built(values), "string", len(values))
@@ -107,15 +107,15 @@ def test_long_words_are_found_by_their_beginning() -> None:
 
 
 @pytest.mark.parametrize("operator", ["=", "in", "<", "prefix", "has", "null"])
-def test_other_conditions_are_for_other_indexes(operator: str) -> None:
+def test_the_text_index_does_not_support_other_conditions(operator: str) -> None:
     assert opened(built(["a"]), "string", 1).find(operator, ["a"]) is None
 
 
-def test_other_types_have_no_words() -> None:
+def test_only_string_columns_get_a_text_index() -> None:
     assert KIND.build(Column(0, "int", pa.array([1])), NO_OPTIONS) is None
 
 
-def test_words_of_another_version_tell_nothing() -> None:
+def test_an_index_with_another_tokenizer_version_is_not_used() -> None:
     found = built(["a"])
     other = dataclasses.replace(found.meta, details={"words": text_search.VERSION + 1})
     index = opened(dataclasses.replace(found, meta=other), "string", 1)
@@ -126,7 +126,7 @@ def test_words_of_another_version_tell_nothing() -> None:
     ("column", "fault"),
     [
         (["a b", "a", "b", "b"], ""),
-        (["a b", "a", "b", "a"], "{row} is filed under another value"),
+        (["a b", "a", "b", "a"], "{row} is indexed under the wrong value"),
         (["a b", "a", "b", None], NAMES),
         (["a b", "a", "b", "b", "b"], "no entry leads to {row}"),
         (["a b c", "a", "b", "b"], FEWER),
@@ -154,6 +154,6 @@ def test_damaged_blocks_are_refused(payload: bytes, key: bytes) -> None:
         fault = str(error.reason)
     assert fault in {
         Reason.CORRUPT,
-        "{row} is filed under another value",
+        "{row} is indexed under the wrong value",
         "no entry leads to {row}",
     }

@@ -1,4 +1,4 @@
-"""Searches over shards, sealed, live and merged, with and without an index of words."""
+"""Text searches over live, sealed and merged rows, with and without a text index."""
 
 import json
 import random
@@ -30,7 +30,7 @@ def document(chance: random.Random) -> Document:
 
 
 def fragment(wanted: Sequence[str], counted: bool) -> leaf_pb2.Fragment:
-    """The rows whose text holds any of these words in a row, or their number."""
+    """A fragment that selects or counts the rows whose text contains any of the phrases."""
     searches = [text_search.of_written(one) for one in wanted]
     condition = " OR ".join(f"({text_search.holds_sql('c0', *one)})" for one in searches)
     item = "count_star() EXPORT_STATE AS n" if counted else "c1 AS n"
@@ -57,7 +57,7 @@ def fragment(wanted: Sequence[str], counted: bool) -> leaf_pb2.Fragment:
 
 
 @pytest.mark.parametrize("keyed", [False, True])
-def test_a_search_finds_what_the_living_documents_hold(tmp_path: Path, keyed: bool) -> None:
+def test_a_search_finds_the_matching_live_documents(tmp_path: Path, keyed: bool) -> None:
     chance, means = random.Random(4), fragment_tools()
     kept = CollectionSettings(indexes=(IndexSetting("t", "text"),))
     shards = {n: shard_at(tmp_path / str(n), keyed, kept, merge_factor=3) for n in range(2)}

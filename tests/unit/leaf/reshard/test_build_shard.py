@@ -1,4 +1,4 @@
-"""A shard that a split or merge has made is what a shard that was fed from the start is (I1)."""
+"""A shard built by a split or merge equals one that was fed from the start (invariant I1)."""
 
 import json
 from dataclasses import replace
@@ -25,7 +25,7 @@ from leaf.verify.range_digests import Floor
 SECOND = 1_000_000
 PARTITIONS = 3
 ALWAYS_REPEATED = ("versions", "patches", "retained", "history")
-"""With the first seed, other kinds are merged and split only once, to save time."""
+"""The scenarios that are always repeated. To save time, the others run once with the first seed."""
 KEYS = [f"key {n * n}" for n in range(12)]
 LOW_KEY, HIGH_KEY = (next(k for k in KEYS if slot_of_key(k.encode()) in s) for s in (LOW, HIGH))
 VALUES = [1, "1", 1.0, 2.5, True, None, 'é"\n', {"b": 1, "a": 2}, [1], 10**20, "2026-01-01"]
@@ -79,7 +79,7 @@ def some_record(chance: Random, collection: Collection, now_s: int) -> Record:
 
 
 def stored(fed: Fed) -> dict[str, object]:
-    """All that a shard keeps, whatever its segments and its numbers of streams are."""
+    """Everything that a shard stores, independent of its segments and stream numbers."""
     view = fed.shard.view
     named = view.streams.format_ids
     tables = [table for segment in view.segments for table in segment.tables()]
@@ -117,14 +117,14 @@ def assert_alike(made: Fed, expected: Fed, chance: Random) -> None:
 
 
 def some_cut(chance: Random, *shards: Fed) -> PositionVector:
-    """One in the history of all."""
+    """A random cut that is in the history of all the shards."""
     floors = [Floor.of(one.shard.view).positions for one in shards]
     ends = shards[0].shard.view.positions.offsets
     return PositionVector({k: chance.randint(max(f[k] for f in floors), ends[k]) for k in ends})
 
 
 @pytest.mark.parametrize("kind", KINDS)
-def test_splits_and_merges_leave_no_trace(
+def test_split_and_merged_shards_equal_shards_fed_from_the_start(
     tmp_path: Path, kind: str, seed: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("leaf.reshard.parent.CHUNK_ENTRIES_MAX", 5)
@@ -179,7 +179,7 @@ def test_typed_values_keep_their_types_and_slots_across_zones(tmp_path: Path) ->
         assert_alike(world.child(LOW, parent), world.from_start(LOW), Random(0))
 
 
-def test_a_merge_begins_where_both_have_been_and_answers_from_where_either_has(
+def test_a_merged_shard_starts_at_the_lower_positions_and_serves_from_the_higher_ones(
     tmp_path: Path,
 ) -> None:
     with World(tmp_path, KINDS["keys"]) as world:
@@ -224,7 +224,7 @@ def test_a_merge_refuses_cuts_of_which_a_parent_has_removed_rows(tmp_path: Path)
         assert Floor.of(merged.shard.view) == Floor.of(high.shard.view)
 
 
-def test_a_parent_is_not_taken_back_beyond_its_history(tmp_path: Path) -> None:
+def test_a_parent_is_not_rolled_back_beyond_its_history(tmp_path: Path) -> None:
     with World(tmp_path, KINDS["history"]) as world:
         world.append(0, [put_at(0, HIGH_KEY)])
         low = world.from_start(LOW)
@@ -233,7 +233,7 @@ def test_a_parent_is_not_taken_back_beyond_its_history(tmp_path: Path) -> None:
         assert (error.reason, "history" in error.message) == (Reason.UNAVAILABLE, True)
 
 
-def test_an_expired_document_is_not_taken_for_a_deleted_one(tmp_path: Path) -> None:
+def test_an_expired_document_is_not_mistaken_for_a_deleted_one(tmp_path: Path) -> None:
     with World(tmp_path, collection_of("k", merge=True, retain_us=10 * SECOND)) as world:
         other = next(k for k in KEYS if k != HIGH_KEY and slot_of_key(k.encode()) in HIGH)
         world.append(0, [put_at(1, HIGH_KEY, a=1), *(put_at(n, other) for n in (2, 3, 50, 60))])
@@ -262,7 +262,7 @@ def test_dropped_records_stay_dropped_and_redriven_ones_are_not_applied_again(
         assert_alike(merged, parent, Random(0))
 
 
-def test_checkpoints_that_do_not_fit_are_refused(tmp_path: Path) -> None:
+def test_mismatched_checkpoints_are_rejected(tmp_path: Path) -> None:
     with World(tmp_path, KINDS["keys"]) as world:
         world.append(0, [put_at(1, LOW_KEY)])
         low, high = world.from_start(LOW), world.empty(HIGH)

@@ -1,4 +1,4 @@
-"""Documents come back byte for byte, though segments hardly keep their text."""
+"""Documents round-trip byte for byte, although segments rarely store their text."""
 
 import json
 from collections.abc import Callable, Iterator, Sequence
@@ -102,7 +102,7 @@ def _spelled(spelled: Spelling, value: object) -> str:
 
 
 def table_of(documents: Sequence[str], first: int = 0) -> pa.Table:
-    """Rows as a shard has them; row ids count from ``first``."""
+    """A table of rows in a shard's format, with row ids starting at ``first``."""
     decoded = JsonDecoder().decode(pa.array([text.encode() for text in documents], pa.binary()))
     kept = decoded.kept
     times = pa.array(kept + first, pa.timestamp("us"))
@@ -126,7 +126,7 @@ def files_in(path: Path) -> Iterator[tuple[SegmentFiles, Store]]:
 
 
 def check_documents(segment: Segment, expected: list[str | None]) -> None:
-    """Of all rows and of any of them, which are read one by one or as arrays."""
+    """Checks the documents of all rows and of subsets, read one by one and as arrays."""
     assert segment.column("_doc", None).to_pylist() == expected
     rows = np.arange(len(expected))
     for few_rows_max in (0, len(rows)):
@@ -152,7 +152,7 @@ def opened(store: Store, number: int) -> Segment:
     return Segment(SegmentBlocks(store, "s", number, PageCache(CACHE_BYTES)))
 
 
-def test_any_document_comes_back_after_seal_and_merge_and_reopening(tmp_path: Path) -> None:
+def test_any_document_survives_seal_merge_and_reopening(tmp_path: Path) -> None:
     with files_in(tmp_path / "s") as (files, store):
 
         @settings(max_examples=40)
@@ -191,12 +191,12 @@ def kept_share(documents: Sequence[str]) -> float:
     return (len(found.texts) - found.texts.null_count) / len(documents)
 
 
-def test_of_a_firehose_no_text_is_kept() -> None:
+def test_firehose_documents_are_stored_without_text() -> None:
     documents = chunk(6_000, 1, 0, 6_000).decode().splitlines()
     assert kept_share(documents) < 0.01
 
 
-def test_of_events_of_a_hundred_shapes_little_text_is_kept() -> None:
+def test_events_of_a_hundred_shapes_need_little_stored_text() -> None:
     assert kept_share(github_events(800) * 3) < 0.1
 
 
@@ -209,10 +209,10 @@ def test_of_events_of_a_hundred_shapes_little_text_is_kept() -> None:
         (SPELLINGS[3], ("things", "tags", "sizes")),
     ],
 )
-def test_documents_of_many_types_are_made_of_their_columns(
+def test_documents_of_many_types_are_rebuilt_from_their_columns(
     spelled: Spelling, without: tuple[str, ...]
 ) -> None:
-    """Lists of objects are columns of compact text, and no list of several lines is."""
+    """Lists of objects are stored as compact text, so a multi-line list can't use a template."""
     documents = []
     for n in range(200):
         document = {
@@ -232,8 +232,8 @@ def test_documents_of_many_types_are_made_of_their_columns(
 
 
 @pytest.mark.parametrize("way", ["read from a file", "appended"])
-def test_documents_of_typed_rows_are_made_of_their_columns(tmp_path: Path, way: str) -> None:
-    """They are spelt in two ways. Earlier programs refuse these templates and read all others."""
+def test_documents_of_typed_rows_are_rebuilt_from_their_columns(tmp_path: Path, way: str) -> None:
+    """Tests both text formats. Older releases reject these templates but can read all others."""
     times = pa.array([n * 1_000_000 + n % 3 * 500_000 for n in range(200)], pa.int64())
     rows = pa.table(
         {
@@ -272,7 +272,7 @@ def test_documents_of_typed_rows_are_made_of_their_columns(tmp_path: Path, way: 
     assert {block.value[0] for block in seal([table_of(['{"a":"b"}'] * 9)]).blocks} == {4}
 
 
-def test_a_template_is_made_of_any_layout() -> None:
+def test_a_template_can_be_made_for_any_json_layout() -> None:
     text = ' {"a" : "x\\n", "b":{ "c":[1, 2],"d":{}} }'
     columns = {"a": ["string:a"], "b.c": ["list<int>:b.c"], "b.d": ["json:b.d"]}
     template = template_of(text, columns)
@@ -287,11 +287,11 @@ def test_a_template_is_made_of_any_layout() -> None:
 
 
 @pytest.mark.parametrize("text", ["", "[1]", '{"a":', '{"a" 1}', "{", '{"a":}', "nul", '{"a":[}'])
-def test_what_is_no_object_has_no_template(text: str) -> None:
+def test_only_json_objects_have_a_template(text: str) -> None:
     assert template_of(text, {"a": ["int:a"]}) is None
 
 
-def test_a_damaged_template_is_told(tmp_path: Path) -> None:
+def test_a_damaged_template_is_reported(tmp_path: Path) -> None:
     documents = [f'{{"a":{n},"s":"x{n}"}}' for n in range(50)]
     sealed = seal([table_of(documents)])
     other = Template(('{"a":', Slot("string:s", Style.NUMBERS), "}"))

@@ -1,10 +1,10 @@
-"""Decoded blocks stay while they fit."""
+"""The LRU cache of decoded blocks: eviction order, size limit and counters."""
 
 from alder.runtime.lru import CacheUsage
 from leaf.segment.page_cache import PageCache
 
 
-def test_the_least_recently_used_block_goes_first() -> None:
+def test_the_least_recently_used_block_is_evicted_first() -> None:
     cache = PageCache(30)
     loaded: list[str] = []
 
@@ -24,12 +24,12 @@ def test_the_least_recently_used_block_goes_first() -> None:
     get("c")
     assert loaded == ["a", "b", "c", "d"]
     get("b")
-    assert loaded[-1] == "b", "it made room for d"
+    assert loaded[-1] == "b", "b was evicted for d"
     get("e", 31)
     assert cache.size == 30, "a block larger than the budget is not kept"
 
 
-def test_what_was_found_is_counted() -> None:
+def test_hits_misses_and_evictions_are_counted() -> None:
     cache = PageCache(30)
     for key in "abcaadb":
         cache.get_or_load(key, str, lambda _: 10)
@@ -41,13 +41,15 @@ def test_scopes_differ() -> None:
     assert cache.scope() != cache.scope()
 
 
-def test_blocks_are_found_together_as_one_by_one() -> None:
+def test_get_all_behaves_like_get_for_each_key() -> None:
     cache = PageCache(30)
     for key in "abc":
         cache.put(key, key * 10, 10)
     assert cache.get_all(["c", "x", "a", "x"]) == ["c" * 10, None, "a" * 10, None]
     cache.put("d", "d" * 10, 10)
-    assert cache.get_all("abcd") == ["a" * 10, None, "c" * 10, "d" * 10], "b was asked for least"
+    assert cache.get_all("abcd") == ["a" * 10, None, "c" * 10, "d" * 10], (
+        "b was least recently used"
+    )
     assert cache.usage() == CacheUsage(30, 30, hits=5, misses=3, evictions=1)
 
 

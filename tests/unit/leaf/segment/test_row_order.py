@@ -1,4 +1,4 @@
-"""Clustered segments hold their rows in another order, and answer as others do."""
+"""Clustering changes the order of a segment's rows, but not query results."""
 
 import math
 import random
@@ -28,7 +28,7 @@ Value = bool | int | float | str | None
 
 
 def rank(value: Value) -> tuple[int, bool, float, bytes]:
-    """The order as the documentation states it."""
+    """The sort key of a value, as the documentation defines it."""
     if value is None:
         return len(KINDS), False, 0, b""
     kind = list(KINDS).index("string" if isinstance(value, str) else type(value).__name__)
@@ -75,7 +75,7 @@ def document(chance: random.Random) -> Document:
 
 
 @pytest.mark.parametrize("keyed", [False, True])
-def test_clustering_changes_no_answer_at_any_cut(tmp_path: Path, keyed: bool) -> None:
+def test_clustering_changes_no_result_at_any_cut(tmp_path: Path, keyed: bool) -> None:
     chance = random.Random(3)
     shards = [clustered_shard(tmp_path / "a", keyed, "a", "n"), shard_at(tmp_path / "b", keyed)]
     position = merges = 0
@@ -104,7 +104,7 @@ def test_clustering_changes_no_answer_at_any_cut(tmp_path: Path, keyed: bool) ->
         shard.close()
 
 
-def test_equal_values_lie_together_and_a_row_is_found_by_its_identity(tmp_path: Path) -> None:
+def test_equal_values_are_adjacent_and_a_row_is_found_by_its_id(tmp_path: Path) -> None:
     shard = clustered_shard(tmp_path, False, "a")
     rows = {n: {"a": n % 7, "s": f"s{n}"} for n in range(20_000)}
     add(shard, rows, 0)
@@ -123,7 +123,7 @@ def test_equal_values_lie_together_and_a_row_is_found_by_its_identity(tmp_path: 
     shard.close()
 
 
-def test_check_index_finds_clustered_segments_sound(tmp_path: Path) -> None:
+def test_check_index_passes_on_clustered_segments(tmp_path: Path) -> None:
     shard = clustered_shard(tmp_path, False, "n")
     chance = random.Random(5)
     add(shard, {n: document(chance) for n in range(300)}, 0)

@@ -1,4 +1,4 @@
-"""Partial aggregates in memory are used again only while the rows of their segment are the same."""
+"""Cached partials are reused only while the live rows of their segment are unchanged."""
 
 from pathlib import Path
 
@@ -12,7 +12,7 @@ from leaf.snapshot.partial_cache import PartialCache
 COUNT = "select kind, count(*) as n from c group by kind order by n desc, kind"
 FILTERED = "select kind, count(*) filter (where n > 0) from c group by kind order by kind"
 DISTINCT = "select kind, count(distinct word) from c group by kind order by kind"
-"""By kernels, by the engine, and with a final that can't be put together from partials."""
+"""Queries that run on kernels, in DuckDB, and with an aggregate whose partials don't add up."""
 CONDITIONS = [
     f"select few, count(*), sum(n) from c where {condition} group by few order by few"
     for condition in (
@@ -26,7 +26,7 @@ CONDITIONS = [
 
 
 @pytest.mark.parametrize("sql", [COUNT, FILTERED, DISTINCT])
-def test_the_second_time_only_the_tail_is_read(tmp_path: Path, sql: str) -> None:
+def test_a_repeated_query_reads_only_the_live_tail(tmp_path: Path, sql: str) -> None:
     rows = documents(500)
 
     async def body(leaf: Leaf, asker: Asker) -> None:
@@ -49,7 +49,7 @@ def test_the_second_time_only_the_tail_is_read(tmp_path: Path, sql: str) -> None
 
 
 @pytest.mark.parametrize("sole", [True, False])
-def test_the_engine_puts_together_only_what_adds_up(tmp_path: Path, sole: bool) -> None:
+def test_duckdb_combines_only_additive_partials(tmp_path: Path, sole: bool) -> None:
     rows = documents(400)
 
     async def body(leaf: Leaf, asker: Asker) -> None:
@@ -64,7 +64,7 @@ def test_the_engine_puts_together_only_what_adds_up(tmp_path: Path, sole: bool) 
     with_rows(tmp_path, [rows[:200], rows[200:300], rows[300:]], body, seal_rows=150)
 
 
-def test_a_row_that_died_is_not_counted_from_memory(tmp_path: Path) -> None:
+def test_a_deleted_row_is_not_counted_from_the_cache(tmp_path: Path) -> None:
     rows = documents(300)
 
     async def body(leaf: Leaf, asker: Asker) -> None:
@@ -85,7 +85,7 @@ def test_a_row_that_died_is_not_counted_from_memory(tmp_path: Path) -> None:
     with_rows(tmp_path, [rows], body, seal_rows=200, keyed=True)
 
 
-def test_a_partial_that_saves_nothing_is_not_kept() -> None:
+def test_a_partial_that_saves_nothing_is_not_cached() -> None:
     partials = PartialCache(1 << 20)
     groups = pa.table({"n": range(100)})
     assert not partials.keep(b"all different", "key", groups, rows=150)
@@ -96,7 +96,7 @@ def test_a_partial_that_saves_nothing_is_not_kept() -> None:
     assert partials.get("other") is groups
 
 
-def test_partials_keep_to_their_budget() -> None:
+def test_cached_partials_stay_within_their_budget() -> None:
     partials = PartialCache(1_000)
     for number in range(10):
         partials.put(number, object(), 300)

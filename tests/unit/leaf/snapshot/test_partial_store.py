@@ -1,4 +1,4 @@
-"""Partials of accelerated views on disk: the same answers, whatever became of the rows."""
+"""Stored partials of accelerated views give correct results however the rows change."""
 
 import asyncio
 from collections.abc import Awaitable, Callable
@@ -117,13 +117,16 @@ def finished(partials: pa.Table) -> list[tuple[object, ...]]:
         ).fetchall()
 
 
-def test_answers_are_the_same_before_during_and_after_and_over_a_restart(tmp_path: Path) -> None:
+def test_results_are_the_same_before_during_and_after_acceleration_and_a_restart(
+    tmp_path: Path,
+) -> None:
     answers = []
 
     async def first(leaf: Leaf, catalog: StillCatalog) -> None:
         for begin in range(0, 400, 50):
             await append(leaf, begin, begin + 50)
-            # Pushes that come during a seal are joined, which would leave too few segments.
+            # Pushes that arrive during a seal share the next segment, which would leave too few
+            # segments.
             await until(lambda: not leaf.open_shards()[1, 0].view.tail_rows)
         answers.append((await asked(leaf, no_memoised_partials=True))[0])
         assert await keep(leaf, FRAGMENT) >= (0, 0)
@@ -146,7 +149,7 @@ def test_answers_are_the_same_before_during_and_after_and_over_a_restart(tmp_pat
     assert [answers[0]] * 4 == answers
 
 
-def test_a_partial_answers_for_its_rows_alone(tmp_path: Path) -> None:
+def test_a_stored_partial_is_used_only_for_its_own_rows(tmp_path: Path) -> None:
     async def body(leaf: Leaf, catalog: StillCatalog) -> None:
         await append(leaf, 0, 200, keys=150)
         await kept_all(leaf)
@@ -169,7 +172,9 @@ def test_a_partial_answers_for_its_rows_alone(tmp_path: Path) -> None:
     [view(accelerate=False), view(versions=2), view("other")],
     ids=["off", "replaced", "dropped"],
 )
-def test_what_is_accelerated_no_more_is_removed(tmp_path: Path, after: Definition) -> None:
+def test_partials_of_a_view_that_is_no_longer_accelerated_are_removed(
+    tmp_path: Path, after: Definition
+) -> None:
     async def body(leaf: Leaf, catalog: StillCatalog) -> None:
         await append(leaf, 0, 200)
         await kept_all(leaf)
@@ -184,7 +189,7 @@ def test_what_is_accelerated_no_more_is_removed(tmp_path: Path, after: Definitio
     with_leaf(tmp_path, body)
 
 
-def test_a_version_that_the_leaf_has_not_heard_of_yet_is_kept(tmp_path: Path) -> None:
+def test_a_view_version_that_the_leaf_does_not_know_yet_is_kept(tmp_path: Path) -> None:
     async def body(leaf: Leaf, catalog: StillCatalog) -> None:
         await append(leaf, 0, 200)
 
@@ -197,7 +202,7 @@ def test_a_version_that_the_leaf_has_not_heard_of_yet_is_kept(tmp_path: Path) ->
     with_leaf(tmp_path, body)
 
 
-def test_what_is_on_disk_is_bounded(tmp_path: Path) -> None:
+def test_stored_partials_have_a_size_limit(tmp_path: Path) -> None:
     async def body(leaf: Leaf, catalog: StillCatalog) -> None:
         await append(leaf, 0, 200)
         expected, _ = await asked(leaf)
@@ -209,7 +214,7 @@ def test_what_is_on_disk_is_bounded(tmp_path: Path) -> None:
     with_leaf(tmp_path, body, replace(SETTINGS, stored_partials_bytes=100))
 
 
-def test_memory_goes_first_once_it_has_all(tmp_path: Path) -> None:
+def test_cached_partials_are_preferred_once_all_are_in_memory(tmp_path: Path) -> None:
     async def first(leaf: Leaf, catalog: StillCatalog) -> None:
         await append(leaf, 0, 200)
         await kept_all(leaf)
@@ -272,7 +277,7 @@ def test_kernels_compute_what_is_not_on_disk(tmp_path: Path, sole: bool) -> None
 
 
 def ordered(rows: list[tuple[object, ...]]) -> list[str]:
-    """Rows in an order of their own; sums of floats depend on the order of addition."""
+    """Rows in a canonical order, allowing for float sums that depend on the order of addition."""
     return sorted(
         repr([f"{one:.9g}" if isinstance(one, float) else one for one in row]) for row in rows
     )

@@ -1,4 +1,4 @@
-"""CHECK INDEX on a leaf: silent on sound shards, and no planted fault stays hidden."""
+"""CHECK INDEX on a leaf passes on intact shards and finds every injected fault."""
 
 import random
 import re
@@ -92,7 +92,7 @@ def shard(stored: Path, tmp_path: Path) -> Iterator[Shard]:
 
 @pytest.fixture
 def tools() -> Iterator[FragmentTools]:
-    """Of one leaf: what it keeps in memory is named by segments as one cache has opened them."""
+    """Fragment tools for one leaf. Its cache keys are valid for only one page cache."""
     engine = Engine(1 << 28)
     partials = PartialCache(1 << 20)
     yield FragmentTools(engine, Kernels(engine, partials, 1 << 24, 1 << 22), partials, 1 << 30)
@@ -137,7 +137,7 @@ def replace_zones(shard: Shard, column: str, change: Callable[[Zone], Zone]) -> 
 
 
 @pytest.mark.parametrize("seed", [0, 1, 12345])
-def test_a_sound_shard_is_equal_through_every_path(
+def test_an_intact_shard_passes_on_every_path(
     shard: Shard, tools: FragmentTools, seed: int
 ) -> None:
     found = checked(shard, tools, seed)
@@ -151,7 +151,7 @@ def test_a_sound_shard_is_equal_through_every_path(
     assert all(entry.detail == "" for entry in found.values())
 
 
-def test_keyed_shards_and_unsealed_ones(tmp_path: Path, tools: FragmentTools) -> None:
+def test_keyed_and_unsealed_shards_are_checked(tmp_path: Path, tools: FragmentTools) -> None:
     with opened(tmp_path, keyed=True) as made:
         means = CheckContext(tools, Cancellation(), lambda: False, 8, 0)
         (empty,) = check_shard(0, made.view, True, means)
@@ -189,7 +189,7 @@ def replace_postings(shard: Shard, column: str, change: Change) -> None:
 
 
 def moved_posting(stored: TermPostings) -> TermPostings:
-    """A row of the last term goes over to the first one; counts stay as they are."""
+    """Moves a row from the last term to the first one, leaving the counts unchanged."""
     rows = stored.rows.copy()
     rows[[0, -1]] = rows[[-1, 0]]
     return TermPostings(stored.offsets, rows)
@@ -208,16 +208,16 @@ def stray_posting(stored: TermPostings) -> TermPostings:
 
 
 def other_posting(stored: TermPostings) -> TermPostings:
-    """As of a dictionary with one term more."""
+    """Postings as they would be for a dictionary with one more term."""
     return TermPostings(np.append(stored.offsets, stored.offsets[-1:]), stored.rows)
 
 
 @pytest.mark.parametrize(
     ("change", "told"),
     [
-        (moved_posting, "is filed under another value"),
+        (moved_posting, "is indexed under the wrong value"),
         (lost_posting, "no entry leads to log/0/"),
-        (stray_posting, "it names rows that do not exist"),
+        (stray_posting, "it refers to rows that do not exist"),
         (other_posting, "its entries contradict each other"),
     ],
 )
@@ -244,7 +244,7 @@ def other_hash(data: bytes) -> bytes:
 
 
 def unsorted_hashes(data: bytes) -> bytes:
-    """Every entry is right, but the two of a hash's first bits have changed places."""
+    """Swaps two entries with the same top bits, so that each is valid but their order is not."""
     payload = bytearray(unframed(data, "it"))
     hashes, _, _ = hash_entries(data, "it")
     lows = payload.index(hashes.astype(np.uint8).tobytes())
@@ -337,7 +337,7 @@ def test_a_fault_in_a_zone_is_found(
 def test_predicates_alone_find_a_row_that_is_left_out(
     shard: Shard, tools: FragmentTools, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Whatever narrowing does, it is compared with a scan: not only what is stored."""
+    """The result of narrowing is compared with a scan, not only the stored index entries."""
     from leaf.indexes import terms
 
     right = terms._rows
@@ -363,7 +363,7 @@ def test_predicates_alone_find_a_row_that_is_left_out(
         (_TextIndex, "match", "text index", "user in segment 0: match "),
     ],
 )
-def test_every_form_of_condition_is_a_predicate(
+def test_every_kind_of_condition_gets_a_predicate(
     tmp_path: Path,
     tools: FragmentTools,
     monkeypatch: pytest.MonkeyPatch,
@@ -396,7 +396,7 @@ def test_every_form_of_condition_is_a_predicate(
 
 
 @pytest.mark.parametrize("way", ["narrowed scan", "partials", "kernels", "direct lookup"])
-def test_a_way_of_running_that_counts_otherwise_is_found(
+def test_an_execution_path_with_a_wrong_count_is_found(
     shard: Shard, tools: FragmentTools, way: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     from leaf.verify import execution_paths
@@ -428,13 +428,13 @@ def test_a_damaged_block_is_named_and_the_rest_is_checked(
     replace_block(shard, "string:kind", TERM_POSTINGS, 0, lambda data: data[:-1] + b"x")
     found = checked(shard, tools)
     assert found["postings"].verdict == DAMAGED
-    assert "the postings of column 'string:kind'" in found["postings"].detail
+    assert "the index of column 'string:kind'" in found["postings"].detail
     assert found["hash pages"].verdict == EQUAL
     replace_postings(shard, "int:n", moved_posting)
     assert checked(shard, tools)["postings"].verdict == DIFFERENT
 
 
-def test_what_is_cached_hides_no_fault(shard: Shard, tools: FragmentTools) -> None:
+def test_the_cache_hides_no_fault(shard: Shard, tools: FragmentTools) -> None:
     (segment,) = shard.view.segments
     found = segment.indexes("string:kind")[0].find("=", ["kind 1"])
     assert found is not None
@@ -443,11 +443,13 @@ def test_what_is_cached_hides_no_fault(shard: Shard, tools: FragmentTools) -> No
     assert checked(shard, tools)["postings"].verdict == DIFFERENT
 
 
-def test_the_check_stops_in_time_and_says_so(shard: Shard, tools: FragmentTools) -> None:
+def test_the_check_stops_at_its_time_limit_and_reports_it(
+    shard: Shard, tools: FragmentTools
+) -> None:
     answers = iter([False, False, False] + [True] * 100)
     found = checked(shard, tools, stop=lambda: next(answers))
     assert {entry.verdict for entry in found.values()} == {UNFINISHED}
-    assert all("after 3 of 11 fields" in entry.detail for entry in found.values())
+    assert all("after 3 of 11 (segment, field) pairs" in entry.detail for entry in found.values())
     (nothing,) = checked(shard, tools, stop=lambda: True).values()
     assert nothing.verdict == UNFINISHED
     cancellation = Cancellation()
@@ -457,7 +459,7 @@ def test_the_check_stops_in_time_and_says_so(shard: Shard, tools: FragmentTools)
     assert caught.value.reason is Reason.DEADLINE
 
 
-def test_values_of_every_type_make_no_trouble(tmp_path: Path, tools: FragmentTools) -> None:
+def test_values_of_every_type_can_be_checked(tmp_path: Path, tools: FragmentTools) -> None:
     texts = ["", "'", "\n", "\\", "ü" * 40, "a\0b", "x" * 5_000]
     numbers = [0, -(1 << 63), (1 << 63) - 1, 1 << 53]
     floats = [float("nan"), float("inf"), -0.0, 1e308, 0.1]
@@ -480,7 +482,7 @@ async def sealed(leaf: Leaf) -> None:
     await until(lambda: shard.view.segments, "a segment")
 
 
-def test_a_fragment_tells_what_narrowed_it(tmp_path: Path) -> None:
+def test_a_fragment_reports_which_indexes_narrowed_it(tmp_path: Path) -> None:
     async def body(leaf: Leaf, catalog: object) -> None:
         rows = rows_bytes({n: {"a": n % 3, "u": f"u{n}"} for n in range(3_000)})
         await leaf.apply(push({0: rows}, 0, 3_000))

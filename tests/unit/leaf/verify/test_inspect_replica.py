@@ -1,4 +1,4 @@
-"""What ``alder shard inspect`` says of a replica's files."""
+"""The output of ``alder shard inspect`` for a replica's files."""
 
 from pathlib import Path
 
@@ -38,7 +38,7 @@ def made(path: Path) -> Shard:
     return shard
 
 
-def test_it_tells_segments_fields_and_sizes(tmp_path: Path) -> None:
+def test_it_reports_segments_fields_and_sizes(tmp_path: Path) -> None:
     shard = made(tmp_path / "0")
     digest = to_hex(shard.view.counters.digest)
     shard.close()
@@ -65,7 +65,7 @@ def test_it_tells_segments_fields_and_sizes(tmp_path: Path) -> None:
     assert sorted(entry.name for entry in (tmp_path / "0").glob("*.blob")) == before
 
 
-def test_it_tells_dead_rows_and_the_order(tmp_path: Path) -> None:
+def test_it_reports_deleted_rows_and_clustering(tmp_path: Path) -> None:
     kept = CollectionSettings(("s", "a"), retain_us=60_000_000)
     shard = Shard(tmp_path / "0", 1, True, LeafSettings(), PageCache(1 << 20), collection=kept)
     rows = {n: {"a": n, "s": f"s{n % 3}"} for n in range(20)}

@@ -1,4 +1,4 @@
-"""A scan rests only while its process has other work."""
+"""A paced scan sleeps only while its process has other work."""
 
 from types import SimpleNamespace
 
@@ -7,7 +7,7 @@ import pytest
 from leaf.verify.pacing import REST_FACTOR, Pacer
 
 
-def test_a_scan_rests_while_others_work_and_not_afterwards(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_scan_sleeps_only_while_other_threads_work(monkeypatch: pytest.MonkeyPatch) -> None:
     own_s = others_s = 0.0
     rests: list[float] = []
     clocks = SimpleNamespace(

@@ -1,7 +1,7 @@
-"""Digests of ranges: those of a plain model, of whatever pieces a shard consists of.
+"""Range digests match a simple model, however a shard's rows are split into segments.
 
-What two replicas tell of the same cut is equal, also where one has purged and the other has not;
-one lost row, one altered document and one unreadable page show in the range that has them.
+Two replicas have equal digests at the same cut, even if only one has purged rows. A lost row, an
+altered document or an unreadable page shows up in the range that contains it.
 """
 
 import random
@@ -57,7 +57,7 @@ def rows_of_range(report: RangeReport) -> list[tuple[int, int]]:
     st.lists(st.integers(0, (1 << 128) - 1), max_size=40),
     st.lists(st.integers(0, 6), min_size=40, max_size=40),
 )
-def test_group_sums_are_those_of_integers(hashes: list[int], groups: list[int]) -> None:
+def test_group_sums_match_integer_arithmetic(hashes: list[int], groups: list[int]) -> None:
     groups = groups[: len(hashes)]
     array = np.asarray([(h >> 64, h & ((1 << 64) - 1)) for h in hashes], np.uint64).reshape(-1, 2)
     expected = [
@@ -74,7 +74,7 @@ def test_hashes_of_pairs_differ_by_order_and_member() -> None:
 
 @settings(max_examples=15)
 @given(data=st.data())
-def test_ranges_are_those_of_a_plain_model(
+def test_range_digests_match_a_simple_model(
     tmp_path_factory: pytest.TempPathFactory, data: st.DataObject
 ) -> None:
     shard = shard_at(tmp_path_factory.mktemp("ranges"))
@@ -117,10 +117,10 @@ def test_ranges_are_those_of_a_plain_model(
 
 @pytest.mark.parametrize("kept", [*SETTINGS, CollectionSettings()])
 @pytest.mark.parametrize("keyed", [False, True])
-def test_a_replica_built_up_to_a_cut_tells_the_same_as_one_that_has_moved_on(
+def test_a_replica_built_up_to_a_cut_matches_one_that_has_moved_past_it(
     tmp_path: Path, kept: CollectionSettings, keyed: bool
 ) -> None:
-    """The first one has purged, merged and restarted meanwhile; the other never does."""
+    """One replica has purged, merged and restarted in the meantime; the other has not."""
     chance = random.Random(f"{kept.retain_us} {kept.history_us} {keyed}")
     model = Model(rows_of(chance, 2, 200, keyed), kept, keyed)
     serving = Replica(tmp_path / "a", model, chance)
@@ -149,7 +149,7 @@ def test_a_replica_built_up_to_a_cut_tells_the_same_as_one_that_has_moved_on(
     serving.shard.close()
 
 
-def test_an_altered_document_shows_in_its_range_and_by_name(tmp_path: Path) -> None:
+def test_an_altered_document_changes_its_range_and_is_identified(tmp_path: Path) -> None:
     texts = {n: f"text {n}" for n in range(40)}
     shards = []
     for name, text in (("a", "text 17"), ("b", "text x")):
@@ -166,7 +166,7 @@ def test_an_altered_document_shows_in_its_range_and_by_name(tmp_path: Path) -> N
         shard.close()
 
 
-def test_quarantined_records_count_and_are_named(tmp_path: Path) -> None:
+def test_quarantined_records_are_counted_and_listed(tmp_path: Path) -> None:
     shard = shard_at(tmp_path)
     header = PushHeader(1, 1, "log", 0, "t", 0, 9)
     records = quarantine_bytes([(3, "no", b"{"), (7, "neither", b"\xff")])
@@ -184,7 +184,7 @@ def test_quarantined_records_count_and_are_named(tmp_path: Path) -> None:
         one.close()
 
 
-def test_rows_that_cant_be_read_are_told_and_the_others_counted(tmp_path: Path) -> None:
+def test_unreadable_rows_are_reported_and_the_others_counted(tmp_path: Path) -> None:
     shard = shard_at(tmp_path)
     chance = random.Random(3)
     texts = {n: "".join(chance.choices("abcdefgh ", k=400)) for n in range(1_000)}
