@@ -27,7 +27,7 @@ class Timestamps:
         self.next_us = first + count
         return first
 
-    def pass_by(self, moment_us: int) -> int:
+    def advance_past(self, moment_us: int) -> int:
         """Ensures that all future timestamps are after ``moment_us``, and returns 0.
 
         If that time is in the future, it only returns the microseconds until it has passed.

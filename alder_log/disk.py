@@ -40,7 +40,7 @@ class LogDisk:
         try:
             self._storage, recovered = await self._on_writer(self._opened)
         except AlderError as error:
-            raise self._with_cure(error) from error
+            raise self._with_advice(error) from error
         self._readers = ThreadPoolExecutor(self._place.readers, thread_name_prefix="log-reader")
         return recovered
 
@@ -74,7 +74,7 @@ class LogDisk:
         except AlderError as error:
             if error.reason is not Reason.CORRUPT or self._storage is None:
                 raise
-            raise self._with_cure(error) from error
+            raise self._with_advice(error) from error
 
     async def write(self, work: Callable[[Storage], _Result]) -> _Result:
         """Runs ``work`` on the writer thread. Raises AlderError(UNAVAILABLE, CORRUPT)."""
@@ -84,12 +84,12 @@ class LogDisk:
         try:
             return await self._on_writer(lambda: work(storage))
         except AlderError as error:
-            raise self._fail(self._with_cure(error)) from error
+            raise self._fail(self._with_advice(error)) from error
         except Exception as error:
             logger.exception("a write of the log failed")
             raise self._fail(AlderError(Reason.INTERNAL, repr(error))) from error
 
-    async def measure_room(self) -> None:
+    async def check_free_space(self) -> None:
         """Checks the free disk space, so that a reserve stays for the catalog and compactions."""
         free_bytes_min = self._settings.disk_free_bytes_min
         try:
@@ -101,7 +101,7 @@ class LogDisk:
                 logger.info("the disk of the log has enough free space again")
             self.shortage = None
         elif self.shortage is None:
-            self.shortage = self._not_now(shortage)
+            self.shortage = self._unavailable(shortage)
             logger.error("%s", self.shortage)
 
     def _opened(self) -> tuple[Storage, Recovered]:
@@ -125,23 +125,23 @@ class LogDisk:
         return self._storage
 
     def _fail(self, error: AlderError) -> AlderError:
-        failure = error if error.reason is Reason.CORRUPT else self._not_now(error.message)
+        failure = error if error.reason is Reason.CORRUPT else self._unavailable(error.message)
         if self.failure is None or self.failure.reason is not failure.reason:
             logger.error("%s", failure)
         self.failure = failure
         return failure
 
-    def _not_now(self, why: str) -> AlderError:
+    def _unavailable(self, why: str) -> AlderError:
         message = (
             f"the log takes no records for now, and resumes automatically once this is fixed: {why}"
         )
         return AlderError(Reason.UNAVAILABLE, message, self._settings.retry_s)
 
-    def _with_cure(self, error: AlderError) -> AlderError:
+    def _with_advice(self, error: AlderError) -> AlderError:
         if error.reason is not Reason.CORRUPT:
             return error
         return AlderError(
-            Reason.CORRUPT, f"{self._place.cure()} ({error.message})", **error.metadata
+            Reason.CORRUPT, f"{self._place.damage_advice()} ({error.message})", **error.metadata
         )
 
     async def _on_writer(self, work: Callable[[], _Result]) -> _Result:

@@ -93,10 +93,10 @@ class LogGuard:
     async def _compare_all(self) -> None:
         while True:
             silent: dict[str, AlderError] = {}
-            for name in sorted({*self._waiting, *self._topics.gone_back}):
+            for name in sorted({*self._waiting, *self._topics.rolled_back}):
                 await self._try(name, silent)
             self._tried.set()
-            if not self._waiting and not self._topics.gone_back:
+            if not self._waiting and not self._topics.rolled_back:
                 with suppress(AlderError):
                     await self._log.confirm()
             await asyncio.sleep(RETRY_S)
@@ -126,7 +126,7 @@ class LogGuard:
                 "it has no topic for this collection (if the collection was being dropped, drop "
                 "it again)"
             )
-            raise self._topics.went_back(collection.name, how)
+            raise self._topics.mark_rolled_back(collection.name, how)
         for partition, offset, generation in positions:
             self._topics.compare(topic.partition(partition), offset, generation)
 

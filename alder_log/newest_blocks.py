@@ -11,11 +11,11 @@ import pyarrow as pa
 from alder.contract.log_records import FIXED_BYTES
 from alder.runtime.lru import Recent
 from alder_log.place import PlacedBlock
-from alder_log.records import as_answer, with_timestamps
+from alder_log.records import as_response, with_timestamps
 from alder_log.topics import TopicSpec
 
 KEPT_BYTES_MAX: Final = 8 << 20
-ANSWER_BYTES_MAX: Final = 1 << 20
+RESPONSE_BYTES_MAX: Final = 1 << 20
 """The largest read served from memory. Copying more would stall the event loop."""
 _BLOCK_BYTES: Final = 4 << 10
 """The estimated memory overhead of a block, in addition to its records."""
@@ -38,7 +38,7 @@ class NewestBlocks:
         size_bytes = block.table.get_total_buffer_size() + FIXED_BYTES * block.records
         # A table may keep the whole message that it arrived in alive.
         size_bytes = max(size_bytes, sum(one.size_bytes for one in block.payloads)) + _BLOCK_BYTES
-        if size_bytes > ANSWER_BYTES_MAX:
+        if size_bytes > RESPONSE_BYTES_MAX:
             return
         key = block.topic.key, block.partition, block.first_offset
         self._blocks.put(key, _Kept(block.table, block.first_timestamp_us, size_bytes), size_bytes)
@@ -60,8 +60,8 @@ class NewestBlocks:
         first = self._blocks.peek((topic.key, partition, offset))
         if first is not None and size_bytes_max <= FIXED_BYTES:
             record = first.table.slice(0, 1)
-            return as_answer([with_timestamps(record, first.first_timestamp_us, types)])
-        room = min(size_bytes_max, ANSWER_BYTES_MAX)
+            return as_response([with_timestamps(record, first.first_timestamp_us, types)])
+        room = min(size_bytes_max, RESPONSE_BYTES_MAX)
         found: list[_Kept] = []
         while offset < end:
             kept = self._blocks.peek((topic.key, partition, offset))
@@ -70,6 +70,6 @@ class NewestBlocks:
             found.append(kept)
             room -= kept.size_bytes
             offset += kept.table.num_rows
-        return as_answer(
+        return as_response(
             [with_timestamps(one.table, one.first_timestamp_us, types) for one in found]
         )

@@ -125,6 +125,6 @@ class Place(Protocol):
         """Describes a shortage of disk space; empty if there is enough. Raises OSError."""
         ...
 
-    def cure(self) -> str:
+    def damage_advice(self) -> str:
         """Advice for the operator when the log is damaged."""
         ...

@@ -106,7 +106,7 @@ class Reads:
         topic = self._topics.get(request.topic)
         topic_id = str(topic.spec.topic_id)
         if topic is not partition.topic or request.topic_id not in ("", topic_id):
-            self._topics.check_not_gone_back(request.topic)
+            self._topics.check_not_rolled_back(request.topic)
             raise AlderError(
                 Reason.IDENTITY_CHANGED,
                 f"topic {request.topic} is not the one that was read before: it was deleted and "

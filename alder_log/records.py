@@ -50,7 +50,7 @@ def read_blocks(
             break
     if not found:
         raise corrupt(topic, partition, offset, "it is missing")
-    return as_answer(found)
+    return as_response(found)
 
 
 def _records(
@@ -78,7 +78,7 @@ def with_timestamps(table: pa.Table, first_us: int, types: bool) -> pa.Table:
     return wanted.add_column(len(log_records.SCHEMA), log_records.TIMESTAMP, times)
 
 
-def as_answer(tables: Sequence[pa.Table]) -> memoryview:
+def as_response(tables: Sequence[pa.Table]) -> memoryview:
     """Consecutive records with timestamps as the Arrow stream of a ``ReadResponse``."""
     return arrow_ipc.to_memory(joined(tables))
 

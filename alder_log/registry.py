@@ -23,7 +23,7 @@ class Topics:
     def __init__(self) -> None:
         self.is_open = False
         self.by_name: dict[str, Topic] = {}
-        self.gone_back: dict[str, AlderError] = {}
+        self.rolled_back: dict[str, AlderError] = {}
         self.held: dict[str, AlderError] = {}
         """Topics that reject appends until it is known whether they were rolled back."""
 
@@ -39,13 +39,13 @@ class Topics:
                 partition.move(bounds[partition.number])
         for topic in before.values():
             topic.deleted = True
-            topic.ring()
+            topic.wake_readers()
 
     def close(self) -> None:
         """Refuses further calls, and wakes the readers that wait."""
         self.is_open = False
         for topic in self.by_name.values():
-            topic.ring()
+            topic.wake_readers()
 
     def check_open(self) -> None:
         """Raises AlderError(UNAVAILABLE) unless the log is open."""
@@ -61,7 +61,7 @@ class Topics:
         self.check_open()
         topic = self.by_name.get(name)
         if topic is None:
-            self.check_not_gone_back(name)
+            self.check_not_rolled_back(name)
             raise AlderError(
                 Reason.UNKNOWN_COLLECTION, f"the log has no topic {name!r}; create the collection"
             )
@@ -69,7 +69,7 @@ class Topics:
 
     def refusal(self, name: str) -> AlderError | None:
         """The error with which a topic rejects appends, if any."""
-        return self.gone_back.get(name) or self.held.get(name)
+        return self.rolled_back.get(name) or self.held.get(name)
 
     def hold(self, name: str, why: str = "waiting for its leaves to respond") -> None:
         """Refuses appends to a topic until :meth:`release`."""
@@ -82,13 +82,13 @@ class Topics:
 
     def release(self, name: str) -> None:
         """Lets a topic accept appends again."""
-        self.gone_back.pop(name, None)
+        self.rolled_back.pop(name, None)
         self.held.pop(name, None)
 
-    def check_not_gone_back(self, name: str) -> None:
+    def check_not_rolled_back(self, name: str) -> None:
         """Raises AlderError(IDENTITY_CHANGED) if the topic is known to have been rolled back."""
-        if name in self.gone_back:
-            raise self.gone_back[name].with_traceback(None)
+        if name in self.rolled_back:
+            raise self.rolled_back[name].with_traceback(None)
 
     def compare(self, partition: Partition, position: int, generation: int) -> None:
         """Raises AlderError(IDENTITY_CHANGED) if a reader has records that the partition lacks.
@@ -104,22 +104,24 @@ class Topics:
             )
         if position > end:
             how = f"partition {number} ends at offset {end}, and was read up to {position}"
-            raise self.went_back(name, how, not 0 < generation < partition.history.last_generation)
+            raise self.mark_rolled_back(
+                name, how, not 0 < generation < partition.history.last_generation
+            )
         if partition.history.contradicts(position, generation):
             how = f"partition {number} has other records before offset {position} than were read"
-            raise self.went_back(name, how, can_go_on=False)
+            raise self.mark_rolled_back(name, how, can_resume=False)
 
-    def went_back(self, name: str, how: str, can_go_on: bool = True) -> AlderError:
+    def mark_rolled_back(self, name: str, how: str, can_resume: bool = True) -> AlderError:
         """Marks a topic as rolled back. Returns the error with which it now rejects appends."""
         keep = f"keep the rows of the shards with `alder log new-generation {name}`, "
         error = AlderError(
             Reason.IDENTITY_CHANGED,
             f"the log of {name} was rolled back, and takes no records: {how}. Put the right log "
-            f"back, {(keep if can_go_on else '')}or keep only what the log has with `alder log "
+            f"back, {(keep if can_resume else '')}or keep only what the log has with `alder log "
             f"accept-loss {name}`",
             state=State.WENT_BACK,
         )
-        if name not in self.gone_back:
+        if name not in self.rolled_back:
             logger.error("%s", error)
-        self.gone_back[name] = error
+        self.rolled_back[name] = error
         return error

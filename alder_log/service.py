@@ -73,7 +73,7 @@ class EmbeddedLog:
         recovered = await self._disk.open()
         self._writes.load(recovered)
         self.is_copy = recovered.is_copy
-        await self._disk.measure_room()
+        await self._disk.check_free_space()
         self._committer = GroupCommitter(
             self._writes.new_group,
             self._writes.write_group,
@@ -83,16 +83,16 @@ class EmbeddedLog:
         )
         self.topics.is_open = True
         self._committing = asyncio.create_task(self._committer.run())
-        self._tending = asyncio.create_task(self._tend())
+        self._maintaining = asyncio.create_task(self._maintain())
 
     async def close(self) -> None:
         """Refuses new calls, commits what is queued, and closes the store."""
         if not self.topics.is_open:
             return
         self.topics.close()
-        self._tending.cancel()
+        self._maintaining.cancel()
         self._committer.close()
-        running = self._tending, self._committing, *self._changes
+        running = self._maintaining, self._committing, *self._changes
         await asyncio.gather(*running, return_exceptions=True)
         await self._disk.close()
 
@@ -103,12 +103,12 @@ class EmbeddedLog:
 
     def problems(self) -> list[common_pb2.Problem]:
         """The current problem of each topic that has one."""
-        names = sorted({*self.topics.by_name, *self.topics.gone_back})
+        names = sorted({*self.topics.by_name, *self.topics.rolled_back})
         return [problem for name in names if (problem := self._problem(name))]
 
     async def samples(self) -> list[metrics.Sample]:
         """Prometheus samples that describe the log and its topics."""
-        names = {*self.topics.by_name, *self.topics.gone_back}
+        names = {*self.topics.by_name, *self.topics.rolled_back}
         found = [metrics.LOG_WRITABLE.of(self._refusal(name) is None, name) for name in names]
         if self._directory:
             size_bytes = await asyncio.to_thread(directory_bytes, self._directory)
@@ -204,7 +204,7 @@ class EmbeddedLog:
         if moment_us is not None:
             # Records that have a timestamp but are not on disk yet must be visible to the search.
             async with self._exclusive:
-                response.ahead_us = self._writes.pass_by(moment_us)
+                response.ahead_us = self._writes.advance_past(moment_us)
         if self._place.is_shared and self._disk.failure is not None:
             # Readers may have the records of the failed write, or of another controller.
             raise self._disk.failure.with_traceback(None)
@@ -322,12 +322,12 @@ class EmbeddedLog:
         task.add_done_callback(self._changes.discard)
         return await asyncio.shield(task)
 
-    async def _tend(self) -> None:
+    async def _maintain(self) -> None:
         # Kafka applies its retention also while no controller runs, so check soon after the start.
         due_s = time.monotonic() + (0 if self._place.is_shared else RETENTION_CHECK_S)
         while True:
             await asyncio.sleep(self._settings.retry_s)
-            await self._disk.measure_room()
+            await self._disk.check_free_space()
             if self._disk.failure is not None:
                 # Reopening needs disk space, and a store that stays open can still be read.
                 if self._disk.shortage is None:

@@ -260,7 +260,7 @@ class LogDirectory:
             "some space"
         )
 
-    def cure(self) -> str:
+    def damage_advice(self) -> str:
         """Advice for the operator when the log is damaged."""
         return (
             f"the log in {self._path} is damaged; with the server stopped, `alder log repair "

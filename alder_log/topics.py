@@ -74,9 +74,9 @@ class Partition:
     def move(self, bounds: Bounds) -> None:
         """Sets the bounds and wakes the waiting readers."""
         self.bounds = bounds
-        self.ring()
+        self.wake_readers()
 
-    def ring(self) -> None:
+    def wake_readers(self) -> None:
         """Wakes the waiting readers."""
         self._changed.notify()
 
@@ -120,7 +120,7 @@ class Topic:
         self._turn_bytes += size_bytes
         return self.partitions[self._turn]
 
-    def ring(self) -> None:
+    def wake_readers(self) -> None:
         """Wakes the waiting readers of all partitions."""
         for partition in self.partitions:
-            partition.ring()
+            partition.wake_readers()

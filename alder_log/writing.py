@@ -54,9 +54,9 @@ class Writes:
         if recovered := await self._disk.reopen():
             self.load(recovered)
 
-    def pass_by(self, moment_us: int) -> int:
-        """See :meth:`Timestamps.pass_by`."""
-        return self._timestamps.pass_by(moment_us)
+    def advance_past(self, moment_us: int) -> int:
+        """See :meth:`Timestamps.advance_past`."""
+        return self._timestamps.advance_past(moment_us)
 
     def clock_problem(self) -> AlderError | None:
         """Returns an error if the log's timestamps, which never decrease, are ahead of
@@ -108,7 +108,7 @@ class Writes:
         """Removes a topic, if there is one of this name."""
         if topic := self._topics.by_name.pop(name, None):
             topic.deleted = True
-            topic.ring()
+            topic.wake_readers()
             next_us = self._timestamps.next_us
             try:
                 await self._disk.write(lambda store: store.delete_topic(topic.spec, next_us))

@@ -204,10 +204,10 @@ class Brokers:
                     url, f"the Kafka user needs an ACL that allows {right} on this topic"
                 )
             case KafkaError._TIMED_OUT | KafkaError._TRANSPORT | KafkaError._TIMED_OUT_QUEUE:
-                return unreadable(url, self.with_complaint(url, "no broker answers"))
-        return unreadable(url, self.with_complaint(url, error.str()))
+                return unreadable(url, self.with_connection_error(url, "no broker answers"))
+        return unreadable(url, self.with_connection_error(url, error.str()))
 
-    def with_complaint(self, url: TopicUrl, why: str) -> str:
+    def with_connection_error(self, url: TopicUrl, why: str) -> str:
         """Adds the last connection error to the description of a failure, and redacts secrets."""
         last_error = self._last_errors[url.brokers]
         with self._lock:

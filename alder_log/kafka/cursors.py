@@ -34,7 +34,7 @@ class Cursor:
         self._brokers = brokers
         self._search = search
         self._partition = partition
-        self._has_news = False
+        self._has_new_block = False
         """True if a block has been fetched since the last move."""
         self._searched = -1, 0
         """Kafka's stable offset at the last search for the end, and the end that was found."""
@@ -58,7 +58,7 @@ class Cursor:
 
     def move(self, offset: int) -> None:
         """Moves forward to an offset, which must be at most :attr:`fetched_end`."""
-        self.offset, self.used_s, self._has_news = offset, time.monotonic(), False
+        self.offset, self.used_s, self._has_new_block = offset, time.monotonic(), False
         while len(self._kept) > 1 and self._kept[0].block.end_offset < offset:
             self._kept.popleft()
 
@@ -90,7 +90,7 @@ class Cursor:
         (position,) = self._consumer.position([self._place])
         _, high = self._consumer.get_watermark_offsets(self._place, cached=True)
         # Another block would take two Kafka offsets, including its commit marker.
-        if self._has_news and high - position.offset < 2:
+        if self._has_new_block and high - position.offset < 2:
             return self.fetched_end
         stable = self._search.stable_offset(self._partition)
         if self._kept and stable - max(position.offset, self._place.offset) < 2:
@@ -124,7 +124,7 @@ class Cursor:
             place = self._partition.topic.name, self._partition.number, found.block.first_offset
             raise corrupt(*place, "earlier records have the same offsets")
         self._kept.append(found)
-        self._has_news = True
+        self._has_new_block = True
 
 
 class Cursors:

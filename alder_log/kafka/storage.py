@@ -51,7 +51,7 @@ class KafkaPlace:
         """Never reports a shortage: brokers without disk space reject the write themselves."""
         return ""
 
-    def cure(self) -> str:
+    def damage_advice(self) -> str:
         """Advice for the operator when the log is damaged."""
         return f"the log at {self._url} is damaged; see 'The log in Kafka' in the manual"
 

@@ -117,6 +117,6 @@ class Writer:
             error: KafkaError = failure.args[0]
             if error.code() != harmless:
                 why = _ADVICE.get(error.code(), error.str())
-                why = self._brokers.with_complaint(self._url.state, why)
+                why = self._brokers.with_connection_error(self._url.state, why)
                 message = f"the log at {self._url} can't be written: {why}"
                 raise AlderError(Reason.UNAVAILABLE, message) from None

@@ -47,7 +47,7 @@ def steered(job: Job, wanted: int) -> Sequence[Change]:
 
 
 def _advanced(snapshot: Snapshot, job: Job, lost: Container[str]) -> Sequence[Change]:
-    free = _free_turns(job)
+    free = _free_capacity(job)
     operations = list(job.operations)
     changed: dict[int, Collection] = {}
     for index, one in enumerate(job.operations):
@@ -57,7 +57,7 @@ def _advanced(snapshot: Snapshot, job: Job, lost: Container[str]) -> Sequence[Ch
         if collection is None:
             operations[index] = replace(one, step=Step.DONE, detail="the collection is gone")
             continue
-        if why := _given_up(snapshot, job, one, lost):
+        if why := _undo_reason(snapshot, job, one, lost):
             step = Step.UNDOING if one.is_running else Step.UNDONE
         elif (
             free[one.orphaned] > 0 and job.state is JobState.RUNNING and _can_begin(collection, one)
@@ -72,7 +72,7 @@ def _advanced(snapshot: Snapshot, job: Job, lost: Container[str]) -> Sequence[Ch
     return () if after == job else (PutJob(after), *map(PutCollection, changed.values()))
 
 
-def _free_turns(job: Job) -> dict[bool, int]:
+def _free_capacity(job: Job) -> dict[bool, int]:
     """How many more operations may start, counted separately for orphaned and other ones.
 
     Operations that may wait forever must not block the rest: those for a shard with no replica
@@ -89,7 +89,7 @@ def _can_begin(collection: Collection, operation: Operation) -> bool:
     return operation.step is Step.WAITING and without(collection, operation.added) == collection
 
 
-def _given_up(snapshot: Snapshot, job: Job, operation: Operation, lost: Container[str]) -> str:
+def _undo_reason(snapshot: Snapshot, job: Job, operation: Operation, lost: Container[str]) -> str:
     """The reason why an operation must be undone; empty if it can continue."""
     if not operation.is_undecided:
         return ""

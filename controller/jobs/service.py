@@ -17,11 +17,11 @@ from controller.catalog import Catalog, Decision
 from controller.changes import CatalogState, Change, PutAutoBalance, PutCollection
 from controller.collections import requests
 from controller.jobs.audit import Audit
+from controller.jobs.reconciler import Reconciler
 from controller.jobs.runner import JobRunner
 from controller.jobs.scheduling import steered
 from controller.jobs.submission import job_of_plan, submitted
 from controller.jobs.survey import Survey
-from controller.jobs.upkeep import Upkeep
 from controller.placement.forecast import forecast
 from controller.placement.layout import Layout
 from controller.placement.requested import plan
@@ -42,7 +42,7 @@ class Cluster:
 
     async def start(self) -> None:
         """Starts the background tasks, which resume the jobs in the catalog."""
-        parts = self._runner, self._audit, Upkeep(self._catalog, self._survey, self._settings)
+        parts = self._runner, self._audit, Reconciler(self._catalog, self._survey, self._settings)
         self._tasks = [asyncio.create_task(part.run_forever()) for part in parts]
 
     async def close(self) -> None:

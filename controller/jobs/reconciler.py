@@ -29,7 +29,7 @@ _OPERATIONS_MAX: Final = 1_000
 """The limit of operations per automatic job. The rest goes into the next job."""
 
 
-class Upkeep:
+class Reconciler:
     """Reconciles the placement with the desired state. It calls no leaf while the two match."""
 
     def __init__(self, catalog: Catalog, survey: Survey, settings: PlacementSettings) -> None:
@@ -37,13 +37,13 @@ class Upkeep:
         self._survey = survey
         self._settings = settings
         self._planned_for: object = None
-        self._calm_since_s = survey.monotonic_s()
+        self._quiet_since_s = survey.monotonic_s()
 
     async def run_forever(self) -> None:
         """Reconciles after each change of the catalog, until cancelled."""
-        await after_each_change(self._catalog, self._look)
+        await after_each_change(self._catalog, self._reconcile)
 
-    async def _look(self) -> None:
+    async def _reconcile(self) -> None:
         await self._catalog.change(self._without_departed)
         await self._forget_deleted(self._catalog.state)
         await self._replicate(self._catalog.state)
@@ -79,10 +79,10 @@ class Upkeep:
         """Rebalances after a quiet period, since a replica that just moved has no known load."""
         auto, now_s = state.auto_balance, self._survey.monotonic_s()
         if any(job.state is JobState.RUNNING for job in state.jobs.values()):
-            self._calm_since_s = now_s
-        if not auto.enabled or now_s - self._calm_since_s <= self._settings.auto_interval_s:
+            self._quiet_since_s = now_s
+        if not auto.enabled or now_s - self._quiet_since_s <= self._settings.auto_interval_s:
             return
-        self._calm_since_s = now_s
+        self._quiet_since_s = now_s
         reports = await self._survey.reports(state.snapshot)
         layout = await asyncio.to_thread(Layout, state, reports, self._settings, auto.by)
         if layout.on_leaf.keys() <= reports.by_leaf.keys():
