@@ -5,9 +5,9 @@ collection use the same shards. A shard is missing once all its replicas have fa
 fails unless its coverage policy allows missing shards.
 
 A leaf that seems to hang, or that returns one error for several shards, is marked as suspect
-(``doubted``) instead of being excluded. Other leaves are then preferred. Each shard that must still
-be read there gets a separate request, so that one damaged shard does not fail the others. Every
-attempt excludes a replica or marks a leaf as suspect, so the number of attempts is finite.
+instead of being excluded. Other leaves are then preferred. Each shard that must still be read there
+gets a separate request, so that one damaged shard does not fail the others. Every attempt excludes
+a replica or marks a leaf as suspect, so the number of attempts is finite.
 """
 
 from collections.abc import Mapping, Set
@@ -76,7 +76,7 @@ class Coverage:
     """The leaves and replicas that have failed during a query, accumulated over its attempts."""
 
     policy: Policy = field(default_factory=Policy)
-    doubted: set[str] = field(default_factory=set)
+    suspects: set[str] = field(default_factory=set)
     failed: dict[int, dict[tuple[int, str], str]] = field(default_factory=dict)
     """The error of each excluded replica, by collection id and then by shard and leaf."""
     died: set[str] = field(default_factory=set)
@@ -91,8 +91,8 @@ class Coverage:
         if not (spared or self.policy.tolerant):
             return False
         unsure = isinstance(error, LeafHangs) or (error.answered and len(hit) > 1)
-        if unsure and error.leaf not in self.doubted:
-            self.doubted.add(error.leaf)
+        if unsure and error.leaf not in self.suspects:
+            self.suspects.add(error.leaf)
             return True
         if not (error.answered or error.reason is Reason.DEADLINE or error.leaf in self.died):
             self.unreachable.add(error.leaf)
@@ -141,7 +141,7 @@ class Coverage:
             )
             raise AlderError(
                 Reason.UNAVAILABLE,
-                f"coverage policy {self.policy} not met: only {100 * share:.1f} % of "
+                f"policy {self.policy} not met: only {100 * share:.1f} % of "
                 f"{collection.name} is available; missing are {listed}",
             )
         return covered

@@ -90,13 +90,13 @@ class Hedger:
     ) -> list[T]:
         """Sends the request to other replicas after ``wait_s``. Raises only LeafHangs."""
         collection = route.collection
-        well = partial(self._router.is_well, collection.collection_id)
+        healthy = partial(self._router.is_healthy, collection.collection_id)
         overdue = False
         while True:
             detour = self._router.around(route, leaf, shards)
             others = detour.collection.shards_by_leaf()
             # A fast positions response from a lagging replica would give the query an old cut.
-            staler = call.cheap and well({leaf: shards}) and not well(others)
+            staler = call.cheap and healthy({leaf: shards}) and not healthy(others)
             due = wait_s <= 0 and not staler and call.fits(list(others))
             # A replica that no longer receives rows can block a positions request without hanging,
             # so an overdue cheap request is hedged regardless of the budget.
@@ -112,7 +112,7 @@ class Hedger:
                     self._router.shun(collection.collection_id, leaf_of(leaf), shards)
                     HEDGES_WON.add(1)
                     return answers
-            if leaf_of(leaf) not in route.doubted and await self._hangs(leaf, shards, detour):
+            if leaf_of(leaf) not in route.suspects and await self._hangs(leaf, shards, detour):
                 raise LeafHangs(collection, leaf, shards)
             await asyncio.sleep(HANGS_S)
             wait_s, overdue = wait_s - HANGS_S, True

@@ -24,7 +24,7 @@ SHUNNED_S: Final = 2.0
 """How long a replica that failed or lost a hedged request is ranked after the others."""
 
 
-class Unwell(enum.IntEnum):
+class Unhealthy(enum.IntEnum):
     """A replica's problem, as found by polling. Replicas with higher values are tried later."""
 
     BEHIND = 2
@@ -37,15 +37,15 @@ class Route:
 
     ``collection``: the shards that are read, each on one chosen leaf. ``replicas``: all leaves that
     could serve each shard; empty if there is no choice. ``missing``: the shards that are not read.
-    ``doubted``: suspect leaves, which get a separate request per shard. ``told``: the positions
+    ``suspects``: leaves that get a separate request per shard. ``reported``: the positions
     that the chosen replicas reported; set only if there is a choice.
     """
 
     collection: Collection
     replicas: Mapping[int, tuple[str, ...]] = field(default_factory=dict)
     missing: frozenset[int] = frozenset()
-    doubted: frozenset[str] = frozenset()
-    told: Mapping[int, PositionVector] = field(default_factory=dict)
+    suspects: frozenset[str] = frozenset()
+    reported: Mapping[int, PositionVector] = field(default_factory=dict)
 
     def spares(self, shard: int, leaf: str) -> tuple[str, ...]:
         """Returns the other leaves that can serve ``shard`` instead of ``leaf``."""
@@ -62,16 +62,16 @@ class Route:
 
     def name(self, leaf: str, shard: int) -> str:
         """Returns the leaf's name for requests: a per-shard alias if the leaf is suspect."""
-        return name_for(leaf, shard) if leaf in self.doubted else leaf
+        return name_for(leaf, shard) if leaf in self.suspects else leaf
 
 
 @dataclass(slots=True)
-class _Known:
+class _CollectionState:
     """Routing state of one collection. ``shards`` is the shard map that ``homes`` is based on."""
 
     shards: tuple[Shard, ...] = ()
     homes: Mapping[int, str] = field(default_factory=dict)
-    unwell: Mapping[tuple[int, str], Unwell] = field(default_factory=dict)
+    unhealthy: Mapping[tuple[int, str], Unhealthy] = field(default_factory=dict)
     shunned_until_s: dict[tuple[int, str], float] = field(default_factory=dict)
 
 
@@ -81,7 +81,7 @@ class Router:
     def __init__(self, snapshot: Callable[[], Snapshot], clock_s: Callable[[], float]) -> None:
         self._snapshot = snapshot
         self._clock_s = clock_s
-        self._known: defaultdict[int, _Known] = defaultdict(_Known)
+        self._known: defaultdict[int, _CollectionState] = defaultdict(_CollectionState)
         self.in_flight: Counter[str] = Counter()
 
     def routes(self, collections: Iterable[Collection], coverage: Coverage) -> dict[int, Route]:
@@ -93,14 +93,14 @@ class Router:
         routes: dict[int, Route] = {}
         # Collections with the fewest alternatives choose first.
         for whole in sorted(collections, key=lambda one: (one.replicas, len(one.shards))):
-            if not (coverage.failed or coverage.doubted or is_replicated(whole)):
+            if not (coverage.failed or coverage.suspects or is_replicated(whole)):
                 routes[whole.collection_id] = Route(whole)
                 continue
-            missing, doubted = frozenset(coverage.of(whole)), frozenset(coverage.doubted)
-            route = Route(coverage.covered(whole), {}, missing, doubted)
+            missing, suspects = frozenset(coverage.of(whole)), frozenset(coverage.suspects)
+            route = Route(coverage.covered(whole), {}, missing, suspects)
             if is_replicated(route.collection):
                 route = self._route(whole, route, routes.values())
-            elif doubted:
+            elif suspects:
                 route = route.moved({one.shard: one.leaf for one in route.collection.shards})
             routes[whole.collection_id] = route
         return routes
@@ -118,27 +118,29 @@ class Router:
 
     def with_spares(self, route: Route) -> dict[str, list[int]]:
         """Returns shards by leaf for the route's replicas and all other available replicas."""
-        unwell = self._known[route.collection.collection_id].unwell
+        unhealthy = self._known[route.collection.collection_id].unhealthy
         by_leaf = route.collection.shards_by_leaf()
         for one in route.collection.shards:
             for leaf in route.spares(one.shard, one.leaf):
-                if unwell.get((one.shard, leaf)) is not Unwell.UNAVAILABLE:
+                if unhealthy.get((one.shard, leaf)) is not Unhealthy.UNAVAILABLE:
                     by_leaf.setdefault(route.name(leaf, one.shard), []).append(one.shard)
         return by_leaf
 
-    def is_well(self, collection_id: int, by_leaf: Mapping[str, Sequence[int]]) -> bool:
+    def is_healthy(self, collection_id: int, by_leaf: Mapping[str, Sequence[int]]) -> bool:
         """True if the latest poll found all these replicas healthy."""
-        unwell = self._known[collection_id].unwell
-        return not any((one, leaf_of(leaf)) in unwell for leaf in by_leaf for one in by_leaf[leaf])
+        unhealthy = self._known[collection_id].unhealthy
+        return not any(
+            (one, leaf_of(leaf)) in unhealthy for leaf in by_leaf for one in by_leaf[leaf]
+        )
 
     def fittest(self, route: Route, shard: int, leaves: Sequence[str]) -> list[str]:
         """Returns those of ``leaves`` whose replicas of the shard are the healthiest."""
         known = self._known[route.collection.collection_id]
         nodes, now_s = self._snapshot().nodes, self._clock_s()
         faults = [
-            known.unwell.get((shard, leaf), 0)
+            known.unhealthy.get((shard, leaf), 0)
             + (known.shunned_until_s.get((shard, leaf), now_s) > now_s)
-            + Unwell.BEHIND * (leaf in route.doubted)
+            + Unhealthy.BEHIND * (leaf in route.suspects)
             + (leaf not in nodes or not nodes[leaf].live)
             for leaf in leaves
         ]
@@ -150,9 +152,11 @@ class Router:
         still = {key: until_s for key, until_s in known.shunned_until_s.items() if until_s > now_s}
         known.shunned_until_s = still | {(shard, leaf): now_s + SHUNNED_S for shard in shards}
 
-    def surveyed(self, collection_id: int, unwell: Mapping[tuple[int, str], Unwell]) -> None:
+    def record_poll(
+        self, collection_id: int, unhealthy: Mapping[tuple[int, str], Unhealthy]
+    ) -> None:
         """Stores the unhealthy replicas that the latest poll found, by shard and leaf."""
-        self._known[collection_id].unwell = unwell
+        self._known[collection_id].unhealthy = unhealthy
 
     def keep(self, collection_ids: Set[int]) -> None:
         """Drops the routing state of all collections except the given ones."""

@@ -63,7 +63,7 @@ class Budget:
 
 
 @dataclass(slots=True)
-class _Told:
+class _Report:
     leaf: str
     answer: leaf_pb2.PositionsResponse
     schema: LeafSchema
@@ -103,7 +103,7 @@ class Scatter:
         """
         collection = route.collection
 
-        async def ask(leaf: str, shards: list[int]) -> _Told:
+        async def ask(leaf: str, shards: list[int]) -> _Report:
             request = leaf_pb2.PositionsRequest(
                 collection=collection.name,
                 collection_id=collection.collection_id,
@@ -115,21 +115,23 @@ class Scatter:
                 return await self._positions(leaf, request, timeout_s)
 
         kind = collection.collection_id, wait_s > 0
-        told = await self._hedger.ask_all(route, Call(ask, kind, cheap=True))
-        told.sort(key=lambda one: one.leaf)
-        entries = [entry for one in told for entry in one.answer.shards]
+        reported = await self._hedger.ask_all(route, Call(ask, kind, cheap=True))
+        reported.sort(key=lambda one: one.leaf)
+        entries = [entry for one in reported for entry in one.answer.shards]
         decisions.check_answers(
             [entry.shard for entry in collection.shards], [entry.shard for entry in entries]
         )
         positions = {entry.shard: PositionVector.from_proto(entry.positions) for entry in entries}
-        if not all(one.answer.reached for one in told) and wanted.offsets:
+        if not all(one.answer.reached for one in reported) and wanted.offsets:
             raise decisions.not_reached(collection.name, decisions.behind(wanted, positions))
         if route.replicas:
-            route = route.moved({own.shard: one.leaf for one in told for own in one.answer.shards})
-            route = replace(route, told=positions)
+            route = route.moved(
+                {own.shard: one.leaf for one in reported for own in one.answer.shards}
+            )
+            route = replace(route, reported=positions)
         return route, State(
             positions,
-            self.schemas.union(collection.collection_id, [one.schema for one in told]),
+            self.schemas.union(collection.collection_id, [one.schema for one in reported]),
             route.missing,
             sum(entry.rows_stored for entry in entries),
             {entry.shard: entry.opening for entry in entries},
@@ -138,7 +140,7 @@ class Scatter:
 
     async def _positions(
         self, leaf: str, request: leaf_pb2.PositionsRequest, timeout_s: float
-    ) -> _Told:
+    ) -> _Report:
         client = self._directory.leaf(leaf_of(leaf))
         cache, shards = self.schemas.of_leaf(request.collection_id, leaf), tuple(request.shards)
         known = cache.get(shards)
@@ -148,7 +150,7 @@ class Scatter:
             known = schema_in(answer, known)
             if known is not None:
                 cache.put(shards, known)
-                return _Told(leaf, answer, known)
+                return _Report(leaf, answer, known)
 
     def shares_memory(self, collection: Collection) -> bool:
         """True if all leaves of a collection are in this process and pass tables by reference."""
@@ -204,7 +206,7 @@ class Scatter:
                 client = self._directory.leaf(leaf_of(leaf))
                 answer = await client.answer(own, take, timeout_s, unfinished)
             if hedge and request.latest:
-                _check_as_new(answer.trailer.shards, route.told)
+                _check_freshness(answer.trailer.shards, route.reported)
             budget.progress.rows_gathered += answer.rows.num_rows
             figures = leaf_answer(first, shards, answer, int((time.monotonic() - begin_s) * 1e6))
             return answer, replace(figures, overtaken_by=leaf_of(leaf)) if hedge else figures
@@ -220,7 +222,7 @@ class Scatter:
             return answers
 
         async def hedged(leaf: str, shards: list[int]) -> list[Answer]:
-            fits = partial(_may_stand_in, request, len(routed) == 1, joined, leaf)
+            fits = partial(_can_replace, request, len(routed) == 1, joined, leaf)
             call = Call(partial(send, leaf), kind, fits=fits, delay_s_max=timeout_s * LATE_SHARE)
             answers = await self._hedger.ask(route, leaf, shards, call)
             budget.take(sum(one.size_bytes for _, one in answers) - taken[leaf])
@@ -276,16 +278,20 @@ def _kind(request: leaf_pb2.FragmentRequest) -> Hashable:
     return request.collection_id, shape, tuple(one.path for one in fragment.columns)
 
 
-def _check_as_new(scans: Sequence[leaf_pb2.ShardScan], told: Mapping[int, PositionVector]) -> None:
+def _check_freshness(
+    scans: Sequence[leaf_pb2.ShardScan], reported: Mapping[int, PositionVector]
+) -> None:
     """Rejects a hedged response that is older than the positions the original replica reported.
 
     Only those positions are known to be fresh enough for the query.
     """
-    if not all(PositionVector.from_proto(one.positions).reaches(told[one.shard]) for one in scans):
+    if not all(
+        PositionVector.from_proto(one.positions).reaches(reported[one.shard]) for one in scans
+    ):
         raise AlderError(Reason.UNAVAILABLE, "the other replica is behind")
 
 
-def _may_stand_in(
+def _can_replace(
     request: leaf_pb2.FragmentRequest,
     sole: bool,
     joined: Route | None,

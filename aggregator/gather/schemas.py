@@ -43,7 +43,7 @@ def schema_in(answer: leaf_pb2.PositionsResponse, known: LeafSchema | None) -> L
 
 
 @dataclass(slots=True)
-class _Known:
+class _CollectionState:
     by_leaf: defaultdict[str, Recent[tuple[int, ...], LeafSchema]] = field(
         default_factory=lambda: defaultdict(lambda: Recent(ROUTES_MAX))
     )
@@ -57,7 +57,7 @@ class Schemas:
     """The schema caches of all collections. Use it on one event loop only."""
 
     def __init__(self) -> None:
-        self._known: defaultdict[int, _Known] = defaultdict(_Known)
+        self._known: defaultdict[int, _CollectionState] = defaultdict(_CollectionState)
         self._versions = itertools.count(1)
 
     def of_leaf(self, collection_id: int, leaf: str) -> Recent[tuple[int, ...], LeafSchema]:

@@ -12,7 +12,7 @@ from collections.abc import Iterable, Mapping, Sequence, Set
 from dataclasses import dataclass, field
 from typing import Final
 
-from aggregator.gather.routing import Router, Unwell, is_replicated
+from aggregator.gather.routing import Router, Unhealthy, is_replicated
 from aggregator.protection.circuits import Circuits
 from alder.catalog.model import Collection
 from alder.catalog.positions import PositionVector
@@ -126,10 +126,10 @@ class Surveyor:
             front |= {shard: one.merged(front.get(shard, one)) for shard, one in answer.items()}
         survey.front = front
         wanted = front if before is None else before
-        unwell = {
-            (shard, leaf): Unwell.BEHIND if shard in answer else Unwell.UNAVAILABLE
+        unhealthy = {
+            (shard, leaf): Unhealthy.BEHIND if shard in answer else Unhealthy.UNAVAILABLE
             for (leaf, shards), answer in zip(by_leaf.items(), answers, strict=True)
             for shard in shards
             if shard not in answer or not answer[shard].reaches(wanted.get(shard, _NOTHING))
         }
-        self._router.surveyed(collection.collection_id, unwell)
+        self._router.record_poll(collection.collection_id, unhealthy)

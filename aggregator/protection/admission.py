@@ -40,7 +40,7 @@ QUIET_TURNS: Final = 6
 """After this many event loop iterations without a new call, no call is pending. gRPC needs five
 iterations from one call to the next.
 """
-PLACE_FREE_S_MAX: Final = 0.005
+SLOT_FREE_S_MAX: Final = 0.005
 """After this time a free execution slot is assigned even if calls keep arriving, so that some
 queries run under any load.
 """
@@ -69,7 +69,7 @@ class Admission:
         self._gap_s = 0.0
         self._left_s: float | None = None
         self._quiet_turns = 0
-        self._place_since_s = 0.0
+        self._slot_free_since_s = 0.0
 
     @property
     def awaits_quiet(self) -> bool:
@@ -103,18 +103,18 @@ class Admission:
     def turn(self, now_s: float) -> int | None:
         """Call after each event loop iteration. Returns the ticket of a query that may run now."""
         self._quiet_turns += 1
-        overdue = now_s - self._place_since_s >= PLACE_FREE_S_MAX
+        overdue = now_s - self._slot_free_since_s >= SLOT_FREE_S_MAX
         if not self.awaits_quiet or (self._quiet_turns < QUIET_TURNS and not overdue):
             return None
         self._quiet_turns = 0
-        self._place_since_s = now_s
+        self._slot_free_since_s = now_s
         return self._next(now_s)
 
     def leave(self, ticket: int, now_s: float) -> None:
         """Removes a query that has ended or stopped waiting."""
         begun_s = self._running.pop(ticket, None)
         if begun_s is not None:
-            self._place_since_s = now_s
+            self._slot_free_since_s = now_s
             self._mean_s = _mean(self._mean_s, now_s - begun_s)
             if self._clients:
                 if self._left_s is not None:

@@ -160,15 +160,15 @@ class _Progress:
     """Prints progress messages to stderr, at most one every few seconds."""
 
     def __init__(self) -> None:
-        self._begun_s = self._told_s = time.monotonic()
+        self._begun_s = self._reported_s = time.monotonic()
 
     @property
     def elapsed_s(self) -> float:
         return time.monotonic() - self._begun_s
 
     def tell(self, what: str) -> None:
-        if time.monotonic() - self._told_s >= PROGRESS_S:
-            self._told_s = time.monotonic()
+        if time.monotonic() - self._reported_s >= PROGRESS_S:
+            self._reported_s = time.monotonic()
             click.echo(f"alder: {what}", err=True)
 
 

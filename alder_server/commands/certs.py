@@ -74,12 +74,12 @@ def write_certificates(
     for user in users:
         if not _USER.fullmatch(user) or user in ("ca", "node", NODE_NAME):
             raise CommandError(f"{user!r} is invalid or reserved as a user name; choose another")
-    authority = _Authority(ec.generate_private_key(ec.SECP256R1()), days)
+    ca = _CertificateAuthority(ec.generate_private_key(ec.SECP256R1()), days)
     names = dict.fromkeys([NODE_NAME, "localhost", "127.0.0.1", "::1", *hosts])
-    files = {"ca.pem": authority.own_certificate()}
-    files["node.pem"], files["node.key"] = authority.issue(NODE_NAME, list(names))
+    files = {"ca.pem": ca.own_certificate()}
+    files["node.pem"], files["node.key"] = ca.issue(NODE_NAME, list(names))
     for user in users:
-        files[f"{user}.pem"], files[f"{user}.key"] = authority.issue(user, [])
+        files[f"{user}.pem"], files[f"{user}.key"] = ca.issue(user, [])
     if any((directory / name).exists() for name in files):
         raise CommandError(f"{directory} already contains certificates; choose another directory")
     directory.mkdir(parents=True, exist_ok=True)
@@ -92,7 +92,7 @@ def write_certificates(
 
 
 @dataclass(frozen=True, slots=True)
-class _Authority:
+class _CertificateAuthority:
     key: ec.EllipticCurvePrivateKey
     days: int
 

@@ -51,10 +51,10 @@ def dev(files: tuple[str, ...], into: str | None, keep: Path | None, options: Re
     inputs = [DocumentInput(file, options) for file in files]
     names = zip(collection_names(files), inputs, strict=True)
     collections = {into: inputs} if into else {name: [one] for name, one in names}
-    _forget_other_servers()
+    _clear_client_credentials()
     _say("starting a server ...")
     with exiting_on_signals(), temporary_server(keep) as server:
-        _load(server.address, collections, go_on=script is None)
+        _load(server.address, collections, keep_going=script is None)
         if script is not None:
             run_script(server.address, script, Choices())
             return
@@ -79,18 +79,18 @@ def collection_names(files: Sequence[str]) -> list[str]:
     return list(names)
 
 
-def _forget_other_servers() -> None:
+def _clear_client_credentials() -> None:
     """Removes the user's access token and TLS settings, which are meant for other servers."""
     for name in list(os.environ):
         if name.startswith(("ALDER_TOKEN", "ALDER_TLS_")):
             del os.environ[name]
 
 
-def _load(address: str, collections: dict[str, list[DocumentInput]], go_on: bool) -> None:
+def _load(address: str, collections: dict[str, list[DocumentInput]], keep_going: bool) -> None:
     """Creates the collections and loads their files.
 
-    With ``go_on``, a damaged file is reported but does not stop the load, because an interactive
-    user can judge whether the remaining data is useful.
+    With ``keep_going``, a damaged file is reported but does not stop the load, because an
+    interactive user can judge whether the remaining data is useful.
     """
     with connect(address) as connection:
         for name, inputs in collections.items():
@@ -98,7 +98,7 @@ def _load(address: str, collections: dict[str, list[DocumentInput]], go_on: bool
             try:
                 send_files(connection, name, inputs, WAIT_S, resumable=False)
             except CommandError as error:
-                if not go_on:
+                if not keep_going:
                     raise
                 error.show()
 

@@ -110,7 +110,7 @@ def send_files(
         if start_over:
             uploads.start_over(inputs)
         display = _Display(sum(source.size_bytes for source in inputs))
-        with _saying_how_far(uploads) if resumable else nullcontext(), display:
+        with _reporting_progress(uploads) if resumable else nullcontext(), display:
             token, sent, failures = _append_all(uploads, name, inputs, display)
             if before is not None:
                 _wait_until_visible(connection, name, token, wait_s, display)
@@ -179,7 +179,7 @@ def _print_notes(source: DocumentInput) -> None:
 
 
 @contextmanager
-def _saying_how_far(uploads: Uploads) -> Iterator[None]:
+def _reporting_progress(uploads: Uploads) -> Iterator[None]:
     """After an error, Ctrl-C or SIGTERM, reports how much was stored and how to resume."""
     gets_signals = threading.current_thread() is threading.main_thread()
     if gets_signals:
@@ -187,12 +187,12 @@ def _saying_how_far(uploads: Uploads) -> Iterator[None]:
     try:
         yield
     except (KeyboardInterrupt, SystemExit):
-        click.echo(f"alder: interrupted ({uploads.how_far()})", err=True)
+        click.echo(f"alder: interrupted ({uploads.describe_progress()})", err=True)
         raise
     except (AlderError, OSError) as error:
         if not uploads.stored and not isinstance(error, InDoubt):
             raise
-        raise CommandError(f"{error} ({uploads.how_far()})") from error
+        raise CommandError(f"{error} ({uploads.describe_progress()})") from error
     finally:
         if gets_signals:
             signal.signal(signal.SIGTERM, handler)

@@ -121,7 +121,7 @@ def repair(data: Path) -> None:
     with closing(CatalogStore(catalog)) as store:
         topics = dict.fromkeys(map(topic_of, store.load().snapshot.collections.values()))
     shutil.rmtree(new, ignore_errors=True)
-    salvage(damaged, new, list(topics), _tell)
+    salvage(damaged, new, list(topics), _print_partition)
     kept = damaged.rename(data / time.strftime("log.damaged-%Y%m%dT%H%M%SZ", time.gmtime()))
     new.rename(damaged)
     click.echo(
@@ -130,7 +130,7 @@ def repair(data: Path) -> None:
     )
 
 
-def _tell(found: Salvaged) -> None:
+def _print_partition(found: Salvaged) -> None:
     lost = f", lost {_ranges(found.lost)}" if found.lost else ""
     click.echo(f"{found.topic}/log/{found.partition}: ends at offset {found.end}{lost}")
 

@@ -14,7 +14,7 @@ from alder.cli.connecting import wait_until_heard
 from alder.cli.options import format_option, plain, print_json, print_table, server_option
 from alder.errors import AlderError
 from alder_server.verify.coverage import OFFSETS_FULL_MAX, Wanted
-from alder_server.verify.model import EXIT_EQUAL, Finding, Report, ShardProof
+from alder_server.verify.model import EXIT_EQUAL, Finding, Report, ShardResult
 from alder_server.verify.run import ProofSettings, prove
 
 DOCUMENT_CHARACTERS_MAX: Final = 300
@@ -140,7 +140,7 @@ def verify(
         timeout_s=timeout_s,
         kafka_config_file=kafka_config_file,
     )
-    report = asyncio.run(prove(settings, _tell))
+    report = asyncio.run(prove(settings, _print_progress))
     if form == "json":
         print_json(_as_json(report))
     else:
@@ -149,7 +149,7 @@ def verify(
         context.exit(report.exit_code)
 
 
-def _tell(what: str) -> None:
+def _print_progress(what: str) -> None:
     print(f"alder: {what}", file=sys.stderr, flush=True)
 
 
@@ -176,15 +176,15 @@ def _print(report: Report) -> None:
     )  # fmt: skip
     for shard in report.shards:
         for finding in shard.findings:
-            click.echo(_told(finding, shard.leaf))
+            click.echo(_format_finding(finding, shard.leaf))
     for finding in report.findings:
-        click.echo(_told(finding))
+        click.echo(_format_finding(finding))
     for refusal in (*report.coverage.refusals, *report.absent):
         click.echo(f"not verified: {refusal.part}: {refusal.why}")
     click.echo(_summary(report))
 
 
-def _verdict(shard: ShardProof) -> str:
+def _verdict(shard: ShardResult) -> str:
     return f"{len(shard.findings)} findings" if shard.findings else "equal"
 
 
@@ -192,7 +192,7 @@ def _replica(shard: int, leaf: str) -> str:
     return f"{shard} on {leaf}" if leaf else str(shard)
 
 
-def _told(finding: Finding, leaf: str = "") -> str:
+def _format_finding(finding: Finding, leaf: str = "") -> str:
     replica = _replica(finding.shard, leaf)
     lines = [f"{finding.kind}: shard {replica}: {finding.detail}"]
     if finding.row:

@@ -78,7 +78,9 @@ class Call:
             return
         rule.check(self.identity, name, request)
         if rule.field:
-            for other in _also_meant(self.snapshot(), name, getattr(request, "collection_id", 0)):
+            for other in _other_matches(
+                self.snapshot(), name, getattr(request, "collection_id", 0)
+            ):
                 try:
                     rule.check(self.identity, other, request)
                 except AlderError:
@@ -160,7 +162,7 @@ class Call:
             raise self._ended from None
 
 
-def _also_meant(snapshot: Snapshot, name: str, collection_id: int) -> list[str]:
+def _other_matches(snapshot: Snapshot, name: str, collection_id: int) -> list[str]:
     """Returns the other collections that a request might refer to.
 
     Some services match names case-insensitively, and some look up the collection id.

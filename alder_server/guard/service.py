@@ -35,7 +35,7 @@ REVIEW_S: Final = 0.5
 _SPREAD_S_MAX: Final = 2.0
 _SPREAD_POLL_S: Final = 0.005
 _NO_CATALOG: Final = Snapshot()
-_STRANGER: Final = Principal("", "")
+_UNAUTHENTICATED: Final = Principal("", "")
 
 
 class Guard:
@@ -119,7 +119,7 @@ class Guard:
         finally:
             self._allowed(call)
         if isinstance(response, access_pb2.AccessChanged | access_pb2.CreateTokenResponse):
-            await self._spread(response.revision)
+            await self._wait_for_revision(response.revision)
         return call.trimmed(response)
 
     async def _upload(
@@ -176,7 +176,7 @@ class Guard:
         """Returns the caller's principal, privileges and host, and whether the call is
         forwarded.
         """
-        shown, client, principal = CREDENTIALS.get(), _host_of(CALLER.get()), _STRANGER
+        shown, client, principal = CREDENTIALS.get(), _host_of(CALLER.get()), _UNAUTHENTICATED
         try:
             principal = await self._authenticator.principal_of(shown, self._snapshot().access)
             is_passed_on = principal is A_NODE and bool(on_behalf_of)
@@ -211,7 +211,7 @@ class Guard:
             call.review()
             self._watch(call)
 
-    async def _spread(self, revision: int) -> None:
+    async def _wait_for_revision(self, revision: int) -> None:
         """Waits briefly until all processes have the catalog revision with a privilege change.
 
         The change then applies to the next call, whichever process receives it.

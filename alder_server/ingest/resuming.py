@@ -69,7 +69,7 @@ class Uploads:
         self._collection = collection
         self._begun: list[Upload] = []
         self._seen: Counter[str] = Counter()
-        self._claims = _Claims() if resumable else None
+        self._locks = _FileLocks() if resumable else None
 
     @property
     def stored(self) -> int:
@@ -97,25 +97,25 @@ class Uploads:
                 err=True,
             )
 
-    def how_far(self) -> str:
+    def describe_progress(self) -> str:
         """Describes how much is stored, and what running the command again would do."""
-        told = f"{self.stored:,} events were stored so far"
+        summary = f"{self.stored:,} events were stored so far"
         if self._begun and self._begun[-1].is_sending:
-            told += f", and perhaps the next batch of {self._begun[-1].name}"
+            summary += f", and perhaps the next batch of {self._begun[-1].name}"
         again = [upload.name for upload in self._begun if not upload.can_resume]
         if not again:
-            return f"{told}; run the same command again to resume"
+            return f"{summary}; run the same command again to resume"
         names = again[0] + (f" and {len(again) - 1:,} more" if again[1:] else "")
-        return f"{told}; another run sends all of {names} again"
+        return f"{summary}; another run sends all of {names} again"
 
     def close(self) -> None:
         """Releases this run's file locks, so that other runs can resume the files."""
-        if self._claims is not None:
-            self._claims.close()
+        if self._locks is not None:
+            self._locks.close()
 
     def _find(self, source: DocumentInput) -> Upload:
         unnamed = Upload(source.name, self._connection.producer(self._collection))
-        if self._claims is None or (fingerprint := source.fingerprint()) is None:
+        if self._locks is None or (fingerprint := source.fingerprint()) is None:
             return unnamed
         # A file that is listed twice is sent twice. The producer name includes Alder's version,
         # because another version may split the file into records differently.
@@ -126,7 +126,7 @@ class Uploads:
             progress = producer.progress()
         except NotSupportedError:
             return unnamed
-        if not self._claims.take(f"{progress.topic_id}/{name}"):
+        if not self._locks.take(f"{progress.topic_id}/{name}"):
             unnamed.notice = "another run is sending this file too; both append all of it"
             return unnamed
         if progress.documents:
@@ -152,7 +152,7 @@ def _forget(uploads: Sequence[Upload]) -> None:
         list(threads.map(Producer.forget, producers))
 
 
-class _Claims:
+class _FileLocks:
     """Per-file locks that distinguish an ingest running on this machine from an interrupted one.
 
     Each lock covers one byte of an empty file, so all locks share one descriptor and are released

@@ -25,17 +25,17 @@ ShardKey = tuple[int, int]
 Reports = Mapping[ShardKey, leaf_pb2.ReplicaReport]
 
 
-class Lead:
+class PeerPositions:
     """The recent history of the positions of a shard's other replicas."""
 
     def __init__(self) -> None:
         self._seen: deque[tuple[float, PositionVector]] = deque()
 
-    def saw(self, now_s: float, others: list[leaf_pb2.ReplicaReport]) -> None:
+    def record(self, now_s: float, others: list[leaf_pb2.ReplicaReport]) -> None:
         """Records the highest positions among the replicas that can serve queries."""
-        sound = [PositionVector.from_proto(one.positions) for one in others if not _fault(one)]
-        if sound:
-            self._seen.append((now_s, reduce(PositionVector.merged, sound)))
+        healthy = [PositionVector.from_proto(one.positions) for one in others if not _fault(one)]
+        if healthy:
+            self._seen.append((now_s, reduce(PositionVector.merged, healthy)))
 
     def at(self, time_s: float) -> PositionVector:
         """Returns the last positions recorded by ``time_s``, or else the oldest recorded ones.
@@ -67,7 +67,7 @@ class Readiness:
         self._directory = directory
         self._lag_s = lag_s
         self._monotonic_s = monotonic_s
-        self._leads: dict[ShardKey, Lead] = {}
+        self._peer_positions: dict[ShardKey, PeerPositions] = {}
         self._has_started = False
 
     async def started(self) -> list[str]:
@@ -76,16 +76,16 @@ class Readiness:
         Replicas that can't be opened are ignored: a restart would not fix them, and would interrupt
         the other replicas.
         """
-        behind = [] if self._has_started else (await self._look())[0]
+        behind = [] if self._has_started else (await self._check())[0]
         self._has_started |= not behind
         return behind
 
     async def ready(self) -> list[str]:
         """Fails while a serving replica lags or can't serve queries."""
-        behind, faults = await self._look()
+        behind, faults = await self._check()
         return behind + faults
 
-    async def _look(self) -> tuple[list[str], list[str]]:
+    async def _check(self) -> tuple[list[str], list[str]]:
         snapshot, now_s = self._follower.snapshot, self._monotonic_s()
         shards = {
             (collection.collection_id, shard.shard): (f"{name}/{shard.shard}", shard.leaves)
@@ -99,11 +99,15 @@ class Readiness:
         own = await self._reports(self._node_id)
         if own is None:
             return [f"{self._node_id} is not live in the catalog, or does not respond"], []
-        self._leads = {key: self._leads.get(key) or Lead() for key in shards}
+        self._peer_positions = {
+            key: self._peer_positions.get(key) or PeerPositions() for key in shards
+        }
         behind, faults = [], []
         for key, (name, _) in shards.items():
-            self._leads[key].saw(now_s, [one[key] for one in answers if one and key in one])
-            due = self._leads[key].at(now_s - self._lag_s)
+            self._peer_positions[key].record(
+                now_s, [one[key] for one in answers if one and key in one]
+            )
+            due = self._peer_positions[key].at(now_s - self._lag_s)
             report = own.get(key, leaf_pb2.ReplicaReport())
             if report.open and not PositionVector.from_proto(report.positions).reaches(due):
                 behind.append(f"{name}: this replica is behind the other replicas")

@@ -36,7 +36,7 @@ from leaf.following.service import FollowingLeaves
 from leaf.following.subscriber import SILENT_S
 from leaf.following.watermark import Watermark
 
-APPLYING: Final = "applying"
+WRITER: Final = "applying"
 UPDATES: Final = "updates"
 
 
@@ -74,12 +74,12 @@ async def query_process(
     remove_leftovers(server.data, name)
     stack.callback(remove_leftovers, server.data, name)
     security = await server.security(stack)
-    applying, bulk = (
-        siblings.channel(stack, APPLYING, security.without_tls().channels) for _ in range(2)
+    writer, bulk = (
+        siblings.channel(stack, WRITER, security.without_tls().channels) for _ in range(2)
     )
-    catalog = wrapped(clients.catalog_client(applying), _passing_on)
-    cluster = wrapped(clients.cluster_client(applying), _passing_on)
-    log = wrapped(clients.log_client(applying), _passing_on)
+    catalog = wrapped(clients.catalog_client(writer), _forwarding)
+    cluster = wrapped(clients.cluster_client(writer), _forwarding)
+    log = wrapped(clients.log_client(writer), _forwarding)
     follower = await follow(stack, catalog)
     security.follow(follower)
     if security.guard:
@@ -89,10 +89,10 @@ async def query_process(
     await start(stack, leaves.start, leaves.close)
     share_metrics(stack, server.metrics_port, leaves.samples)
     directory = Directory(follower)
-    directory.add_tailer(TAILER_ID, clients.tailer_client(applying))
+    directory.add_tailer(TAILER_ID, clients.tailer_client(writer))
     for leaf in server.leaf_ids:
         channel = siblings.channel(stack, leaf)
-        following = leaves.leaf(wrapped(clients.leaf_client(channel), _passing_on))
+        following = leaves.leaf(wrapped(clients.leaf_client(channel), _forwarding))
         directory.add_leaf(leaf, following, clients.proof_client(channel))
     others = [siblings.channel(stack, other) for other in siblings.names if other != name]
     aggregator = Aggregator(
@@ -113,7 +113,7 @@ async def query_process(
         PROOF: aggregator.prover,
         LOG: log,
         CATALOG: catalog,
-        ACCESS: wrapped(clients.access_client(applying), _passing_on),
+        ACCESS: wrapped(clients.access_client(writer), _forwarding),
         CLUSTER: cluster,
         CHECKPOINTS: clients.checkpoint_client(bulk),
     }
@@ -128,7 +128,7 @@ async def _note_revisions(follower: CatalogFollower, revisions: Watermark, place
 
 
 @contextmanager
-def _passing_on() -> Iterator[None]:
+def _forwarding() -> Iterator[None]:
     """Converts connection errors into an error that says the writer process is down.
 
     Otherwise the aggregator would avoid the leaf as unreachable, although this process can still

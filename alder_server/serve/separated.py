@@ -27,7 +27,7 @@ from alder_server.nodes.parts import (
     start,
 )
 from alder_server.nodes.process import say_ready
-from alder_server.serve.query_process import APPLYING, UPDATES, Siblings, query_process
+from alder_server.serve.query_process import UPDATES, WRITER, Siblings, query_process
 from alder_server.serve.shares import share_of
 from alder_server.serve.standalone import Standalone, ingest_parts, remove_leftovers
 from alder_server.serve.supervisor import Child, Supervisor
@@ -45,7 +45,7 @@ def run_separated(server: Standalone, processes: int) -> None:
         server = replace(server, listen=listen, settings=share_of(server.settings, processes))
         names = [f"query-{number}" for number in range(1, processes + 1)]
         siblings = Siblings(Path(sockets), names, Watermark(processes + 1), Watermark(processes))
-        supervisor.start([Child(0, APPLYING, partial(_applying_process, server, siblings))])
+        supervisor.start([Child(0, WRITER, partial(_writer_process, server, siblings))])
         remove_leftovers(server.data)
         supervisor.start(
             [
@@ -57,7 +57,7 @@ def run_separated(server: Standalone, processes: int) -> None:
         supervisor.run_until_signal()
 
 
-async def _applying_process(server: Standalone, siblings: Siblings, stack: AsyncExitStack) -> str:
+async def _writer_process(server: Standalone, siblings: Siblings, stack: AsyncExitStack) -> str:
     security = (await server.security(stack)).without_tls()
     parts = await ingest_parts(stack, server)
     security.follow(parts.follower, siblings.revisions.all_have)
@@ -68,7 +68,7 @@ async def _applying_process(server: Standalone, siblings: Siblings, stack: Async
     )
 
     @contextmanager
-    def telling() -> Iterator[None]:
+    def publishing() -> Iterator[None]:
         """Publishes a snapshot after a call, so the next query sees what it changed or reported."""
         yield
         siblings.watermark.raise_to(0, publisher.publish())
@@ -76,20 +76,20 @@ async def _applying_process(server: Standalone, siblings: Siblings, stack: Async
     for name, leaf in parts.leaves.items():
         leaf.watch(publisher.publish)
         await serve(
-            stack, siblings.address(name), {LEAF: wrapped(leaf, telling), PROOF: leaf.prover}
+            stack, siblings.address(name), {LEAF: wrapped(leaf, publishing), PROOF: leaf.prover}
         )
     services = {
         LOG: parts.log,
         CHECKPOINTS: parts.checkpoints,
-        CATALOG: wrapped(parts.controller, telling),
-        ACCESS: wrapped(parts.controller.access, telling),
-        CLUSTER: wrapped(parts.cluster, telling),
-        TAILER: wrapped(parts.tailer, telling),
+        CATALOG: wrapped(parts.controller, publishing),
+        ACCESS: wrapped(parts.controller.access, publishing),
+        CLUSTER: wrapped(parts.cluster, publishing),
+        TAILER: wrapped(parts.tailer, publishing),
     }
-    await serve(stack, siblings.address(APPLYING), security.services(services), security.server())
+    await serve(stack, siblings.address(WRITER), security.services(services), security.server())
     stack.push_async_callback(parts.controller.drain)
     await start(stack, publisher.start, publisher.close)
-    return APPLYING
+    return WRITER
 
 
 @contextmanager

@@ -52,19 +52,19 @@ class Child:
     def wait_until_ready(self) -> None:
         """Waits until the process is ready. Raises its startup error if it failed."""
         try:
-            told = self._report.recv()
+            reported = self._report.recv()
         except EOFError:
-            told = AlderError(Reason.UNAVAILABLE, f"{self.name} exited before it was ready")
-        if isinstance(told, Exception):
-            raise told
+            reported = AlderError(Reason.UNAVAILABLE, f"{self.name} exited before it was ready")
+        if isinstance(reported, Exception):
+            raise reported
 
     def ending(self) -> str:
         """Waits for the process to exit, and returns a message that says why it did."""
         self.process.join()
         with suppress(EOFError):
             while self._report.poll():
-                if isinstance(told := self._report.recv(), Exception):
-                    return f"{self.name} failed: {told}"
+                if isinstance(reported := self._report.recv(), Exception):
+                    return f"{self.name} failed: {reported}"
         return f"{self.name} exited with code {self.process.exitcode}"
 
     def _run(self, reporting: Connection) -> None:

@@ -58,8 +58,8 @@ def temporary_server(kept: Path | None) -> Iterator[TemporaryServer]:
         assert keeper.stdout is not None
         ready = _READY.match(os.fsdecode(keeper.stdout.readline()))
         if ready is None:
-            said = (directory / _LOG).read_text(errors="replace").strip().rpartition("\n")[2]
-            raise CommandError(f"the server did not start: {said.removeprefix('alder: ')}")
+            last_line = (directory / _LOG).read_text(errors="replace").strip().rpartition("\n")[2]
+            raise CommandError(f"the server did not start: {last_line.removeprefix('alder: ')}")
         yield TemporaryServer(directory, ready[1], ready[2])
 
 

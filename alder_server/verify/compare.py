@@ -18,7 +18,7 @@ from alder.contract.replica_digests import totals_compare
 from alder.errors import AlderError, Reason
 from alder.v1 import proof_pb2
 from alder_server.verify import bisect
-from alder_server.verify.model import Coverage, Finding, Kind, Range, ShardProof
+from alder_server.verify.model import Coverage, Finding, Kind, Range, ShardResult
 from leaf.calls.proof import ProofCalls
 from leaf.verify.predicate_digests import Condition
 
@@ -44,7 +44,7 @@ class Limits:
     timeout_s: float
 
 
-async def patiently(call: Callable[[], Awaitable[T]], patience_s: float = PATIENCE_S) -> T:
+async def with_retries(call: Callable[[], Awaitable[T]], patience_s: float = PATIENCE_S) -> T:
     """Retries a call while a shard is unavailable. Raises the last error after ``patience_s``."""
     end_s = time.monotonic() + patience_s
     while True:
@@ -80,7 +80,7 @@ class ShardComparison:
         self._findings: list[Finding] = []
         self._more = 0
 
-    async def run(self) -> ShardProof:
+    async def run(self) -> ShardResult:
         """Compares the shard. Raises AlderError if the shard does not respond."""
         asked = [
             part
@@ -92,16 +92,16 @@ class ShardComparison:
             self._add(_damaged(self._shard, damage))
         taken_in = self._compare_totals(serving, log)
         await self._bisect(asked, serving, log)
-        sound = not serving.damaged
-        conditions = await self._compare_answers() if self._answers_compare and sound else 0
-        stored = await patiently(self._check_stored)
+        intact = not serving.damaged
+        conditions = await self._compare_answers() if self._answers_compare and intact else 0
+        stored = await with_retries(self._check_stored)
         for what in stored.damage:
             self._add(Finding(Kind.DAMAGED, self._shard, what))
         if self._more:
             detail = f"and {self._more:,} more differences, which are not listed"
-            kind = Kind.ALTERED if sound else Kind.UNREADABLE
+            kind = Kind.ALTERED if intact else Kind.UNREADABLE
             self._findings.append(Finding(kind, self._shard, detail))
-        return ShardProof(
+        return ShardResult(
             shard=self._shard,
             leaf=self._leaf,
             rows=sum(one.rows for one in log.ranges),
@@ -137,7 +137,7 @@ class ShardComparison:
             ranges=map(_range, ranges),
             rows=rows,
         )
-        serving = await patiently(lambda: self._serving.digest(request, self._limits.timeout_s))
+        serving = await with_retries(lambda: self._serving.digest(request, self._limits.timeout_s))
         request.floor.CopyFrom(serving.floor)
         if serving.HasField("oldest_us"):
             request.oldest_us = serving.oldest_us
@@ -161,8 +161,8 @@ class ShardComparison:
         if not totals_compare(self._collection):
             return False
         at = self._coverage.at
-        stand = [PositionVector.from_proto(one.positions) for one in (serving, log)]
-        if not (self._coverage.whole and all(at.reaches(one) for one in stand)):
+        positions_reached = [PositionVector.from_proto(one.positions) for one in (serving, log)]
+        if not (self._coverage.whole and all(at.reaches(one) for one in positions_reached)):
             return False
         if (serving.total_digest, serving.rows_born) != (log.total_digest, log.rows_born):
             detail = (
@@ -222,7 +222,7 @@ class ShardComparison:
             ranges=[] if self._coverage.whole else map(_range, self._coverage.ranges),
             conditions=[one.to_proto() for one in conditions],
         )
-        serving = await patiently(lambda: self._serving.probe(request, self._limits.timeout_s))
+        serving = await with_retries(lambda: self._serving.probe(request, self._limits.timeout_s))
         request.at.CopyFrom(self._built_to().to_proto())
         request.scan = True
         log = await self._log.probe(request)

@@ -97,34 +97,32 @@ def _without_beginning(coverage: Coverage, collection: Collection) -> Coverage:
     return replace(coverage, deaths=False, refusals=(*coverage.refusals, refusal))
 
 
-def _sampled(
-    coverage: Coverage, collection: Collection, fraction: float, chance: Random
-) -> Coverage:
+def _sampled(coverage: Coverage, collection: Collection, fraction: float, rng: Random) -> Coverage:
     if collection.keyed:
         count = max(1, round(fraction * len(coverage.shards)))
         if count == len(coverage.shards):
             return coverage
-        shards = tuple(sorted(chance.sample(coverage.shards, count)))
-        told = f"{count} of {len(coverage.shards)} shards"
-        return replace(coverage, shards=shards, sampled=told)
-    ranges = [part for one in coverage.ranges for part in _some(one, fraction, chance)]
+        shards = tuple(sorted(rng.sample(coverage.shards, count)))
+        description = f"{count} of {len(coverage.shards)} shards"
+        return replace(coverage, shards=shards, sampled=description)
+    ranges = [part for one in coverage.ranges for part in _some(one, fraction, rng)]
     offsets = sum(one.offsets for one in ranges)
-    told = f"{offsets:,} of {coverage.offsets:,} offsets"
-    return replace(coverage, ranges=tuple(ranges), whole=False, sampled=told)
+    description = f"{offsets:,} of {coverage.offsets:,} offsets"
+    return replace(coverage, ranges=tuple(ranges), whole=False, sampled=description)
 
 
-def _some(one: Range, fraction: float, chance: Random) -> list[Range]:
+def _some(one: Range, fraction: float, rng: Random) -> list[Range]:
     """Picks random blocks of a range, always including the last one. Adjacent blocks are merged.
 
     A file must be read from its beginning, so it is compared completely or not at all.
     """
     if one.key[0] != LOG_SOURCE:
-        return [one] if chance.random() < fraction else []
+        return [one] if rng.random() < fraction else []
     size = BLOCK_OFFSETS * -(-one.offsets // (BLOCK_OFFSETS * BLOCKS_PER_PARTITION_MAX))
     first, last = one.begin // size, (one.end - 1) // size
     count = round(fraction * (last - first))
     found: list[Range] = []
-    for block in [*sorted(chance.sample(range(first, last), min(count, last - first))), last]:
+    for block in [*sorted(rng.sample(range(first, last), min(count, last - first))), last]:
         begin, end = max(one.begin, block * size), min(one.end, (block + 1) * size)
         if found and found[-1].end == begin:
             begin = found.pop().begin

@@ -69,7 +69,7 @@ class Refusal:
 
 
 @dataclass(frozen=True, slots=True)
-class ShardProof:
+class ShardResult:
     """The result for one replica of a shard: how much was compared, and the differences."""
 
     shard: int
@@ -126,7 +126,7 @@ class Report:
     seed: int
     coverage: Coverage
     shards_total: int
-    shards: tuple[ShardProof, ...]
+    shards: tuple[ShardResult, ...]
     index_checks: int
     elapsed_s: float
     findings: tuple[Finding, ...] = field(default=())

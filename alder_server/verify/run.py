@@ -20,9 +20,9 @@ from alder.contract.log_reach import unaccepted_losses
 from alder.errors import AlderError, Reason
 from alder.rpc.clients import catalog_client, log_client, proof_client
 from alder.v1 import catalog_pb2, log_pb2, proof_pb2
-from alder_server.verify.compare import Limits, ShardComparison, patiently
+from alder_server.verify.compare import Limits, ShardComparison, with_retries
 from alder_server.verify.coverage import Wanted, coverage_of
-from alder_server.verify.model import Coverage, Finding, Kind, Refusal, Report, ShardProof
+from alder_server.verify.model import Coverage, Finding, Kind, Refusal, Report, ShardResult
 from alder_server.verify.replay import TAILER_SETTINGS, replayed, scratch_directory
 from tailer.discovery.reach import Reach, reach_of
 from tailer.settings import KafkaSettings
@@ -56,14 +56,14 @@ async def prove(settings: ProofSettings, tell: Tell) -> Report:
     """Rebuilds a collection and compares it with the serving one. Raises AlderError."""
     channel = credentials_for(settings.server).open_channel(settings.server)
     try:
-        return await _Proof(
+        return await _Verification(
             settings, tell, catalog_client(channel), log_client(channel), proof_client(channel)
         ).run()
     finally:
         await channel.close()
 
 
-class _Proof:
+class _Verification:
     def __init__(
         self,
         settings: ProofSettings,
@@ -148,7 +148,7 @@ class _Proof:
             ) -> proof_pb2.DigestResponse:
                 return await self._serving.digest(request, ASK_S_MAX)
 
-            answer = await patiently(ask)
+            answer = await with_retries(ask)
             reached = reached.merged(PositionVector.from_proto(answer.positions))
         return reached
 
@@ -188,10 +188,10 @@ class _Proof:
             why = error.message
         return [Reach(source.name, one.partition, lost=why) for one in source.partitions]
 
-    async def _compared(self, collection: Collection, coverage: Coverage) -> list[ShardProof]:
+    async def _compared(self, collection: Collection, coverage: Coverage) -> list[ShardResult]:
         settings = self._settings
         limits = Limits(settings.wanted.seed, settings.conditions, settings.timeout_s)
-        told = _Progress(self._tell, coverage.offsets)
+        progress = _Progress(self._tell, coverage.offsets)
         async with (
             scratch_directory(settings.scratch) as directory,
             replayed(
@@ -202,10 +202,10 @@ class _Proof:
                 self._tailer_settings,
                 directory,
                 settings.scratch_bytes_max,
-                told.built,
+                progress.built,
             ) as log,
         ):
-            proofs = []
+            results = []
             shards = {shard.shard: shard for shard in collection.shards}
             for place, shard in enumerate(coverage.shards):
                 self._tell(f"comparing shard {shard} ({place + 1} of {len(coverage.shards)})")
@@ -213,8 +213,8 @@ class _Proof:
                     comparison = ShardComparison(
                         collection, shard, coverage, self._serving, log, limits, leaf
                     )
-                    proofs.append(await self._proof_of(comparison, shard, leaf))
-            return proofs
+                    results.append(await self._result_of(comparison, shard, leaf))
+            return results
 
     def _leaves_to_ask(self, shard: Shard) -> list[str]:
         """Returns the live leaves that have a replica of the shard, and records the others as
@@ -245,14 +245,14 @@ class _Proof:
         with connect(self._settings.server) as connection:
             return connection.execute(statement, timeout_s=self._settings.timeout_s).fetchall()
 
-    async def _proof_of(self, comparison: ShardComparison, shard: int, leaf: str) -> ShardProof:
+    async def _result_of(self, comparison: ShardComparison, shard: int, leaf: str) -> ShardResult:
         try:
             return await comparison.run()
         except AlderError as error:
             if error.reason is not Reason.CORRUPT:
                 raise
             finding = Finding(Kind.DAMAGED, shard, error.message)
-            return ShardProof(
+            return ShardResult(
                 shard, 0, 0, 0, 0, 0, 0, taken_in=False, findings=(finding,), leaf=leaf
             )
 
@@ -263,12 +263,12 @@ class _Progress:
     def __init__(self, tell: Tell, offsets: int) -> None:
         self._tell = tell
         self._offsets = offsets
-        self._begun_s = self._told_s = time.monotonic()
+        self._begun_s = self._reported_s = time.monotonic()
 
     def built(self, offsets: int) -> None:
         """Reports the number of offsets built so far, if a progress message is due."""
         now_s = time.monotonic()
-        if now_s - self._told_s >= PROGRESS_S or offsets == self._offsets:
-            self._told_s = now_s
+        if now_s - self._reported_s >= PROGRESS_S or offsets == self._offsets:
+            self._reported_s = now_s
             rate = offsets / max(1e-3, now_s - self._begun_s)
             self._tell(f"built {offsets:,} of {self._offsets:,} offsets ({rate:,.0f} a second)")

@@ -144,7 +144,7 @@ def test_unmet_coverage_is_an_error_that_lists_the_missing_shards(cluster: Clust
     with pytest.raises(AlderError) as caught:
         cluster.ask("select count(*) from ev", policy=coverage(0.51))
     assert caught.value.reason is Reason.UNAVAILABLE
-    assert "coverage policy COVERAGE >= 0.51 not met: only 50.0 % of ev" in caught.value.message
+    assert "policy COVERAGE >= 0.51 not met: only 50.0 % of ev" in caught.value.message
     assert "shard 1 on ev-leaf-1: node ev-leaf-1 is not known here" in caught.value.message
     del cluster.directory.leaves["ev-leaf-0"]
     with pytest.raises(AlderError, match=r"0\.0 % of ev"):
@@ -242,7 +242,7 @@ def test_a_shard_that_lags_fails_the_query_or_is_left_out(cluster: Cluster) -> N
     table, trailer = cluster.ask(sql, policy=stale(10.0))
     assert table.to_pylist() == [{"c": 50, "m": 49}]
     assert trailer.collections[0].lag_us == 10_000_000
-    with pytest.raises(AlderError, match=r"STALENESS <= 9 seconds can't be had.*10\.0 s behind"):
+    with pytest.raises(AlderError, match=r"STALENESS <= 9 seconds not met.*10\.0 s behind"):
         cluster.ask(sql, policy=stale(9.0))
     table, trailer = cluster.ask(sql, policy=stale(9.0, 0.75))
     at_58 = "select count(*), max(n) from ev where n < 58"

@@ -205,7 +205,7 @@ def test_positions_are_not_hedged_to_a_replica_that_is_behind(make, monkeypatch)
     monkeypatch.setattr(hedging, "HANGS_S", 60.0)
     cluster = make("ab", ALWAYS)
     cluster.on["b"].stand_at(10)
-    cluster.aggregator._queries.scatter.router.surveyed(1, {(0, "b"): routing.Unwell.BEHIND})
+    cluster.aggregator._queries.scatter.router.record_poll(1, {(0, "b"): routing.Unhealthy.BEHIND})
     positions = cluster.on["a"].positions
 
     async def slow(request, timeout_s):

@@ -4,7 +4,7 @@ import math
 from collections import Counter
 
 from aggregator.gather.coverage import Coverage
-from aggregator.gather.routing import BUSY_CALLS, SHUNNED_S, Router, Unwell
+from aggregator.gather.routing import BUSY_CALLS, SHUNNED_S, Router, Unhealthy
 from aggregator.protection.hedge_budget import BURST, HedgeBudget, HedgeSettings
 from alder.catalog.model import Collection, Node, Shard, Snapshot
 from alder.catalog.slots import split_evenly
@@ -43,14 +43,14 @@ def test_a_busy_home_leaf_is_avoided_unless_the_other_replica_is_behind() -> Non
     assert chosen(own, "ab") == "a"
     own.in_flight["a"] = BUSY_CALLS
     assert chosen(own, "ab") == "b"
-    own.surveyed(0, {(0, "b"): Unwell.BEHIND})
+    own.record_poll(0, {(0, "b"): Unhealthy.BEHIND})
     assert chosen(own, "ab") == "a"
 
 
 def test_a_poll_result_outweighs_the_catalog() -> None:
     own = router(down="a")
     assert chosen(own, "ab") == "b"
-    own.surveyed(0, {(0, "b"): Unwell.UNAVAILABLE})
+    own.record_poll(0, {(0, "b"): Unhealthy.UNAVAILABLE})
     assert chosen(own, "ab") == "a"
 
 

@@ -108,7 +108,7 @@ def test_a_response_that_lacks_a_shard_fails_the_query(cluster: Cluster) -> None
     with pytest.raises(AlderError) as caught:
         cluster.ask("select count(*) from ev")
     assert caught.value.reason is Reason.UNAVAILABLE
-    assert "broke off" in caught.value.message
+    assert "response ended early" in caught.value.message
 
 
 @pytest.mark.parametrize("reason", [Reason.SCHEMA_CHANGED, Reason.NOT_OWNER])

@@ -12,8 +12,8 @@ from running_queries import ENDLESS, asker, numbered_cluster
 from waiting import WAIT_S_MAX, until
 
 from aggregator.protection.admission import (
-    PLACE_FREE_S_MAX,
     QUIET_TURNS,
+    SLOT_FREE_S_MAX,
     Admission,
     AdmissionSettings,
     Gate,
@@ -76,7 +76,7 @@ def test_constant_new_calls_delay_queued_queries_only_briefly() -> None:
         now_s += 0.001
         admitted = admission.turn(now_s)
     assert admitted == 1
-    assert now_s == pytest.approx(7.0 + PLACE_FREE_S_MAX, abs=0.0011)
+    assert now_s == pytest.approx(7.0 + SLOT_FREE_S_MAX, abs=0.0011)
 
 
 def test_a_refusal_says_when_to_retry() -> None:

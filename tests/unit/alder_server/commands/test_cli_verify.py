@@ -7,7 +7,7 @@ from click.testing import CliRunner
 
 from alder.catalog.positions import PositionVector
 from alder_server.commands.verify import _as_json, _print, verify
-from alder_server.verify.model import Coverage, Finding, Kind, Range, Refusal, Report, ShardProof
+from alder_server.verify.model import Coverage, Finding, Kind, Range, Refusal, Report, ShardResult
 
 LOST = Finding(Kind.LOST, 2, "it is gone", "log/0/17", "k4", '{"k":"k4"}')
 REFUSAL = Refusal("log/0 offsets 0 to 4", "the log begins at offset 5")
@@ -17,7 +17,7 @@ def report(*findings: Finding, refusals: tuple[Refusal, ...] = ()) -> Report:
     at = PositionVector({("log", 0): 20})
     ranges = (Range(("log", 0), 5 if refusals else 0, 20),)
     coverage = Coverage(at, (2,), ranges, not refusals, refusals=refusals)
-    shard = ShardProof(2, 20, 19, 3, 1, 64, 12, taken_in=True, findings=findings)
+    shard = ShardResult(2, 20, 19, 3, 1, 64, 12, taken_in=True, findings=findings)
     return Report("c", 7, coverage, 4, (shard,), index_checks=5, elapsed_s=1.25)
 
 

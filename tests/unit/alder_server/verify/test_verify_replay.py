@@ -22,7 +22,7 @@ from alder.errors import AlderError, Reason
 from alder.v1 import log_pb2, proof_pb2
 from alder_server.verify.compare import Limits, ShardComparison
 from alder_server.verify.coverage import Wanted, coverage_of
-from alder_server.verify.model import Coverage, Kind, Range, ShardProof
+from alder_server.verify.model import Coverage, Kind, Range, ShardResult
 from alder_server.verify.replay import TAILER_SETTINGS, replayed
 from leaf.calls.proof import ProofCalls
 
@@ -87,17 +87,17 @@ def rebuilt(
 
 def compared(
     directory: Path, serving: Log, log: Log, coverage: Coverage, keyed: bool = False
-) -> list[ShardProof]:
+) -> list[ShardResult]:
     """Builds shards from all of ``serving`` and from a part of ``log``, and compares them."""
     collection = collection_of(keyed)
 
-    async def with_both(mine: ProofCalls, other: ProofCalls) -> list[ShardProof]:
+    async def with_both(mine: ProofCalls, other: ProofCalls) -> list[ShardResult]:
         return [
             await ShardComparison(collection, shard, coverage, mine, other, LIMITS).run()
             for shard in coverage.shards
         ]
 
-    async def main() -> list[ShardProof]:
+    async def main() -> list[ShardResult]:
         places = directory / "serving", directory / "log"
         for place in places:
             place.mkdir()
@@ -158,7 +158,7 @@ def test_retention_inherited_from_a_split_is_not_a_finding(tmp_path: Path) -> No
     end = len(records) * STRIDE
     coverage = Coverage(PositionVector({KEY: end}), (0,), (Range(KEY, 0, end),), whole=True)
 
-    async def main() -> list[ShardProof]:
+    async def main() -> list[ShardResult]:
         async with (
             world.prover(world.child(LOW, parent)) as serving,
             world.prover(world.from_start(LOW)) as log,
@@ -194,7 +194,7 @@ class Lying:
 
 
 def test_a_condition_that_finds_different_rows_is_reported(tmp_path: Path) -> None:
-    async def main() -> ShardProof:
+    async def main() -> ShardResult:
         collection, coverage = collection_of(), covered()
         async with rebuilt(collection, coverage, Log(), tmp_path) as log:
             made = [await log.conditions("c", (1, shard), 1, 1) for shard in coverage.shards]
