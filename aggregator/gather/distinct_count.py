@@ -1,11 +1,11 @@
-"""Counts distinct values over several leaves exactly, and fetches those of a segment only once.
+"""Counts distinct values across leaves exactly, fetching each sealed segment's values only once.
 
-To know which values two leaves share, all values must be compared, so they have to come here:
-anything less is an estimate (E. Kushilevitz, N. Nisan, "Communication Complexity", 1997, chapter
-1). But sealed segments do not change. Their values are cached here as hashes
-(:mod:`aggregator.gather.distinct_numbers`), with the union over all leaves, under a name that the
-leaf gives to its segments and their living rows. A leaf for which this name is still right sends
-only the values of its live tail. Values that can't be hashed are compared as they are.
+An exact count needs all values in one place, because anything less can only estimate which values
+two leaves share (E. Kushilevitz, N. Nisan, "Communication Complexity", 1997, chapter 1). But sealed
+segments do not change. So the aggregator caches their values as hashes
+(:mod:`aggregator.gather.distinct_numbers`), along with the union over all leaves. The cache key is
+a name that the leaf derives from its segments and their live rows. While that name is unchanged,
+the leaf sends only the values of its live tail. Values that can't be hashed are compared directly.
 """
 
 import asyncio
@@ -27,14 +27,16 @@ from alder.runtime.lru import Recent
 from alder.v1 import leaf_pb2
 
 Call = Callable[[leaf_pb2.WantedGroups], Awaitable[Gathered]]
-"""Asks all leaves."""
+"""Requests the wanted values from all leaves."""
 Key = tuple[int, bytes]
-"""The id of a collection, and a fragment."""
+"""A cache key: the collection id and the serialized fragment."""
 
 
 @dataclass(frozen=True, slots=True)
 class SealedValues:
-    """The values of sealed segments by the name that the leaf gave them, and their union."""
+    """The cached values of each leaf's sealed segments, by the leaf's name for them, and their
+    union.
+    """
 
     sets: Mapping[bytes, HashedValues] = field(default_factory=dict)
     union: HashedValues = NOTHING
@@ -46,15 +48,15 @@ class SealedValues:
 
 
 SealedValuesCache = Recent[Key, SealedValues]
-"""The sealed values of the most recently used fragments, bounded in bytes."""
+"""Caches the sealed values of the most recently used fragments, up to a size in bytes."""
 
 
 async def count_distinct(
     call: Call, column: str, key: Key, values: SealedValuesCache, keeps: bool
 ) -> Gathered:
-    """One row with the number of distinct values in a column over all leaves, without NULL.
+    """Returns one row with the number of distinct non-NULL values of a column across all leaves.
 
-    ``keeps``: values of sealed segments are cached, and leaves need not send those that are. Raises
+    With ``keeps``, the values of sealed segments are cached and leaves don't resend them. Raises
     AlderError.
     """
     before = (values.get(key) if keeps else None) or SealedValues()
@@ -89,7 +91,7 @@ async def count_distinct(
 
 @dataclass(frozen=True, slots=True)
 class _Part:
-    """Values that a leaf sent; ``name`` is that of its sealed segments, empty for the live tail."""
+    """Values that a leaf sent. ``name`` identifies its sealed segments; empty for the live tail."""
 
     name: bytes
     values: pa.ChunkedArray
@@ -114,7 +116,7 @@ def _hashed(values: pa.ChunkedArray) -> HashedValues:
 def _together(
     sealed: Mapping[bytes, HashedValues], others: Sequence[HashedValues], before: SealedValues
 ) -> tuple[int, SealedValues]:
-    """The number of distinct values, and the sealed values to cache. Raises NotHashableError."""
+    """Returns the distinct count and the sealed values to cache. Raises NotHashableError."""
     after = before
     if sealed.keys() != before.sets.keys():
         after = SealedValues(sealed, union_of(list(sealed.values())))
