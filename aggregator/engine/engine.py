@@ -20,6 +20,7 @@ from typing import Final
 import duckdb
 import pyarrow as pa
 
+from aggregator.engine.conversions import converted, result_type
 from aggregator.engine.copies import Copies
 from aggregator.engine.results import collected
 from aggregator.engine.tables import with_tables
@@ -167,7 +168,7 @@ def run(
 ) -> pa.Table:
     """Runs a statement over its inputs; each field of the result has its SQL type as metadata.
 
-    VARIANT becomes JSON text, because Arrow clients can't read it. Raises AlderError.
+    Columns whose types Arrow lacks are converted, such as VARIANT to JSON. Raises AlderError.
     """
     while True:
         try:
@@ -191,9 +192,8 @@ def _result(
         relation = cursor.sql(sql)
         names = list(relation.columns)
         types = [str(entry) for entry in relation.types]
-        if any(map(_conversion, types)):
-            relation = cursor.sql(_converted(sql, types))
-            types = [str(entry) for entry in relation.types]
+        if conversion := converted(sql, types):
+            relation = cursor.sql(conversion)
         reader = (relation.limit(0) if only_columns else relation).to_arrow_reader(BATCH_ROWS)
         table = collected(
             reader.schema,
@@ -207,29 +207,9 @@ def _result(
         raise _as_engine_error(error) from error
     fields = [
         table.schema.field(index).with_name(name).with_metadata({SQL_TYPE_KEY: sql_type.encode()})
-        for index, (name, sql_type) in enumerate(zip(names, types, strict=True))
+        for index, (name, sql_type) in enumerate(zip(names, map(result_type, types), strict=True))
     ]
     return pa.Table.from_arrays(table.columns, schema=pa.schema(fields))
-
-
-def _conversion(sql_type: str) -> str:
-    """The SQL around a column that Arrow can't carry as it is; "" for others."""
-    if sql_type == "TIME WITH TIME ZONE":
-        return "timezone(INTERVAL 0 HOUR, {})"  # Arrow would drop the offset.
-    return "CAST({} AS JSON)" if "VARIANT" in sql_type else ""
-
-
-def _converted(sql: str, types: Sequence[str]) -> str:
-    """The statement with the conversion of each column.
-
-    The inner columns get new names, because several columns may have the same name.
-    """
-    columns = [f"r{position}" for position in range(len(types))]
-    items = [
-        _conversion(sql_type).format(column) or column
-        for column, sql_type in zip(columns, types, strict=True)
-    ]
-    return f"SELECT {', '.join(items)} FROM ({sql}) AS result({', '.join(columns)})"
 
 
 def _query(session: Session, entry: Input) -> str:
@@ -331,6 +311,8 @@ def translated(error: duckdb.Error, user_names: Mapping[str, str]) -> AlderError
         return AlderError(reason, "the engine failed on this query; try to write it differently")
     lines = str(error).splitlines() or ["the query failed"]
     sentence = lines[0]
+    if sentence.endswith("destination type INT128") and "Type UINT128" in sentence:
+        sentence += "; to return a UHUGEINT this large, cast it to VARCHAR"
     if reason is Reason.WRONG_TYPE and _NO_COLUMN.search(sentence):
         reason = Reason.UNKNOWN_COLUMN
     return AlderError(reason, in_user_names(sentence, user_names))

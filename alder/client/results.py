@@ -14,11 +14,11 @@ from typing import Final
 import pyarrow as pa
 
 from alder.catalog.positions import PositionVector
+from alder.client.conversion.json_type import marked, with_schema
 from alder.client.endpoint import ResponseStream
 from alder.client.errors import Error, InternalError
 from alder.client.token import Token
 from alder.client.values import Row, rows
-from alder.contract.arrow_ipc import SQL_TYPE_KEY
 from alder.contract.plan_classes import label_of
 from alder.errors import Reason
 from alder.v1 import leaf_pb2, query_pb2
@@ -220,7 +220,7 @@ class ResultStream:
         return self._info
 
     def __iter__(self) -> Iterator[pa.RecordBatch]:
-        return (batch.cast(self.schema) for batch in self._batches)
+        return (with_schema(batch, self.schema) for batch in self._batches)
 
     def rows(self) -> Iterator[Row]:
         """The rows that were not read yet, as Python values."""
@@ -288,20 +288,6 @@ class _ArrowSource(io.RawIOBase):
                 self._trailer = response.trailer
             self._piece = memoryview(response.arrow)
         return True
-
-
-def marked(field: pa.Field) -> pa.Field:
-    """The field, with Arrow's JSON type if it holds JSON text."""
-    sql_type = (field.metadata or {}).get(SQL_TYPE_KEY, b"").decode()
-    return field.with_type(_json_type(field.type, sql_type))
-
-
-def _json_type(data_type: pa.DataType, sql_type: str) -> pa.DataType:
-    if sql_type == "JSON" and pa.types.is_string(data_type):
-        return pa.json_()
-    if sql_type.endswith("[]") and pa.types.is_list(data_type):
-        return pa.list_(_json_type(data_type.value_type, sql_type.removesuffix("[]")))
-    return data_type
 
 
 def _engine_name(engine: leaf_pb2.FragmentEngine) -> str:

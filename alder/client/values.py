@@ -16,7 +16,8 @@ from typing import Any, Final
 
 import pyarrow as pa
 
-from alder.client.conversion.times import has_other_times, python_value
+from alder.client.conversion.json_type import is_json
+from alder.client.conversion.times import has_other_times, in_microseconds, innermost, python_value
 
 Row = tuple[Any, ...]
 _HUGEINT: Final = pa.decimal128(38, 0)
@@ -57,16 +58,16 @@ def unique_names(names: Iterable[str]) -> list[str]:
 
 def _values(column: pa.Array) -> list[Any]:
     data_type = column.type
-    if pa.types.is_timestamp(data_type) and data_type.unit == "ns":
-        column = column.cast(pa.timestamp("us", data_type.tz), safe=False)
-    elif pa.types.is_time64(data_type) and data_type.unit == "ns":
-        column = column.cast(pa.time64("us"), safe=False)
-    elif pa.types.is_duration(data_type) and data_type.unit == "ns":
-        column = column.cast(pa.duration("us"), safe=False)
-    values: list[Any] = (
-        list(map(python_value, column)) if has_other_times(column) else column.to_pylist()
-    )
-    convert = _of_json if isinstance(data_type, pa.JsonType) else _converter(data_type)
+    nested = data_type.num_fields > 0
+    values: list[Any]
+    if has_other_times(column) or (
+        nested and any(in_microseconds(one.type) is not None for one in innermost(column))
+    ):
+        values = list(map(python_value, column))
+    else:
+        coarse = in_microseconds(data_type)
+        values = (column if coarse is None else column.cast(coarse, safe=False)).to_pylist()
+    convert = _of_json if is_json(data_type) else _converter(data_type)
     return values if convert is None else [None if v is None else convert(v) for v in values]
 
 

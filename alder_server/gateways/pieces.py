@@ -1,18 +1,8 @@
 """Reads the Arrow stream of a result while it arrives."""
 
-import re
 from contextlib import suppress
-from typing import Final
 
 import pyarrow as pa
-
-from alder.contract.arrow_ipc import SQL_TYPE_KEY
-from alder.errors import AlderError, Reason
-
-_UNREADABLE: Final = re.compile(
-    r""""[^"]*"|'[^']*'|\b(BIT|BIGNUM|UHUGEINT|TIME WITH TIME ZONE)(?=[,)\[]|$)"""
-)
-"""Types that come as the engine's bytes, with a sign, or without an offset. Skips quoted names."""
 
 
 class Pieces:
@@ -25,10 +15,7 @@ class Pieces:
         self._missing_bytes = 0
 
     def add(self, piece: bytes, last: bool) -> pa.Table | None:
-        """The rows that are complete with this piece; None if it is too early to tell.
-
-        Raises AlderError(UNSUPPORTED) for a column whose values would be wrong.
-        """
+        """The rows that are complete with this piece; None if it is too early to tell."""
         self._parts.append(piece)
         self._missing_bytes -= len(piece)
         if self._missing_bytes > 0 and not last:
@@ -37,9 +24,7 @@ class Pieces:
         end = len(data) if last else self._take_whole_messages(data)
         if not end:
             return None
-        table = pa.ipc.open_stream(data[:end]).read_all()
-        _check_types(table.schema)
-        return table
+        return pa.ipc.open_stream(data[:end]).read_all()
 
     def _take_whole_messages(self, data: pa.Buffer) -> int:
         source = pa.BufferReader(data)
@@ -53,11 +38,3 @@ class Pieces:
         # A very large message is not copied again for each of its pieces.
         self._missing_bytes = len(data) // 2 if end == begin else 0
         return int(end)
-
-
-def _check_types(schema: pa.Schema) -> None:
-    for field in schema:
-        sql_type = (field.metadata or {}).get(SQL_TYPE_KEY, b"").decode()
-        if name := next(filter(None, _UNREADABLE.findall(sql_type)), None):
-            message = f"the {name} in column {field.name!r} can't be sent; cast it to VARCHAR"
-            raise AlderError(Reason.UNSUPPORTED, message)

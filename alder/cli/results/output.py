@@ -34,7 +34,10 @@ def write(form: str, schema: pa.Schema, batches: Iterable[pa.RecordBatch], sink:
     try:
         _WRITERS[form](schema, batches, sink)
     except (pa.ArrowNotImplementedError, pa.ArrowInvalid) as error:
-        raise CommandError(f"the result can't be written as {form}: {error}") from error
+        raise CommandError(
+            f"the result can't be written as {form}: {error}; "
+            "cast the column to VARCHAR, or choose another --format"
+        ) from error
 
 
 @contextmanager

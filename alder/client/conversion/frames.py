@@ -5,7 +5,8 @@ from typing import TYPE_CHECKING, Any
 import pyarrow as pa
 
 from alder.client import values
-from alder.client.conversion.times import durations, has_other_times, python_value
+from alder.client.conversion.json_type import with_schema
+from alder.client.conversion.times import durations, has_other_times, innermost, python_value
 from alder.client.errors import DataError
 from alder.errors import Reason
 
@@ -41,33 +42,54 @@ def to_polars(table: pa.Table) -> "polars.DataFrame":
 
     table = table.rename_columns(values.unique_names(table.column_names))
     huge = [field.name for field in table.schema if values.is_hugeint(field.type)]
-    frame = polars.DataFrame(_without_intervals(_without_extensions(table)))
+    frame = polars.DataFrame(_for_polars(_without_extensions(table)))
     return frame.with_columns(polars.col(name).cast(polars.Int128) for name in huge)
 
 
 def _needs_objects(column: pa.ChunkedArray) -> bool:
-    """True for times that pandas lacks. Without a zone it has those of every year."""
+    """True if the column has unions or times that pandas lacks.
+
+    pandas has timestamps of every year, but only without a time zone.
+    """
     if pa.types.is_timestamp(column.type) and column.type.tz is None:
         return False
-    return any(map(has_other_times, column.chunks))
-
-
-def _without_extensions(table: pa.Table) -> pa.Table:
-    return table.cast(
-        pa.schema([field.with_type(values.plain_type(field.type)) for field in table.schema])
+    return any(
+        pa.types.is_union(part.type) or part.type == pa.time64("ns") or has_other_times(part)
+        for part in _parts(column)
     )
 
 
-def _without_intervals(table: pa.Table) -> pa.Table:
-    """The table with durations in the place of intervals."""
+def _parts(column: pa.ChunkedArray) -> list[pa.Array]:
+    """The columns inside a nested column, even if it has no rows."""
+    chunks = column.chunks or [pa.nulls(0, column.type)]
+    return [part for chunk in chunks for part in innermost(chunk)]
+
+
+def _without_extensions(table: pa.Table) -> pa.Table:
+    schema = pa.schema([field.with_type(values.plain_type(field.type)) for field in table.schema])
+    return pa.Table.from_batches([with_schema(one, schema) for one in table.to_batches()], schema)
+
+
+def _for_polars(table: pa.Table) -> pa.Table:
+    """The table with intervals as durations. Raises DataError for values that Polars lacks."""
     for index, field in enumerate(table.schema):
+        column = table.column(index)
         if pa.types.is_interval(field.type):
-            chunks = [durations(chunk) for chunk in table.column(index).chunks]
-            if any(chunk is None for chunk in chunks):
-                raise DataError(
-                    Reason.WRONG_TYPE,
-                    f"Polars has no type for the intervals in {field.name!r}; cast them to VARCHAR",
-                )
-            column = pa.chunked_array(chunks, pa.duration("us"))
-            table = table.set_column(index, field.name, column)
+            chunks = [durations(chunk) for chunk in column.chunks]
+            if all(chunk is not None for chunk in chunks):
+                column = pa.chunked_array(chunks, pa.duration("us"))
+                table = table.set_column(index, field.name, column)
+        if lacking := next(filter(None, map(_lacking_in_polars, _parts(column))), None):
+            raise DataError(
+                Reason.WRONG_TYPE,
+                f"Polars has no type for the {lacking} in {field.name!r}; cast them to VARCHAR",
+            )
     return table
+
+
+def _lacking_in_polars(part: pa.Array) -> str | None:
+    if pa.types.is_time(part.type) and has_other_times(part):
+        return "times of 24:00:00"
+    if pa.types.is_union(part.type):
+        return "unions"
+    return "intervals" if pa.types.is_interval(part.type) else None

@@ -12,6 +12,7 @@ from typing import Final
 import pyarrow as pa
 
 from alder.catalog.field_types import quote
+from alder.client.conversion.json_type import is_json
 from alder.client.values import plain_type, unique_names
 
 _NUMBERS: Final = (pa.types.is_integer, pa.types.is_floating, pa.types.is_decimal)
@@ -50,7 +51,7 @@ def json_text(data_type: pa.DataType, column: str, stored: bool = False) -> str:
     if is_json(data_type):
         # Line ends in JSON text are white space between tokens; jsonl has one document per line.
         return f"translate({column}::VARCHAR, chr(10) || chr(13), '  ')"
-    if isinstance(data_type, pa.UuidType):
+    if getattr(data_type, "extension_name", None) == "arrow.uuid":
         return f"to_json({column})::VARCHAR"
     data_type = plain_type(data_type)
     if pa.types.is_floating(data_type):
@@ -135,6 +136,8 @@ def column_names(schema: pa.Schema) -> list[str]:
 def scalar_text(data_type: pa.DataType, column: str) -> str:
     """SQL for a value that is no list or object, with times and bytes as text."""
     if pa.types.is_timestamp(data_type):
+        if data_type.tz is not None and data_type.unit == "ns":
+            return f"replace(replace({column}::VARCHAR, ' ', 'T'), '+00', 'Z')"
         if data_type.tz is not None:
             zone = f"if(isfinite({column}), 'Z', '')"
             return f"replace({column}::TIMESTAMP::VARCHAR, ' ', 'T') || {zone}"
@@ -147,11 +150,6 @@ def scalar_text(data_type: pa.DataType, column: str) -> str:
 def is_number(data_type: pa.DataType) -> bool:
     """True for integers, decimals and floats."""
     return any(test(plain_type(data_type)) for test in _NUMBERS)
-
-
-def is_json(data_type: pa.DataType) -> bool:
-    """True for text that is JSON."""
-    return isinstance(data_type, pa.JsonType)
 
 
 def _literal(text: str) -> str:

@@ -12,6 +12,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from alder.client.conversion import json_rows, json_values
+from alder.client.conversion.json_type import JSON
 from alder.client.conversion.loaded import loaded
 from alder.client.conversion.times import innermost
 from alder.client.errors import DataError, ProgrammingError
@@ -163,7 +164,7 @@ def _written(name: str, series: Any, begin: int) -> pa.Array:
             place = f"column {name!r}, row {begin + len(texts)}"
             raise DataError(error.reason, f"{place}: {error.message}") from error
     storage = pa.array(texts, pa.binary()).cast(pa.string())
-    return pa.ExtensionArray.from_storage(pa.json_(), storage)
+    return pa.ExtensionArray.from_storage(JSON, storage)
 
 
 def _writable(name: str, column: pa.Array) -> pa.Array:
@@ -171,10 +172,13 @@ def _writable(name: str, column: pa.Array) -> pa.Array:
     kind = column.type
     if pa.types.is_dictionary(kind) and not pa.types.is_string(kind.value_type):
         column = column.dictionary_decode()
+    elif pa.types.is_fixed_size_list(kind) and pa.types.is_dictionary(kind.value_type):
+        # DuckDB would read the dictionary's codes instead of its values.
+        column = column.cast(pa.list_(kind.value_type))
     elif pa.types.is_float16(kind):
         column = column.cast(pa.float32())
     elif pa.types.is_decimal256(kind):
-        column = pa.ExtensionArray.from_storage(pa.json_(), column.cast(pa.string()))
+        column = pa.ExtensionArray.from_storage(JSON, column.cast(pa.string()))
     elif pa.types.is_timestamp(kind) and kind.tz is not None and kind.unit == "ns":
         # DuckDB has no nanoseconds in times with a zone.
         column = pc.strftime(column.cast(pa.timestamp("ns", "UTC")), "%Y-%m-%dT%H:%M:%SZ")

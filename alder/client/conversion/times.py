@@ -18,6 +18,7 @@ _FIRST_DAY: Final = datetime.date.min.toordinal() - datetime.date(1970, 1, 1).to
 _LAST_DAY: Final = datetime.date.max.toordinal() - datetime.date(1970, 1, 1).toordinal()
 _INTERVAL: Final = np.dtype([("months", "<i4"), ("days", "<i4"), ("nanoseconds", "<i8")])
 _DURATION_DAYS_MAX: Final = 10**8
+_FINITE_MAX: Final = (1 << 63) - 2
 _CYCLE_YEARS: Final = 400
 _CYCLE_DAYS: Final = 146_097
 """After so many years and days the calendar repeats itself."""
@@ -29,10 +30,21 @@ def has_other_times(column: pa.Array) -> bool:
 
 
 def innermost(column: pa.Array) -> Iterator[pa.Array]:
-    """The columns of plain values inside lists and structs, or the column itself."""
-    if pa.types.is_struct(column.type):
-        for field in column.flatten():
-            yield from innermost(field)
+    """The columns of scalar values inside a nested column, or the column itself.
+
+    A union is yielded too, before the columns inside it.
+    """
+    if pa.types.is_union(column.type):
+        yield column
+        for index in range(column.type.num_fields):
+            yield from innermost(column.field(index))
+    elif pa.types.is_struct(column.type):
+        for index, field in enumerate(column.type):
+            # struct_field applies the struct's nulls. For a union, that aborts the process.
+            is_union = pa.types.is_union(field.type)
+            yield from innermost(
+                column.field(index) if is_union else pc.struct_field(column, index)
+            )
     elif pa.types.is_map(column.type):
         yield from innermost(column.keys)
         yield from innermost(column.items)
@@ -68,6 +80,8 @@ def python_value(value: pa.Scalar) -> Any:
     """A value as Python has it, with text for the times that Python lacks."""
     if not value.is_valid:
         return None
+    if isinstance(value, pa.UnionScalar):
+        return python_value(value.value)
     if isinstance(value, pa.MapScalar):
         return [tuple(map(python_value, pair.values())) for pair in value.values]
     if isinstance(value, pa.StructScalar):
@@ -75,9 +89,20 @@ def python_value(value: pa.Scalar) -> Any:
     if isinstance(value, pa.ListScalar):
         return [python_value(element) for element in value.values]
     limits = _limits(value.type)
-    if limits is None or limits[0] <= value.value <= limits[1]:
-        return value.as_py()
-    return _iso_text(value)
+    if limits is not None and not limits[0] <= value.value <= limits[1]:
+        return _iso_text(value)
+    if (coarse := in_microseconds(value.type)) is not None:
+        return pa.scalar(value.value // 1000, coarse).as_py()
+    return value.as_py()
+
+
+def in_microseconds(kind: pa.DataType) -> pa.DataType | None:
+    """The type with microseconds that corresponds to a type with nanoseconds; otherwise None."""
+    if getattr(kind, "unit", None) != "ns":
+        return None
+    if pa.types.is_timestamp(kind):
+        return pa.timestamp("us", kind.tz)
+    return pa.time64("us") if pa.types.is_time(kind) else pa.duration("us")
 
 
 def _limits(kind: pa.DataType) -> tuple[int, int] | None:
@@ -86,7 +111,7 @@ def _limits(kind: pa.DataType) -> tuple[int, int] | None:
         return _FIRST_DAY, _LAST_DAY
     if pa.types.is_timestamp(kind):
         day = _DAY_S * _PER_SECOND[kind.unit]
-        return _FIRST_DAY * day, (_LAST_DAY + 1) * day - 1
+        return max(_FIRST_DAY * day, -_FINITE_MAX), min((_LAST_DAY + 1) * day - 1, _FINITE_MAX)
     if pa.types.is_time(kind):
         return 0, _DAY_S * _PER_SECOND[kind.unit] - 1
     return None

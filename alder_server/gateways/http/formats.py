@@ -9,7 +9,8 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from alder.client.conversion.json_rows import column_names, csv_header, csv_row, json_object
-from alder.client.results import ResultInfo, marked
+from alder.client.conversion.json_type import marked, with_schema
+from alder.client.results import ResultInfo
 from alder.client.values import unique_names
 from alder.contract.arrow_ipc import SQL_TYPE_KEY
 from alder.errors import AlderError, Reason
@@ -46,9 +47,9 @@ class TextWriter:
             self._schema = pa.schema(map(marked, table.schema))
             parts.append(self._head(self._schema))
         wanted = table if self._rows_max is None else table[: self._rows_max - self._rows]
-        if wanted.num_rows:
-            parts.append(self._text(wanted.cast(self._schema)))
-            self._rows += wanted.num_rows
+        for batch in filter(len, wanted.to_batches()):
+            parts.append(self._text(with_schema(batch, self._schema)))
+            self._rows += batch.num_rows
         if self._form == "json" and response.HasField("trailer"):
             parts.append(b'\n],"info":%s}\n' % orjson.dumps(_info(response.trailer)))
         return b"".join(parts)
@@ -62,7 +63,7 @@ class TextWriter:
             return b'{"columns":%s,"rows":[' % orjson.dumps(columns)
         return f"{csv_header(schema.names)}\n".encode() if self._form == "csv" else b""
 
-    def _text(self, batch: pa.Table) -> bytes:
+    def _text(self, batch: pa.RecordBatch) -> bytes:
         row_of = csv_row if self._form == "csv" else json_object
         row = row_of(batch.schema, column_names(batch.schema))
         if self._form == "json":
@@ -75,13 +76,14 @@ def _engine() -> duckdb.DuckDBPyConnection:
     return duckdb_engine.connect()
 
 
-def _joined(batch: pa.Table, row: str, between: bytes) -> bytes:
+def _joined(batch: pa.RecordBatch, row: str, between: bytes) -> bytes:
     table = pa.table(batch.columns, names=column_names(batch.schema))
     try:
         with _engine().cursor() as cursor:
             cursor.register("batch", table)
             [lines] = cursor.sql(f"SELECT {row} FROM batch").to_arrow_table().columns
     except duckdb.Error as error:
+        _engine.cache_clear()  # After an internal error, DuckDB refuses all further queries.
         message = f"a value can't be written as text ({error}); ask for format=arrow"
         raise AlderError(Reason.UNSUPPORTED, message) from error
     one_list = pa.ListArray.from_arrays([0, len(lines)], lines.combine_chunks().cast(pa.binary()))

@@ -61,6 +61,8 @@ class Result:
 
 
 def _cast(column: pa.Array, kind: pa.DataType) -> pa.Array:
+    if column.type == kind:
+        return column
     if column.null_count == len(column):
         return pa.nulls(len(column), kind)
     try:

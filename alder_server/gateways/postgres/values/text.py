@@ -157,6 +157,7 @@ def _json(column: pa.Array) -> pa.Array:
             rows = cursor.from_arrow(pa.table({"c": column})).project(json_text(column.type, "c"))
             return rows.to_arrow_table().column(0).combine_chunks()
     except duckdb.Error as error:
+        _engine.cache_clear()  # After an internal error, DuckDB refuses all further queries.
         message = f"a column of the type {column.type} can't be sent; cast it to VARCHAR"
         raise PgError(State.NOT_SUPPORTED, message) from error
 
