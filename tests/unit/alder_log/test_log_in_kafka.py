@@ -78,7 +78,10 @@ def test_an_unknown_state_topic_is_refused(entries: dict[bytes, bytes]) -> None:
 
 @pytest.mark.parametrize(
     ("new_id", "right", "wrong", "advice"),
-    [(uuid.uuid4, "", URL, "leave log out"), (new_topic_id, URL, "", "set log as it was")],
+    [
+        (uuid.uuid4, "", URL, "remove the log setting"),
+        (new_topic_id, URL, "", "restore the log setting"),
+    ],
 )
 def test_the_other_kind_of_log_is_refused(new_id, right: str, wrong: str, advice: str) -> None:
     collection = Collection("t", 1, sources=sources([], str(new_id()), 1))

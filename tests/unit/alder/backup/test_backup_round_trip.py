@@ -71,7 +71,7 @@ def check_no_server_starts(data: Path) -> None:
         async with AsyncExitStack() as stack:
             await control_plane(stack, data, ControllerSettings(), LogSettings())
 
-    with pytest.raises(AlderError, match=r"a restore into .* has not ended"):
+    with pytest.raises(AlderError, match=r"a restore into .* has not finished"):
         asyncio.run(start())
 
 
@@ -194,7 +194,7 @@ def test_the_list_reports_incomplete_backups(server, store) -> None:
     first = server.backup(store).backup_id
     a_chunk(store).write_bytes(b"rec")
     code, ids, said = listed()
-    assert (code, ids, f"{first} is not whole" in said) == (1, [], True)
+    assert (code, ids, f"{first} is incomplete" in said) == (1, [], True)
     second = server.backup(store).backup_id
     assert listed()[:2] == (0, [first, second])
     Path(store.location, "manifests", f"{first}.json").write_text("{")

@@ -131,7 +131,7 @@ def test_invalid_type_declarations_are_rejected(types: str, message: str) -> Non
 
 def test_a_column_that_is_there_twice_is_refused() -> None:
     twice = pa.Table.from_arrays([VALUES, VALUES], names=["value", "value"])
-    assert "twice" in refused(to_bytes(twice))
+    assert "duplicate column" in refused(to_bytes(twice))
 
 
 @pytest.mark.parametrize("codec", ["lz4", "zstd"])

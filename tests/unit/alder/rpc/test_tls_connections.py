@@ -98,7 +98,7 @@ async def as_client(address, **credentials):
 @pytest.mark.parametrize(
     ("change", "words"),
     [
-        ({"key": ""}, "a certificate and its key together"),
+        ({"key": ""}, "both a certificate and its key"),
         ({"ca": "system", "mutual": True}, "your own CA"),
         ({"cert": "none.pem"}, "can't read none.pem"),
         ({"cert": "a/node.key"}, "a/node.key has no certificate"),
@@ -301,7 +301,7 @@ def test_certs_dev_keeps_keys_private_and_overwrites_nothing(tmp_path):
     assert "--tls-cert certs/node.pem" in run("--user", "ann", "--host", "db.test")
     modes = {one.name: one.stat().st_mode & 0o777 for one in (tmp_path / "certs").glob("*.key")}
     assert modes == {"node.key": 0o600, "ann.key": 0o600}
-    assert "has certificates already" in run()
-    assert "can't be the name of a user" in run("new", "--user", "../ann")
-    assert "is no host" in run("new", "--host", "https://db.test")
+    assert "already contains certificates" in run()
+    assert "is invalid or reserved as a user name" in run("new", "--user", "../ann")
+    assert "invalid host" in run("new", "--host", "https://db.test")
     assert not (tmp_path / "new").exists()

@@ -138,12 +138,12 @@ def test_a_bad_record_does_not_affect_the_others() -> None:
         (
             "SELECT t.x FROM _input FULL JOIN unnest([1]) AS t(x) ON true",
             Reason.UNSUPPORTED,
-            "joins",
+            "a join other than",
         ),
         (
             "SELECT t.x FROM _input SEMI JOIN unnest([1]) AS t(x) ON true",
             Reason.UNSUPPORTED,
-            "joins",
+            "a join other than",
         ),
         ("SELECT t.x FROM _input, (SELECT unnest([1])) AS t(x)", Reason.UNSUPPORTED, "unnest"),
         ("SELECT t.x FROM _input, unnest([1]) AS t(x, __place0)", Reason.FORBIDDEN, "__place0"),
