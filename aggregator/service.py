@@ -13,6 +13,7 @@ from typing import Final
 from aggregator import status
 from aggregator.acceleration import Accelerator
 from aggregator.commands.dry_run import described
+from aggregator.commands.late_binding import LateBinder
 from aggregator.commands.model import Answer, Command, Server
 from aggregator.commands.registry import command_of
 from aggregator.commands.rules import check_rights
@@ -83,20 +84,22 @@ class Aggregator:
             self._queries, follower, log, self._running, catalog, self._accelerator, cluster
         )
         self.prover = Prover(self._queries, directory)
-        self._accelerating: asyncio.Task[None] | None = None
+        self._late_binder = LateBinder(self._server)
+        self._background: list[asyncio.Task[None]] = []
 
     async def start(self) -> None:
         """Warms up the engines, so that the first query is not slower than later ones."""
         await self._queries.start()
-        self._accelerating = asyncio.create_task(
-            self._accelerator.run_forever(), name="aggregator-acceleration"
-        )
+        self._background = [
+            asyncio.create_task(self._accelerator.run_forever(), name="aggregator-acceleration"),
+            asyncio.create_task(self._late_binder.run_forever(), name="aggregator-binding"),
+        ]
 
     async def close(self) -> None:
         """Waits for running work and releases the engines."""
-        if self._accelerating is not None:
-            self._accelerating.cancel()
-            await asyncio.gather(self._accelerating, return_exceptions=True)
+        for task in self._background:
+            task.cancel()
+        await asyncio.gather(*self._background, return_exceptions=True)
         await self._slow_log.close()
         await self._queries.close()
 
@@ -131,6 +134,7 @@ class Aggregator:
                 async with asyncio.timeout(limit_s) as deadline:
                     query.runs_until(deadline)
                     answer = await self._answer_at(place, run, command)
+                    await self._late_binder.after_query(run)
                 query.runs_until(None)
             except TimeoutError as error:
                 query.check()

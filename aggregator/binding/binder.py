@@ -100,7 +100,8 @@ class Binder:
                     raise
                 # The message would suggest columns that the view hides.
                 raise AlderError(
-                    error.reason, "a view no longer fits what it reads; tell its publisher"
+                    error.reason,
+                    "a view no longer fits what it reads; its publisher must publish it again",
                 ) from error
             ctes = {**ctes, entry["key"].lower(): renamed(columns, value.get("aliases", []))}
             entries.append({**entry, "value": {**value, "query_node": bound}})

@@ -11,7 +11,7 @@ from aggregator.binding.columns import Columns
 from aggregator.binding.expressions import BindQuery, Expressions
 from aggregator.binding.pivot import Pivoted
 from aggregator.binding.select_list import FunctionSource, column_names, expand
-from aggregator.statement import tree
+from aggregator.statement import published, tree
 from aggregator.statement.scope import Bindings, Reference, Scope, Source
 from aggregator.statement.syntax import Parser
 from aggregator.statement.table_name import TableName
@@ -46,8 +46,8 @@ class Sources:
                 inner, columns = self._query(node["subquery"]["node"], scope, scope.ctes)
                 columns = renamed(columns, node["column_name_alias"])
                 alias = node["alias"] or _unnamed(scope)
-                scope.sources.append(Source(alias, columns))
-                return {**node, "alias": alias, "subquery": {**node["subquery"], "node": inner}}
+                bound = {**node, "alias": alias, "subquery": {**node["subquery"], "node": inner}}
+                return _derived_table(bound, alias, columns, scope)
             case "JOIN":
                 return self._join(node, scope)
             case "TABLE_FUNCTION":
@@ -71,11 +71,12 @@ class Sources:
         alias = node["alias"] or TableName.decode(name).name
         if name.lower() in scope.ctes and not node["schema_name"]:
             columns = renamed(scope.ctes[name.lower()], node["column_name_alias"])
-            scope.sources.append(Source(alias, columns))
-            return node
+            return _derived_table(node, alias, columns, scope)
         reference = self._bindings.add(name)
         bound = {**tree.table(reference.table, reference.alias), "sample": node["sample"]}
         names = self._bindings.collections[name]
+        if published.MARK in node:
+            names = names.restricted(published.binding_of(node))
         if node["column_name_alias"]:
             names = names.renamed(alias, node["column_name_alias"])
         scope.sources.append(Source(alias, None, reference, names, node=bound))
@@ -147,6 +148,8 @@ class Sources:
         right = self.bound(node["right"], scope)
         if node["ref_type"] == "NATURAL":
             common = _in_common(scope.sources[begin:middle], scope.sources[middle:])
+            if published.MARK in node:
+                common = published.known_columns(node, common) or common
             node = {**node, "ref_type": "REGULAR", "using_columns": common}
         for side in (scope.sources[begin:middle], scope.sources[middle:]):
             if len(side) == 1 and column_names(side[0]) is None:
@@ -177,6 +180,16 @@ class Sources:
         items = source.node["subquery"]["node"]["select_list"]
         if all(item["alias"].lower() != name.lower() for item in items):
             items.append(tree.named(column, name))
+
+
+def _derived_table(
+    table: tree.Node, alias: str, columns: list[str] | None, scope: Scope
+) -> tree.Node:
+    """Adds a subquery or CTE to the scope, and returns its bound table."""
+    if published.MARK in table:
+        table, columns = published.restricted_view(table, alias, columns)
+    scope.sources.append(Source(alias, columns))
+    return table
 
 
 def _unnamed(scope: Scope) -> str:

@@ -11,6 +11,7 @@ from typing import ClassVar, Final
 from aggregator.commands.model import Answer, Columns, Command, Server
 from aggregator.commands.parsing import Words
 from aggregator.execution.model import Run
+from alder.catalog.definitions import Version
 from alder.errors import AlderError, Reason
 from alder.sql.tokens import Token, statements
 from alder.v1 import catalog_pb2
@@ -46,14 +47,12 @@ class Creation:
         if_not_exists = not or_replace and words.take("IF", "NOT", "EXISTS")
         return cls(_KINDS[what], words.name(), or_replace, if_not_exists), words
 
-    async def define(
-        self, run: Run, server: Server, version: catalog_pb2.DefinitionVersion
-    ) -> Answer:
+    async def define(self, run: Run, server: Server, version: Version) -> Answer:
         """Stores a version of the definition. One row: name and version. Raises AlderError."""
         request = catalog_pb2.DefineRequest(
             name=self.name,
             kind=self.kind,
-            definition=version,
+            definition=version.to_proto(),
             or_replace=self.or_replace,
             if_not_exists=self.if_not_exists,
         )

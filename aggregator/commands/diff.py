@@ -18,7 +18,7 @@ from aggregator.commands.parsing import Words, blanked
 from aggregator.engine.engine import Input
 from aggregator.execution.model import Run
 from aggregator.planning.diff_plan import Difference, difference, reads_one_table
-from aggregator.statement import tree
+from aggregator.statement import published, tree
 from aggregator.statement.names import Names
 from aggregator.statement.rights import not_lent
 from alder.catalog.positions import vectors_of_text, vectors_text
@@ -132,6 +132,7 @@ class _QueryRunner:
         inner = dataclasses.replace(
             self.run, request=request, sql=sql, plan_us=0, scatter_us=0, finish_us=0
         )
+        inner.node = node if published.marks(node) else None
         answered = await self.server.queries.answer(inner)
         self.run.plan_us += inner.plan_us
         self.run.scatter_us += inner.scatter_us

@@ -12,7 +12,7 @@ from aggregator.commands.definitions import DEFINED, Creation, select_text
 from aggregator.commands.model import Answer, Columns, Command, Server
 from aggregator.commands.parsing import Words, check_end
 from aggregator.execution.model import Run
-from aggregator.statement import rights, tree, views
+from aggregator.statement import rights, tree
 from aggregator.statement.names import did_you_mean, nearest_of
 from aggregator.statement.syntax import Parser
 from aggregator.statement.table_name import TableName
@@ -49,26 +49,21 @@ class CreateQuery:
 
     async def run(self, run: Run, server: Server) -> Answer:
         """One row: name and version."""
-        parameters, defaults = await server.queries.with_parser(self._parameters)
+        parameters = await server.queries.with_parser(self._parameters)
         statement = await server.queries.statement(self.sql)
         self._check_parameters([one.name for one in parameters], statement.statement.parameters)
-        without = [f"${one.name}" for one in parameters if one.default_sql is None]
-        await self._check_columns(run, server, defaults, without)
-        reads = views.reads(statement.tables, server.follower.snapshot)
-        version = Version(0, self.sql, (), tuple(parameters), tuple(reads))
-        return await self.creation.define(run, server, version.to_proto())
+        version = await self._checked(run, server, Version(0, self.sql, (), tuple(parameters)))
+        return await self.creation.define(run, server, version)
 
-    def _parameters(self, parser: Parser) -> tuple[list[Parameter], list[query_pb2.Parameter]]:
-        """The parameters, and their default values."""
-        parameters, defaults = [], []
+    def _parameters(self, parser: Parser) -> list[Parameter]:
+        parameters = []
         for name, expression in _arguments(parser, self.parameters):
             if name:
-                defaults.append(_value(parser, expression, name))
+                _value(parser, expression)  # Raises an error unless the default is a literal.
                 parameters.append(Parameter(name, parser.expression_text(expression)))
             else:
                 parameters.append(Parameter(_parameter_name(parser, expression)))
-                defaults.append(query_pb2.Parameter(name=parameters[-1].name, null_value=True))
-        return parameters, defaults
+        return parameters
 
     def _check_parameters(self, names: Sequence[str], used: frozenset[str]) -> None:
         twice = sorted({name for name in names if names.count(name) > 1})
@@ -80,17 +75,12 @@ class CreateQuery:
             wrong += [f"the SELECT does not use ${name}" for name in unused]
             raise AlderError(Reason.INVALID_ARGUMENT, "; ".join(wrong))
 
-    async def _check_columns(
-        self,
-        run: Run,
-        server: Server,
-        defaults: Sequence[query_pb2.Parameter],
-        without: Sequence[str],
-    ) -> None:
-        request = query_pb2.ExecuteRequest(parameters=defaults)
+    async def _checked(self, run: Run, server: Server, version: Version) -> Version:
+        request = await server.queries.with_parser(lambda parser: example_request(parser, version))
         try:
-            await server.queries.columns(replace(run, sql=self.sql, request=request))
+            return (await server.queries.bound(replace(run, request=request), version))[0]
         except AlderError as error:
+            without = [f"${one.name}" for one in version.parameters if one.default_sql is None]
             if not without:
                 raise
             raise AlderError(
@@ -142,7 +132,8 @@ class Execute:
         request.CopyFrom(run.request)
         del request.parameters[:]
         request.parameters.extend(await server.queries.with_parser(bound))
-        run.sql, run.request = version.sql, request
+        run.sql, run.request, run.version = version.sql, request, version
+        run.unbound = [] if version.is_bound else [(query.name, version)]
 
 
 @dataclass(frozen=True, slots=True)
@@ -202,6 +193,12 @@ def execute_request(request: query_pb2.ExecuteRequest) -> Execute:
         )
     wanted = request.saved_query
     return Execute(wanted.name, wanted.version or None, parameters=tuple(request.parameters))
+
+
+def example_request(parser: Parser, version: Version) -> query_pb2.ExecuteRequest:
+    """A request for checking a version: each parameter has its default, or else NULL."""
+    values = [_default(parser, one.default_sql or "NULL", one.name) for one in version.parameters]
+    return query_pb2.ExecuteRequest(parameters=values)
 
 
 async def _find(name: str, run: Run, server: Server) -> Definition:

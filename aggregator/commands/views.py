@@ -12,7 +12,7 @@ from aggregator.execution.model import Run
 from aggregator.statement import rights, views
 from aggregator.statement.table_name import TableName
 from alder.auth.model import Right
-from alder.catalog.definitions import Definition
+from alder.catalog.definitions import Definition, Version
 from alder.catalog.field_types import quote
 from alder.errors import AlderError, Reason
 from alder.sql.tokens import Token
@@ -41,13 +41,8 @@ class CreateView:
                 Reason.INVALID_ARGUMENT,
                 "a view has no parameters; write CREATE QUERY for a statement that has some",
             )
-        schema = await server.queries.columns(run)
+        version, schema = await server.queries.bound(run, Version(0, self.sql, self.columns))
         self._check_names(schema.names)
-        version = catalog_pb2.DefinitionVersion(
-            sql=self.sql,
-            columns=self.columns,
-            reads=views.reads(statement.tables, server.follower.snapshot),
-        )
         return await self.creation.define(run, server, version)
 
     def _check_names(self, selected: Sequence[str]) -> None:

@@ -33,15 +33,17 @@ class Authorized:
 
 async def authorized(run: Run, plans: PlanCache, metadata: Metadata) -> Authorized:
     """Raises AlderError: FORBIDDEN, and what parsing and looking up names raise."""
-    parsed = await plans.statement(run.sql)
+    parsed = await (plans.statement(run.sql) if run.node is None else plans.of_tree(run.node))
+    if run.version is not None and run.version.tables:
+        parsed = await plans.marked(parsed, run.version)
     if run.rights.node:
-        return Authorized(await plans.expanded(parsed, await metadata.views(parsed.tables)))
+        return Authorized(await plans.expanded(parsed, await _views(run, parsed, metadata)))
     tables = [TableName.decode(name) for name in parsed.tables]
     if not run.lent_by:
         note_names([rights.resolved(table.name, metadata.snapshot) for table in tables])
     for table in tables:
         rights.require(run.rights, Right.QUERY, table.name, metadata.snapshot)
-    pinned = dict(await metadata.views(parsed.tables))
+    pinned = await _views(run, parsed, metadata)
     snapshot = metadata.snapshot
     # The text counts, not what a version says that it reads: any client can write that.
     reads = {
@@ -55,3 +57,11 @@ async def authorized(run: Run, plans: PlanCache, metadata: Metadata) -> Authoriz
         run.borrow_from(min(lending))
         pinned = {key: replace(one, barrier=one.name in lending) for key, one in pinned.items()}
     return Authorized(await plans.expanded(parsed, pinned), check.collections)
+
+
+async def _views(run: Run, parsed: ParsedStatement, metadata: Metadata) -> views.Views:
+    """The views that a statement reads. Notes the unbound ones in ``run``."""
+    pinned = await metadata.views(parsed.tables)
+    unbound = [(one.name, one.version) for one in pinned.values() if not one.version.is_bound]
+    run.unbound = [*run.unbound, *unbound]
+    return pinned

@@ -15,9 +15,11 @@ from aggregator.protection.admission import AdmissionSettings
 from aggregator.protection.hedge_budget import HedgeSettings
 from aggregator.protection.running import Progress, Stage
 from aggregator.reads.plan import Plan, State
+from aggregator.statement import tree
 from aggregator.statement.rights import not_lent
 from aggregator.statement.table_name import AsOf, TableName
 from alder.auth.model import Identity
+from alder.catalog.definitions import Version
 from alder.catalog.model import Collection
 from alder.catalog.policy import Policy
 from alder.catalog.positions import PositionVector
@@ -70,6 +72,12 @@ class Run:
     """Until the slow-query log has seen it: it holds all that leaves have sent."""
     rights: Identity = field(default_factory=IDENTITY.get)
     lent_by: str = ""
+    version: Version | None = None
+    """The view or saved query whose text ``sql`` is, so that its binding applies."""
+    node: tree.Node | None = None
+    """The tree of ``sql``, if it has bindings that the text does not show."""
+    unbound: Sequence[tuple[str, Version]] = ()
+    """The views and the saved query that the query reads and that are not fully bound yet."""
 
     def borrow_from(self, name: str) -> None:
         """Notes that a definition lends rights. Raises AlderError(FORBIDDEN) if it can't."""

@@ -24,6 +24,7 @@ from aggregator.execution.metadata import Metadata
 from aggregator.execution.model import (
     AggregatorSettings,
     Answered,
+    Cut,
     Prepared,
     Run,
     left_s,
@@ -41,8 +42,11 @@ from aggregator.planning.plan_cache import ParsedStatement, PlanCache
 from aggregator.protection.poison_statements import PoisonStatements
 from aggregator.protection.running import Stage
 from aggregator.reads.plan import State
-from aggregator.statement import tree, views
+from aggregator.statement import published, tree, views
+from aggregator.statement.names import Keys, Names
 from aggregator.statement.syntax import Parser
+from alder.catalog.definitions import BoundTable, Version
+from alder.catalog.field_types import quote
 from alder.catalog.model import Collection
 from alder.catalog.policy import Policy
 from alder.catalog.positions import PositionVector
@@ -137,10 +141,53 @@ class Queries:
 
         The engine finds them over empty tables; no leaf sends rows.
         """
+        return (await self._dry_run(run))[1]
+
+    async def bound(self, run: Run, version: Version) -> tuple[Version, pa.Schema]:
+        """Checks a version and binds its names to today's fields. Also returns its columns.
+
+        A new version, which has no number yet, also gets its ``reads``. The binding that a stored
+        version already has stays in force.
+        """
+        at, columns = await self._dry_run(replace(run, sql=version.sql, version=version))
+        statement = await self._plans.statement(version.sql)
+        if not version.number:
+            reads = views.reads(statement.tables, self._metadata.snapshot)
+            version = replace(version, reads=tuple(reads))
+        earlier = {one.name: one for one in version.tables}
+        schemas = {one.name: at.states[key].schema for key, one in at.by_id().items()}
+        fields: dict[str, list[Keys]] = {}
+        for name in map(views.bare, views.tables_of(version, statement.tables)):
+            if name in schemas:
+                names = Names(schemas[name])
+                fields[name] = (
+                    names.restricted(earlier[name]) if name in earlier else names
+                ).all_keys()
+            elif name not in fields:
+                fields[name] = await self._view_columns(run, name, earlier.get(name))
+        tables = await self.with_parser(
+            lambda _: published.bound_tables(
+                statement.statement.node, version, columns.names, fields
+            )
+        )
+        return replace(version, tables=tables), columns
+
+    async def _view_columns(self, run: Run, name: str, earlier: BoundTable | None) -> list[Keys]:
+        """The columns of a view; none while its ``*`` is over a collection without fields."""
+        sql = f"SELECT * FROM {quote(name)}"
+        version = Version(0, sql, tables=(earlier,) if earlier else ())
+        request = query_pb2.ExecuteRequest()
+        at, columns = await self._dry_run(replace(run, sql=sql, request=request, version=version))
+        if "_doc" in columns.names and not all(one.schema.fields for one in at.states.values()):
+            return []
+        return [(column,) for column in columns.names]
+
+    async def _dry_run(self, run: Run) -> tuple[Cut, pa.Schema]:
         request = query_pb2.ExecuteRequest()
         request.CopyFrom(run.request)
         request.plan_class = PlanClass.GATHER
-        plan = (await self.prepare(replace(run, request=request))).plan
+        prepared = await self.prepare(replace(run, request=request))
+        plan = prepared.plan
         inputs = [
             Input(read.table, read.columns, pa.table({n: pa.nulls(0) for n, _ in read.columns}))
             for read in plan.reads
@@ -148,7 +195,7 @@ class Queries:
         result = await combine(
             self._engine, self._finishing, plan.sql, inputs, plan.user_names, only_columns=True
         )
-        return result.schema
+        return prepared.at, result.schema
 
     async def with_parser(self, call: Callable[[Parser], T]) -> T:
         """Calls a function with the parser, which only one thread may use at a time."""

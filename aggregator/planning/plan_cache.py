@@ -27,6 +27,7 @@ from aggregator.statement import (
     memberships,
     open_pivots,
     parameters,
+    published,
     security,
     tables_read,
     tree,
@@ -37,6 +38,7 @@ from aggregator.statement.open_pivots import OpenPivot
 from aggregator.statement.syntax import Parser, Statement, too_deep
 from aggregator.statement.table_name import TableName
 from aggregator.values.reader import Reader
+from alder.catalog.definitions import Version
 from alder.catalog.model import Collection
 from alder.catalog.schema import Schema
 from alder.contract.plan_classes import PlanClass
@@ -60,6 +62,7 @@ class ParsedStatement:
 
     ``accelerated``: it reads a view whose partials leaves keep. ``open_pivot``: a PIVOT whose
     values must be queried first. ``barriers``: the views that are barriers for this reader.
+    ``marks``: the bindings of the views and the saved query in it.
     """
 
     statement: Statement
@@ -68,6 +71,7 @@ class ParsedStatement:
     accelerated: bool = False
     open_pivot: OpenPivot | None = None
     barriers: frozenset[str] = frozenset()
+    marks: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -135,12 +139,26 @@ class PlanCache:
         """
         if not pinned:
             return parsed
-        key = parsed.statement.sql, parsed.tables, frozenset(pinned.items())
+        key = parsed.statement.sql, parsed.tables, parsed.marks, frozenset(pinned.items())
         found = self._expanded.get(key)
         if found is None:
             found = await self._in_thread(lambda: self._with_views(parsed, pinned))
             self._expanded.put(key, found)
         return found
+
+    async def marked(self, parsed: ParsedStatement, version: Version) -> ParsedStatement:
+        """The parsed text of a view or saved query, with the binding of its names attached."""
+        key = parsed.statement.sql, version
+        found = self._expanded.get(key)
+        if found is None:
+            node = await self._in_thread(lambda: published.marked(parsed.statement.node, version))
+            found = await self.of_tree(node)
+            self._expanded.put(key, found)
+        return found
+
+    async def of_tree(self, node: tree.Node) -> ParsedStatement:
+        """The statement for a tree that was made from a checked statement."""
+        return await self._in_thread(lambda: self._of_tree(node))
 
     @property
     def aggregates(self) -> frozenset[str]:
@@ -215,6 +233,7 @@ class PlanCache:
             request.plan_class,
             parsed.accelerated,
             parsed.barriers,
+            parsed.marks,
             versions,
             frozenset(texts.items()),
             _layouts(list(distributions.values())),
@@ -257,11 +276,16 @@ class PlanCache:
         return statement
 
     def _rewritten(self, parsed: ParsedStatement, node: tree.Node) -> ParsedStatement:
+        return replace(
+            self._of_tree(node), accelerated=parsed.accelerated, barriers=parsed.barriers
+        )
+
+    def _of_tree(self, node: tree.Node) -> ParsedStatement:
         parts = tree.walk(node)
         names = frozenset(one["identifier"] for one in parts if one.get("class") == "PARAMETER")
         try:
             made = _parsed_statement(Statement(self._parser.to_sql(node), node, names))
-            return replace(made, accelerated=parsed.accelerated, barriers=parsed.barriers)
+            return replace(made, marks=published.marks(node))
         except RecursionError as error:
             raise too_deep() from error
 
@@ -270,7 +294,8 @@ class PlanCache:
             expanded = _parsed_statement(views.expanded(parsed.statement, pinned, self._checked))
             accelerated = any(view.accelerate for view in pinned.values())
             barriers = frozenset(view.name for view in pinned.values() if view.barrier)
-            return replace(expanded, accelerated=accelerated, barriers=barriers)
+            marks = published.marks(expanded.statement.node)
+            return replace(expanded, accelerated=accelerated, barriers=barriers, marks=marks)
         except RecursionError as error:
             raise too_deep() from error
 

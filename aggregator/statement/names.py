@@ -7,12 +7,13 @@ JSON. So is a path that got no column because the collection has too many fields
 """
 
 import difflib
-from collections.abc import Iterable, Sequence
+from collections.abc import Container, Iterable, Sequence
 from copy import copy
 from dataclasses import dataclass, field
 from typing import Final
 
 from alder.catalog import paths
+from alder.catalog.definitions import BoundTable
 from alder.catalog.field_types import NULL_TYPE, sql_type
 from alder.catalog.schema import Schema
 from alder.errors import AlderError, Reason
@@ -26,7 +27,11 @@ SYSTEM_TYPES: Final = {
     "_offset": "BIGINT",
     "_doc": "JSON",
 }
+ANY_KEY: Final = "\\*"
+"""As the last key of a reserved path, it stands for every key. No real key is escaped like this."""
 _NEAREST_MAX: Final = 3
+Keys = tuple[str, ...]
+"""A path as its keys."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -76,6 +81,9 @@ class Names:
     def __init__(self, schema: Schema, changes: bool = False) -> None:
         self.overflow = schema.overflow
         self.are_open = not (schema.fields or schema.overflow)
+        self.hides_fields = False
+        self._schema = schema
+        self._restricted: dict[BoundTable, Names] = {}
         self._changes = changes
         self._aliases: dict[str, str] = {}
         self._root = _Key()
@@ -85,6 +93,41 @@ class Names:
             for name in _tree_keys(path):
                 key = key.child(name)
             key.types = key.types | schema.fields[path]
+
+    def all_keys(self) -> list[Keys]:
+        """The keys of every path, in the order first seen."""
+        return [tuple(_tree_keys(path)) for path in self._paths]
+
+    def restricted(self, bound: BoundTable) -> "Names":
+        """The fields that a view or saved query with this binding sees.
+
+        The fields that existed at publication keep their order and come first. A new field is
+        hidden if its name is reserved, or if it differs only in case from an earlier field. Raises
+        AlderError(UNKNOWN_COLUMN) if all fields are hidden.
+        """
+        if bound not in self._restricted:
+            order = {path: index for index, path in enumerate(bound.paths)}
+            spellings = {path.lower(): path for path in bound.paths}
+            reserved = frozenset(bound.reserved)
+            ranks: dict[str, list[int]] = {}
+            for path, keys in zip(self._paths, self.all_keys(), strict=True):
+                prefixes = {path_of(keys[:end]): keys[:end] for end in range(1, len(keys) + 1)}
+                if not any(
+                    is_reserved(prefix, reserved)
+                    or spellings.setdefault(name.lower(), name) != name
+                    for name, prefix in prefixes.items()
+                    if name not in order
+                ):
+                    ranks[path] = [order.get(name, len(order)) for name in prefixes]
+            if self._paths and not ranks:
+                raise needs_publishing(bound.name)
+            fields = {
+                path: self._schema.fields[path] for path in sorted(ranks, key=ranks.__getitem__)
+            }
+            names = Names(Schema(fields=fields, overflow=self.overflow), self._changes)
+            names.hides_fields = len(fields) < len(self._paths)
+            self._restricted[bound] = names
+        return self._restricted[bound]
 
     def renamed(self, table: str, aliases: Sequence[str]) -> "Names":
         """The names if a table has column aliases, which hide the names of its first fields.
@@ -181,10 +224,7 @@ class Names:
         """Known names with a similar spelling."""
         fields = [path for path in self._paths if _tree_keys(path)[0] not in self._aliases]
         known = [*self._aliases.values(), *fields, *paths.SYSTEM_FIELDS]
-        folded = {name.lower(): name for name in known}
-        wanted = ".".join(parts).lower()
-        close = difflib.get_close_matches(wanted, folded, n=_NEAREST_MAX, cutoff=0.6)
-        return [folded[name] for name in close]
+        return nearest_of(".".join(parts), known)
 
     def _unaliased(self, parts: Sequence[str]) -> list[str] | None:
         """The first keys of a name; None if an alias hides them."""
@@ -253,11 +293,36 @@ class Names:
         return Field(path, sql_type(key.types), tuple(sorted(key.types)), overflow)
 
 
+def path_of(keys: Sequence[str]) -> str:
+    """The keys as one string, as a :class:`BoundTable` stores them."""
+    return ".".join(map(paths.escape, keys))
+
+
+def folded(keys: Sequence[str]) -> str:
+    """Like :func:`path_of`, but equal for all spellings that one name in SQL can match."""
+    return path_of([key.removeprefix("\\").lower() for key in keys])
+
+
+def is_reserved(keys: Sequence[str], reserved: Container[str]) -> bool:
+    """True if a new field with these keys is hidden by a binding's reserved paths."""
+    parent = folded(keys[:-1])
+    return folded(keys) in reserved or (f"{parent}.{ANY_KEY}" if parent else ANY_KEY) in reserved
+
+
+def needs_publishing(table: str) -> AlderError:
+    """The error for a table that has lost all columns that a definition was bound to."""
+    return AlderError(
+        Reason.UNKNOWN_COLUMN,
+        f"{table} no longer has the columns that the view or saved query was published with; "
+        "publish it again with CREATE OR REPLACE",
+    )
+
+
 def nearest_of(name: str, known: Iterable[str]) -> list[str]:
     """The known names with a similar spelling."""
-    folded = {entry.lower(): entry for entry in known}
-    close = difflib.get_close_matches(name.lower(), folded, n=_NEAREST_MAX, cutoff=0.6)
-    return [folded[entry] for entry in close]
+    by_lower = {entry.lower(): entry for entry in known}
+    close = difflib.get_close_matches(name.lower(), by_lower, n=_NEAREST_MAX, cutoff=0.6)
+    return [by_lower[entry] for entry in close]
 
 
 def did_you_mean(names: Sequence[str]) -> str:

@@ -265,6 +265,8 @@ def unknown_column(known: Sequence[Source], parts: Sequence[str]) -> AlderError:
         sorted({s.reference.name.name for s in qualified or known if s.reference is not None})
     )
     hint = did_you_mean(list(dict.fromkeys(near))[:3])
+    if any(source.names and source.names.hides_fields for source in known):
+        hint = "; if it is newer than the view or saved query, publish that again"
     return AlderError(
         Reason.UNKNOWN_COLUMN, f"there is no column {'.'.join(parts)} in {where}{hint}"
     )

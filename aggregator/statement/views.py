@@ -14,10 +14,10 @@ from collections import Counter
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, field, replace
 
-from aggregator.statement import barriers, tables_read, tree
+from aggregator.statement import barriers, published, tables_read, tree
 from aggregator.statement.syntax import NODES_MAX, Statement
 from aggregator.statement.table_name import AsOf, TableName
-from alder.catalog.definitions import Definition, Version, no_version, unpinned
+from alder.catalog.definitions import Definition, Version, no_version
 from alder.catalog.model import Snapshot
 from alder.errors import AlderError, Reason
 
@@ -104,7 +104,7 @@ def reads(names: Iterable[str], snapshot: Snapshot) -> list[str]:
 
 def tables_of(version: Version, names: Iterable[str]) -> list[TableName]:
     """What the names after FROM in the text of a view mean."""
-    return [replace(one, name=_spelled(one.name, version)) for one in map(TableName.decode, names)]
+    return [replace(one, name=version.spelled(one.name)) for one in map(TableName.decode, names)]
 
 
 def expanded(statement: Statement, views: Views, parse: Parse) -> Statement:
@@ -160,7 +160,7 @@ class _Expansion:
                 key = _key(view, name)
                 self._uses[key] += 1
                 if key not in self._parts:
-                    node = self.parse(view.version.sql).node
+                    node = published.marked(self.parse(view.version.sql).node, view.version)
                     node = node if name.as_of is None else tables_read.read_at(node, name.as_of)
                     self.add(node, view)
                     self._parts[key] = _Part(view, name.as_of, node)
@@ -201,6 +201,11 @@ class _Expansion:
                 return tree.renamed_table(table, name.encode())
             key = _key(view, name)
             alias = table["alias"] or name.name
+            if published.MARK in table and table["column_name_alias"]:
+                # The aliases apply after the binding has put the view's columns in order.
+                rows = tree.select([tree.star()], place({**table, "column_name_alias": []}))
+                aliases = table["column_name_alias"]
+                return {**tree.subquery_table(rows, alias), "column_name_alias": aliases}
             if key in names:
                 return {**tree.renamed_table(table, names[key]), "schema_name": "", "alias": alias}
             aliases = [
@@ -208,7 +213,10 @@ class _Expansion:
                 *view.version.columns[len(table["column_name_alias"]) :],
             ]
             subquery = tree.subquery_table(made[key], alias)
-            return {**subquery, "sample": table["sample"], "column_name_alias": aliases}
+            kept: tree.Node = {
+                key: table[key] for key in ("sample", published.MARK) if key in table
+            }
+            return {**subquery, **kept, "column_name_alias": aliases}
 
         return tables_read.mapped(query, place)
 
@@ -216,15 +224,8 @@ class _Expansion:
         """The view that a table means, and its name; in a view, names are spelled as of then."""
         name = TableName.decode(table["table_name"])
         if within is not None:
-            name = replace(name, name=_spelled(name.name, within.version))
+            name = replace(name, name=within.version.spelled(name.name))
         return self.views.get(bare(name)), name
-
-
-def _spelled(name: str, version: Version) -> str:
-    """The name of a table in a view's text, as the catalog spelled it when the view was defined."""
-    known = [unpinned(entry)[0] for entry in version.reads]
-    alike = [entry for entry in known if entry.lower() == name.lower()]
-    return alike[0] if alike and name not in known else name
 
 
 def _key(view: Pinned, name: TableName) -> str:

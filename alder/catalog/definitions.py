@@ -1,7 +1,7 @@
 """Views and saved queries: statements that the catalog stores under a name, with all versions.
 
-A version never changes, so its parsed form can be cached for ever. The name alone means the newest
-version; ``name@2`` means version 2.
+The text of a version never changes, so its parsed form can be cached for ever. The name alone means
+the newest version; ``name@2`` means version 2.
 """
 
 import re
@@ -24,12 +24,28 @@ class Parameter:
 
 
 @dataclass(frozen=True, slots=True)
+class BoundTable:
+    """What the names in a version mean for one collection or view that it reads.
+
+    ``paths``: the existing paths that the version uses. ``reserved``: paths in lower case under
+    which new fields are hidden from the version. ``by_position``: the version refers to columns by
+    position.
+    """
+
+    name: str
+    paths: tuple[str, ...] = ()
+    reserved: tuple[str, ...] = ()
+    by_position: bool = False
+
+
+@dataclass(frozen=True, slots=True)
 class Version:
     """One version of a view or a saved query.
 
     ``columns``: new names for the first columns of a view. ``parameters``: those of a saved query.
     ``reads``: the collections and views that the statement reads, such as ``v`` or ``v@2``.
-    ``publisher``: None if it was published without authentication; it then lends no rights.
+    ``publisher``: None if it was published without authentication; it then lends no privileges.
+    ``tables``: the binding for each entry of ``reads`` that has been bound.
     """
 
     number: int
@@ -38,6 +54,7 @@ class Version:
     parameters: tuple[Parameter, ...] = ()
     reads: tuple[str, ...] = ()
     publisher: Publisher | None = None
+    tables: tuple[BoundTable, ...] = ()
 
     @classmethod
     def from_proto(cls, message: catalog_pb2.DefinitionVersion) -> "Version":
@@ -53,6 +70,10 @@ class Version:
             ),
             tuple(message.reads),
             Publisher(by.user, tuple(by.claimed_roles)) if by.user else None,
+            tuple(
+                BoundTable(one.name, tuple(one.paths), tuple(one.reserved), one.by_position)
+                for one in message.tables
+            ),
         )
 
     def to_proto(self) -> catalog_pb2.DefinitionVersion:
@@ -67,7 +88,19 @@ class Version:
             ],
             reads=self.reads,
             publisher=asdict(self.publisher) if self.publisher else None,
+            tables=[asdict(one) for one in self.tables],
         )
+
+    @property
+    def is_bound(self) -> bool:
+        """True if the version has a binding for every table that it reads."""
+        return {one.name for one in self.tables}.issuperset(self.reads)
+
+    def spelled(self, name: str) -> str:
+        """A table name from the version's text, as the catalog spelled it at publication."""
+        known = [unpinned(entry)[0] for entry in self.reads]
+        alike = [entry for entry in known if entry.lower() == name.lower()]
+        return alike[0] if alike and name not in known else name
 
 
 @dataclass(frozen=True, slots=True)

@@ -218,21 +218,35 @@ class QueryParameter(_message.Message):
     default_sql: str
     def __init__(self, name: _Optional[str] = ..., default_sql: _Optional[str] = ...) -> None: ...
 
+class BoundTable(_message.Message):
+    __slots__ = ("name", "paths", "reserved", "by_position")
+    NAME_FIELD_NUMBER: _ClassVar[int]
+    PATHS_FIELD_NUMBER: _ClassVar[int]
+    RESERVED_FIELD_NUMBER: _ClassVar[int]
+    BY_POSITION_FIELD_NUMBER: _ClassVar[int]
+    name: str
+    paths: _containers.RepeatedScalarFieldContainer[str]
+    reserved: _containers.RepeatedScalarFieldContainer[str]
+    by_position: bool
+    def __init__(self, name: _Optional[str] = ..., paths: _Optional[_Iterable[str]] = ..., reserved: _Optional[_Iterable[str]] = ..., by_position: _Optional[bool] = ...) -> None: ...
+
 class DefinitionVersion(_message.Message):
-    __slots__ = ("version", "sql", "columns", "parameters", "reads", "publisher")
+    __slots__ = ("version", "sql", "columns", "parameters", "reads", "publisher", "tables")
     VERSION_FIELD_NUMBER: _ClassVar[int]
     SQL_FIELD_NUMBER: _ClassVar[int]
     COLUMNS_FIELD_NUMBER: _ClassVar[int]
     PARAMETERS_FIELD_NUMBER: _ClassVar[int]
     READS_FIELD_NUMBER: _ClassVar[int]
     PUBLISHER_FIELD_NUMBER: _ClassVar[int]
+    TABLES_FIELD_NUMBER: _ClassVar[int]
     version: int
     sql: str
     columns: _containers.RepeatedScalarFieldContainer[str]
     parameters: _containers.RepeatedCompositeFieldContainer[QueryParameter]
     reads: _containers.RepeatedScalarFieldContainer[str]
     publisher: _access_pb2.Publisher
-    def __init__(self, version: _Optional[int] = ..., sql: _Optional[str] = ..., columns: _Optional[_Iterable[str]] = ..., parameters: _Optional[_Iterable[_Union[QueryParameter, _Mapping]]] = ..., reads: _Optional[_Iterable[str]] = ..., publisher: _Optional[_Union[_access_pb2.Publisher, _Mapping]] = ...) -> None: ...
+    tables: _containers.RepeatedCompositeFieldContainer[BoundTable]
+    def __init__(self, version: _Optional[int] = ..., sql: _Optional[str] = ..., columns: _Optional[_Iterable[str]] = ..., parameters: _Optional[_Iterable[_Union[QueryParameter, _Mapping]]] = ..., reads: _Optional[_Iterable[str]] = ..., publisher: _Optional[_Union[_access_pb2.Publisher, _Mapping]] = ..., tables: _Optional[_Iterable[_Union[BoundTable, _Mapping]]] = ...) -> None: ...
 
 class Definition(_message.Message):
     __slots__ = ("name", "kind", "versions", "accelerate")
@@ -349,18 +363,20 @@ class NewGenerationResponse(_message.Message):
     def __init__(self, revision: _Optional[int] = ...) -> None: ...
 
 class DefineRequest(_message.Message):
-    __slots__ = ("name", "kind", "definition", "or_replace", "if_not_exists")
+    __slots__ = ("name", "kind", "definition", "or_replace", "if_not_exists", "bind")
     NAME_FIELD_NUMBER: _ClassVar[int]
     KIND_FIELD_NUMBER: _ClassVar[int]
     DEFINITION_FIELD_NUMBER: _ClassVar[int]
     OR_REPLACE_FIELD_NUMBER: _ClassVar[int]
     IF_NOT_EXISTS_FIELD_NUMBER: _ClassVar[int]
+    BIND_FIELD_NUMBER: _ClassVar[int]
     name: str
     kind: DefinitionKind
     definition: DefinitionVersion
     or_replace: bool
     if_not_exists: bool
-    def __init__(self, name: _Optional[str] = ..., kind: _Optional[_Union[DefinitionKind, str]] = ..., definition: _Optional[_Union[DefinitionVersion, _Mapping]] = ..., or_replace: _Optional[bool] = ..., if_not_exists: _Optional[bool] = ...) -> None: ...
+    bind: bool
+    def __init__(self, name: _Optional[str] = ..., kind: _Optional[_Union[DefinitionKind, str]] = ..., definition: _Optional[_Union[DefinitionVersion, _Mapping]] = ..., or_replace: _Optional[bool] = ..., if_not_exists: _Optional[bool] = ..., bind: _Optional[bool] = ...) -> None: ...
 
 class DefineResponse(_message.Message):
     __slots__ = ("version", "revision")

@@ -21,6 +21,7 @@ _KINDS: Final = {
     catalog_pb2.DEFINITION_KIND_VIEW: "view",
     catalog_pb2.DEFINITION_KIND_QUERY: "saved query",
 }
+_BINDING_BYTES_MAX: Final = 256 << 10
 
 
 def defined(
@@ -31,6 +32,8 @@ def defined(
     Raises AlderError: INVALID_ARGUMENT, LIMIT, ALREADY_EXISTS, UNKNOWN_COLLECTION, CONFLICT.
     """
     check_collection_name(request.name)
+    if request.bind:
+        return _bound(snapshot, request)
     if request.kind not in _KINDS:
         raise AlderError(Reason.INVALID_ARGUMENT, "a definition is a view or a saved query")
     known = snapshot.definitions.get(request.name)
@@ -118,8 +121,40 @@ def check_unread(snapshot: Snapshot, name: str) -> None:
             )
 
 
+def _bound(snapshot: Snapshot, request: catalog_pb2.DefineRequest) -> Sequence[Change]:
+    """The change that stores a binding in an existing version; none unless it binds more tables."""
+    sent = Version.from_proto(request.definition)
+    # The guard sets the publisher in every request of a user. A forged binding could change which
+    # rows another user's view shows.
+    if sent.publisher is not None:
+        raise AlderError(Reason.FORBIDDEN, "only nodes may bind the names of an existing version")
+    known = snapshot.definitions.get(request.name)
+    stored = None if known is None else known.version(sent.number)
+    if known is None or stored is None or (stored.sql, stored.reads) != (sent.sql, sent.reads):
+        raise AlderError(
+            Reason.CONFLICT, f"{request.name} was dropped while its names were being bound"
+        )
+    if not {one.name for one in stored.tables} < {one.name for one in sent.tables}:
+        return ()
+    _check_binding(sent)
+    versions = [*known.versions]
+    versions[stored.number - 1] = replace(stored, tables=sent.tables)
+    return (PutDefinition(replace(known, versions=tuple(versions))),)
+
+
+def _check_binding(version: Version) -> None:
+    size_bytes = Version(0, "", tables=version.tables).to_proto().ByteSize()
+    if size_bytes > _BINDING_BYTES_MAX:
+        raise AlderError(
+            Reason.LIMIT,
+            f"the field names that the definition uses have {size_bytes} bytes, the limit is "
+            f"{_BINDING_BYTES_MAX}; list the columns instead of *",
+        )
+
+
 def _check_version(version: Version, settings: ControllerSettings) -> None:
-    size_bytes = len(version.to_proto().SerializeToString())
+    _check_binding(version)
+    size_bytes = replace(version, tables=()).to_proto().ByteSize()
     if size_bytes > settings.definition_bytes_max:
         raise AlderError(
             Reason.LIMIT,

@@ -141,6 +141,7 @@ class LeafModel(Streaming):
         self.kept: list[leaf_pb2.KeepPartialsRequest] = []
         self.failures: list[AlderError] = []
         self.rows_returned = 0
+        self.changes = 0
         self.sealed_below = 0
         self.overflow = False
         self.hidden: frozenset[str] = frozenset()
@@ -169,7 +170,8 @@ class LeafModel(Streaming):
             for place, path in enumerate(paths_of(document))
             if path not in self.hidden
         }
-        schema = Schema(sum(len(shard.rows) for shard in shards)).with_first_seen(seen)
+        version = self.changes + sum(len(shard.rows) for shard in shards)
+        schema = Schema(version).with_first_seen(seen)
         return schema.with_columns(columns, self.overflow)
 
     async def apply(
@@ -504,6 +506,7 @@ class Cluster:
     ) -> None:
         """``shard_by``: top-level fields by whose values the rows of collections are sharded."""
         self._runner = asyncio.Runner()
+        self._appended: list[tuple[LeafModel, ShardModel, Document]] = []
         self.leaves: dict[str, LeafModel] = {}
         known = {}
         ends = {}
@@ -571,6 +574,23 @@ class Cluster:
         message = query_pb2.ExecuteRequest(sql=sql)
         parts = [response.arrow async for response in self.aggregator.execute(message)]
         return list(zip(*[one.to_pylist() for one in join_chunks(parts).columns], strict=True))
+
+    def append(self, collection: str, document: Document, only_schema: bool = False) -> None:
+        """Appends a document. With ``only_schema``, queries see its fields but not its row."""
+        leaves = [leaf for leaf in self.leaves.values() if leaf.collection == collection]
+        shards = [shard for leaf in leaves for shard in leaf.shards.values()]
+        offset = shards[0].next_offset
+        shards[0].rows.append((1 << 30 if only_schema else offset, document))
+        self._appended.append((leaves[0], shards[0], document))
+        leaves[0].changes += 1000
+        for shard in shards:
+            shard.next_offset = offset + 1
+
+    def undo_appends(self) -> None:
+        """Removes the appended documents and their fields, as a rebuild might."""
+        for leaf, shard, document in self._appended:
+            shard.rows[:] = [row for row in shard.rows if row[1] is not document]
+            leaf.changes += 1000
 
     def run(self, call: Coroutine[object, object, T]) -> T:
         """The result of a coroutine, in this cluster's loop."""

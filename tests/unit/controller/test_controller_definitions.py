@@ -1,13 +1,15 @@
 """Views and saved queries in the catalog: versions, one namespace, no circles, limits."""
 
 from collections.abc import Awaitable
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
 from controller_scenario import beat, create, drop, use
 from log_scenario import refused
 
-from alder.catalog.definitions import Definition, Parameter, Version, unpinned
+from alder.auth.model import Publisher
+from alder.catalog.definitions import BoundTable, Definition, Parameter, Version, unpinned
 from alder.catalog.model import Collection, Snapshot
 from alder.errors import AlderError, Reason
 from alder.v1 import catalog_pb2
@@ -66,7 +68,7 @@ def test_each_definition_adds_a_version_and_none_goes() -> None:
         ([request("v", "ev"), request("w", "v@2")], Reason.UNKNOWN_COLLECTION, "no version 2"),
         ([request("q", kind=QUERY), request("v", "q")], Reason.UNKNOWN_COLLECTION, "'q'"),
         ([request("v", "v")], Reason.INVALID_ARGUMENT, "v@1 reads v@1"),
-        ([request("1v", "ev")], Reason.INVALID_ARGUMENT, "can't name"),
+        ([request("1v", "ev")], Reason.INVALID_ARGUMENT, "not a valid collection name"),
         (
             [request("v", "ev"), request("w", "v"), replaced("v", "w")],
             Reason.INVALID_ARGUMENT,
@@ -142,6 +144,26 @@ def test_acceleration_is_a_view_s() -> None:
             accelerated(name, True)
 
 
+def test_only_nodes_bind_an_existing_version_and_only_once() -> None:
+    known = after(EMPTY, request("v", "ev"))
+    stored = known.definitions["v"].newest
+    first, second = (replace(stored, tables=(BoundTable("ev", (path,)),)) for path in "ab")
+
+    def bind(version: Version) -> catalog_pb2.DefineRequest:
+        return catalog_pb2.DefineRequest(name="v", definition=version.to_proto(), bind=True)
+
+    assert after(known, bind(first), bind(second)).definitions["v"].versions == (first,)
+    for wrong, reason in (
+        (replace(first, publisher=Publisher("ana")), Reason.FORBIDDEN),
+        (replace(first, sql="SELECT 'another view of this name'"), Reason.CONFLICT),
+        (replace(first, number=2), Reason.CONFLICT),
+        (replace(first, tables=(BoundTable("ev", ("x" * 300_000,)),)), Reason.LIMIT),
+    ):
+        with pytest.raises(AlderError) as caught:
+            after(known, bind(wrong))
+        assert caught.value.reason is reason
+
+
 def test_definitions_survive_a_restart(tmp_path: Path) -> None:
     full = Definition(
         "q",
@@ -149,6 +171,7 @@ def test_definitions_survive_a_restart(tmp_path: Path) -> None:
         (
             Version(1, "SELECT $n", (), (Parameter("n", "10"), Parameter("kind")), ("ev",)),
             Version(2, "SELECT 2", ("a", "b"), (), ("ev", "w@1")),
+            Version(3, "FROM ev", reads=("ev",), tables=(BoundTable("ev", ("a",), ("b",), True),)),
         ),
         accelerate=True,
     )

@@ -145,7 +145,7 @@ def test_the_columns_of_a_view_are_described(cluster: Cluster) -> None:
         ("CREATE TEMP VIEW v AS SELECT 1", Reason.UNSUPPORTED, "CREATE"),
         ("CREATE VIEW v (a, b) AS SELECT 1", Reason.INVALID_ARGUMENT, "its SELECT has 1"),
         ("CREATE VIEW v AS SELECT n, n AS N FROM ev", Reason.INVALID_ARGUMENT, "several columns n"),
-        ('CREATE VIEW "v@1" AS SELECT 1', Reason.INVALID_ARGUMENT, "can't name"),
+        ('CREATE VIEW "v@1" AS SELECT 1', Reason.INVALID_ARGUMENT, "is not a valid"),
         ("CREATE VIEW pe AS SELECT 1", Reason.ALREADY_EXISTS, "collection pe"),
         ("CREATE VIEW v AS SELECT * FROM v", Reason.UNKNOWN_COLLECTION, "'v'"),
         ("DROP VIEW v", Reason.UNKNOWN_COLLECTION, "no view 'v'"),

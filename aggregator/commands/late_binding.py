@@ -1,0 +1,101 @@
+"""Binds the names of views and saved queries; see :mod:`aggregator.statement.published`.
+
+CREATE binds a new version at once. A version stays unbound if an earlier release stored it, and
+partly unbound if it reads a collection that has no fields yet. :class:`LateBinder` binds these
+versions as soon as they can be planned.
+"""
+
+import asyncio
+import logging
+import time
+from collections.abc import Hashable
+from contextvars import Context
+from dataclasses import replace
+from typing import Final
+
+from aggregator.commands.definitions import wait_for_revision
+from aggregator.commands.model import Server
+from aggregator.commands.saved_queries import example_request
+from aggregator.execution.model import Run
+from alder.catalog.definitions import Version
+from alder.errors import AlderError, Reason
+from alder.runtime.lru import Recent
+from alder.v1 import catalog_pb2
+
+logger = logging.getLogger(__name__)
+EVERY_S: Final = 10.0
+RETRY_S: Final = 0.05
+"""The first delay after a leaf or the controller was unavailable. It doubles up to EVERY_S."""
+TIMEOUT_S: Final = 10.0
+QUERY_WAIT_S: Final = 3.0
+_ATTEMPTS_KEPT: Final = 4096
+_TRANSIENT: Final = frozenset({Reason.UNAVAILABLE, Reason.DEADLINE, Reason.NOT_OWNER})
+
+
+class LateBinder:
+    """Binds versions that were stored unbound. Use it from one event loop only."""
+
+    def __init__(self, server: Server) -> None:
+        self._server = server
+        self._attempted: Recent[Hashable, bool] = Recent(_ATTEMPTS_KEPT)
+
+    async def run_forever(self) -> None:
+        """Binds in the background until cancelled, so that unused views are bound too.
+
+        Earlier versions are tried only until one pass has reached all leaves.
+        """
+        follower, delay_s, only_newest = self._server.follower, RETRY_S, False
+        await follower.wait_until(lambda snapshot: snapshot.revision > 0, TIMEOUT_S)
+        while True:
+            done = [
+                await self._bind(one.name, version, TIMEOUT_S)
+                for one in list(follower.snapshot.definitions.values())
+                for version in (one.versions[-1:] if only_newest else one.versions[::-1])
+                if not version.is_bound
+            ]
+            only_newest = only_newest or all(done)
+            delay_s = EVERY_S if all(done) else min(2 * delay_s, EVERY_S)
+            await asyncio.sleep(delay_s)
+
+    async def after_query(self, run: Run) -> None:
+        """Binds the unbound versions that a query has read, before its result is sent.
+
+        So a reader who has seen a result can rely on what the names mean. There is one attempt for
+        each set of collections that have fields.
+        """
+        if not run.unbound or run.prepared is None:
+            return
+        filled = frozenset(key for key, one in run.prepared.at.states.items() if one.schema.fields)
+        for name, version in run.unbound:
+            if filled and (name, version, filled) not in self._attempted:
+                timeout_s = min(QUERY_WAIT_S, self._server.queries.left_s(run) / 2)
+                # A new context, because this is the node's own work and not the caller's.
+                await asyncio.create_task(self._bind(name, version, timeout_s), context=Context())
+                self._attempted.put((name, version, filled), True)
+
+    async def _bind(self, name: str, version: Version, timeout_s: float) -> bool:
+        """Returns False if a node was unavailable, so that another attempt should follow soon."""
+        try:
+            async with asyncio.timeout(timeout_s):
+                await self._store(name, version, time.monotonic() + timeout_s)
+        except TimeoutError:
+            return False
+        except AlderError as error:
+            logger.debug("the names in %s@%d are not bound yet: %s", name, version.number, error)
+            return error.reason not in _TRANSIENT
+        return True
+
+    async def _store(self, name: str, version: Version, deadline_s: float) -> None:
+        server = self._server
+        request = await server.queries.with_parser(lambda parser: example_request(parser, version))
+        run = Run("bind", request, version.sql, deadline_s)
+        if version.publisher is not None:
+            # The publisher can read the binding, so it must show only what the publisher may query.
+            run.rights = server.follower.snapshot.access.rights_of(version.publisher)
+        bound, _ = await server.queries.bound(run, version)
+        if len(bound.tables) > len(version.tables):
+            message = catalog_pb2.DefineRequest(
+                name=name, definition=replace(bound, publisher=None).to_proto(), bind=True
+            )
+            response = await server.catalog.define(message, timeout_s=server.queries.left_s(run))
+            await wait_for_revision(server, run, response.revision)

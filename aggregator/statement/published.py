@@ -1,0 +1,336 @@
+"""Keeps the names in a view or saved query from changing their meaning when fields are added.
+
+A new field could capture a name that meant something else: a field in another case, an alias, or a
+column of an outer query. So each version stores, for each table in its text, the relevant paths
+that existed at publication and the names that are reserved for other meanings
+(:class:`alder.catalog.definitions.BoundTable`). When the version is read, new fields with a
+reserved name are hidden from it, also under ``*``. Neither the binder nor the engine can then
+resolve a name to them. All other new fields are visible.
+
+A view that reads a view is bound to the inner view's columns, not to the collections behind it. So
+an outer view never changes which rows the inner view has.
+"""
+
+import json
+from collections import Counter
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from dataclasses import astuple, dataclass
+from typing import Final
+
+from aggregator.statement import tables_read, tree
+from aggregator.statement.access import key_of, steps
+from aggregator.statement.names import ANY_KEY, Keys, folded, is_reserved, needs_publishing, path_of
+from aggregator.statement.scope import CLOCK_COLUMNS
+from aggregator.statement.table_name import TableName
+from alder.catalog import paths
+from alder.catalog.definitions import BoundTable, Version
+
+MARK: Final = "published"
+"""The key under which a node carries its binding as JSON text. The engine ignores unknown keys."""
+_TABLES: Final = ("BASE_TABLE", "SUBQUERY", "JOIN")
+
+
+def marked(query: tree.Node, version: Version) -> tree.Node:
+    """The version's SELECT with the stored binding attached to each table and NATURAL JOIN."""
+    bound = {one.name: one for one in version.tables}
+    if not bound:
+        return query
+
+    def mark_table(table: tree.Node) -> tree.Node:
+        found = bound.get(_table_key(table, version))
+        return table if found is None else {**table, MARK: json.dumps(astuple(found))}
+
+    def mark_joins(node: tree.Node) -> tree.Node:
+        node = tree.mapped(node, mark_joins)
+        if _is_natural(node) and all(MARK in one for one in _joined(node)):
+            known = [path for one in _joined(node) for path in binding_of(one).paths]
+            return {**node, MARK: json.dumps(astuple(BoundTable("", tuple(known))))}
+        return node
+
+    return mark_joins(tables_read.mapped(query, mark_table))
+
+
+def binding_of(node: tree.Node) -> BoundTable:
+    """The binding that :func:`marked` attached to a node."""
+    name, known, reserved, by_position = json.loads(node[MARK])
+    return BoundTable(name, tuple(known), tuple(reserved), by_position)
+
+
+def known_columns(node: tree.Node, columns: Iterable[str]) -> list[str]:
+    """Those of the columns that a marked node had at publication, in the order of that time."""
+    order = {folded(paths.split(path)): index for index, path in enumerate(binding_of(node).paths)}
+    known = [name for name in columns if folded([name]) in order]
+    return sorted(known, key=lambda name: order[folded([name])])
+
+
+def restricted_view(
+    table: tree.Node, alias: str, columns: list[str] | None
+) -> tuple[tree.Node, list[str] | None]:
+    """Hides the reserved new columns of a marked view. Returns the table and its columns.
+
+    ``columns`` is None if only the engine knows them. Raises AlderError(UNKNOWN_COLUMN).
+    """
+    bound = binding_of(table)
+    view = {key: value for key, value in table.items() if key != MARK}
+    if columns is not None:
+        known = known_columns(table, columns)
+        hidden = {name for name in columns if is_reserved([name], bound.reserved)} - {*known}
+        ordered = [*known, *(name for name in columns if name not in known)]
+        kept = [name for name in (ordered if bound.by_position else columns) if name not in hidden]
+        if kept == columns:
+            return view, columns
+        if not kept:
+            raise needs_publishing(bound.name)
+        kept = list({name.lower(): name for name in kept}.values())
+        items = [tree.named(tree.column(alias, name), name) for name in kept]
+        return tree.subquery_table(tree.select(items, view), alias), kept
+    only_known = bound.by_position or ANY_KEY in bound.reserved
+    listed = bound.paths if only_known else [one for one in bound.reserved if ANY_KEY not in one]
+    if not listed:
+        return view, None
+    names = [tree.constant("STRING", ".".join(paths.split(one)).lower()) for one in listed]
+    test = tree.one_of(tree.function("lower", tree.column("name")), names)
+    keep = tree.lambda_of("name", test if only_known else tree.operation("OPERATOR_NOT", test))
+    star = {**tree.star(), "columns": True, "expr": tree.function("list_filter", tree.star(), keep)}
+    return tree.subquery_table(tree.select([star], view), alias), None
+
+
+def marks(query: tree.Node) -> tuple[str, ...]:
+    """All bindings in a query, for cache keys: its SQL text does not show them. Empty if none."""
+    found = tuple(part.get(MARK, "") for part in tree.walk(query) if part.get("type") in _TABLES)
+    return found if any(found) else ()
+
+
+def bound_tables(
+    query: tree.Node, version: Version, output: Sequence[str], fields: Mapping[str, Sequence[Keys]]
+) -> tuple[BoundTable, ...]:
+    """Binds the names in a version's SELECT to the fields that its tables have now.
+
+    ``output``: the names of the result columns. ``fields``: for each entry of ``version.reads``,
+    the paths that the version can see. A table without any is left unbound.
+    """
+    text = _Text(query, version, output)
+    return tuple(text.bound(name, fields) for name in fields if fields[name])
+
+
+@dataclass(frozen=True, slots=True)
+class _Text:
+    """Finds the names that a version's SELECT uses."""
+
+    query: tree.Node
+    version: Version
+    output: Sequence[str]
+
+    def bound(self, name: str, fields: Mapping[str, Sequence[Keys]]) -> BoundTable:
+        # The constants in a PIVOT's IN list have a node as their type. They contain no names.
+        parts = [one for one in tree.walk(self.query) if not isinstance(one.get("type"), dict)]
+        aliases, expanded = self._aliases(name, parts), self._expanded(parts)
+        used = _candidates(_names(parts), aliases, expanded)
+        existing = dict.fromkeys(
+            keys[:end] for keys in fields[name] for end in range(1, len(keys) + 1)
+        )
+        parents = {folded(keys) for keys in _unqualified(expanded, aliases)}
+        known = [
+            path_of(keys)
+            for keys in existing
+            if folded(keys) in used or folded(keys[:-1]) in parents
+        ]
+        columns = [(one,) for one in (*self.output, *self.version.columns)]
+        reserved = _candidates([*self._capturable(name, parts), *columns], aliases, expanded)
+        if any(map(_is_natural, parts)):
+            reserved |= {folded(keys[:1]) for table in fields.values() for keys in table}
+        if not all(fields.values()):
+            # A name that means nothing yet may still turn out to be a field of any table.
+            taken = {folded(keys[:1]) for table in fields.values() for keys in table}
+            taken |= {folded([one]) for one in _defined(parts)}
+            reserved = {one for one in reserved if one.partition(".")[0] in taken}
+        awaited = self._awaited(parts, aliases, existing)
+        reserved -= {folded(keys) for keys in (*existing, *awaited)}
+        # Several spellings of a future field are different fields, so each counts as known.
+        spellings = Counter(map(folded, awaited))
+        known += [path_of(keys) for keys in awaited if spellings[folded(keys)] > 1]
+        by_position = bool(self.version.columns) or any(map(_uses_positions, parts))
+        if (by_position and any(map(_shifts_columns, parts))) or self._joins_derived(parts):
+            reserved |= {f"{one}.{ANY_KEY}" if one else ANY_KEY for one in parents}
+        return BoundTable(name, tuple(known), tuple(sorted(reserved)), by_position)
+
+    def _tables(self) -> list[tree.Node]:
+        """The nodes that read a collection or view."""
+        found: list[tree.Node] = []
+
+        def keep(table: tree.Node) -> tree.Node:
+            found.append(table)
+            return table
+
+        tables_read.mapped(self.query, keep)
+        return found
+
+    def _aliases(self, name: str, parts: Sequence[tree.Node]) -> set[str]:
+        """The qualifiers that may lead to this table's fields, also through a subquery's ``*``."""
+        others = {id(one) for one in self._tables() if _table_key(one, self.version) != name}
+        tables = [one for one in parts if "column_name_alias" in one and id(one) not in others]
+        return {_alias(one) for one in tables} | {"_doc", "unnamed_subquery"}
+
+    def _expanded(self, parts: Sequence[tree.Node]) -> set[Keys]:
+        """The objects whose fields are all read, as by ``who.*``; () stands for the whole row."""
+        found: set[Keys] = set()
+        rows = {_alias(one) for one in self._tables()}
+        for part in parts:
+            if part.get("type") == "STAR":
+                found |= {(), (part["relation_name"],)} if part["relation_name"] else {()}
+            elif str(part.get("function_name")).lower() == "unnest":
+                found.update(_names(tree.arguments(part)))
+            elif (
+                part.get("type") == "PIVOT"
+                or _is_natural(part)
+                or _uses_positions(part, ordinals=False)
+                or (part.get("type") == "COLUMN_REF" and part["column_names"][-1].lower() in rows)
+            ):
+                found.add(())
+        return found
+
+    def _capturable(self, name: str, parts: Sequence[tree.Node]) -> list[Keys]:
+        """The names that a new field of this table could capture.
+
+        If the table is alone in the outermost FROM, it cannot capture an unqualified name in a
+        subquery, because the subquery's own tables come first.
+        """
+        table = self.query.get("from_table")
+        own = [one for one in self._tables() if _table_key(one, self.version) == name]
+        if len(own) != 1 or own[0] is not table:
+            return _names(parts)
+        inner = {
+            id(one)
+            for part in parts
+            for key in ("subquery", "query_node")
+            if key in part
+            for one in tree.walk(part[key])
+        }
+        visible = {_alias(own[0]), *CLOCK_COLUMNS}
+        return [
+            *_names(one for one in parts if id(one) not in inner),
+            *(keys for keys in _names(parts) if visible.intersection(map(str.lower, keys))),
+        ]
+
+    def _awaited(
+        self, parts: Sequence[tree.Node], aliases: set[str], existing: Iterable[Keys]
+    ) -> list[Keys]:
+        """The paths that the SELECT may read before they exist.
+
+        These are ``_doc.x``, and ``meta.x`` while ``meta`` has no known members.
+        """
+        known = {folded(keys): keys for keys in existing}
+        objects = {folded(keys[:-1]) for keys in known.values()}
+        names = _unqualified(_names(parts), aliases - {"_doc"})
+        heads = {folded(keys[:1]) for keys in names} | {
+            folded([one]) for one in _defined(parts) if one not in self.output
+        }
+        found: list[Keys] = []
+        for written in sorted(names):
+            in_document = written[0].lower() == "_doc"
+            keys = written[in_document:]
+            count = sum(folded(keys[: end + 1]) in known for end in range(len(keys)))
+            if count == len(keys):
+                continue
+            parent = folded(keys[:count])
+            if (in_document or parent not in objects) and (count or folded(keys[:1]) not in heads):
+                path = (*known.get(parent, ()), *keys[count:])
+                found += [path[: end + 1] for end in range(count, len(path))]
+        return list(dict.fromkeys(found))
+
+    def _joins_derived(self, parts: Sequence[tree.Node]) -> bool:
+        """True for a NATURAL JOIN of a subquery or CTE, whose keys any new field could extend."""
+        stored = {id(one) for one in self._tables() if not one["column_name_alias"]}
+        joined = [one for part in parts if _is_natural(part) for one in _joined(part)]
+        return any(id(one) not in stored for one in joined)
+
+
+def _table_key(table: tree.Node, version: Version) -> str:
+    """The entry of ``version.reads`` that a table node means."""
+    name = TableName.decode(table["table_name"])
+    return TableName(version.spelled(name.name), name.version).encode()
+
+
+def _alias(table: tree.Node) -> str:
+    return str(table["alias"] or TableName.decode(table.get("table_name", "")).name).lower()
+
+
+def _names(parts: Iterable[tree.Node]) -> list[Keys]:
+    """Every name that these nodes look up, as its parts."""
+    found: list[Keys] = []
+    for part in parts:
+        base, chain = steps(part)
+        if base.get("type") == "COLUMN_REF":
+            keys = [*map(key_of, chain), None]
+            found.append((*base["column_names"], *map(str, keys[: keys.index(None)])))
+        elif part.get("type") == "FUNCTION":
+            found.append(tuple(part["qualified_name"]["path"][:-1]))  # As in name.lower().
+        elif part.get("type") == "STAR":
+            words = [part["relation_name"], *part["exclude_list"]]
+            words += [one["column"] for one in part["qualified_exclude_list"]]
+            words += [one["key"] for one in part["replace_list"]]
+            words += [one["key"]["column"] for one in part["rename_list"]]
+            found += [(word,) for word in words if word]
+        elif part.get("type") in {"JOIN", "PIVOT"}:
+            found += [(word,) for word in part.get("using_columns") or part.get("groups") or ()]
+    # A quoted name such as "who.id" may mean a nested field.
+    found += [(*keys[:-1], *keys[-1].split(".")) for keys in found if keys and "." in keys[-1]]
+    return [keys for keys in found if keys]
+
+
+def _defined(parts: Iterable[tree.Node]) -> Iterator[str]:
+    """The aliases that these nodes define."""
+    for part in parts:
+        yield _alias(part) if "table_name" in part else part.get("alias", "")
+        yield from part.get("column_name_alias", ())
+        yield from part.get("aliases", ())
+
+
+def _unqualified(names: Iterable[Keys], aliases: set[str]) -> set[Keys]:
+    """The names as written, and also without a table qualifier such as ``e.`` or ``main.e.``."""
+    return {
+        keys[begin:]
+        for keys in names
+        for begin in range(max(len(keys), 1))
+        if not begin or keys[begin - 1].lower() in aliases
+    }
+
+
+def _candidates(names: Iterable[Keys], aliases: set[str], expanded: set[Keys]) -> set[str]:
+    """All paths that the names could mean, and their prefixes, case-folded."""
+    bare = _unqualified(names, aliases)
+    parents = _unqualified(expanded, aliases)
+    bare |= {(*parent, keys[0]) for parent in parents for keys in bare}
+    return {folded(keys[: end + 1]) for keys in bare for end in range(len(keys))}
+
+
+def _is_natural(node: tree.Node) -> bool:
+    return node.get("ref_type") == "NATURAL"
+
+
+def _joined(table: tree.Node) -> list[tree.Node]:
+    """The tables that a tree of joins combines."""
+    if table["type"] != "JOIN":
+        return [table]
+    return [*_joined(table["left"]), *_joined(table["right"])]
+
+
+def _uses_positions(node: tree.Node, ordinals: bool = True) -> bool:
+    """True for a list of column aliases, ``#2`` or, with ``ordinals``, ``ORDER BY 2``."""
+    if node.get("type") == "POSITIONAL_REFERENCE" or node.get("aliases"):
+        return True
+    if node.get("column_name_alias"):
+        return tree.kind(node) != "TABLE_FUNCTION"
+    terms = [*node.get("group_expressions", ()), *node.get("distinct_on_targets", ())]
+    terms += [one["expression"] for one in node.get("orders", ())]
+    return ordinals and any(map(tree.literal, terms))
+
+
+def _shifts_columns(node: tree.Node) -> bool:
+    """True for a SELECT in which a new field would move other columns to the right."""
+    if node.get("type") != "SELECT_NODE":
+        return False
+    items = [[part.get("type") for part in tree.walk(one)] for one in node["select_list"]]
+    if node["from_table"]["type"] == "JOIN":
+        return any("STAR" in one or "POSITIONAL_REFERENCE" in one for one in items)
+    return any("STAR" in one for one in items[:-1])
