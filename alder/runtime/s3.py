@@ -37,9 +37,10 @@ def open_s3(bucket: str, prefix: str, retries: int, retry_s: int = 180, **config
 @contextmanager
 def as_unavailable(url: str, *also: type[Exception]) -> Iterator[None]:
     """Converts obstore's errors, and errors of the types ``also``, to AlderError(UNAVAILABLE)."""
+    converted: tuple[type[Exception], ...] = (BaseError, ValueError, *also)
     try:
         yield
-    except (BaseError, ValueError, *also) as error:
+    except converted as error:
         code = _CODE.search(str(error))
         cause = code[1] if code else str(error).partition("\n")[0]
         raise AlderError(
