@@ -1,8 +1,9 @@
-"""The schema of a shard or a collection: its paths, the types of their stored values, a version.
+"""The schema of a shard or a collection: its paths, their stored types, and a version.
 
-A schema only grows, so a union of schemas is their merge, and a larger version means more fields.
-The order of fields is that of the first documents that have them. It depends on the log alone: on
-the smallest :class:`FirstSeen` of each field, whichever shard, partition or tailer came first.
+A schema only grows, so merging schemas is a union, and a higher version means more fields.
+
+Fields are ordered by the first document that has them. The order depends only on the log (the
+smallest :class:`FirstSeen` of each field), not on which shard, partition or tailer came first.
 """
 
 from collections.abc import Iterable, Mapping
@@ -14,9 +15,9 @@ from alder.v1 import common_pb2
 
 
 class FirstSeen(NamedTuple):
-    """Where a field stands in the first document that has it; compares in this order.
+    """The first occurrence of a field in the log. Fields are sorted by this tuple.
 
-    ``place``: among the fields of the document.
+    ``place`` is the field's index among the fields of that document.
     """
 
     log_time_us: int
@@ -30,8 +31,8 @@ class FirstSeen(NamedTuple):
 class Schema:
     """Paths with the sets of their type tags; a set is empty if all values so far are null.
 
-    ``first_seen`` lacks the fields that an earlier version has stored. These keep their order, and
-    come before all others.
+    ``first_seen`` lacks the fields that an older release stored. Those keep their order, and come
+    before all others.
     """
 
     version: int = 0
@@ -81,9 +82,9 @@ class Schema:
         return Schema(self.version + 1, fields, self.overflow or overflow, self.first_seen)
 
     def with_first_seen(self, found: Mapping[str, FirstSeen]) -> "Schema":
-        """The schema with these fields, which may have no values; the same object if none is new.
+        """The schema with these fields added, possibly without types; the same object if unchanged.
 
-        The earlier place of a field counts.
+        If a field is already known, its earlier occurrence wins.
         """
         new = {
             path: place
@@ -96,7 +97,7 @@ class Schema:
         return Schema(self.version + 1, fields, self.overflow, {**self.first_seen, **new})
 
     def merged(self, other: "Schema") -> "Schema":
-        """The union of both. Its version is the sum of theirs, so it grows when either grows."""
+        """The union of two schemas. Its version is their sum, so it grows when either grows."""
         fields = dict(self.fields)
         for path, types in other.fields.items():
             fields[path] = fields.get(path, frozenset()) | types
@@ -113,7 +114,7 @@ class Schema:
 
 
 def first_seen_of(fields: Iterable[common_pb2.SchemaField]) -> dict[str, FirstSeen]:
-    """By path: where the fields were first seen, as far as the messages tell it."""
+    """The first occurrence of each field by path, for the messages that have one."""
     return {
         entry.path: FirstSeen(
             entry.first_seen.log_time_us,

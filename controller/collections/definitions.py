@@ -1,4 +1,4 @@
-"""Checks definitions of views and saved queries, and makes the changes to store them. Without I/O.
+"""Validates views and saved queries, and computes their catalog changes. Does no I/O.
 
 Views can read other views, so they form a graph. It never has a cycle, whichever versions the views
 read: a definition adds only edges that begin at its own new version, so a new cycle would pass
@@ -35,7 +35,7 @@ def defined(
     if request.bind:
         return _bound(snapshot, request)
     if request.kind not in _KINDS:
-        raise AlderError(Reason.INVALID_ARGUMENT, "a definition is a view or a saved query")
+        raise AlderError(Reason.INVALID_ARGUMENT, "a definition must be a view or a saved query")
     known = snapshot.definitions.get(request.name)
     if known is None:
         check_unused(snapshot, request.name)
@@ -48,8 +48,8 @@ def defined(
         if len(snapshot.definitions) >= settings.definitions_max:
             raise AlderError(
                 Reason.LIMIT,
-                f"there are {len(snapshot.definitions)} views and saved queries, the limit; "
-                "drop some first",
+                f"there are {len(snapshot.definitions)} views and saved queries, which is the "
+                "limit; drop some first",
             )
         known = Definition(request.name, request.kind, ())
     elif known.kind != request.kind or not (request.or_replace or request.if_not_exists):
@@ -59,8 +59,8 @@ def defined(
     if len(known.versions) >= settings.versions_max:
         raise AlderError(
             Reason.LIMIT,
-            f"{known.name} has {len(known.versions)} versions, the limit; drop it, which drops "
-            "all versions, or choose another name",
+            f"{known.name} has {len(known.versions)} versions, which is the limit; drop it, which "
+            "drops all versions, or choose another name",
         )
     version = replace(Version.from_proto(request.definition), number=len(known.versions) + 1)
     _check_version(version, settings)
@@ -93,7 +93,7 @@ def accelerated(snapshot: Snapshot, request: catalog_pb2.AccelerateRequest) -> S
 
 
 def already_exists(known: Definition) -> AlderError:
-    """The error for a second definition of a name."""
+    """The error for creating a view or saved query whose name is taken."""
     what = _KINDS[known.kind]
     verb = "VIEW" if known.is_view else "QUERY"
     return AlderError(
@@ -158,8 +158,8 @@ def _check_version(version: Version, settings: ControllerSettings) -> None:
     if size_bytes > settings.definition_bytes_max:
         raise AlderError(
             Reason.LIMIT,
-            f"the definition has {size_bytes} bytes, the limit is {settings.definition_bytes_max}; "
-            "make it of several views",
+            f"the definition has {size_bytes} bytes, the limit is "
+            f"{settings.definition_bytes_max}; split it into several views",
         )
     if not version.sql:
         raise AlderError(Reason.INVALID_ARGUMENT, "a definition needs the text of a SELECT")
@@ -176,8 +176,7 @@ def _check_graph(snapshot: Snapshot, added: Definition, settings: ControllerSett
     ):
         raise AlderError(
             Reason.LIMIT,
-            f"views would be nested more than {settings.view_depth_max} deep; "
-            "write some of them out",
+            f"views would be nested more than {settings.view_depth_max} deep; inline some of them",
         )
 
 

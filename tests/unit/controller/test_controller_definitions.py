@@ -1,4 +1,4 @@
-"""Views and saved queries in the catalog: versions, one namespace, no circles, limits."""
+"""Views and saved queries in the catalog: versions, one namespace, no cycles, limits."""
 
 from collections.abc import Awaitable
 from dataclasses import replace
@@ -41,7 +41,7 @@ def replaced(name: str, *reads: str) -> catalog_pb2.DefineRequest:
     return request(name, *reads, or_replace=True)
 
 
-def test_each_definition_adds_a_version_and_none_goes() -> None:
+def test_each_definition_adds_a_version_and_keeps_the_earlier_ones() -> None:
     known = after(EMPTY, request("v", "ev"), replaced("v", "pe"), replaced("v", "ev"))
     view = known.definitions["v"]
     assert [(one.number, one.reads) for one in view.versions] == [
@@ -89,7 +89,7 @@ def test_each_definition_adds_a_version_and_none_goes() -> None:
         ([request("v", *["ev"] * 400)], Reason.LIMIT, "bytes"),
     ],
 )
-def test_what_can_not_be_defined(
+def test_invalid_definitions_are_rejected(
     requests: list[catalog_pb2.DefineRequest], reason: Reason, words: str
 ) -> None:
     *before, last = requests
@@ -102,16 +102,16 @@ def test_what_can_not_be_defined(
 
 def test_versions_are_limited() -> None:
     known = after(EMPTY, request("v", "ev"), replaced("v", "ev"))
-    with pytest.raises(AlderError, match="2 versions, the limit"):
+    with pytest.raises(AlderError, match="2 versions, which is the limit"):
         after(known, replaced("v", "ev"), versions_max=2)
 
 
-def test_an_earlier_version_of_itself_is_no_circle() -> None:
+def test_reading_an_earlier_version_of_itself_is_not_a_cycle() -> None:
     known = after(EMPTY, request("v", "ev"), request("w", "v"), replaced("v", "v@1"))
     assert known.definitions["v"].newest.reads == ("v@1",)
 
 
-def test_what_a_view_reads_is_not_dropped_before_it() -> None:
+def test_a_view_cannot_be_dropped_while_another_reads_it() -> None:
     def drop(snapshot: Snapshot, name: str, **fields: object) -> Snapshot:
         wanted = catalog_pb2.UndefineRequest(name=name, kind=VIEW, **fields)
         return CatalogState(snapshot).applied(definitions.undefined(snapshot, wanted)).snapshot
@@ -129,7 +129,7 @@ def test_what_a_view_reads_is_not_dropped_before_it() -> None:
         drop(after(known, request("q", kind=QUERY)), "q", if_exists=True)
 
 
-def test_acceleration_is_a_view_s() -> None:
+def test_only_views_can_be_accelerated() -> None:
     known = after(EMPTY, request("v", "ev"), request("q", kind=QUERY))
 
     def accelerated(name: str, on: bool) -> list[bool]:
@@ -182,7 +182,7 @@ def test_definitions_survive_a_restart(tmp_path: Path) -> None:
     assert CatalogStore(tmp_path / "c.db").load().snapshot.definitions == {"q": full}
 
 
-def test_a_pinned_name_is_told_from_a_plain_one() -> None:
+def test_a_pinned_name_is_distinguished_from_a_plain_one() -> None:
     assert unpinned("v@2") == ("v", 2)
     assert [unpinned(name)[1] for name in ("v", "v@", "v@0", "@2", "v@x")] == [None] * 5
 
