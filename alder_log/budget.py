@@ -11,11 +11,6 @@ class ByteBudget:
         self._used_bytes = 0
         self._freed = asyncio.Event()
 
-    @property
-    def used_bytes(self) -> int:
-        """Bytes taken and not yet given back."""
-        return self._used_bytes
-
     async def take(self, size_bytes: int) -> None:
         """Waits until the bytes fit into the budget, then reserves them."""
         while self._used_bytes and self._used_bytes + size_bytes > self._limit_bytes:
