@@ -1,1 +1,1 @@
-"""DuckDB, which runs the last step of queries."""
+"""The embedded DuckDB, which runs the final step of each query."""

@@ -34,7 +34,7 @@ def result_type(sql_type: str) -> str:
 
 
 def converted(sql: str, types: Sequence[str]) -> str | None:
-    """The statement with conversions for its columns of these types; None if none needs one.
+    """Wraps a statement to convert its columns, which have ``types``. None if none needs it.
 
     The inner columns get new names, because several columns may have the same name.
     """

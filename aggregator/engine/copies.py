@@ -1,12 +1,10 @@
-"""Copies rows that do not change into tables of the engine, if they are used again.
+"""Caches immutable rows as DuckDB tables when they are used repeatedly.
 
-Of Arrow data the engine knows only the number of rows, and converts them at every scan. Its own
-tables have statistics to order joins, and minimum and maximum values to skip rows. The rows of
-sealed segments never change, so a copy never becomes wrong. Copies that were not used for the
-longest time are dropped first.
+For Arrow data, DuckDB knows only the row count, and converts the rows on every scan. Its own tables
+have statistics for join ordering, and min/max values for skipping rows. The rows of sealed segments
+never change, so a copy never becomes stale. The least recently used copies are dropped first.
 
-A copy costs about as much as a few scans. So a column is copied when it is used for the second
-time.
+A copy costs about as much as a few scans, so a column is copied on its second use.
 """
 
 import itertools
@@ -24,13 +22,13 @@ from alder.runtime.lru import Recent
 
 _ASKED_MAX: Final = 4096
 _COLUMN_BYTES_MIN: Final = 1 << 16
-"""The memory that the engine takes for a column of few rows."""
+"""The minimum memory that DuckDB uses for a column, however few rows it has."""
 _SOURCE: Final = "copied"
 
 
 @dataclass(frozen=True, slots=True)
 class _Copy:
-    """A copied table; ``columns``: the names that its columns have on the leaf, in order."""
+    """A copied table. ``columns`` has the leaf's names for its columns, in order."""
 
     table: str
     columns: tuple[str, ...]
@@ -38,7 +36,7 @@ class _Copy:
 
 
 class Copies:
-    """The copies in one database, up to a number of bytes. Serves one statement at a time."""
+    """The copied tables of one database, up to a size in bytes. Serves one statement at a time."""
 
     def __init__(self, bytes_max: int) -> None:
         self._numbers = itertools.count()
@@ -50,9 +48,9 @@ class Copies:
         cursor: duckdb.DuckDBPyConnection,
         wanted: Sequence[tuple[FixedRows, pa.Table]],
     ) -> None:
-        """Makes the copies that pay off for one statement; they stay at least until the next one.
+        """Creates the copies that pay off for a statement. They stay at least until the next one.
 
-        Raises the engine's error if it is interrupted.
+        Raises duckdb.Error if it is interrupted.
         """
         missing: dict[Hashable, dict[str, pa.ChunkedArray]] = {}
         for fixed, rows in wanted:
@@ -69,7 +67,7 @@ class Copies:
                 self._add(cursor, name, columns, keep=missing.keys())
 
     def source(self, fixed: FixedRows, names: Sequence[str]) -> str | None:
-        """A FROM clause that reads a copy under these column names; None if there is no copy."""
+        """Returns a FROM clause that reads a copy with these column names, or None if absent."""
         copy = self._copies.peek(fixed.name)
         if copy is None or not self._has(fixed.name, fixed.columns):
             return None
@@ -78,7 +76,7 @@ class Copies:
         return f"{copy.table} AS physical ({', '.join(map(quote, aliases))})"
 
     def clear(self, cursor: duckdb.DuckDBPyConnection) -> bool:
-        """Drops all copies; True if there were any."""
+        """Drops all copies. Returns true if there were any."""
         copies = self._copies.items()
         for name, copy in copies:
             self._drop(cursor, name, copy)
@@ -95,7 +93,7 @@ class Copies:
         columns: Mapping[str, pa.ChunkedArray],
         keep: Set[Hashable],
     ) -> None:
-        """Adds columns to a copy, or makes one, if there is room without dropping ``keep``."""
+        """Creates a copy or adds columns to it, if it fits without evicting those in ``keep``."""
         begun = self._copies.peek(name)
         added = pa.table(list(columns.values()), names=[f"n{next(self._numbers)}" for _ in columns])
         size_bytes = sum(max(column.nbytes, _COLUMN_BYTES_MIN) for column in added.columns)
@@ -106,7 +104,7 @@ class Copies:
         for other, copy in self._copies.items():
             if other not in keep and self._copies.size + size_bytes > self._copies.size_max:
                 self._drop(cursor, other, copy)
-        # The next statement may be another user's, whose WITH must not take the place of a copy.
+        # The name is random so that another user's statement can't shadow the copy with a CTE.
         table = f"copy{uuid.uuid4().hex}"
         source = _SOURCE if begun is None else f"{begun.table} POSITIONAL JOIN {_SOURCE}"
         cursor.register(_SOURCE, added)

@@ -1,10 +1,9 @@
-"""DuckDB in this process, without access to files, settings and the network.
+"""Runs SQL in an embedded DuckDB that has no access to files, settings or the network.
 
-Each query that runs has a database of its own, because DuckDB limits memory and disk per database.
-So no query can use up another one's memory or see its tables. Copies of rows stay in a database,
-but statements can't name them. Data that does not fit into memory is written to the node's
-directory, up to a limit. Errors of the engine become one sentence with the names that the user
-wrote.
+Each running query has its own database, because DuckDB limits memory and disk per database. So no
+query can use up another one's memory or see its tables. Cached copies of rows stay in a database,
+but statements can't name them. Data that does not fit into memory spills to the node's directory,
+up to a limit. DuckDB's errors are shortened to one sentence that uses the user's column names.
 """
 
 import itertools
@@ -32,19 +31,22 @@ from alder.runtime import duckdb_engine
 from alder.sql.size_bounds import TOO_LARGE
 
 BATCH_ROWS: Final = 1 << 16
-"""Rows that are fetched from the engine at once."""
+"""The number of rows that are fetched from DuckDB at once."""
 _COPIES_SHARE: Final = 4
-"""Copies may take this fraction of a query's memory, and are dropped if the query needs it."""
+"""Copies may use a query's memory divided by this number.
+
+They are dropped if the query needs it.
+"""
 _ROWS: Final = "rows"
-"""The table that fragments read."""
+"""The name of the table that fragments read."""
 
 
 @dataclass(frozen=True, slots=True)
 class EngineSettings:
-    """Limits of one query in the engine, in bytes, and its number of threads.
+    """The DuckDB limits for one query, in bytes, and its number of threads.
 
-    ``spill_bytes_max``: data on disk that does not fit into memory. ``result_memory_bytes_max``: a
-    larger result is kept in a file.
+    ``spill_bytes_max``: the most data that may spill to disk. ``result_memory_bytes_max``: a larger
+    result is kept in a file.
     """
 
     memory_bytes_max: int = 1 << 30
@@ -56,9 +58,9 @@ class EngineSettings:
 
 @dataclass(frozen=True, slots=True)
 class Pending:
-    """Rows that a leaf handed over, on which the fragment ``sql`` must still run.
+    """Input rows from a leaf in this process, over which the fragment ``sql`` must still run.
 
-    ``projection``: the select list that makes the fragment's table `rows` of them.
+    ``projection`` is the select list that turns them into the fragment's table `rows`.
     """
 
     rows: pa.Table
@@ -67,15 +69,16 @@ class Pending:
     fixed: tuple[FixedRows, ...] = ()
 
     def query(self, source: str) -> str:
-        """The SELECT for the fragment's result; ``source`` is a FROM clause with the rows."""
+        """Returns the fragment's SELECT, reading its rows from the FROM clause ``source``."""
         return with_tables(self.sql, {_ROWS: f"SELECT {self.projection} FROM {source}"})
 
 
 @dataclass(frozen=True, slots=True)
 class Input:
-    """A gathered table, and the SQL types that its columns get back ("": as they arrived).
+    """A gathered table, as input to the final statement.
 
-    It has finished ``rows``, and the results of ``pending`` fragments.
+    It consists of the finished ``rows`` and the results of the ``pending`` fragments. ``columns``
+    has each column's name and the SQL type to cast it to; "" means no cast.
     """
 
     name: str
@@ -86,7 +89,7 @@ class Input:
 
 @dataclass(frozen=True, slots=True)
 class Session:
-    """The engine for one query: a cursor, and the copies in its database."""
+    """One query's access to DuckDB: a cursor, and the cached copies in its database."""
 
     cursor: duckdb.DuckDBPyConnection
     copies: Copies
@@ -102,7 +105,7 @@ class Engine:
     """A pool of in-memory databases. Thread-safe. Its methods block, so call them in a thread."""
 
     def __init__(self, settings: EngineSettings, directory: Path | None = None) -> None:
-        """``directory``: for data that does not fit into memory; None: such queries fail."""
+        """``directory`` holds spilled data. If it is None, queries that need to spill fail."""
         self.settings = settings
         self.directory = directory
         self._lock = threading.Lock()
@@ -110,14 +113,14 @@ class Engine:
         self._numbers = itertools.count()
 
     def start(self) -> None:
-        """Empties the directory, where a process that was killed may have left files."""
+        """Empties the spill directory, where a killed process may have left files."""
         if self.directory is not None:
             shutil.rmtree(self.directory, ignore_errors=True)
             self.directory.mkdir(parents=True)
 
     @contextmanager
     def session(self) -> Iterator[Session]:
-        """A database for one query. Another thread may call interrupt() on its cursor."""
+        """Lends a database to one query. Another thread may call interrupt() on its cursor."""
         with self._lock:
             database = self._idle.pop() if self._idle else self._connect()
         cursor = database.connection.cursor()
@@ -126,7 +129,7 @@ class Engine:
             yield Session(cursor, database.copies)
             healthy = True
         except AlderError as error:
-            # A failure of the engine itself may have broken the database.
+            # An internal error of DuckDB may have invalidated the database.
             healthy = error.reason is not Reason.INTERNAL
             raise
         finally:
@@ -203,7 +206,7 @@ def _result(
             engine.directory,
         )
     except (pa.ArrowException, OSError) as error:
-        # While rows are fetched, errors of the engine arrive as errors of Arrow.
+        # While rows are fetched, DuckDB's errors arrive as Arrow errors.
         raise _as_engine_error(error) from error
     fields = [
         table.schema.field(index).with_name(name).with_metadata({SQL_TYPE_KEY: sql_type.encode()})
@@ -213,7 +216,7 @@ def _result(
 
 
 def _query(session: Session, entry: Input) -> str:
-    """The SELECT that gives an input, with the SQL types that it had on the leaf."""
+    """Returns the SELECT that produces an input table, with the SQL types it had on the leaf."""
     parts = []
     if entry.rows is not None:
         session.cursor.register(f"{entry.name}_raw", entry.rows)
@@ -226,7 +229,7 @@ def _query(session: Session, entry: Input) -> str:
 
 
 def selected(columns: Sequence[tuple[str, str]], source: str) -> str:
-    """A SELECT of columns with these names and SQL types ("": as they are)."""
+    """Builds a SELECT that casts each named column to its SQL type; "" means no cast."""
     items = [
         f"CAST({quote(name)} AS {sql_type}) AS {quote(name)}" if sql_type else quote(name)
         for name, sql_type in columns
@@ -235,7 +238,7 @@ def selected(columns: Sequence[tuple[str, str]], source: str) -> str:
 
 
 def _source(session: Session, pending: Pending, name: str) -> str:
-    """A FROM clause for the rows of a fragment: copies where they exist, and the rows otherwise."""
+    """Builds the FROM clause for a fragment's rows, using cached copies where they exist."""
     rows, copied = pending.rows, list[str]()
     rest = [rows.slice(sum(fixed.rows for fixed in pending.fixed))]
     for fixed in pending.fixed:
@@ -283,32 +286,32 @@ _OURS = re.compile(r'"?__t_*\d+"?\.')
 
 
 def _as_engine_error(error: Exception) -> duckdb.Error:
-    """The engine's error that an error of Arrow contains as text."""
+    """Rebuilds the DuckDB error whose text is contained in an Arrow error."""
     match = _KIND.match(str(error))
     kind = _KINDS.get(match[1], duckdb.InvalidInputException) if match else duckdb.IOException
     return kind(str(error))
 
 
 def translated(error: duckdb.Error, user_names: Mapping[str, str]) -> AlderError:
-    """An engine's error as one sentence with the user's names."""
+    """Converts a DuckDB error to an AlderError of one sentence, with the user's column names."""
     reason = next(
         (why for kind, why in _REASONS if isinstance(error, kind)), Reason.INVALID_ARGUMENT
     )
     if TOO_LARGE in str(error):
         return AlderError(Reason.LIMIT, TOO_LARGE)
     if reason is Reason.LIMIT:
-        what = "room on disk" if "max_temp_directory_size" in str(error) else "memory"
+        what = "disk space" if "max_temp_directory_size" in str(error) else "memory"
         return AlderError(
             reason,
             f"the query needs more {what} than the server allows; "
             "filter more, group by fewer values or read fewer columns",
         )
     if reason is Reason.DEADLINE:
-        return AlderError(
-            reason, "the query was stopped at its deadline; ask with a longer timeout"
-        )
+        return AlderError(reason, "the query was stopped at its deadline; use a longer timeout")
     if reason is Reason.INTERNAL:
-        return AlderError(reason, "the engine failed on this query; try to write it differently")
+        return AlderError(
+            reason, "the query hit an internal error in DuckDB; try to write it differently"
+        )
     lines = str(error).splitlines() or ["the query failed"]
     sentence = lines[0]
     if sentence.endswith("destination type INT128") and "Type UINT128" in sentence:
@@ -319,7 +322,7 @@ def translated(error: duckdb.Error, user_names: Mapping[str, str]) -> AlderError
 
 
 def in_user_names(sentence: str, user_names: Mapping[str, str]) -> str:
-    """Replaces names of the plan in an engine's sentence by the paths that the user knows."""
+    """Replaces the plan's internal column names in a DuckDB message by the user's field paths."""
     text = _OURS.sub("", _SETTING.sub("", _KIND.sub("", sentence)).strip())
     for name in sorted(user_names, key=len, reverse=True):
         text = re.sub(rf'"?{re.escape(name)}\b"?', user_names[name].replace("\\", "\\\\"), text)

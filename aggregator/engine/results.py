@@ -1,7 +1,7 @@
-"""Collects results of the engine within limits of memory and size.
+"""Collects a DuckDB result within limits on memory and total size.
 
-Small results stay in memory. A larger one is written to a file, which is deleted at once but stays
-mapped, so that the system can drop its pages from memory. A result beyond the size limit is an
+Small results stay in memory. A larger one is written to a file, which is unlinked at once but stays
+memory-mapped, so that the operating system can evict its pages. A result above the size limit is an
 error.
 """
 
@@ -21,9 +21,9 @@ def collected(
     size_bytes_max: int,
     directory: Path | None,
 ) -> pa.Table:
-    """The batches as one table; beyond ``memory_bytes_max`` in a file of the directory.
+    """Combines the batches into one table, backed by a file if it exceeds ``memory_bytes_max``.
 
-    Without a directory, larger results are an error. Raises AlderError(LIMIT).
+    Without a ``directory``, such a result is an error. Raises AlderError(LIMIT).
     """
     bound = memory_bytes_max if directory is None else size_bytes_max
     source = _bounded(batches, bound)
@@ -60,7 +60,7 @@ def _bounded(batches: Iterable[pa.RecordBatch], size_bytes_max: int) -> Iterator
         if size_bytes > size_bytes_max:
             raise AlderError(
                 Reason.LIMIT,
-                f"the result has more than {size_bytes_max >> 20} MiB, which is all that is given; "
-                "filter more, aggregate, or add a LIMIT",
+                f"the result has more than {size_bytes_max >> 20} MiB, the server's limit; filter "
+                "more, aggregate, or add a LIMIT",
             )
         yield batch

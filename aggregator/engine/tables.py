@@ -1,9 +1,9 @@
-"""Puts SELECTs in the place of the tables that a statement names.
+"""Replaces table names in a statement by SELECTs.
 
-Each becomes a subquery where the name stands. As common table expressions, the engine would push
-down fewer conditions and take longer to plan. The engine's own tokens show where the names are, so
-no text or longer name is mistaken for one. If a name occurs more than once, it may also be that of
-a column; then the SELECT becomes a common table expression.
+Each SELECT becomes an inline subquery, because with CTEs DuckDB pushes down fewer conditions and
+takes longer to plan. The names are found with DuckDB's tokenizer, so a string or a longer name is
+never mistaken for one. A name that occurs more than once may also be a column name, so its SELECT
+becomes a CTE instead.
 """
 
 from collections.abc import Iterator, Mapping
@@ -14,7 +14,7 @@ from alder.catalog.field_types import quote
 
 
 def with_tables(sql: str, queries: Mapping[str, str]) -> str:
-    """The statement in which each table of this name is replaced by its SELECT."""
+    """Returns the statement with each table in ``queries`` replaced by its SELECT."""
     text = sql.encode()
     places: dict[str, list[slice]] = {name: [] for name in queries}
     for name, place in _identifiers(text):
@@ -28,7 +28,7 @@ def with_tables(sql: str, queries: Mapping[str, str]) -> str:
 
 
 def _identifiers(text: bytes) -> Iterator[tuple[str, slice]]:
-    """The identifiers of a statement without quotes, and their places."""
+    """Yields each identifier of a statement, unquoted, with its byte range."""
     tokens = duckdb.tokenize(text.decode())
     ends = [*(begin for begin, _ in tokens[1:]), len(text)]
     for (begin, kind), end in zip(tokens, ends, strict=True):
