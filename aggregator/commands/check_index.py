@@ -6,7 +6,7 @@ from dataclasses import dataclass
 from typing import ClassVar, Final
 
 from aggregator.commands.model import Answer, Columns, Server
-from aggregator.commands.parsing import only_name
+from aggregator.commands.parsing import reader_after
 from aggregator.execution.model import Run
 from alder.sql.tokens import Token
 from alder.v1 import leaf_pb2
@@ -57,5 +57,8 @@ def parse(sql: str, first: Sequence[Token]) -> CheckIndex | None:
     """The command in a text; None if it is something else."""
     match [token.word for token in first]:
         case ["CHECK", "INDEX", *_]:
-            return CheckIndex(only_name(first[2:], "CHECK INDEX NAME"))
+            reader = reader_after(sql, "CHECK INDEX", "CHECK INDEX NAME")
+            name = reader.name()
+            reader.end()
+            return CheckIndex(name)
     return None

@@ -9,10 +9,11 @@ from dataclasses import dataclass
 from typing import ClassVar, Final
 
 from aggregator.commands.model import Answer, Columns, Command, Server
-from aggregator.commands.parsing import Words
+from aggregator.commands.parsing import reader_after
 from aggregator.execution.model import Run
 from alder.catalog.definitions import Version
 from alder.errors import AlderError, Reason
+from alder.sql.token_reader import TokenReader
 from alder.sql.tokens import Token, statements
 from alder.v1 import catalog_pb2
 
@@ -35,17 +36,16 @@ class Creation:
     @classmethod
     def parse(
         cls, sql: str, first: Sequence[Token], what: str, form: str
-    ) -> "tuple[Creation, Words] | None":
+    ) -> "tuple[Creation, TokenReader] | None":
         """The creation of a ``what``, and the words after its name; None for other statements."""
         begin = [token.word for token in first]
         if begin[:2] != ["CREATE", what] and begin[:4] != ["CREATE", "OR", "REPLACE", what]:
             return None
-        words = Words(sql, form)
-        words.expect("CREATE")
-        or_replace = words.take("OR", "REPLACE")
-        words.expect(what)
-        if_not_exists = not or_replace and words.take("IF", "NOT", "EXISTS")
-        return cls(_KINDS[what], words.name(), or_replace, if_not_exists), words
+        reader = reader_after(sql, "CREATE", form)
+        or_replace = reader.accept_all("OR", "REPLACE")
+        reader.expect(what)
+        if_not_exists = not or_replace and reader.accept_all("IF", "NOT", "EXISTS")
+        return cls(_KINDS[what], reader.name(), or_replace, if_not_exists), reader
 
     async def define(self, run: Run, server: Server, version: Version) -> Answer:
         """Stores a version of the definition. One row: name and version. Raises AlderError."""
@@ -85,19 +85,18 @@ def parse(sql: str, first: Sequence[Token]) -> Command | None:
     """The DROP in a text; None for other statements."""
     match [token.word for token in first]:
         case ["DROP", "VIEW" | "QUERY" as what, *_]:
-            words = Words(sql, f"DROP {what} [IF EXISTS] NAME")
-            words.expect("DROP", what)
-            if_exists = words.take("IF", "EXISTS")
-            name = words.name()
-            words.end()
+            reader = reader_after(sql, f"DROP {what}", f"DROP {what} [IF EXISTS] NAME")
+            if_exists = reader.accept_all("IF", "EXISTS")
+            name = reader.name()
+            reader.end()
             return Drop(what, name, if_exists)
     return None
 
 
-def select_text(sql: str, words: Words) -> str:
+def select_text(reader: TokenReader) -> str:
     """The SELECT after AS, the last part of a CREATE. Raises AlderError for several statements."""
-    words.expect("AS")
-    found = statements(sql[words.begin :])
+    reader.expect("AS")
+    found = statements(reader.rest())
     if len(found) != 1:
         raise AlderError(
             Reason.UNSUPPORTED, f"a definition is one SELECT, not {len(found)} statements"

@@ -6,7 +6,7 @@ from typing import ClassVar
 
 from aggregator import status
 from aggregator.commands.model import Answer, Columns, Command, Server
-from aggregator.commands.parsing import check_end, only_table
+from aggregator.commands.parsing import only_table, reader_after
 from aggregator.execution.model import Run
 from aggregator.statement.names import SYSTEM_TYPES
 from alder.catalog.field_types import quote
@@ -69,7 +69,7 @@ def parse(sql: str, first: Sequence[Token]) -> Command | None:
     """The command in a text; None if it is none of this module, such as DESCRIBE of a SELECT."""
     match [token.word for token in first]:
         case ["SHOW", "TABLES" | "COLLECTIONS" as what, *_]:
-            check_end(first[2:], f"SHOW {what}")
+            reader_after(sql, f"SHOW {what}").end()
             return ShowTables()
         case ["DESCRIBE" | "DESC", "SELECT" | "WITH" | "FROM" | "VALUES", *_]:
             return None

@@ -14,7 +14,7 @@ from typing import ClassVar, Final
 import pyarrow as pa
 
 from aggregator.commands.model import Answer, Columns, Server
-from aggregator.commands.parsing import Words, blanked
+from aggregator.commands.parsing import blanked, reader_after
 from aggregator.engine.engine import Input
 from aggregator.execution.model import Run
 from aggregator.planning.diff_plan import Difference, difference, reads_one_table
@@ -90,15 +90,14 @@ def parse(sql: str, first: Sequence[Token]) -> Diff | None:
     """The command in a text; None if it is something else."""
     if [token.word or token.text for token in first[:2]] != ["DIFF", "("]:
         return None
-    words = Words(sql, _FORM)
-    words.expect("DIFF")
+    reader = reader_after(sql, "DIFF", _FORM)
     begin = first[1].end
-    end = begin + len(words.brackets())
-    words.expect("BETWEEN", "POSITION")
-    earlier = _positions(words.text())
-    words.expect("AND")
-    later = _positions(words.text())
-    words.end()
+    end = begin + len(reader.enclosed())
+    reader.expect_all("BETWEEN", "POSITION")
+    earlier = _positions(reader.text())
+    reader.expect("AND")
+    later = _positions(reader.text())
+    reader.end()
     return Diff(blanked(sql, begin)[:end], earlier, later)
 
 

@@ -7,7 +7,7 @@ from typing import ClassVar, Final
 
 from aggregator.commands.definitions import wait_for_revision
 from aggregator.commands.model import Answer, Columns, Server
-from aggregator.commands.parsing import Words
+from aggregator.commands.parsing import reader_after
 from aggregator.execution.model import Run
 from alder.errors import AlderError, Reason
 from alder.sql.tokens import Token
@@ -43,13 +43,12 @@ def parse(sql: str, first: Sequence[Token]) -> SetReplicas | None:
     """The command in a text; None if it is something else."""
     if [token.word for token in first[:2]] != ["ALTER", "COLLECTION"]:
         return None
-    words = Words(sql, _FORM)
-    words.expect("ALTER", "COLLECTION")
-    name = words.name()
-    words.expect("SET", "REPLICAS")
-    words.take("=")
-    count = words.next().text
+    reader = reader_after(sql, "ALTER COLLECTION", _FORM)
+    name = reader.name()
+    reader.expect_all("SET", "REPLICAS")
+    reader.accept("=")
+    count = reader.take().text
     if not _COUNT.fullmatch(count):
         raise AlderError(Reason.SYNTAX, f"write {_FORM}, where N is a number such as 1, 2 or 3")
-    words.end()
+    reader.end()
     return SetReplicas(name, int(count))

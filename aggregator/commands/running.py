@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from typing import ClassVar
 
 from aggregator.commands.model import Answer, Columns, Command, Server
-from aggregator.commands.parsing import check_end, only_text
+from aggregator.commands.parsing import only_id, reader_after
 from aggregator.execution.model import Run
 from alder.rpc.caller import IDENTITY
 from alder.sql.tokens import Token
@@ -105,13 +105,13 @@ def parse(sql: str, first: Sequence[Token]) -> Command | None:
     """The command in a text; None if it is none of this module."""
     match [token.word for token in first]:
         case ["SHOW", "QUERIES", *_]:
-            check_end(first[2:], "SHOW QUERIES")
+            reader_after(sql, "SHOW QUERIES").end()
             return ShowQueries()
         case ["CANCEL", *_]:
-            return Cancel(only_text(first[1:], "CANCEL 'ID', with the id of a query"))
+            return Cancel(only_id(sql, "CANCEL"))
         case ["SHOW", "QUARANTINED", "STATEMENTS", *_]:
-            check_end(first[3:], "SHOW QUARANTINED STATEMENTS")
+            reader_after(sql, "SHOW QUARANTINED STATEMENTS").end()
             return ShowQuarantined()
         case ["RELEASE", *_]:
-            return Release(only_text(first[1:], "RELEASE 'ID', with the id of a statement"))
+            return Release(only_id(sql, "RELEASE"))
     return None

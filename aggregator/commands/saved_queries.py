@@ -10,7 +10,7 @@ from typing import ClassVar, Final
 
 from aggregator.commands.definitions import DEFINED, Creation, select_text
 from aggregator.commands.model import Answer, Columns, Command, Server
-from aggregator.commands.parsing import Words, check_end
+from aggregator.commands.parsing import reader_after, table
 from aggregator.execution.model import Run
 from aggregator.statement import rights, tree
 from aggregator.statement.names import did_you_mean, nearest_of
@@ -164,12 +164,12 @@ class ShowSavedQueries:
 def parse(sql: str, first: Sequence[Token]) -> Command | None:
     """The command in a text; None if it is none of this module."""
     if [token.word for token in first[:3]] == ["SHOW", "SAVED", "QUERIES"]:
-        check_end(first[3:], "SHOW SAVED QUERIES")
+        reader_after(sql, "SHOW SAVED QUERIES").end()
         return ShowSavedQueries()
     if begun := Creation.parse(sql, first, "QUERY", _CREATE_FORM):
-        creation, words = begun
-        parameters = words.brackets()
-        return CreateQuery(creation, parameters, select_text(sql, words))
+        creation, reader = begun
+        parameters = reader.enclosed()
+        return CreateQuery(creation, parameters, select_text(reader))
     return parse_execute(sql, first)
 
 
@@ -177,12 +177,11 @@ def parse_execute(sql: str, first: Sequence[Token]) -> Execute | None:
     """The EXECUTE in a text; None for other statements."""
     if not first or first[0].word != "EXECUTE":
         return None
-    words = Words(sql, _EXECUTE_FORM)
-    words.expect("EXECUTE")
-    table = TableName.decode(words.table())
-    arguments = words.brackets()
-    words.end()
-    return Execute(table.name, table.version, arguments)
+    reader = reader_after(sql, "EXECUTE", _EXECUTE_FORM)
+    query = TableName.decode(table(reader))
+    arguments = reader.enclosed()
+    reader.end()
+    return Execute(query.name, query.version, arguments)
 
 
 def execute_request(request: query_pb2.ExecuteRequest) -> Execute:

@@ -7,7 +7,7 @@ from typing import ClassVar, Final
 
 from aggregator.commands.definitions import DEFINED, Creation, select_text, wait_for_revision
 from aggregator.commands.model import Answer, Columns, Command, Server
-from aggregator.commands.parsing import Words, check_end, only_table
+from aggregator.commands.parsing import only_table, reader_after
 from aggregator.execution.model import Run
 from aggregator.statement import rights, views
 from aggregator.statement.table_name import TableName
@@ -141,28 +141,26 @@ def parse(sql: str, first: Sequence[Token]) -> Command | None:
     """The command in a text; None if it is none of this module."""
     match [token.word for token in first]:
         case ["SHOW", "VIEWS", *_]:
-            check_end(first[2:], "SHOW VIEWS")
+            reader_after(sql, "SHOW VIEWS").end()
             return ShowViews()
         case ["SHOW", "CREATE", "VIEW", *_]:
-            return ShowCreateView(only_table(sql, "SHOW", "CREATE", "VIEW"))
+            return ShowCreateView(only_table(sql, "SHOW CREATE VIEW"))
         case ["ALTER", "VIEW", *_]:
-            return _alter_view(Words(sql, _ALTER_FORM))
+            return _alter_view(sql)
     if begun := Creation.parse(sql, first, "VIEW", _CREATE_FORM):
-        creation, words = begun
-        columns = words.names()
-        return CreateView(creation, tuple(columns), select_text(sql, words))
+        creation, reader = begun
+        columns = reader.names()
+        return CreateView(creation, tuple(columns), select_text(reader))
     return None
 
 
-def _alter_view(words: Words) -> AlterView:
-    words.expect("ALTER", "VIEW")
-    name = words.name()
-    words.expect("SET", "(", "ACCELERATE", "=")
-    accelerate = words.take("TRUE")
-    if not accelerate:
-        words.expect("FALSE")
-    words.expect(")")
-    words.end()
+def _alter_view(sql: str) -> AlterView:
+    reader = reader_after(sql, "ALTER VIEW", _ALTER_FORM)
+    name = reader.name()
+    reader.expect_all("SET", "(", "ACCELERATE", "=")
+    accelerate = reader.expect("TRUE", "FALSE") == "TRUE"
+    reader.expect(")")
+    reader.end()
     return AlterView(name, accelerate)
 
 

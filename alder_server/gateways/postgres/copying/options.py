@@ -3,8 +3,9 @@
 from dataclasses import dataclass
 from typing import Final
 
+from alder.sql.token_reader import TokenReader
 from alder_server.gateways.postgres.errors import PgError, State
-from alder_server.gateways.postgres.words import Words
+from alder_server.gateways.postgres.words import value
 
 BINARY_HEADER: Final = b"PGCOPY\n\xff\r\n\0" + bytes(8)
 BINARY_TRAILER: Final = b"\xff\xff"
@@ -22,24 +23,24 @@ class Options:
     quote: str = '"'
 
 
-def parse_options(words: Words) -> Options:
+def parse_options(reader: TokenReader) -> Options:
     """Reads the rest of a statement. Raises PgError."""
     given: dict[str, str] = {}
-    words.accept("WITH")
-    enclosed = words.accept("(")
-    while words.next is not None and words.next.text != ")":
-        name = words.expect(*_WITH_VALUES, "HEADER", "CSV", "BINARY")
+    reader.accept("WITH")
+    enclosed = reader.accept("(")
+    while reader.next is not None and reader.next.text != ")":
+        name = reader.expect(*_WITH_VALUES, "HEADER", "CSV", "BINARY")
         if name in _WITH_VALUES:
-            words.accept("AS")
-            given[name] = words.value()
+            reader.accept("AS")
+            given[name] = value(reader)
         elif name != "HEADER":
             given["FORMAT"] = name
-        elif not words.accept("FALSE", "OFF", "0", "'FALSE'"):
-            given[name] = words.accept("TRUE", "ON", "1", "'TRUE'")
-        words.accept(",")
+        elif not reader.accept("FALSE", "OFF", "0", "'FALSE'"):
+            given[name] = reader.accept("TRUE", "ON", "1", "'TRUE'")
+        reader.accept(",")
     if enclosed:
-        words.expect(")")
-    words.end()
+        reader.expect(")")
+    reader.end()
     return _checked(given)
 
 

@@ -5,12 +5,13 @@ from dataclasses import dataclass
 from typing import Final
 
 from alder.catalog.field_types import quote
+from alder.sql.token_reader import TokenReader
 from alder.sql.tokens import Kind, statements
 from alder_server.gateways.postgres.catalog.recognition import is_catalog_query
 from alder_server.gateways.postgres.copying.options import Options, parse_options
 from alder_server.gateways.postgres.copying.splitting import COLUMNS_MAX
 from alder_server.gateways.postgres.errors import PgError, State
-from alder_server.gateways.postgres.words import Words
+from alder_server.gateways.postgres.words import folded_name, reader_of, value
 
 
 @dataclass(frozen=True, slots=True)
@@ -23,7 +24,7 @@ class Query:
     @property
     def is_change(self) -> bool:
         """True if it changes a collection, a view or a saved query."""
-        return bool(Words(self.sql).accept("CREATE", "ALTER", "DROP"))
+        return bool(reader_of(self.sql).accept("CREATE", "ALTER", "DROP"))
 
 
 @dataclass(frozen=True, slots=True)
@@ -104,10 +105,10 @@ def parse(sql: str) -> tuple[Statement, ...]:
     """The statements of a text. Raises PgError if one that concerns the session is wrong."""
     found = []
     for text in statements(sql) if ";" in sql else [sql]:
-        words = Words(text)
-        if words.next is not None:
-            parser = _PARSERS.get(words.take().word)
-            statement = None if parser is None else parser(words)
+        reader = reader_of(text)
+        if reader.next is not None:
+            parser = _PARSERS.get(reader.take().word)
+            statement = None if parser is None else parser(reader)
             found.append(statement or _query(text))
     return tuple(found)
 
@@ -116,163 +117,150 @@ def _query(sql: str) -> Query:
     return Query(sql, is_catalog_query(sql))
 
 
-def _with_modes(tag: str, words: Words) -> Control:
-    while words.accept(*_MODES):
+def _with_modes(tag: str, reader: TokenReader) -> Control:
+    while reader.accept(*_MODES):
         pass
-    words.end()
+    reader.end()
     return Control(tag)
 
 
-def _named(tag: str, words: Words, filler: str = "") -> Control:
-    words.accept(filler)
-    name = None if words.accept("ALL", "*") else words.name()
-    words.end()
+def _named(tag: str, reader: TokenReader, filler: str = "") -> Control:
+    reader.accept(filler)
+    name = None if reader.accept("ALL", "*") else folded_name(reader)
+    reader.end()
     return Control(tag, name)
 
 
-def _rollback(words: Words) -> Control:
-    words.accept("WORK", "TRANSACTION")
-    if words.accept("TO"):
-        return _named("ROLLBACK", words, "SAVEPOINT")
-    return _with_modes("ROLLBACK", words)
+def _rollback(reader: TokenReader) -> Control:
+    reader.accept("WORK", "TRANSACTION")
+    if reader.accept("TO"):
+        return _named("ROLLBACK", reader, "SAVEPOINT")
+    return _with_modes("ROLLBACK", reader)
 
 
-def _release(words: Words) -> Control | None:
+def _release(reader: TokenReader) -> Control | None:
     """With a text it is Alder's own RELEASE."""
-    if words.next is not None and words.next.kind is Kind.TEXT:
+    if reader.next is not None and reader.next.kind is Kind.TEXT:
         return None
-    return _named("RELEASE", words, "SAVEPOINT")
+    return _named("RELEASE", reader, "SAVEPOINT")
 
 
-def _discard(words: Words) -> Control:
-    what = words.expect("ALL", "PLANS", "SEQUENCES", "TEMP", "TEMPORARY")
-    words.end()
+def _discard(reader: TokenReader) -> Control:
+    what = reader.expect("ALL", "PLANS", "SEQUENCES", "TEMP", "TEMPORARY")
+    reader.end()
     return Control(f"DISCARD {what}")
 
 
-def _set(words: Words) -> Set | Control:
-    local = words.accept("SESSION", "LOCAL") == "LOCAL"
-    if words.accept("TRANSACTION", "CHARACTERISTICS"):
-        return _with_modes("SET", words)
-    if words.accept("ROLE", "AUTHORIZATION"):
-        if words.accept("DEFAULT", "NONE"):
-            return _with_modes("SET", words)
+def _set(reader: TokenReader) -> Set | Control:
+    local = reader.accept("SESSION", "LOCAL") == "LOCAL"
+    if reader.accept("TRANSACTION", "CHARACTERISTICS"):
+        return _with_modes("SET", reader)
+    if reader.accept("ROLE", "AUTHORIZATION"):
+        if reader.accept("DEFAULT", "NONE"):
+            return _with_modes("SET", reader)
         raise PgError(State.NOT_SUPPORTED, "a session keeps its user; connect as the other one")
-    if phrase := words.accept("TIME", "NAMES", "SCHEMA"):
-        words.accept("ZONE")
+    if phrase := reader.accept("TIME", "NAMES", "SCHEMA"):
+        reader.accept("ZONE")
         name = {"TIME": "timezone", "NAMES": "client_encoding", "SCHEMA": "search_path"}[phrase]
     else:
-        name = words.name()
-        while words.expect("=", "TO", ".") == ".":
-            name += "." + words.name()
-    if words.accept("DEFAULT"):
-        words.end()
+        name = folded_name(reader)
+        while reader.expect("=", "TO", ".") == ".":
+            name += "." + folded_name(reader)
+    if reader.accept("DEFAULT"):
+        reader.end()
         return Set(name.lower(), None, local)
-    parts = [words.value()]
-    while words.next is not None:
-        parts.append(", " if words.accept(",") else words.value())
+    parts = [value(reader)]
+    while reader.next is not None:
+        parts.append(", " if reader.accept(",") else value(reader))
     return Set(name.lower(), "".join(parts), local)
 
 
-def _setting_name(words: Words) -> str:
-    parts = [words.value()]
-    while words.next is not None:
-        parts.append(words.value())
+def _setting_name(reader: TokenReader) -> str:
+    parts = [value(reader)]
+    while reader.next is not None:
+        parts.append(value(reader))
     name = " ".join(parts).lower().replace(" . ", ".")
     return _PHRASES.get(name, name)
 
 
-def _show(words: Words) -> Show | None:
-    name = _setting_name(words)
+def _show(reader: TokenReader) -> Show | None:
+    name = _setting_name(reader)
     return None if " " in name or name in _LISTS else Show(name)
 
 
-def _declare(words: Words) -> Declare:
-    name = words.name()
-    while words.accept("NO", "SCROLL", "INSENSITIVE", "ASENSITIVE"):
+def _declare(reader: TokenReader) -> Declare:
+    name = folded_name(reader)
+    while reader.accept("NO", "SCROLL", "INSENSITIVE", "ASENSITIVE"):
         pass
-    words.expect("CURSOR")
-    if hold := words.accept("WITH", "WITHOUT"):
-        words.expect("HOLD")
-    words.expect("FOR")
-    return Declare(name, _query(words.sql[words.take().begin :]), hold == "WITH")
+    reader.expect("CURSOR")
+    if hold := reader.accept("WITH", "WITHOUT"):
+        reader.expect("HOLD")
+    reader.expect("FOR")
+    return Declare(name, _query(reader.rest()), hold == "WITH")
 
 
-def _fetch(tag: str, words: Words) -> Fetch:
-    words.accept("FORWARD", "NEXT")
-    if words.accept("BACKWARD", "PRIOR", "FIRST", "LAST", "ABSOLUTE", "RELATIVE", "-"):
+def _fetch(tag: str, reader: TokenReader) -> Fetch:
+    reader.accept("FORWARD", "NEXT")
+    if reader.accept("BACKWARD", "PRIOR", "FIRST", "LAST", "ABSOLUTE", "RELATIVE", "-"):
         raise PgError(State.NOT_SUPPORTED, f"a cursor only goes forward: {tag} 100 FROM name")
-    count = None if words.accept("ALL") else 1
-    if words.next is not None and words.next.text.isdecimal():
-        count = int(words.take().text[:19])
-    words.accept("FROM", "IN")
-    name = words.name()
-    words.end()
+    count = None if reader.accept("ALL") else 1
+    if reader.next is not None and reader.next.text.isdecimal():
+        count = int(reader.take().text[:19])
+    reader.accept("FROM", "IN")
+    name = folded_name(reader)
+    reader.end()
     return Fetch(tag, name, count)
 
 
-def _copy(words: Words) -> CopyIn | CopyOut:
-    if words.next is not None and words.next.text == "(":
-        sql = _enclosed(words)
-        words.expect("TO")
+def _copy(reader: TokenReader) -> CopyIn | CopyOut:
+    if reader.next is not None and reader.next.text == "(":
+        sql = reader.enclosed()
+        reader.expect("TO")
     else:
-        name, columns = _table(words)
-        if words.expect("TO", "FROM") == "FROM":
-            return CopyIn(name, columns, _copy_options(words, "STDIN"))
+        name, columns = _table(reader)
+        if reader.expect("TO", "FROM") == "FROM":
+            return CopyIn(name, columns, _copy_options(reader, "STDIN"))
         sql = f"SELECT {', '.join(map(quote, columns)) or '*'} FROM {quote(name)}"
-    return CopyOut(_query(sql), _copy_options(words, "STDOUT"))
+    return CopyOut(_query(sql), _copy_options(reader, "STDOUT"))
 
 
-def _enclosed(words: Words) -> str:
-    first = last = words.take()
-    depth = 1
-    while depth:
-        last = words.take()
-        depth += (last.text == "(") - (last.text == ")")
-    return words.sql[first.end : last.begin]
-
-
-def _table(words: Words) -> tuple[str, tuple[str, ...]]:
-    name = words.name(fold=False)
-    if name.lower() in ("public", "main") and words.accept("."):
-        name = words.name(fold=False)
-    columns = []
-    if words.accept("("):
-        columns.append(words.name(fold=False))
-        while words.expect(",", ")") == ",":
-            columns.append(words.name(fold=False))
+def _table(reader: TokenReader) -> tuple[str, tuple[str, ...]]:
+    name = reader.name()
+    if name.lower() in ("public", "main") and reader.accept("."):
+        name = reader.name()
+    columns = reader.names()
     if len(columns) > COLUMNS_MAX:
         raise PgError(State.LIMIT, f"COPY takes at most {COLUMNS_MAX} columns")
     return name, tuple(columns)
 
 
-def _copy_options(words: Words, stream: str) -> Options:
-    if not words.accept(stream):
+def _copy_options(reader: TokenReader, stream: str) -> Options:
+    if not reader.accept(stream):
         raise PgError(
             State.NOT_SUPPORTED,
             f"COPY uses no files or programs of the server; write {stream}, or use \\copy in psql",
         )
-    return parse_options(words)
+    return parse_options(reader)
 
 
-_PARSERS: Final[Mapping[str, Callable[[Words], Statement | None]]] = {
-    "BEGIN": lambda words: _with_modes("BEGIN", words),
-    "START": lambda words: _with_modes("BEGIN", words),
-    "COMMIT": lambda words: _with_modes("COMMIT", words),
-    "END": lambda words: _with_modes("COMMIT", words),
+_PARSERS: Final[Mapping[str, Callable[[TokenReader], Statement | None]]] = {
+    "BEGIN": lambda reader: _with_modes("BEGIN", reader),
+    "START": lambda reader: _with_modes("BEGIN", reader),
+    "COMMIT": lambda reader: _with_modes("COMMIT", reader),
+    "END": lambda reader: _with_modes("COMMIT", reader),
     "ROLLBACK": _rollback,
     "ABORT": _rollback,
-    "SAVEPOINT": lambda words: _named("SAVEPOINT", words),
+    "SAVEPOINT": lambda reader: _named("SAVEPOINT", reader),
     "RELEASE": _release,
-    "UNLISTEN": lambda words: _named("UNLISTEN", words),
-    "CLOSE": lambda words: _named("CLOSE CURSOR", words),
-    "DEALLOCATE": lambda words: _named("DEALLOCATE", words, "PREPARE"),
+    "UNLISTEN": lambda reader: _named("UNLISTEN", reader),
+    "CLOSE": lambda reader: _named("CLOSE CURSOR", reader),
+    "DEALLOCATE": lambda reader: _named("DEALLOCATE", reader, "PREPARE"),
     "DISCARD": _discard,
     "SET": _set,
-    "RESET": lambda words: Set(_setting_name(words), None, tag="RESET"),
+    "RESET": lambda reader: Set(_setting_name(reader), None, tag="RESET"),
     "SHOW": _show,
     "DECLARE": _declare,
-    "FETCH": lambda words: _fetch("FETCH", words),
-    "MOVE": lambda words: _fetch("MOVE", words),
+    "FETCH": lambda reader: _fetch("FETCH", reader),
+    "MOVE": lambda reader: _fetch("MOVE", reader),
     "COPY": _copy,
 }

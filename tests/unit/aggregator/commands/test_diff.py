@@ -252,8 +252,16 @@ def test_parameters_are_those_of_the_query(tmp_path: Path) -> None:
         ("DIFF (SELECT 1)", Reason.SYNTAX, r"write DIFF \(SELECT"),
         ("DIFF (SELECT 1) BETWEEN POSITION 'log/0:1'", Reason.SYNTAX, r"write DIFF \(SELECT"),
         ("DIFF (SELECT 1) BETWEEN POSITION 'log/0:1' AND ?", Reason.SYNTAX, r"write DIFF \(SEL"),
-        ("DIFF (SELECT 1) BETWEEN POSITION '' AND '' LIMIT 3", Reason.SYNTAX, "nothing after it"),
-        ("DIFF (SELECT 1) BETWEEN POSITION '0' AND ''", Reason.INVALID_ARGUMENT, "is no position"),
+        (
+            "DIFF (SELECT 1) BETWEEN POSITION '' AND '' LIMIT 3",
+            Reason.SYNTAX,
+            "'LIMIT': expected the end",
+        ),
+        (
+            "DIFF (SELECT 1) BETWEEN POSITION '0' AND ''",
+            Reason.INVALID_ARGUMENT,
+            "is not a valid position",
+        ),
         ("DIFF (\nSELECT ] FROM c) BETWEEN POSITION '' AND ''", Reason.SYNTAX, "line 2, column 8"),
         ("DIFF (DROP TABLE c) BETWEEN POSITION '' AND ''", Reason.UNSUPPORTED, "only SELECT"),
         ("DIFF (FROM d) BETWEEN POSITION '' AND ''", Reason.UNKNOWN_COLLECTION, "'d'"),

@@ -265,13 +265,25 @@ def test_commands_are_told_by_their_first_words(sql: str, command: object) -> No
 @pytest.mark.parametrize(
     ("sql", "sentence"),
     [
-        ("describe", "the statement can't be read at the end; write DESCRIBE NAME"),
-        ("describe 'ev'", "the statement can't be read at \"'ev'\"; write DESCRIBE NAME"),
-        ("describe other.ev", "the statement can't be read at the end; write DESCRIBE NAME"),
-        ("desc ev; select 1", "write DESC NAME and nothing after it; 'select' follows"),
-        ("show tables from x", "write SHOW TABLES and nothing after it; 'from' follows"),
-        ("check index", "write CHECK INDEX NAME, with the name of one collection"),
-        ("check index a, b", "write CHECK INDEX NAME and nothing after it; ',' follows"),
+        ("describe", "syntax error at the end: expected a name; write DESCRIBE NAME"),
+        ("describe 'ev'", "syntax error at \"'ev'\": expected a name; write DESCRIBE NAME"),
+        (
+            "describe other.ev",
+            "syntax error at the end: expected a name in the schema main; write DESCRIBE NAME",
+        ),
+        (
+            "desc ev; select 1",
+            "syntax error at 'select': expected the end of the statement; write DESC NAME",
+        ),
+        (
+            "show tables from x",
+            "syntax error at 'from': expected the end of the statement; write SHOW TABLES",
+        ),
+        ("check index", "syntax error at the end: expected a name; write CHECK INDEX NAME"),
+        (
+            "check index a, b",
+            "syntax error at ',': expected the end of the statement; write CHECK INDEX NAME",
+        ),
     ],
 )
 def test_a_command_that_is_not_one_is_refused(sql: str, sentence: str) -> None:

@@ -114,7 +114,7 @@ def test_a_saved_query_reads_views_and_is_explained(cluster: Cluster) -> None:
         ("EXECUTE top((SELECT 1), 'a')", Reason.SYNTAX, "'(SELECT 1)' is no literal"),
         ("EXECUTE top(1, 'a' ORDER BY 1)", Reason.SYNTAX, "can't be read"),
         ("EXECUTE top(1,", Reason.SYNTAX, "at the end"),
-        ("EXECUTE top(1, 'a') LIMIT 1", Reason.SYNTAX, "'LIMIT' follows"),
+        ("EXECUTE top(1, 'a') LIMIT 1", Reason.SYNTAX, "'LIMIT': expected the end"),
         ("EXECUTE top@9(1)", Reason.UNKNOWN_COLLECTION, "no version 9"),
         ("EXECUTE nope", Reason.UNKNOWN_COLLECTION, "no saved query 'nope'"),
         ("SELECT * FROM top", Reason.UNSUPPORTED, "EXECUTE top(...)"),
