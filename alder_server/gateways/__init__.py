@@ -1,1 +1,1 @@
-"""Protocols beside gRPC. Each translates to calls of the same services, with the same checks."""
+"""The HTTP and PostgreSQL gateways. They call the same services as gRPC, with the same checks."""

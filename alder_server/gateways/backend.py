@@ -1,4 +1,4 @@
-"""What a gateway gets from the server that it is a part of."""
+"""The services and settings that a gateway gets from its server."""
 
 import ssl
 from collections.abc import Callable
@@ -11,24 +11,28 @@ from alder.contract.interfaces import CatalogClient, LogClient, QueryService
 
 
 class Login(Protocol):
-    """Checks the credentials in :mod:`alder.rpc.caller`."""
+    """Authenticates the credentials that a gateway has set in :mod:`alder.rpc.caller`."""
 
     async def authenticate(self, action: str) -> Identity:
-        """Who calls. Raises AlderError(UNAUTHENTICATED); the audit log then names ``action``."""
+        """Returns the caller's identity, or audits ``action`` and raises UNAUTHENTICATED."""
         ...
 
     def scram_verifier(self, user: str) -> ScramVerifier:
-        """An unknown user has one without keys, so that a stranger can't tell the difference."""
+        """Returns the user's SCRAM verifier.
+
+        An unknown user gets one without keys, so that a caller can't find out which users exist.
+        """
         ...
 
 
 @dataclass(frozen=True, slots=True)
 class Backend:
-    """Services that check each call; a gateway sets ``CALLER`` and ``CREDENTIALS`` in its task.
+    """The services that a gateway calls. Each checks the caller's privileges.
 
-    ``login`` is None without authentication. ``tls`` gives the context with the newest certificate.
-    ``unguarded_query`` checks nobody. It is for PostgreSQL's cancel requests, which come with the
-    secret of a session and without credentials.
+    A gateway must set ``CALLER`` and ``CREDENTIALS`` in its task first. ``login`` is None if
+    authentication is off. ``tls`` returns the SSL context with the newest certificate.
+    ``unguarded_query`` does no checks: it is for PostgreSQL cancel requests, which carry a
+    session's secret key but no credentials.
     """
 
     query: QueryService

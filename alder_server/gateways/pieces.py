@@ -1,4 +1,4 @@
-"""Reads the Arrow stream of a result while it arrives."""
+"""Decodes the Arrow stream of a query result incrementally, as its chunks arrive."""
 
 from contextlib import suppress
 
@@ -6,7 +6,7 @@ import pyarrow as pa
 
 
 class Pieces:
-    """Reads an Arrow stream that arrives in pieces, which are cut anywhere."""
+    """Decodes an Arrow stream that arrives in chunks with arbitrary boundaries."""
 
     def __init__(self) -> None:
         self._head = b""
@@ -15,7 +15,7 @@ class Pieces:
         self._missing_bytes = 0
 
     def add(self, piece: bytes, last: bool) -> pa.Table | None:
-        """The rows that are complete with this piece; None if it is too early to tell."""
+        """Adds a chunk and returns the rows that it completes, or None if more data is needed."""
         self._parts.append(piece)
         self._missing_bytes -= len(piece)
         if self._missing_bytes > 0 and not last:
@@ -35,6 +35,6 @@ class Pieces:
                     self._head += data[end : source.tell()].to_pybytes()
                 end = source.tell()
         self._parts = [data[end:].to_pybytes()]
-        # A very large message is not copied again for each of its pieces.
+        # Wait until the data has grown by half, to avoid copying a very large message per chunk.
         self._missing_bytes = len(data) // 2 if end == begin else 0
         return int(end)

@@ -1,5 +1,5 @@
-"""The HTTP API and the web page.
+"""The HTTP API and the web console.
 
-A request passes ``connections`` (sockets, TLS), ``app`` (who may call, errors) and ``routes``.
-``console/`` holds the files of the page.
+A request passes through ``connections`` (sockets, TLS), ``app`` (authentication, errors) and
+``routes``. ``console/`` holds the files of the web console.
 """

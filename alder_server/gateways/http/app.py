@@ -1,4 +1,4 @@
-"""What all requests share: the checks of origin and login, errors, the end when a client leaves."""
+"""Handling common to all HTTP requests: origin checks, authentication, errors and disconnects."""
 
 import asyncio
 import logging
@@ -24,7 +24,7 @@ from alder_server.gateways.http.routes import API, Endpoint, public_routes
 
 logger = logging.getLogger(__name__)
 SEND_S: Final = 60.0
-"""A client that reads nothing for so long is cut off, which frees its result."""
+"""A client that reads nothing for this long is disconnected, which frees its result."""
 _HEADERS: Final = {
     "content-security-policy": (
         "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; "
@@ -63,7 +63,8 @@ class App:
             finally:
                 timer.cancel()
 
-        scope["app"] = self  # makes the router raise its errors, instead of sending plain text
+        # With this key set, the router raises its errors instead of sending plain text.
+        scope["app"] = self
         try:
             self._check(Request(scope))
             await self._router(scope, receive, sending)
@@ -75,19 +76,20 @@ class App:
 
     def _check(self, request: Request) -> None:
         headers = request.headers
-        # The parser limits only a head that comes in pieces.
+        # The HTTP parser enforces the header size limit only if the headers arrive in chunks.
         if sum(len(name) + len(value) for name, value in headers.raw) > HEAD_BYTES_MAX:
-            raise invalid(f"send headers of at most {HEAD_BYTES_MAX >> 10} KiB")
+            raise invalid(f"request headers are too large; the limit is {HEAD_BYTES_MAX >> 10} KiB")
         host = headers.get("host", "")
         if self._backend.login is None:
             check_host(host)
-        # A browser shows its certificate for any page; only a token proves who made the request.
+        # A browser sends its client certificate for any page, so only an access token proves who
+        # made the request.
         if self._backend.login is None or not _token(request):
             check_origin(headers.get("origin"), host)
 
 
 class _Guarded:
-    """Runs an endpoint for a caller who has logged in, for as long as the caller is there."""
+    """Authenticates the caller and runs an endpoint, cancelling it if the client disconnects."""
 
     def __init__(self, backend: Backend, endpoint: Endpoint) -> None:
         self._backend = backend
@@ -99,9 +101,12 @@ class _Guarded:
         connection: Connection = request.state.connection
         identity = await self._log_in(request, connection)
         if not set(request.query_params) <= set(self._endpoint.parameters):
-            # What was sent is not repeated: it may be a token.
+            # The unknown parameter is not quoted, because it may be an access token.
             known = ", ".join(self._endpoint.parameters) or "no parameters"
-            raise invalid(f"this URL takes {known}; a token belongs in the header Authorization")
+            raise invalid(
+                f"unknown URL parameter: this URL takes {known}; an access token belongs in the "
+                "Authorization header"
+            )
         call = Call(self._backend, identity, request, Body(), send)
         with connection.owner.working(connection.task):
             answering = asyncio.create_task(self._answer(call))

@@ -1,4 +1,4 @@
-"""One request as an endpoint sees it: who calls, the body, and ways to answer."""
+"""An HTTP request as an endpoint sees it: the caller, the body, and helpers to respond."""
 
 import asyncio
 import json
@@ -18,7 +18,7 @@ from alder_server.gateways.http.errors import invalid, json_response
 BODY_BYTES_MAX: Final = 2 << 20
 BODY_S: Final = 60.0
 TIMEOUT_S: Final = 30.0
-"""For calls to services other than queries."""
+"""The timeout for all service calls other than queries."""
 _PIECES_MAX: Final = 8
 _KINDS: Final[Mapping[str, tuple[type, ...]]] = {
     "string": (str,),
@@ -29,18 +29,18 @@ _KINDS: Final[Mapping[str, tuple[type, ...]]] = {
 
 
 class Body:
-    """Is read a little ahead, so that the network and the log work at the same time."""
+    """A request body, read slightly ahead so that network reads overlap with log writes."""
 
     def __init__(self) -> None:
         self._pieces: asyncio.Queue[tuple[bytes, bool]] = asyncio.Queue(_PIECES_MAX)
 
     async def fill(self, receive: Receive) -> None:
-        """Returns when the client has left, or has its answer."""
+        """Buffers the body. Returns when the client disconnects or the response is complete."""
         while (message := await receive())["type"] == "http.request":
             await self._pieces.put((message["body"], message["more_body"]))
 
     async def __aiter__(self) -> AsyncIterator[bytes]:
-        """Each time all that has come."""
+        """Yields the body in chunks, each with all the data that has arrived so far."""
         more = True
         while more:
             come = [await self._pieces.get()]
@@ -51,7 +51,7 @@ class Body:
 
 @dataclass(frozen=True, slots=True)
 class Call:
-    """A request that has passed the login. The services of ``backend`` check its rights."""
+    """An authenticated request. The services of ``backend`` check its privileges."""
 
     backend: Backend
     identity: Identity
@@ -61,27 +61,30 @@ class Call:
 
     @property
     def name(self) -> str:
-        """The collection that the path names."""
+        """The collection name in the URL path."""
         return str(self.request.path_params["name"])
 
     def content_type(self) -> str:
-        """The media type of the body. Raises AlderError(UNSUPPORTED) if that is compressed."""
+        """Returns the body's media type. Raises AlderError(UNSUPPORTED) for a compressed body."""
         headers = self.request.headers
         if headers.get("content-encoding", "identity").lower() != "identity":
-            raise AlderError(Reason.UNSUPPORTED, "send the body without a Content-Encoding")
+            raise AlderError(
+                Reason.UNSUPPORTED,
+                "compressed bodies are not supported; send the body without a Content-Encoding",
+            )
         return headers.get("content-type", "").partition(";")[0].strip().lower()
 
     def hold(self, size_bytes: int) -> None:
-        """Notes how much of the body is kept in memory now. Raises AlderError(OVERLOADED)."""
+        """Records how many bytes of the body are in memory now. Raises AlderError(OVERLOADED)."""
         connection: Connection = self.request.state.connection
         connection.owner.hold(connection.task, size_bytes)
 
     async def text(self, size_bytes_max: int = BODY_BYTES_MAX) -> str:
-        """The whole body. Raises AlderError(LIMIT, OVERLOADED, INVALID_ARGUMENT)."""
+        """Reads the whole body as text. Raises AlderError(LIMIT, OVERLOADED, INVALID_ARGUMENT)."""
         too_long = AlderError(
             Reason.LIMIT,
-            f"this body may have {size_bytes_max >> 20} MiB; "
-            "only documents as application/x-ndjson have no limit",
+            f"the request body exceeds {size_bytes_max >> 20} MiB; only documents sent as "
+            "application/x-ndjson have no size limit",
         )
         if int(self.request.headers.get("content-length", 0)) > size_bytes_max:
             raise too_long
@@ -95,16 +98,16 @@ class Call:
                     self.hold(len(data))
             return data.decode("utf-8-sig")
         except TimeoutError:
-            raise invalid(f"send the whole body within {BODY_S:g} s") from None
+            raise invalid(f"the request body did not arrive within {BODY_S:g} s") from None
         except UnicodeDecodeError as error:
-            raise invalid(f"send the body in UTF-8; byte {error.start} is not") from None
+            raise invalid(f"the body is not valid UTF-8 at byte {error.start}") from None
 
     async def reply(self, value: object, status: int = 200) -> None:
-        """Answers with JSON."""
+        """Sends a JSON response."""
         await json_response(value, status)(self.request.scope, self.request.receive, self.send)
 
     async def stream(self, pieces: AsyncIterator[bytes], media_type: str) -> None:
-        """Sends the status only when the first piece is there: until then it may be an error's."""
+        """Streams a response. The status waits for the first chunk, so early errors can set it."""
         first = await anext(pieces, b"")
         headers = [(b"content-type", media_type.encode())]
         await self.send({"type": "http.response.start", "status": 200, "headers": headers})
@@ -115,7 +118,10 @@ class Call:
 
 
 def members(text: str, kinds: Mapping[str, str]) -> dict[str, Any]:
-    """The members of a JSON object that are not null; ``kinds`` has the JSON type of each."""
+    """Parses and validates a JSON object, and returns its non-null members.
+
+    ``kinds`` maps each allowed member name to its JSON type.
+    """
     try:
         # orjson would round integers beyond 64 bits.
         found = json.loads(text or "{}")
@@ -123,10 +129,10 @@ def members(text: str, kinds: Mapping[str, str]) -> dict[str, Any]:
     except (ValueError, RecursionError) as error:
         raise invalid(f"the body is not valid JSON: {error}") from None
     if not isinstance(found, dict):
-        raise invalid(f"send a JSON object with some of {', '.join(kinds)}")
+        raise invalid(f"the body must be a JSON object; its members can be {', '.join(kinds)}")
     for name, value in found.items():
         if name not in kinds:
-            raise invalid(f"there is no member {name[:40]!r}; there are {', '.join(kinds)}")
+            raise invalid(f"unknown member {name[:40]!r}; the valid members are {', '.join(kinds)}")
         if value is not None and type(value) not in _KINDS[kinds[name]]:
             raise invalid(f"{name} must be a JSON {kinds[name]}")
     return {name: value for name, value in found.items() if value is not None}

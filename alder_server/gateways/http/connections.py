@@ -1,7 +1,8 @@
-"""Accepts connections, and ends those that do nothing.
+"""Accepts HTTP connections, and closes idle ones.
 
-uvicorn speaks HTTP on them. Its own server is not used, because that keeps its first certificate,
-hides those of clients, waits for a request for ever, and wakes ten times a second.
+uvicorn handles the HTTP protocol on each connection. Its own server is not used, because that never
+reloads its certificate, hides client certificates, waits forever for a request, and wakes up ten
+times a second.
 """
 
 import asyncio
@@ -25,21 +26,21 @@ from alder_server.gateways.http.errors import raw_response
 logger = logging.getLogger(__name__)
 IDLE_S: Final = 30
 IDLE_MAX: Final = 256
-"""Beyond so many the oldest idle connection is closed, so silent ones can't lock anybody out."""
+"""The most idle connections. Above it the oldest is closed, so idle clients can't block others."""
 WORKING_MAX: Final = 256
 HEAD_BYTES_MAX: Final = 32 << 10
 LARGE_BYTES: Final = 1 << 20
 HELD_BYTES_MAX: Final = 256 << 20
-"""Of all large bodies and lines that are in memory whole. Small ones always have room."""
+"""The memory limit for all large bodies and lines together. Small ones are always accepted."""
 GRACE_S: Final = 2.0
 _ACCEPT_RETRY_S: Final = 0.5
 _TLS_HANDSHAKE: Final = b"\x16"
 
 
 class Connections:
-    """A task for each connection; cancelling it closes the connection.
+    """Runs a task for each connection. Cancelling the task closes the connection.
 
-    A connection counts as idle unless it carries a request that has passed the login.
+    A connection counts as idle unless it is serving an authenticated request.
     """
 
     def __init__(
@@ -69,7 +70,7 @@ class Connections:
         self._accepting = asyncio.create_task(self._accept(listener), name="http-accept")
 
     async def close(self) -> None:
-        """Gives requests a moment to end, then closes all connections."""
+        """Gives running requests a moment to finish, then closes all connections."""
         self._accepting.cancel()
         if self._state.tasks:
             await asyncio.wait(self._state.tasks, timeout=GRACE_S)
@@ -79,9 +80,11 @@ class Connections:
 
     @contextmanager
     def working(self, task: asyncio.Task[None]) -> Iterator[None]:
-        """Keeps a connection open meanwhile. Raises AlderError(OVERLOADED)."""
+        """Marks a connection as busy during the ``with`` block. Raises AlderError(OVERLOADED)."""
         if len(self._working) >= WORKING_MAX:
-            raise AlderError(Reason.OVERLOADED, f"{WORKING_MAX} requests are under way", 1.0)
+            raise AlderError(
+                Reason.OVERLOADED, f"too many concurrent requests; the limit is {WORKING_MAX}", 1.0
+            )
         self._end_idle(task)
         self._working.append(task)
         try:
@@ -94,11 +97,13 @@ class Connections:
                 self._begin_idle(task)
 
     def hold(self, task: asyncio.Task[None], size_bytes: int) -> None:
-        """Notes how much of its body a request keeps now. Raises AlderError(OVERLOADED)."""
+        """Records how many body bytes a request holds in memory. Raises AlderError(OVERLOADED)."""
         self._held.pop(task, None)
         if size_bytes > LARGE_BYTES:
             if size_bytes + sum(self._held.values()) > HELD_BYTES_MAX:
-                raise AlderError(Reason.OVERLOADED, "too many large bodies are under way", 1.0)
+                raise AlderError(
+                    Reason.OVERLOADED, "too many large request bodies are in progress", 1.0
+                )
             self._held[task] = size_bytes
 
     def _begin_idle(self, task: asyncio.Task[None]) -> None:
@@ -118,7 +123,7 @@ class Connections:
             try:
                 self._add(listener.accept()[0])
             except (BlockingIOError, ConnectionError):
-                continue  # another process has taken it, or the client has left
+                continue  # another process accepted it, or the client disconnected
             except OSError as error:
                 logger.warning("the HTTP port can't accept a connection: %s", error)
                 await asyncio.sleep(_ACCEPT_RETRY_S)
@@ -144,8 +149,8 @@ class Connections:
         client.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
         await _readable(client)
         if self._tls and client.recv(1, socket.MSG_PEEK) != _TLS_HANDSHAKE:
-            client.recv(HEAD_BYTES_MAX)  # closing with unread data would discard the answer
-            client.send(raw_response("this port speaks TLS; use https://"))
+            client.recv(HEAD_BYTES_MAX)  # closing with unread data would discard the response
+            client.send(raw_response("this port requires TLS; use https://"))
             return
         protocol = _Protocol(self._config, self._state, connection)
         transport, _ = await asyncio.get_running_loop().connect_accepted_socket(
@@ -155,7 +160,8 @@ class Connections:
             await protocol.lost.wait()
         except asyncio.CancelledError:
             if (cycle := protocol.cycle) and cycle.response_started and not cycle.response_complete:
-                # A reset, because in HTTP/1.0 an ordinary close says that the answer is whole.
+                # Reset the connection, because in HTTP/1.0 a normal close marks a complete
+                # response.
                 with suppress(OSError):
                     client.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
             transport.abort()
@@ -165,14 +171,17 @@ class Connections:
 
 @dataclass(slots=True)
 class Connection:
-    """What a request knows of its connection. ``certificate``: the client's verified name."""
+    """The connection of a request.
+
+    ``certificate`` is the name in the verified client certificate.
+    """
 
     owner: Connections
     task: asyncio.Task[None]
     certificate: str = ""
 
     async def abort(self) -> None:
-        """Closes at once, so that the client sees that the answer is not whole."""
+        """Closes the connection at once, so the client can see that the response is incomplete."""
         self.task.cancel()
         await asyncio.wait([self.task])
 
@@ -196,7 +205,9 @@ class _Protocol(H11Protocol):
     def send_400_response(self, msg: str) -> None:
         if self.cycle is None or not self.cycle.response_started:
             limit = f"{HEAD_BYTES_MAX >> 10} KiB"
-            self.transport.write(raw_response(f"send HTTP/1.1, with headers of at most {limit}"))
+            self.transport.write(
+                raw_response(f"invalid request; send HTTP/1.1, with headers of at most {limit}")
+            )
         self.transport.close()
 
 

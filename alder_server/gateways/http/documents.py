@@ -1,4 +1,4 @@
-"""Appends the documents of a request while it arrives."""
+"""Appends the documents in a request body to the log while the body is still arriving."""
 
 import asyncio
 import codecs
@@ -28,14 +28,14 @@ from alder_server.gateways.http.errors import JSON, invalid
 
 KEY_CHARACTERS_MAX: Final = 255
 _LINES: Final = re.compile(r"|text/plain|application/(.*json.*|octet-stream|x-www-form-urlencoded)")
-"""With the types that curl and libraries send if they are told none."""
+"""Media types that are read as JSON lines, including the defaults of curl and HTTP libraries."""
 _BLANKS: Final = re.compile(r"[ \t\r\n]*")
 _BETWEEN_ELEMENTS: Final = re.compile(r"[ \t\r\n,]*")
 _Messages = list[tuple[log_pb2.AppendRequest, int]]
 
 
 class Lines:
-    """Splits pieces of bytes into lines. Of a line that is too long it keeps the beginning."""
+    """Splits a stream of byte chunks into lines. A line that is too long is truncated."""
 
     def __init__(self) -> None:
         self._open = bytearray()
@@ -43,11 +43,11 @@ class Lines:
 
     @property
     def held_bytes(self) -> int:
-        """How much is kept of the line that has not ended."""
+        """The number of buffered bytes of the current, unfinished line."""
         return len(self._open)
 
     def feed(self, piece: bytes) -> list[Document]:
-        """The lines that end in this piece, without blank ones."""
+        """Adds a chunk and returns the non-blank lines that it completes."""
         first, *others = piece.split(b"\n")
         self._open_bytes += len(first)
         self._open += first
@@ -64,7 +64,7 @@ class Lines:
 
 
 def json_documents(text: str) -> list[Document]:
-    """The texts of the JSON values that follow each other; of an array, those of its elements."""
+    """Splits text into its JSON values, each as text. A top-level array yields its elements."""
     decoder = json.JSONDecoder(parse_constant=_refuse_constant)
 
     def values(part: str, between: re.Pattern[str]) -> list[str]:
@@ -84,14 +84,18 @@ def json_documents(text: str) -> list[Document]:
 
 
 def _refuse_constant(name: str) -> None:
-    raise ValueError(f"{name} is no JSON value")
+    raise ValueError(f"{name} is not a valid JSON value")
 
 
 async def append(call: Call) -> None:
-    """Each message is a call of its own, so a revoked token ends an endless upload too."""
+    """Appends the documents in the request body to a collection.
+
+    Each batch is a separate call to the log, so revoking an access token also ends an endless
+    upload.
+    """
     log, producer = call.backend.log, _producer(call)
     before = count = 0
-    # Who may not append is refused by this call, before a body is waited for.
+    # This call refuses a user who may not append, without waiting for the body.
     if producer or not call.identity.may(Right.APPEND, call.name):
         asked = log_pb2.ProducerRequest(topic=call.name, producer=producer)
         before = (await log.producer(asked, TIMEOUT_S)).next_sequence
@@ -118,20 +122,20 @@ async def append(call: Call) -> None:
 
 
 def _producer(call: Call) -> str:
-    """The log stores each numbered record of a producer once, so a key becomes a producer."""
+    """Maps the Idempotency-Key to a producer name, so the log deduplicates repeated requests."""
     key = call.request.headers.get("idempotency-key")
     if key is None:
         return ""
     if not 0 < len(key) <= KEY_CHARACTERS_MAX:
-        raise invalid(f"an Idempotency-Key has 1 to {KEY_CHARACTERS_MAX} characters")
+        raise invalid(f"an Idempotency-Key must have 1 to {KEY_CHARACTERS_MAX} characters")
     return "http-" + hashlib.sha256(f"{call.identity.user}\n{key}".encode()).hexdigest()
 
 
 async def _messages(call: Call) -> AsyncIterator[_Messages]:
-    """Messages for the log, each with the number of its documents."""
+    """Converts the body to append requests for the log, each with its number of documents."""
     partition = call.request.query_params.get("partition")
     if partition is not None and not re.fullmatch(r"[0-9]{1,9}", partition):
-        raise invalid("partition is a number from 0")
+        raise invalid("partition must be a non-negative integer")
     target = Target(call.name, None if partition is None else int(partition))
     lines = Lines()
 
@@ -153,7 +157,8 @@ async def _messages(call: Call) -> AsyncIterator[_Messages]:
     else:
         raise AlderError(
             Reason.UNSUPPORTED,
-            "send application/x-ndjson or application/json; `alder ingest` reads other formats",
+            "unsupported Content-Type; send application/x-ndjson or application/json, or use "
+            "`alder ingest` for other formats",
         )
 
 

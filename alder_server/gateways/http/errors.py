@@ -1,4 +1,4 @@
-"""Errors as JSON, with a status and a cure for each reason."""
+"""Formats errors as JSON, with an HTTP status and a suggested remedy for each error reason."""
 
 import math
 from collections.abc import Mapping
@@ -15,36 +15,36 @@ OUTCOMES: Final[Mapping[Reason, tuple[int, str]]] = {
     Reason.SYNTAX: (400, "Correct the statement."),
     Reason.UNSUPPORTED: (400, "Write the request in a way that Alder supports."),
     Reason.UNAUTHENTICATED: (401, "Send a valid token in the header Authorization: Bearer TOKEN."),
-    Reason.FORBIDDEN: (403, "Ask who runs the server for access."),
+    Reason.FORBIDDEN: (403, "Ask the server's administrator for access."),
     Reason.UNKNOWN_COLLECTION: (404, "SHOW TABLES lists the collections."),
     Reason.UNKNOWN_COLUMN: (400, "DESCRIBE NAME lists the columns of a collection."),
     Reason.WRONG_TYPE: (400, "Convert the value with CAST or TRY_CAST."),
-    Reason.INVALID_ARGUMENT: (400, "Correct what the message names."),
+    Reason.INVALID_ARGUMENT: (400, "Correct the argument that the message names."),
     Reason.ALREADY_EXISTS: (409, "Choose another name."),
     Reason.OUT_OF_RANGE: (400, "Choose a value within the range."),
-    Reason.CONFLICT: (409, "Check the present state before you send the request again."),
+    Reason.CONFLICT: (409, "Check the current state before you send the request again."),
     Reason.NOT_OWNER: _AGAIN,
     Reason.STALE_ASSIGNMENT: _AGAIN,
     Reason.SCHEMA_CHANGED: _AGAIN,
     Reason.IDENTITY_CHANGED: (409, "`alder status` says what to do."),
     Reason.UNAVAILABLE: _AGAIN,
-    Reason.DEADLINE: (504, "Allow more time with timeout_s, or ask for less."),
+    Reason.DEADLINE: (504, "Allow more time with timeout_s, or query less data."),
     Reason.CANCELLED: (409, "Run the query again if you still need it."),
-    Reason.LIMIT: (413, "Send or ask for less at once."),
+    Reason.LIMIT: (413, "Send or query less data at once."),
     Reason.QUARANTINED: (409, "SHOW QUARANTINED STATEMENTS says why; RELEASE allows it again."),
     Reason.OVERLOADED: (429, "Wait, then send the request again."),
     Reason.CORRUPT: (500, "`alder status` says what is damaged, and what to do."),
-    Reason.INTERNAL: (500, "Look into the server's log, and report the error."),
+    Reason.INTERNAL: (500, "Check the server's log, and report the error."),
 }
 
 
 def invalid(message: str) -> AlderError:
-    """The error for a request that is wrong."""
+    """Builds the error for an invalid request."""
     return AlderError(Reason.INVALID_ARGUMENT, message)
 
 
 def error_response(error: AlderError) -> Response:
-    """The answer to a request that failed."""
+    """Builds the HTTP response for a failed request."""
     status, cure = OUTCOMES[error.reason]
     body = {"reason": error.reason, "message": error.message, "cure": cure}
     response = json_response({"error": {**body, "details": error.metadata}}, status)
@@ -56,12 +56,12 @@ def error_response(error: AlderError) -> Response:
 
 
 def json_response(value: object, status: int = 200) -> Response:
-    """JSON with a line end, so that a shell's prompt begins on its own line."""
+    """Builds a JSON response. It ends with a newline, so a shell prompt starts on a new line."""
     return Response(orjson.dumps(value) + b"\n", status, media_type=JSON)
 
 
 def raw_response(message: str) -> bytes:
-    """Status line, headers and body for bytes that never became a request."""
+    """Builds a raw 400 response for input that could not be parsed as an HTTP request."""
     response = error_response(invalid(message))
     headers = b"".join(b"%s: %s\r\n" % header for header in response.raw_headers)
     return b"HTTP/1.1 400 Bad Request\r\nconnection: close\r\n%s\r\n%s" % (headers, response.body)

@@ -1,4 +1,4 @@
-"""Writes a result as text, piece by piece, with values spelt as `alder sql` spells them."""
+"""Streams a query result as JSON or CSV, formatting values the same way as `alder sql`."""
 
 from functools import cache
 from typing import Final
@@ -28,7 +28,7 @@ MEDIA_TYPES: Final = {
 
 
 class TextWriter:
-    """One result as ``json``, ``jsonl`` or ``csv``; with ``rows_max`` only its first rows."""
+    """Writes one result as ``json``, ``jsonl`` or ``csv``, limited to ``rows_max`` rows if set."""
 
     def __init__(self, form: str, rows_max: int | None) -> None:
         self._form = form
@@ -38,7 +38,7 @@ class TextWriter:
         self._rows = 0
 
     def write(self, response: query_pb2.ExecuteResponse) -> bytes:
-        """The text for the next message. Raises AlderError(UNSUPPORTED)."""
+        """Converts the next response message to text. Raises AlderError(UNSUPPORTED)."""
         table = self._pieces.add(response.arrow, response.HasField("trailer"))
         if table is None:
             return b""

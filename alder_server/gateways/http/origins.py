@@ -1,4 +1,4 @@
-"""Keeps other sites' pages from using the server through a visitor's browser."""
+"""Prevents other websites from using the server through a visitor's browser."""
 
 import ipaddress
 import re
@@ -11,9 +11,9 @@ _HOST: Final = re.compile(r"(?:\[([0-9a-f:.]+)\]|([a-z0-9._-]+))(?::[0-9]{1,5})?
 
 
 def check_host(host: str) -> None:
-    """Refuses names that a stranger could point at this machine (DNS rebinding).
+    """Refuses host names that an attacker could point at this machine (DNS rebinding).
 
-    An IP address is safe: a page that has it as its origin was loaded from there.
+    An IP address is safe: a page that has it as its origin was loaded from that address.
     """
     found = _HOST.fullmatch(host.lower())
     name = (found[1] or found[2]) if found else ""
@@ -24,15 +24,16 @@ def check_host(host: str) -> None:
     except ValueError:
         raise AlderError(
             Reason.FORBIDDEN,
-            "a server without a login refuses this Host; call it as localhost or by its IP "
-            "address, or start it with --auth required",
+            "a server without authentication refuses this Host header; connect to localhost or "
+            "its IP address, or start it with --auth required",
         ) from None
 
 
 def check_origin(origin: str | None, host: str) -> None:
-    """Refuses a request that a browser makes for a page which this port has not served."""
+    """Refuses a cross-origin request: one from a page that this port did not serve."""
     if origin is not None and origin.lower().partition("://")[2] != (host.lower() or None):
         raise AlderError(
             Reason.FORBIDDEN,
-            "pages of another Origin can't call this server; use its own page, or a program",
+            "requests from another Origin are refused; use the server's own web page, or a "
+            "client that is not a browser",
         )

@@ -29,17 +29,17 @@ MEMBERS: Final = {
 _FORMATS: Final = {kind.partition(";")[0]: form for form, kind in MEDIA_TYPES.items()}
 _QUALITY: Final = re.compile(r";\s*q=([01](?:\.[0-9]{0,3})?)")
 _SHORT_CHARACTERS: Final = 4 << 10
-"""A longer request is read on a thread."""
+"""A longer request is parsed on a worker thread."""
 _Responses = AsyncGenerator[query_pb2.ExecuteResponse, None]
 
 
 async def answer(call: Call) -> None:
-    """The body is a JSON object, or the statement alone."""
+    """Runs a query and streams its result. The body is a JSON object, or just the SQL text."""
     form = format_of(call.request.query_params.get("format"), call.request.headers.get("accept"))
     is_json, text = call.content_type() == JSON, await call.text()
 
     def read() -> tuple[query_pb2.ExecuteRequest, float | None, int | None]:
-        # No statement begins with a brace, and curl's -d does not say that it sends JSON.
+        # No statement begins with a brace, and curl's -d does not set a JSON content type.
         is_object = is_json or text.lstrip().startswith("{")
         given: Mapping[str, Any] = members(text, MEMBERS) if is_object else {"sql": text}
         return *_request(given), given.get("rows_max")
@@ -48,8 +48,8 @@ async def answer(call: Call) -> None:
     request, timeout_s, rows_max = read() if is_short else await asyncio.to_thread(read)
     if form != "json" and (rows_max is not None or request.policy.HasField("coverage_min")):
         raise invalid(
-            "only format=json can say that an answer is partial, "
-            "so use it with rows_max and with a policy that lets shards be missing"
+            "only format=json can mark a result as partial, so it is required with rows_max and "
+            "with a policy that allows missing shards"
         )
     request.traceparent = call.request.headers.get("traceparent", "")
     writer = None if form == "arrow" else TextWriter(form, rows_max)
@@ -59,10 +59,10 @@ async def answer(call: Call) -> None:
 
 
 def format_of(named: str | None, accept: str | None) -> str:
-    """The format that the URL names; else the best that Accept names; else JSON."""
+    """Chooses the result format: from the URL, else from the Accept header, else JSON."""
     if named is not None:
         if named not in MEDIA_TYPES:
-            raise invalid(f"format is one of {', '.join(MEDIA_TYPES)}")
+            raise invalid(f"format must be one of {', '.join(MEDIA_TYPES)}")
         return named
     best, best_quality = "json", 0.0
     for entry in (accept or "").lower().split(","):
@@ -76,13 +76,16 @@ def format_of(named: str | None, accept: str | None) -> str:
 def _request(given: Mapping[str, Any]) -> tuple[query_pb2.ExecuteRequest, float | None]:
     script = leading(given.get("sql", ""))
     if not script.rest.strip():
-        raise invalid("send a statement; SET holds only for the one that follows it in a request")
+        raise invalid(
+            "the request has no statement; SET applies only to a statement that follows it in "
+            "the same request"
+        )
     settings = script.changed(DEFAULTS)
     timeout_s = given.get("timeout_s", settings.timeout_s)
     if timeout_s is not None and not 0 < timeout_s <= TIMEOUT_S_MAX:
-        raise invalid(f"timeout_s is above 0, up to {TIMEOUT_S_MAX:.0f}")
+        raise invalid(f"timeout_s must be above 0 and at most {TIMEOUT_S_MAX:.0f}")
     if not 0 <= given.get("rows_max", 0) < 1 << 63:
-        raise invalid("rows_max is a number from 0")
+        raise invalid("rows_max must be a non-negative integer")
     try:
         request = request_of(settings, given.get("parameters"), as_of=given.get("as_of"))
     except (RecursionError, DecodeError):
@@ -101,4 +104,6 @@ async def _pieces(responses: _Responses, writer: TextWriter | None) -> AsyncGene
         if piece:
             yield piece
     if not is_whole:
-        raise AlderError(Reason.INTERNAL, "the answer ended before it was complete; ask again")
+        raise AlderError(
+            Reason.INTERNAL, "the result ended before it was complete; retry the query"
+        )

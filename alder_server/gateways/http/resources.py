@@ -1,4 +1,4 @@
-"""The endpoints that answer with one small JSON object: catalog, cluster, queries, quarantine."""
+"""The endpoints that return one small JSON object: catalog, cluster, queries, quarantine."""
 
 import asyncio
 import enum
@@ -23,18 +23,18 @@ _PROBLEM: Final = "collection part state message"
 
 
 async def session(call: Call) -> None:
-    """Who calls."""
+    """Responds with the caller's user name and the server's version."""
     user = call.identity.user if call.backend.login else None
     await call.reply({"user": user, "version": __version__})
 
 
 async def catalog(call: Call) -> None:
-    """The names that the caller may see."""
+    """Responds with the collections, views and saved queries that the caller may see."""
     watching = call.backend.catalog.watch(catalog_pb2.WatchRequest(), TIMEOUT_S)
     async with aclosing(cast("AsyncGenerator[catalog_pb2.CatalogSnapshot]", watching)) as snapshots:
         first = await anext(snapshots, None)
     if first is None:
-        raise AlderError(Reason.UNAVAILABLE, "the server is being stopped")
+        raise AlderError(Reason.UNAVAILABLE, "the server is shutting down")
     snapshot = Snapshot.from_proto(first)
     views = {one.name for one in first.definitions if one.kind == catalog_pb2.DEFINITION_KIND_VIEW}
     collections = [
@@ -46,14 +46,14 @@ async def catalog(call: Call) -> None:
 
 
 async def functions(call: Call) -> None:
-    """The functions of SQL, for completion."""
+    """Responds with the SQL functions and keywords, for autocompletion."""
     names = await asyncio.to_thread(vocabulary.functions)
     keywords = await asyncio.to_thread(vocabulary.keywords)
     await call.reply({"functions": names, "keywords": sorted(keywords)})
 
 
 async def create_collection(call: Call) -> None:
-    """Creates a collection that is fed by appends."""
+    """Creates a collection that receives its documents through appends."""
     given = members(await call.text(), COLLECTION_MEMBERS)
     given["shards"] = checked_count("shards", given.get("shards"))
     request = catalog_pb2.CreateCollectionRequest(name=call.name, **given)
@@ -62,7 +62,7 @@ async def create_collection(call: Call) -> None:
 
 
 async def status(call: Call) -> None:
-    """Size and freshness of each collection."""
+    """Responds with the size and lag of each collection, and any problems."""
     response = await call.backend.query.status(query_pb2.StatusRequest(), TIMEOUT_S)
 
     def described() -> object:
@@ -95,7 +95,7 @@ def _figures(state: ClusterStatus, name: str) -> dict[str, object]:
 
 
 async def cluster(call: Call) -> None:
-    """Nodes, and shards with their replicas."""
+    """Responds with the nodes, and the shards with their replicas."""
     request = cluster_pb2.DescribeClusterRequest()
     response = await call.backend.cluster.describe_cluster(request, TIMEOUT_S)
     found = ClusterDescription.from_proto(response)
@@ -112,7 +112,7 @@ async def cluster(call: Call) -> None:
 
 
 async def jobs(call: Call) -> None:
-    """Moves, splits and merges."""
+    """Responds with the jobs that move, split or merge shards."""
     response = await call.backend.cluster.list_jobs(cluster_pb2.ListJobsRequest(), TIMEOUT_S)
     found = [
         _fields(
@@ -126,21 +126,21 @@ async def jobs(call: Call) -> None:
 
 
 async def queries(call: Call) -> None:
-    """The queries that run or wait."""
+    """Responds with the running and queued queries."""
     response = await call.backend.query.list_queries(query_pb2.ListQueriesRequest(), TIMEOUT_S)
     names = "query_id sql user client started_us stage shards_done shards_total rows_read"
     await call.reply({"queries": [_fields(one, names) for one in response.queries]})
 
 
 async def cancel(call: Call) -> None:
-    """Ends a query."""
+    """Cancels the query whose id is in the URL path."""
     request = query_pb2.CancelQueryRequest(query_id=call.request.path_params["query_id"])
     await call.backend.query.cancel_query(request, TIMEOUT_S)
     await call.reply({"query_id": request.query_id})
 
 
 async def quarantine(call: Call) -> None:
-    """A page of the records in quarantine."""
+    """Responds with one page of a collection's quarantined records."""
     records = []
     async for message in call.backend.query.list_quarantine(_page(call), TIMEOUT_S):
         one = QuarantinedRecord.from_proto(message)
@@ -150,7 +150,7 @@ async def quarantine(call: Call) -> None:
 
 
 async def redrive(call: Call) -> None:
-    """Tries a page of the records in quarantine again."""
+    """Retries one page of quarantined records, and responds with each outcome."""
     response = await call.backend.query.redrive_quarantine(_page(call), TIMEOUT_S)
     records = [
         {"position": str(RecordPosition.from_proto(one.position)), "reason": one.reason or None}
@@ -168,7 +168,7 @@ def _page(call: Call) -> quarantine_pb2.QuarantineRequest:
 
 
 def _fields(source: object, names: str, **more: object) -> dict[str, object]:
-    """Attributes are named one by one, so that a new one is not published by accident."""
+    """Copies the listed attributes to a dict, so a new attribute is never exposed by accident."""
     values = {name: getattr(source, name) for name in names.split()}
     words = {name: one.name.lower() for name, one in values.items() if isinstance(one, enum.Enum)}
     return values | words | more

@@ -1,4 +1,4 @@
-"""All paths of the port. ``openapi.json`` describes them, and a test compares the two."""
+"""All HTTP routes. ``openapi.json`` describes them, and a test checks that the two agree."""
 
 from collections.abc import Callable, Coroutine
 from pathlib import Path
@@ -15,7 +15,7 @@ from alder_server.gateways.http.errors import JSON
 
 
 class Endpoint(NamedTuple):
-    """A route behind the login. ``parameters``: those that its URL may have."""
+    """A route that requires authentication. ``parameters`` lists its allowed URL parameters."""
 
     method: str
     path: str
@@ -51,7 +51,10 @@ _MEDIA_TYPES: Final = {
 
 
 def public_routes() -> list[Route]:
-    """Files that hold no data, and need no login. No path of a request reaches the file system."""
+    """Returns the routes for static files, which hold no user data and need no authentication.
+
+    The routes are fixed at startup, so a request path never reaches the file system.
+    """
     console = (one for one in (_HERE / "console").rglob("*") if one.suffix in _MEDIA_TYPES)
     return [
         _file("/", _HERE / "console/index.html"),

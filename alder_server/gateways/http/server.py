@@ -7,8 +7,8 @@ from alder_server.gateways.backend import Backend
 
 
 async def serve(stack: AsyncExitStack, backend: Backend, listener: socket.socket) -> None:
-    """Answers on a listening socket, which other processes may share, until the stack closes."""
-    # Imported late: a server without an HTTP port does not pay for the libraries.
+    """Serves HTTP on a listening socket until ``stack`` closes. Processes may share the socket."""
+    # Imported late, so that a server without an HTTP port does not load these libraries.
     from alder_server.gateways.http.app import App
     from alder_server.gateways.http.connections import Connections
 

@@ -1,1 +1,1 @@
-"""PostgreSQL's protocol, for psql, drivers and the tools that are built on them."""
+"""The PostgreSQL wire protocol, for psql, drivers and the tools that are built on them."""

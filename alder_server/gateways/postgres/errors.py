@@ -1,4 +1,4 @@
-"""Errors as PostgreSQL's clients know them: with a code of five characters, the SQLSTATE."""
+"""Converts errors to PostgreSQL error messages, each with a five-character SQLSTATE code."""
 
 import enum
 from collections.abc import Mapping
@@ -10,7 +10,7 @@ from alder.errors import AlderError, Reason
 
 
 class State(enum.StrEnum):
-    """The SQLSTATEs of errors that the gateway itself finds."""
+    """The SQLSTATEs of errors that the gateway itself raises."""
 
     PROTOCOL_VIOLATION = "08P01"
     NOT_SUPPORTED = "0A000"
@@ -59,12 +59,12 @@ STATES: Final[Mapping[Reason, str]] = {
     Reason.INTERNAL: "XX000",
 }
 _FINER_STATES: Final = {"Could not convert": State.INVALID_TEXT, "there is no function": "42883"}
-"""By the beginning of a message, where PostgreSQL tells apart what has one reason here."""
+"""SQLSTATEs by message prefix, for errors that PostgreSQL classifies more finely than Alder."""
 _MESSAGE_CHARACTERS_MAX: Final = 2_000
 
 
 class PgError(Exception):
-    """Ends a statement; the session goes on."""
+    """An error that fails the current statement but keeps the session open."""
 
     severity = "ERROR"
 
@@ -73,28 +73,30 @@ class PgError(Exception):
         self.fields = _fields(self.severity, state, message)
 
     def to_message(self) -> messages.ErrorResponse:
-        """The error as it is sent."""
+        """Converts the error to its protocol message."""
         return messages.ErrorResponse(self.fields)
 
 
 class Fatal(PgError):
-    """Ends the connection."""
+    """An error that closes the connection."""
 
     severity = "FATAL"
 
 
 class ColumnsChanged(PgError):
-    """A prepared statement has other columns by now than its client was told."""
+    """A prepared statement's result columns have changed since they were described to the
+    client.
+    """
 
     def __init__(self) -> None:
         super().__init__(State.NOT_SUPPORTED, "cached plan must not change result type")
-        # By this message and this name of a routine, drivers know to prepare it again.
+        # Drivers recognize this message and routine name, and prepare the statement again.
         self.fields["R"] = "RevalidateCachedQuery"
         self.fields["H"] = "A collection has new fields or types; prepare the statement again."
 
 
 def translated(error: AlderError | PgError) -> PgError:
-    """The error with its SQLSTATE. Credentials that are no longer valid end the connection."""
+    """Converts an error to a PgError with its SQLSTATE. Authentication errors become Fatal."""
     if isinstance(error, PgError):
         return error
     kind = Fatal if error.reason is Reason.UNAUTHENTICATED else PgError
@@ -106,7 +108,7 @@ def translated(error: AlderError | PgError) -> PgError:
 
 
 def warning(message: str) -> messages.NoticeResponse:
-    """A message that clients show or log, while the statement succeeds."""
+    """Builds a warning, which clients show or log without failing the statement."""
     return messages.NoticeResponse(_fields("WARNING", "01000", message))
 
 

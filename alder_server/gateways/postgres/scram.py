@@ -1,6 +1,7 @@
 """The server's side of SCRAM-SHA-256 (RFC 5802, RFC 7677), without channel binding.
 
-Libraries for it know one password of a user, and a user of Alder may have several tokens.
+Existing libraries support only one password per user, but an Alder user may have several access
+tokens.
 """
 
 import hashlib
@@ -18,7 +19,7 @@ _FINAL: Final = re.compile(rb"(?P<signed>.*),p=(?P<proof>[A-Za-z0-9+/]{43}=)")
 
 
 class Exchange:
-    """One login. ``challenge`` is the answer to the client's first message."""
+    """One SCRAM login. ``challenge`` is the server's response to the client's first message."""
 
     def __init__(self, verifier: ScramVerifier, first: bytes, nonce: bytes) -> None:
         match = _FIRST.fullmatch(first)
@@ -31,7 +32,10 @@ class Exchange:
         self._repeated = [b"c=" + b64encode(match["header"]), nonces]
 
     def verify(self, final: bytes) -> tuple[str, bytes] | None:
-        """The id of the token that the client knows, and the server's proof; None for no token."""
+        """Checks the client's final message against each of the user's access tokens.
+
+        Returns the matching token's id and the server signature, or None if no token matches.
+        """
         match = _FINAL.fullmatch(final)
         if match is None or match["signed"].split(b",")[:2] != self._repeated:
             return None

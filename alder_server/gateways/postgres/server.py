@@ -1,4 +1,4 @@
-"""Accepts connections, limits their number, and passes on requests to cancel."""
+"""Accepts PostgreSQL connections, limits their number, and handles cancel requests."""
 
 import asyncio
 import hashlib
@@ -26,7 +26,10 @@ if TYPE_CHECKING:
 
 SESSIONS_MAX: Final = 500
 LOGINS_MAX: Final = 256
-"""Connections that have not logged in. One more ends the oldest: silent ones lock nobody out."""
+"""The most connections that have not logged in yet.
+
+Above it the oldest is closed, so idle clients can't block others.
+"""
 LOGIN_S_MAX: Final = 10.0
 _BACKLOG: Final = 1_024
 _KEEPALIVE: Final = {"TCP_KEEPIDLE": 60, "TCP_KEEPINTVL": 10, "TCP_KEEPCNT": 6}
@@ -34,8 +37,8 @@ logger = logging.getLogger(__name__)
 
 
 async def serve(stack: AsyncExitStack, backend: Backend, listener: socket.socket) -> None:
-    """Answers on a listening socket, which other processes may share, until the stack is closed."""
-    # Connections inherit this. It ends the sessions of machines that are gone without a word.
+    """Serves PostgreSQL clients on a socket until ``stack`` closes. Processes may share it."""
+    # Connections inherit TCP keepalive, which ends the sessions of clients that vanished.
     listener.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
     for name, value in _KEEPALIVE.items():
         if hasattr(socket, name):
@@ -48,7 +51,7 @@ async def serve(stack: AsyncExitStack, backend: Backend, listener: socket.socket
 
 
 class _Gateway:
-    """The connections of one process."""
+    """Manages the PostgreSQL connections of one process."""
 
     def __init__(self, backend: Backend) -> None:
         self._backend = backend
@@ -59,7 +62,7 @@ class _Gateway:
 
     async def close(self) -> None:
         for wire in self._wires:
-            wire.send(Fatal(State.SHUTDOWN, "the server is being stopped").to_message())
+            wire.send(Fatal(State.SHUTDOWN, "the server is shutting down").to_message())
             wire.task.cancel()
         await asyncio.gather(*(wire.task for wire in self._wires), return_exceptions=True)
         if self._catalog is not None:
@@ -84,7 +87,10 @@ class _Gateway:
             wire.close()
 
     async def _admit(self, wire: Wire) -> dict[str, str] | None:
-        """The parameters of a client that has logged in; None if it only came to cancel."""
+        """Logs a client in and returns its startup parameters.
+
+        Returns None for a cancel request.
+        """
         if len(self._logins) >= LOGINS_MAX:
             oldest = next(iter(self._logins))
             del self._logins[oldest]
@@ -94,7 +100,7 @@ class _Gateway:
             async with asyncio.timeout(LOGIN_S_MAX):
                 request = await startup.opening(wire, self._backend)
                 if isinstance(request, messages.CancelRequest):
-                    # Some clients hang up as soon as they have asked.
+                    # Some clients disconnect as soon as they have sent the cancel request.
                     wire.ends_with_client = False
                     await self._cancel(_session_id(request))
                     return None
@@ -106,7 +112,7 @@ class _Gateway:
             self._logins.pop(wire, None)
 
     async def _run_session(self, wire: Wire, parameters: dict[str, str]) -> None:
-        # Most servers never have a session, so its code is loaded by the first one.
+        # Most servers never get a PostgreSQL session, so the code is loaded on first use.
         if self._catalog is None:
             await asyncio.to_thread(importlib.import_module, f"{__package__}.session.protocol")
         from alder_server.gateways.postgres.catalog.service import SystemCatalog
@@ -116,7 +122,8 @@ class _Gateway:
         if len(self._sessions) >= SESSIONS_MAX:
             raise Fatal(
                 State.TOO_MANY_CONNECTIONS,
-                f"there are {SESSIONS_MAX} connections already; close some, or use a smaller pool",
+                f"too many connections (the limit is {SESSIONS_MAX}); close some, or use a "
+                "smaller pool",
             )
         self._catalog = self._catalog or SystemCatalog(self._backend)
         key = messages.BackendKeyData(secrets.randbits(31), secrets.token_bytes(4))
@@ -131,7 +138,7 @@ class _Gateway:
             del self._sessions[session_id]
 
     async def _cancel(self, session_id: str) -> None:
-        """Cancels the statement of a session here, or its newest query in another query process."""
+        """Cancels a local session's statement, or its newest query in another query process."""
         if session_id in self._sessions:
             self._sessions[session_id].cancel()
             return
@@ -143,5 +150,9 @@ class _Gateway:
 
 
 def _session_id(key: messages.BackendKeyData | messages.CancelRequest) -> str:
-    """How the ids of a session's queries begin. Others see those, so it must not show the key."""
+    """Returns the prefix of a session's query ids.
+
+    Other users can see query ids, so the prefix is a hash that does not reveal the session's secret
+    key.
+    """
     return "pg-" + hashlib.sha256(key.process_id.to_bytes(4) + key.secret_key).hexdigest()[:20]

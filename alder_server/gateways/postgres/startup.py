@@ -1,4 +1,4 @@
-"""The start of a connection: TLS, the version of the protocol, and the login."""
+"""Connection startup: TLS negotiation, protocol version and authentication."""
 
 import secrets
 from typing import Final
@@ -15,11 +15,14 @@ from alder_server.gateways.postgres.errors import Fatal, State
 from alder_server.gateways.postgres.wire import LOGIN_BYTES_MAX, Message, Wire, decoded
 
 JWT_USER: Final = "jwt"
-"""Who logs in by this name is asked for the password itself: a JWT can't be proved by SCRAM."""
+"""The user name for logging in with a JWT.
+
+The JWT is sent as a cleartext password, because SCRAM can't verify it.
+"""
 
 
 async def opening(wire: Wire, backend: Backend) -> messages.StartupMessage | messages.CancelRequest:
-    """Settles encryption and version; returns what the client has come for."""
+    """Negotiates encryption and protocol version. Returns the startup or cancel message."""
     offers: set[int] = {Code.SSL_REQUEST, Code.GSSENC_REQUEST}
     while (code := int.from_bytes((payload := await wire.first_message())[:4])) in offers:
         offers.remove(code)
@@ -28,10 +31,12 @@ async def opening(wire: Wire, backend: Backend) -> messages.StartupMessage | mes
         else:
             wire.transport.write(b"N")
     if code == Code.CANCEL_REQUEST:
-        # Many clients send it without TLS, whatever their session uses.
+        # Many clients send cancel requests without TLS, even if their session uses it.
         return decoded(messages.CancelRequest, payload)
     if code >> 16 != Code.V3_0 >> 16:
-        raise Fatal(State.NOT_SUPPORTED, "this port speaks version 3 of PostgreSQL's protocol")
+        raise Fatal(
+            State.NOT_SUPPORTED, "this port supports only version 3 of the PostgreSQL protocol"
+        )
     if backend.tls is not None and not _is_encrypted(wire):
         raise Fatal(State.NOT_AUTHORIZED, "this server needs TLS; connect with sslmode=verify-full")
     startup = decoded(messages.StartupMessage, payload)
@@ -42,7 +47,10 @@ async def opening(wire: Wire, backend: Backend) -> messages.StartupMessage | mes
 
 
 async def log_in(wire: Wire, login: Login, user: str) -> str:
-    """Sets ``CREDENTIALS`` and returns the name of the user. All failures look the same."""
+    """Authenticates the client, sets ``CREDENTIALS``, and returns the user name.
+
+    All failures give the same error.
+    """
     if user and user == _common_name(wire) and await _user_of(login, Credentials(certificate=user)):
         return user
     if user == JWT_USER:
@@ -53,8 +61,8 @@ async def log_in(wire: Wire, login: Login, user: str) -> str:
     if name is None:
         raise Fatal(
             State.WRONG_PASSWORD,
-            "password authentication failed; the password is a valid token of this user, or a JWT "
-            f"with the user name {JWT_USER}",
+            "password authentication failed; the password must be a valid access token of this "
+            f"user, or a JWT with the user name {JWT_USER}",
         )
     if proof is not None:
         wire.send(messages.AuthenticationSASLFinal(proof))
@@ -62,7 +70,7 @@ async def log_in(wire: Wire, login: Login, user: str) -> str:
 
 
 async def _user_of(login: Login, credentials: Credentials) -> str | None:
-    """None if the credentials are wrong, or those of a node."""
+    """Returns the user for the credentials, or None if they are invalid or belong to a node."""
     CREDENTIALS.set(credentials)
     try:
         identity = await login.authenticate("postgres login")
@@ -75,7 +83,9 @@ async def _user_of(login: Login, credentials: Credentials) -> str | None:
 
 async def _by_password(wire: Wire) -> Credentials:
     if not _is_encrypted(wire):
-        raise Fatal(State.NOT_AUTHORIZED, "a JWT is taken only over TLS, which this server lacks")
+        raise Fatal(
+            State.NOT_AUTHORIZED, "a JWT is accepted only over TLS, which this server does not have"
+        )
     answer = await _ask(wire, messages.AuthenticationCleartextPassword(), messages.PasswordMessage)
     return Credentials(answer.password) if isinstance(answer.password, str) else NO_CREDENTIALS
 
@@ -84,7 +94,9 @@ async def _by_scram(wire: Wire, login: Login, user: str) -> tuple[Credentials, b
     offer = messages.AuthenticationSASL([scram.MECHANISM])
     first = await _ask(wire, offer, messages.SASLInitialResponse)
     if first.mechanism != scram.MECHANISM:
-        raise Fatal(State.PROTOCOL_VIOLATION, f"log in by {scram.MECHANISM}")
+        raise Fatal(
+            State.PROTOCOL_VIOLATION, f"unsupported authentication mechanism; use {scram.MECHANISM}"
+        )
     nonce = secrets.token_urlsafe(18).encode()
     exchange = scram.Exchange(login.scram_verifier(user), first.data, nonce)
     challenge = messages.AuthenticationSASLContinue(exchange.challenge)
@@ -100,7 +112,7 @@ async def _ask(wire: Wire, question: messages.PGMessage, answer: type[Message]) 
     await wire.flush()
     kind, payload = await wire.message(LOGIN_BYTES_MAX)
     if kind != b"p":
-        raise Fatal(State.NOT_AUTHORIZED, "log in first; the password is a token")
+        raise Fatal(State.NOT_AUTHORIZED, "log in first; use an access token as the password")
     return decoded(answer, payload)
 
 
@@ -109,6 +121,6 @@ def _is_encrypted(wire: Wire) -> bool:
 
 
 def _common_name(wire: Wire) -> str:
-    """The name in a client certificate that TLS has verified; empty without one."""
+    """Returns the common name of the verified client certificate, or "" if there is none."""
     subject = (wire.transport.get_extra_info("peercert") or {}).get("subject", ())
     return next((value for part in subject for key, value in part if key == "commonName"), "")

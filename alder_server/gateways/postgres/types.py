@@ -1,4 +1,4 @@
-"""The PostgreSQL type of each column. Clients know types by their numbers, the OIDs."""
+"""Maps column types to PostgreSQL types, which clients identify by number (OID)."""
 
 import enum
 from collections.abc import Mapping
@@ -10,14 +10,14 @@ from alder.catalog.arrow_types import is_list
 from alder.contract.arrow_ipc import SQL_TYPE_KEY
 
 OID_KEY: Final = b"pg_oid"
-"""Metadata key by which a field names its OID itself."""
+"""The Arrow metadata key that sets a field's OID explicitly."""
 EPOCH_DAYS: Final = 10_957
 EPOCH_US: Final = EPOCH_DAYS * 86_400_000_000
-"""PostgreSQL counts from the year 2000, Arrow from 1970."""
+"""The offset between PostgreSQL's epoch (2000) and Arrow's epoch (1970)."""
 
 
 class Oid(enum.IntEnum):
-    """The types that are no arrays, by their names in ``pg_type``."""
+    """The OIDs of the non-array types, named as in ``pg_type``."""
 
     BOOL = 16
     BYTEA = 17
@@ -56,7 +56,7 @@ SIZES: Final[Mapping[int, int]] = {
     Oid.FLOAT8: 8, Oid.DATE: 4, Oid.TIME: 8, Oid.TIMESTAMP: 8, Oid.TIMESTAMPTZ: 8,
     Oid.INTERVAL: 16, Oid.UUID: 16,
 }  # fmt: skip
-"""Bytes of a value, for the types whose values all have the same size."""
+"""The size in bytes of each fixed-width type."""
 
 _BY_ARROW_ID: Final[Mapping[int, Oid]] = {
     kind.id: oid
@@ -82,7 +82,7 @@ _BY_SQL_TYPE: Final[Mapping[bytes, int]] = {
     b"UUID": Oid.UUID,
     b"UUID[]": ARRAYS[Oid.UUID],
 }
-"""Arrow has these as plain text."""
+"""OIDs of the SQL types that Arrow represents as plain strings."""
 _BY_SQL_NAME: Final[Mapping[str, int]] = {
     "BOOLEAN": Oid.BOOL, "TINYINT": Oid.INT2, "UTINYINT": Oid.INT2, "SMALLINT": Oid.INT2,
     "USMALLINT": Oid.INT4, "INTEGER": Oid.INT4, "UINTEGER": Oid.INT8, "BIGINT": Oid.INT8,
@@ -95,7 +95,7 @@ _BY_SQL_NAME: Final[Mapping[str, int]] = {
 
 
 def oid_of(kind: pa.DataType) -> int:
-    """The OID for an Arrow type. What PostgreSQL lacks, such as structs and maps, is JSON."""
+    """Returns the OID for an Arrow type. Types that PostgreSQL lacks, such as maps, are JSON."""
     if (oid := _BY_ARROW_ID.get(kind.id)) is not None:
         return oid
     if pa.types.is_timestamp(kind):
@@ -116,7 +116,7 @@ def oid_of_field(field: pa.Field) -> int:
 
 
 def oid_of_sql_type(name: str) -> int:
-    """The OID in which a client sends a value of one of the engine's types; text if in doubt."""
+    """Returns the OID that clients should use for a parameter of a DuckDB type; text by default."""
     if name.endswith("[]"):
         return ARRAYS.get(oid_of_sql_type(name[:-2]), Oid.TEXT)
     return _BY_SQL_NAME.get(name.partition("(")[0], Oid.TEXT)

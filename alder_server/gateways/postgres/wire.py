@@ -1,4 +1,4 @@
-"""The bytes of one connection: whole messages in, with limits, and buffered messages out."""
+"""Message framing for one connection: reads whole messages of limited size, and buffers writes."""
 
 import asyncio
 import ssl
@@ -12,9 +12,9 @@ from pygwire.messages import PGMessage
 from alder_server.gateways.postgres.errors import Fatal, PgError, State
 
 LOGIN_BYTES_MAX: Final = 16 << 10
-"""The longest message before a login."""
+"""The maximum message size before the client has logged in."""
 MESSAGE_BYTES_MAX: Final = 17 << 20
-"""The longest message after it: the largest document fits."""
+"""The maximum message size after login. The largest allowed document fits."""
 BUFFER_BYTES: Final = 64 << 10
 CLOSING_S_MAX: Final = 1.0
 _MESSAGES_PER_TURN: Final = 64
@@ -22,9 +22,9 @@ Message = TypeVar("Message", bound=PGMessage)
 
 
 class Wire(asyncio.Protocol):
-    """Runs a task for a connection, and cancels it as soon as the client is gone.
+    """Runs a task for a connection, and cancels the task as soon as the client disconnects.
 
-    With asyncio's streams, a task that waits for a query would not learn of that.
+    With asyncio's streams, a task that is waiting for a query would not notice the disconnect.
     """
 
     def __init__(self, serve: Callable[["Wire"], Coroutine[None, None, None]]) -> None:
@@ -63,20 +63,22 @@ class Wire(asyncio.Protocol):
 
     @property
     def next_kind(self) -> bytes:
-        """The kind of the next message; empty if nothing of it has arrived."""
+        """The type byte of the next message, or empty if none of that message has arrived."""
         return bytes(self._received[:1])
 
     async def first_message(self) -> bytes:
-        """A message at the start of a connection, which has a code in the place of a kind."""
+        """Reads a startup-phase message, which has no type byte and begins with a code."""
         return (await self._take(0, LOGIN_BYTES_MAX))[1]
 
     async def message(self, size_bytes_max: int = MESSAGE_BYTES_MAX) -> tuple[bytes, bytes]:
-        """The kind and the payload of the next message."""
+        """Reads the next message, and returns its type byte and payload."""
         await self.take_turns()
         return await self._take(1, size_bytes_max)
 
     async def take_turns(self) -> None:
-        """Keeps a client that asks without a pause from filling memory or holding up others."""
+        """Flushes and yields regularly, so a pipelining client can't fill memory or block
+        others.
+        """
         self._messages += 1
         if len(self._unsent) > BUFFER_BYTES:
             await self.flush()
@@ -84,11 +86,11 @@ class Wire(asyncio.Protocol):
             await asyncio.sleep(0)
 
     def send(self, message: PGMessage) -> None:
-        """Adds a message to what :meth:`flush` sends."""
+        """Buffers a message until the next :meth:`flush`."""
         self._unsent += message.to_wire()
 
     async def send_encoded(self, data: bytes | memoryview) -> None:
-        """Adds whole messages; waits if they are many and the client is slow."""
+        """Buffers encoded messages. If the buffer is full, waits for the client and sends them."""
         if len(self._unsent) + len(data) <= BUFFER_BYTES:
             self._unsent += data
         else:
@@ -96,16 +98,18 @@ class Wire(asyncio.Protocol):
             self._write(data)
 
     async def flush(self) -> None:
-        """Waits until the client has taken what was sent before, then sends the rest."""
+        """Waits until the client has read the earlier data, then sends the buffered messages."""
         await self._writable.wait()
         self._write(self._unsent)
         self._unsent = bytearray()
 
     async def start_tls(self, context: ssl.SSLContext) -> None:
-        """Agrees to TLS. Raises OSError if the handshake fails."""
+        """Accepts the client's TLS request. Raises OSError if the handshake fails."""
         if self._received:
-            # Anyone on the way could have added these bytes, and they would count as encrypted.
-            raise Fatal(State.PROTOCOL_VIOLATION, "data came before the TLS handshake")
+            # A man in the middle could have injected these bytes, which would count as encrypted.
+            raise Fatal(
+                State.PROTOCOL_VIOLATION, "received unencrypted data before the TLS handshake"
+            )
         self.transport.write(b"S")
         loop = asyncio.get_running_loop()
         secured = await loop.start_tls(self.transport, self, context, server_side=True)
@@ -114,7 +118,7 @@ class Wire(asyncio.Protocol):
         self.transport = secured
 
     def close(self) -> None:
-        """Sends what is left, if the client takes it soon, and closes the connection."""
+        """Closes the connection, giving the client a short time to read the buffered messages."""
         self._write(self._unsent)
         self._received.clear()
         self.transport.close()
@@ -125,14 +129,14 @@ class Wire(asyncio.Protocol):
             self.transport.write(data)
 
     async def _take(self, kind_bytes: int, size_bytes_max: int) -> tuple[bytes, bytes]:
-        """Takes nothing until the whole message is there, so the wait may be cancelled."""
+        """Reads one message. Consumes nothing until it is complete, so it is safe to cancel."""
         received, begin = self._received, kind_bytes + 4
         await self._wait_for(begin)
         size_bytes = int.from_bytes(received[kind_bytes:begin]) - 4
         if not 0 <= size_bytes <= size_bytes_max:
             raise Fatal(
                 State.PROTOCOL_VIOLATION,
-                f"this port takes messages of PostgreSQL's protocol, here of up to "
+                "invalid message length; this port expects PostgreSQL protocol messages of up to "
                 f"{size_bytes_max} bytes",
             )
         end = begin + size_bytes
@@ -152,10 +156,10 @@ class Wire(asyncio.Protocol):
 
 
 def decoded(kind: type[Message], payload: bytes) -> Message:
-    """The message in a payload. Raises PgError if there is none of this kind."""
+    """Decodes a payload as the given message type. Raises PgError if it is malformed."""
     try:
         return kind.decode(memoryview(payload))
     except (PygwireError, struct.error, IndexError, ValueError) as error:
         if isinstance(error.__context__, UnicodeDecodeError):
-            raise PgError(State.NOT_UTF8, "a text is not valid UTF-8") from error
+            raise PgError(State.NOT_UTF8, "a string in the message is not valid UTF-8") from error
         raise Fatal(State.PROTOCOL_VIOLATION, f"a {kind.__name__} message is malformed") from error

@@ -1,4 +1,4 @@
-// Shows the view that the address names, and keeps it up to date.
+// Shows the view that the URL selects, and keeps it up to date.
 import * as workbench from "./query/workbench.js";
 import { server } from "./shared/api.js";
 import { byId, errorNotice, h, patch } from "./shared/dom.js";

@@ -1,5 +1,5 @@
-"""`pg_catalog`, `information_schema` and PostgreSQL's own functions, as tools ask for them.
+"""Emulates `pg_catalog`, `information_schema` and PostgreSQL's system functions for SQL tools.
 
-Such a query is translated to DuckDB's dialect and runs in a private DuckDB, which has nothing but
-the names and columns that the caller may see. `service.py` is what the gateway calls.
+A catalog query is translated to DuckDB's dialect and runs in a private DuckDB, which contains only
+the names and columns that the caller may see. The gateway calls `service.py`.
 """

@@ -1,4 +1,4 @@
-"""The private DuckDB that answers queries of the system catalog."""
+"""The private DuckDB instance that runs system catalog queries."""
 
 from bisect import bisect_left
 from collections.abc import Iterator, Sequence
@@ -33,7 +33,7 @@ _REASONS: Final[dict[type[Exception], Reason]] = {
 
 
 class Engine:
-    """For one thread at a time. Methods raise AlderError."""
+    """Runs catalog queries. It is not thread-safe, and its methods raise AlderError."""
 
     def __init__(self) -> None:
         settings = {"integer_division": "true"}
@@ -63,11 +63,11 @@ class Engine:
         return found
 
     def inputs(self, sql: str) -> set[str]:
-        """What the query reads, such as ``relations`` and ``columns``."""
+        """Returns the input tables that the query reads, such as ``relations`` and ``columns``."""
         return self._translate(sql).inputs
 
     def describe(self, sql: str) -> tuple[list[int], pa.Schema]:
-        """The types of the parameters and the columns of the result, found over empty tables."""
+        """Returns the parameter types and result schema, by running the query on empty tables."""
         query = self._translate(sql)
         types = [query.parameters.get(at + 1, 0) for at in range(max(query.parameters, default=0))]
         with self._errors():
@@ -80,7 +80,7 @@ class Engine:
         session: SessionInfo,
         relations: Sequence[Relation],
     ) -> pa.Table:
-        """The result. Nothing of this caller stays for the next one."""
+        """Runs a query in a transaction that is rolled back, so the next caller sees no trace."""
         query = self._translate(sql)
         context = Context(session, relations, self._keywords)
         inputs: dict[str, Sequence[Sequence[object]]] = {
@@ -112,7 +112,10 @@ class Engine:
         relations: Sequence[Relation],
         unknown: Sequence[str],
     ) -> str | None:
-        """The first relation with unknown columns for which made-up ones change the result."""
+        """Returns the first relation in ``unknown`` whose columns would affect the result.
+
+        It finds out by giving those relations placeholder columns. Returns None if none matters.
+        """
 
         def rows(count: int) -> list[str]:
             names = set(unknown[:count])
@@ -142,8 +145,8 @@ class Engine:
                 if size_bytes > RESULT_BYTES_MAX:
                     raise AlderError(
                         Reason.LIMIT,
-                        f"the system catalog answers with at most {RESULT_BYTES_MAX >> 20} MiB; "
-                        "ask for less",
+                        f"the result of a system catalog query exceeds {RESULT_BYTES_MAX >> 20} "
+                        "MiB; select less data",
                     )
             table = pa.Table.from_batches(batches, reader.schema)
         return pa.table(table.columns, schema=pa.schema(map(_marked, table.schema)))
@@ -152,7 +155,7 @@ class Engine:
         try:
             return self._context.call(name, arguments) if self._context else None
         except AlderError as error:
-            # DuckDB passes on only the text of an exception, with a traceback.
+            # DuckDB passes on only the text of an exception, so the original is kept here.
             self._failure = error
             raise
 
@@ -168,7 +171,7 @@ class Engine:
 
 
 def _marked(column: pa.Field) -> pa.Field:
-    """Tells the gateway which columns have object ids."""
+    """Marks object id columns in the field metadata, so the gateway sends them as ``oid``."""
     for kind, name in ((pa.uint32(), "oid"), (pa.list_(pa.uint32()), "oid[]")):
         if column.type == kind:
             return column.with_metadata({OID_KEY: str(TYPE_OIDS[name])})

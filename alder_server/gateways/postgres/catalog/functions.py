@@ -1,6 +1,6 @@
-"""PostgreSQL's own functions, in Python: most need the caller's session or relations.
+"""PostgreSQL's system functions, written in Python because most need the caller's session data.
 
-Arguments and results travel as text, and DuckDB casts the result.
+Arguments and results are passed as text, and DuckDB casts the result.
 """
 
 import re
@@ -25,11 +25,14 @@ _SETTINGS: Final = {
     "max_index_keys": "32",
     "search_path": "public",
 }
-"""Drivers fail without these."""
+"""Additional settings that drivers read, and fail without."""
 
 
 class Context:
-    """What functions know during one query. ``keywords`` need quotes as names."""
+    """The session and relations that system functions see during one query.
+
+    ``keywords`` are the words that must be quoted when used as identifiers.
+    """
 
     def __init__(
         self, session: SessionInfo, relations: Sequence[Relation], keywords: frozenset[str]
@@ -43,7 +46,7 @@ class Context:
         self._definitions = {one.oid: one.definition for one in relations}
 
     def call(self, name: str, arguments: Sequence[str | None]) -> str | None:
-        """The result of a function. Raises AlderError."""
+        """Calls a system function by name and returns its result as text. Raises AlderError."""
         function = FUNCTIONS[name]
         if None in arguments[:1]:
             return None
@@ -135,7 +138,10 @@ def _is_reading(_: Context, *arguments: str) -> bool:
 
 @dataclass(frozen=True, slots=True)
 class Function:
-    """``compute`` takes the context and the arguments; ``result`` is a type of DuckDB."""
+    """A system function.
+
+    ``compute`` takes the context and arguments; ``result`` is a DuckDB type.
+    """
 
     compute: Callable[..., object]
     result: str = "text"

@@ -1,4 +1,4 @@
-"""What the system catalog shows to one caller."""
+"""The data that the system catalog shows to one caller: session, relations and columns."""
 
 import zlib
 from collections.abc import Iterable, Mapping, Sequence
@@ -6,12 +6,12 @@ from dataclasses import dataclass
 from typing import Final
 
 _OIDS: Final = range(16_384, 1 << 31)
-"""PostgreSQL reserves smaller ones, and JDBC reads larger ones as negative."""
+"""The OIDs for relations. PostgreSQL reserves smaller ones; JDBC reads larger ones as negative."""
 
 
 @dataclass(frozen=True, slots=True)
 class SessionInfo:
-    """The caller's connection. ``settings`` are those that SHOW answers."""
+    """The caller's session. ``settings`` has the values that SHOW returns."""
 
     user: str
     database: str
@@ -21,7 +21,7 @@ class SessionInfo:
 
 @dataclass(frozen=True, slots=True)
 class Column:
-    """A column with PostgreSQL's numbers for its type; ``modifier`` is -1 if it has none."""
+    """A column with its PostgreSQL type OID and type modifier, which is -1 if there is none."""
 
     name: str
     type_oid: int
@@ -40,7 +40,10 @@ class Relation:
 
 
 def oids_of(names: Iterable[str]) -> dict[str, int]:
-    """Distinct object ids. Tools use them in later queries, so they are hashes of the names."""
+    """Assigns each name a unique OID.
+
+    Tools reuse OIDs in later queries, so they are name hashes.
+    """
     taken: dict[int, str] = {}
     for name in sorted(names):
         place = zlib.crc32(name.encode())

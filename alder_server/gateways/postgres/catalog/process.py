@@ -1,4 +1,4 @@
-"""Starts the process of `worker.py` when it is needed, calls it, and ends it when it is idle."""
+"""Runs `worker.py` as a subprocess, which starts on demand and is stopped when idle."""
 
 import asyncio
 import os
@@ -15,7 +15,7 @@ IDLE_S_MAX: Final = 600.0
 
 
 class EngineProcess:
-    """Makes one call at a time."""
+    """The client of the catalog worker process. It makes one call at a time."""
 
     def __init__(self) -> None:
         self._turn = asyncio.Lock()
@@ -23,7 +23,7 @@ class EngineProcess:
         self._idle: asyncio.TimerHandle | None = None
 
     async def call(self, method: str, *arguments: object) -> Any:
-        """The result of a method of the engine. Raises AlderError."""
+        """Calls a method of the worker's engine and returns its result. Raises AlderError."""
         request = pickle.dumps((CPU_S_MAX, method, arguments))
         async with self._turn:
             if self._idle is not None:
@@ -31,7 +31,7 @@ class EngineProcess:
             try:
                 answer = pickle.loads(await self._exchange(request))
             except BaseException:
-                # After a cancellation, the next caller would get this one's answer.
+                # After a cancellation, the next caller would otherwise read this call's response.
                 self.close()
                 raise
             self._idle = asyncio.get_running_loop().call_later(IDLE_S_MAX, self.close)
@@ -40,7 +40,7 @@ class EngineProcess:
         return answer
 
     def close(self) -> None:
-        """Ends the process; the next call starts another."""
+        """Kills the worker process. The next call starts a new one."""
         if self._running is not None:
             (process, channel), self._running = self._running, None
             process.kill()
@@ -58,8 +58,8 @@ class EngineProcess:
         except ConnectionError as error:
             raise AlderError(
                 Reason.LIMIT,
-                f"a query of the system catalog took more than {CPU_S_MAX:g} s or too much memory; "
-                "ask for less",
+                f"a system catalog query took more than {CPU_S_MAX:g} s or too much memory; "
+                "simplify the query",
             ) from error
 
 
@@ -71,7 +71,7 @@ def _start() -> tuple[subprocess.Popen[bytes], socket.socket]:
             stdin=theirs.fileno(),
             stdout=theirs.fileno(),
             env={**os.environ, "PYTHONPATH": os.pathsep.join(sys.path)},
-            # Ctrl-C in the server's terminal is for the server alone.
+            # Ctrl-C in the server's terminal must reach only the server.
             start_new_session=True,
         )
     ours.setblocking(False)

@@ -1,4 +1,4 @@
-"""Tells queries of the system catalog from queries of collections."""
+"""Distinguishes system catalog queries from queries of collections."""
 
 import re
 from itertools import islice
@@ -9,7 +9,7 @@ from alder_server.gateways.postgres.catalog.functions import BARE, FUNCTIONS
 from alder_server.gateways.postgres.catalog.tables import INPUTS
 
 _TOKENS_MAX: Final = 5_000
-"""The longest queries of tools have a fifth of this."""
+"""How many tokens are examined. The longest queries that tools send have a fifth as many."""
 _CALLED: Final = FUNCTIONS.keys() - {"format", "user"} | {"pg_get_keywords"}
 _HINT: Final = re.compile(
     r"pg_|information_schema|current_[cdrsu]|session_user|select\s+user\b|version\s*\(|"
@@ -31,7 +31,10 @@ def is_catalog_query(sql: str) -> bool:
 
 
 def _is_system_name(before: str, word: str, after: str) -> bool:
-    """A field may be called ``version`` or ``pg_type``, so the place of a word counts."""
+    """True if a word refers to a system table, type or function.
+
+    The neighbouring words matter, because a field may also be called ``version`` or ``pg_type``.
+    """
     if word in {"pg_catalog", "information_schema"}:
         return after == "."
     if word in {"regclass", "regtype", "regnamespace"}:

@@ -1,4 +1,4 @@
-"""Answers queries of the system catalog with what the guarded services show to the caller."""
+"""Runs system catalog queries over the metadata that the caller's privileges allow it to see."""
 
 from collections.abc import Callable, Sequence
 from dataclasses import replace
@@ -22,19 +22,22 @@ SQL_CHARACTERS_MAX: Final = 1 << 18
 _UNREADABLE: Final = frozenset(
     {Reason.FORBIDDEN, Reason.UNKNOWN_COLLECTION, Reason.UNKNOWN_COLUMN, Reason.WRONG_TYPE}
 )
-"""It was just dropped, or it is a view that has lost its rights or no longer fits its data."""
+"""Error reasons for which a relation is listed without columns.
+
+It was just dropped, or it is a view that has lost its privileges or no longer matches its data.
+"""
 _NOT_OF_A_RELATION: Final = frozenset({Reason.UNAUTHENTICATED, Reason.OVERLOADED, Reason.CANCELLED})
 
 
 class SystemCatalog:
-    """One for all connections of a process. Methods raise AlderError."""
+    """The system catalog, shared by all connections of a process. Methods raise AlderError."""
 
     def __init__(self, backend: Backend) -> None:
         self._backend = backend
         self._engine = EngineProcess()
 
     async def describe(self, sql: str) -> tuple[list[int], pa.Schema]:
-        """The OIDs of the parameters, 0 if unknown, and the columns of the result."""
+        """Returns the parameter OIDs (0 if unknown) and the result schema of a catalog query."""
         await self._admit(sql)
         oids, schema = await self._engine.call("describe", sql)
         return oids, schema
@@ -46,10 +49,11 @@ class SystemCatalog:
         session: SessionInfo,
         warn: Callable[[str], None],
     ) -> pa.Table:
-        """The result of a query.
+        """Runs a catalog query and returns its result.
 
-        It fails if it would show columns that can't be read now, since a tool would take them for
-        dropped ones. Other queries about columns get a warning.
+        It fails if the result would include a relation's columns that can't be read right now,
+        because a tool would conclude that they were dropped. Other queries about columns get a
+        warning.
         """
         caller = await self._admit(sql)
         inputs = await self._engine.call("inputs", sql)
@@ -68,15 +72,15 @@ class SystemCatalog:
         return await self._engine.call("run", *arguments)
 
     def close(self) -> None:
-        """Ends the engine's process."""
+        """Stops the worker process."""
         self._engine.close()
 
     async def _admit(self, sql: str) -> Identity:
         if len(sql) > SQL_CHARACTERS_MAX:
             raise AlderError(
                 Reason.LIMIT,
-                f"a query of the system catalog has at most {SQL_CHARACTERS_MAX} characters; "
-                "pass long lists as parameters",
+                f"a system catalog query may have at most {SQL_CHARACTERS_MAX} characters; pass "
+                "long lists as parameters",
             )
         login = self._backend.login
         return UNRESTRICTED if login is None else await login.authenticate("postgres.catalog")
@@ -94,7 +98,10 @@ class SystemCatalog:
     async def _described(
         self, relations: Sequence[Relation]
     ) -> tuple[list[Relation], dict[str, AlderError]]:
-        """All with their columns, and by name why some have none."""
+        """Adds columns to the relations.
+
+        Also returns the error for each relation where that failed.
+        """
         described, failures = [], {}
         for one in relations:
             try:
@@ -108,7 +115,7 @@ class SystemCatalog:
 
     async def _columns(self, relation: Relation) -> list[Column]:
         if not relation.readable:
-            return []  # Asking would put a denial into the audit log.
+            return []  # Describing it would put a refusal into the audit log.
         items = "*, _id, _time" if relation.definition is None else "*"
         sql = f"SELECT {items} FROM {quote(relation.name)}"
         try:

@@ -1,4 +1,4 @@
-"""The first step of a translation: spellings of PostgreSQL that DuckDB's parser lacks."""
+"""The first translation step: removes PostgreSQL syntax that DuckDB's parser does not accept."""
 
 import re
 from typing import Final
@@ -13,13 +13,13 @@ _RULES: Final = (
 
 
 def respelled(sql: str) -> str:
-    """The text without ``pg_catalog.``, ``OPERATOR()`` and COLLATE, and names in lower case."""
+    """Removes ``pg_catalog.``, ``OPERATOR()`` and COLLATE, and lowercases unquoted names."""
     quoted: list[str] = []
     parts, end = [], 0
     for token in tokens(sql):
         text = token.text.lower()
         if token.kind in {Kind.TEXT, Kind.QUOTED}:
-            # A number stands for it meanwhile, so that no rule changes what is in quotes.
+            # Replace it with a numbered placeholder, so that no rule changes quoted text.
             text = f"\0{len(quoted)}\0"
             quoted.append(token.text)
         parts.append(" " + text if token.begin > end else text)

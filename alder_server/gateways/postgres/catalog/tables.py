@@ -11,4 +11,4 @@ INPUTS: Final = {
         r"^CREATE (?:TABLE|VIEW) (pg_\w+|info\.\w+)([^;]*)", DEFINITIONS, re.MULTILINE
     )
 }
-"""By table, such as ``pg_class`` or ``info.columns``."""
+"""The input tables that each system table reads, keyed like ``pg_class`` or ``info.columns``."""

@@ -1,7 +1,7 @@
 -- The system tables, with the columns that tools read. Each statement begins at the left margin.
 -- The schema `input` is filled for one query at a time, and queries can't name it.
--- A view has to name each input that it needs: only those are filled.
--- `info` stands for information_schema, a name that DuckDB has taken.
+-- A view must name each input table that it needs, because only those are filled.
+-- `info` stands for information_schema, because DuckDB reserves that name.
 
 CREATE SCHEMA input;
 CREATE SCHEMA info;
@@ -163,10 +163,10 @@ CREATE TABLE info.referential_constraints (
 CREATE TABLE info.routines (
   routine_catalog text, routine_schema text, routine_name text, routine_type text, data_type text);
 
--- Functions of arrays of any type.
+-- Functions that accept arrays of any type.
 
 CREATE MACRO array_upper(items, dimension) AS nullif(len(items), 0)::int;
 CREATE MACRO array_lower(items, dimension) AS sign(nullif(len(items), 0))::int;
 CREATE MACRO array_remove(items, item) AS list_filter(items, lambda one: one IS DISTINCT FROM item);
--- Tools apply it only to the columns of indexes.
+-- Tools apply this function only to the columns of indexes.
 CREATE MACRO _pg_expandarray(items) AS NULL::STRUCT(x int, n int);

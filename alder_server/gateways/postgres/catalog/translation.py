@@ -1,6 +1,6 @@
-"""Translates a query of the system catalog to DuckDB's dialect, and refuses all else.
+"""Translates a system catalog query to DuckDB's dialect, and refuses any other statement.
 
-It works on the syntax tree that DuckDB writes as JSON. Only the system tables can be read.
+It works on the syntax tree that DuckDB serializes as JSON. Only the system tables can be read.
 """
 
 import json
@@ -21,17 +21,24 @@ Node = dict[str, Any]
 
 _RENAMED: Final = {"json_build_object": "json_object", "btrim": "trim", "cardinality": "length"}
 _LIKE: Final = {"~~": "like", "!~~": "not_like", "~~*": "ilike", "!~~*": "not_ilike"}
-"""Only in PostgreSQL does a backslash in their patterns escape the next character."""
+"""LIKE operators. In PostgreSQL, unlike DuckDB, a backslash in the pattern is an escape."""
 _TYPES: Final = {"oid": "uint32", "name": "text", "char": "text", "jsonb": "json"}
 _OBJECT_IDS: Final = frozenset({"regclass", "regtype", "regnamespace"})
 _ENGINE_PREFIXES: Final = ("duckdb_", "pragma_", "sqlite_", "pg_")
 _ASYNCPG_TYPES: Final = "typeinfo_tree"
-"""asyncpg's query for types reads pg_attribute only for row types, which collections lack."""
+"""The CTE that identifies asyncpg's type query.
+
+That query reads pg_attribute only for row types, which collections lack, so it needs no columns.
+"""
 
 
 @dataclass(slots=True)
 class Translation:
-    """``inputs``: what it reads of the schema `input`. ``parameters``: types by number, or 0."""
+    """A translated query.
+
+    ``inputs``: the tables that it reads from the schema `input`. ``parameters``: the type OID of
+    each parameter by number, or 0 if unknown.
+    """
 
     sql: str = ""
     inputs: set[str] = field(default_factory=set)
@@ -39,7 +46,11 @@ class Translation:
 
 
 class Translator:
-    """``column_types``: those of system columns, for parameters that are compared with them."""
+    """Translates catalog queries.
+
+    ``column_types`` has the type OIDs of system columns, which are used to infer the types of
+    parameters compared with them.
+    """
 
     def __init__(self, parser: duckdb.DuckDBPyConnection, column_types: Mapping[str, int]) -> None:
         self._parser = parser
@@ -49,7 +60,7 @@ class Translator:
         self._ctes: set[str] = set()
 
     def translate(self, sql: str) -> Translation:
-        """Raises AlderError, also for anything but one SELECT."""
+        """Translates one SELECT. Raises AlderError if it is invalid or any other statement."""
         self._made, self._ctes = Translation(), set()
         parsed = self._parse(respelled(sql))
         statement = parsed["statements"][0]
@@ -87,7 +98,7 @@ class Translator:
         return {**call, "arguments": [{"name": "", "expression": one} for one in arguments]}
 
     def _with_output_names(self, query: Node) -> Node:
-        """An object id of a type like regclass is a number inside a query, a name in its result."""
+        """Casts result columns of types like regclass to names. Inside a query they are numbers."""
         items = query.get("select_list", [])
         for place, item in enumerate(items):
             if _object_id_type(item):
@@ -157,7 +168,10 @@ class Translator:
         return {**table, "alias": node["alias"], "column_name_alias": node["column_name_alias"]}
 
     def _table_function(self, node: Node) -> Node:
-        """In PostgreSQL any function can stand in FROM, and its alias also names its column."""
+        """Translates a function in FROM.
+
+        PostgreSQL allows any function there, and uses its alias as the column name too.
+        """
         call = node["function"]
         name = call["function_name"].lower()
         alias = node["alias"] or name
@@ -177,7 +191,7 @@ class Translator:
             operands = (self._visit(one["expression"]) for one in node["arguments"])
             return self._call(f"{_LIKE[name]}_escape", *operands, self._text("\\"))
         if node.get("is_operator"):
-            if "." in name:  # The engine would print the schema without quotes, as SQL.
+            if "." in name:  # DuckDB would print the schema unquoted, allowing SQL injection.
                 raise _unsupported("an operator with a schema")
             return self._inside(node)
         if name not in FUNCTIONS:
@@ -201,7 +215,7 @@ class Translator:
         return self._inside({**node, "child": self._array(child)} if "[" in target else node)
 
     def _with_array(self, call: Node) -> Node:
-        """Types a literal in ``unnest``, which is also what the parser makes of ``ANY('{a}')``."""
+        """Casts a literal argument of ``unnest`` to text[]. ``ANY('{a}')`` also parses to this."""
         if call["function_name"].lower() == "unnest":
             for argument in call["arguments"]:
                 if argument["expression"]["class"] == "CONSTANT":
@@ -215,7 +229,9 @@ class Translator:
     def _note_parameter(self, node: Node, type_oid: int) -> None:
         if node["class"] == "PARAMETER":
             if not node["identifier"].isdecimal() or int(node["identifier"]) >= 1 << 16:
-                raise AlderError(Reason.SYNTAX, "parameters are $1, $2 and so on, up to $65535")
+                raise AlderError(
+                    Reason.SYNTAX, "parameters must be numbered $1, $2 and so on, up to $65535"
+                )
             number = int(node["identifier"])
             self._made.parameters[number] = self._made.parameters.get(number) or type_oid
 
@@ -231,7 +247,7 @@ def _type_name(node: Node) -> str:
 
 
 def _object_id_type(node: Node) -> str | None:
-    """The type of an expression, if it is one like regclass."""
+    """Returns an expression's type if it is an OID alias type such as regclass, else None."""
     name = _type_name(node.get("type_expr", {})) or node.get("function_name", "").removeprefix(
         "to_"
     )
@@ -239,7 +255,7 @@ def _object_id_type(node: Node) -> str | None:
 
 
 def _label(item: Node) -> str:
-    """The name that PostgreSQL gives to a column of a result."""
+    """Returns the name that PostgreSQL would give to a result column."""
     if item["alias"]:
         return str(item["alias"])
     match item["class"]:

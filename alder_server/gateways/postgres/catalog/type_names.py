@@ -6,7 +6,11 @@ from alder_server.gateways.postgres.types import ARRAYS, SIZES, Oid
 
 
 class Type(NamedTuple):
-    """``size`` is -1 if it varies. Arrays have an ``element``, all others an ``array_oid``."""
+    """A row of `pg_type`.
+
+    ``size`` is -1 for variable length. Array types have an ``element``; all other types have an
+    ``array_oid``.
+    """
 
     oid: int
     name: str
@@ -39,7 +43,7 @@ _CATEGORIES: Final = {
     "T": {Oid.INTERVAL},
 }
 _NAME_BYTES: Final = 64
-"""JDBC reads the longest length of a name from the size of this type."""
+"""The size of the type `name`, from which JDBC derives the maximum identifier length."""
 
 
 def _scalar(oid: Oid) -> Type:
@@ -61,7 +65,7 @@ TYPE_OIDS: Final = {
 
 
 def format_type(oid: int, modifier: int = -1) -> str:
-    """The name of a type in SQL."""
+    """Returns the SQL name of a type, like PostgreSQL's ``format_type``."""
     if oid not in TYPES:
         return "???" if oid else "-"
     if modifier < 4:

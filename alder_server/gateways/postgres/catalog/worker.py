@@ -1,7 +1,7 @@
-"""The process that runs the engine: it reads calls from stdin and writes answers to stdout.
+"""The worker process for catalog queries. It reads calls from stdin and responds on stdout.
 
-DuckDB can't be interrupted while it plans, and its memory limit leaves out single values. In a
-process of its own, the operating system enforces both limits.
+DuckDB can't be interrupted while it plans, and its memory limit does not cover single large values.
+In a separate process, the operating system enforces both the time and the memory limit.
 """
 
 import pickle
@@ -21,7 +21,7 @@ _GROWTH_BYTES_MAX: Final = 3 * MEMORY_BYTES_MAX
 
 
 def main() -> None:
-    """Answers until stdin ends. Each answer is its length in 4 bytes and a pickle."""
+    """Serves calls until stdin ends. Each response is a 4-byte length followed by a pickle."""
     leave_out_pandas()
     share_memory()
     engine = Engine()
@@ -41,7 +41,7 @@ def main() -> None:
 
 
 def _limit_memory() -> None:
-    """Does nothing but on Linux, and keeps a lower limit."""
+    """Limits this process's memory growth on Linux. An existing lower limit is kept."""
     with suppress(OSError, ValueError):
         pages = int(Path("/proc/self/statm").read_text().split()[5])
         limit = pages * resource.getpagesize() + _GROWTH_BYTES_MAX

@@ -1,1 +1,1 @@
-"""COPY: its options, rows that go out, and rows that come in as documents."""
+"""The COPY statement: its options, exporting rows, and importing rows as documents."""

@@ -1,7 +1,7 @@
-"""Makes documents of the rows of COPY FROM STDIN.
+"""Converts the rows of COPY FROM STDIN to documents.
 
-A value gets the type that its field has in the collection. COPY itself has no types, so a new field
-gets its type from the values that come first.
+A value gets the type that its field has in the collection. COPY data has no types, so the type of a
+new field is inferred from its first values.
 """
 
 from collections.abc import Iterable, Iterator, Sequence
@@ -39,7 +39,9 @@ class Reader:
     def __init__(
         self, options: Options, names: Sequence[str], columns: Iterable[query_pb2.Column]
     ) -> None:
-        """``names``: the columns that the statement lists. ``columns``: those of the collection."""
+        """``names`` is the statement's column list, and ``columns`` are the collection's
+        columns.
+        """
         self._rows = 0
         self.binary = options.format == "binary"
         self._types = _top_level(columns)
@@ -60,7 +62,7 @@ class Reader:
             )
 
     def batches(self, data: bytes, last: bool) -> Iterator[documents.Batch]:
-        """The documents of the rows that are complete with this data; all are checked first."""
+        """Adds data and yields the documents of the completed rows, after validating them all."""
         columns = self._splitter.columns(data, last)
         if not columns:
             return
@@ -80,13 +82,14 @@ class Reader:
         kind = self._types.get(name)
         if kind is None:
             kind = self._types[name] = _inferred(column)
-        # A field that had only whole numbers so far may get others.
+        # A field that has had only integers so far may receive other numbers.
         if kind == _JSON or (kind == pa.int64() and not self.binary and _inferred(column) == _JSON):
             return _as_json(self._converted(name, column, pa.string()))
         values = self._converted(name, column, kind)
         if pa.types.is_floating(kind) and pc.is_finite(values).false_count:
             raise PgError(
-                State.INVALID_TEXT, f"column {name!r} has NaN or an infinity, which JSON lacks"
+                State.INVALID_TEXT,
+                f"column {name!r} has NaN or an infinity, which JSON can't represent",
             )
         return values
 
@@ -95,7 +98,7 @@ class Reader:
         if oid == Oid.TEXT or (not self.binary and oid != Oid.BYTEA):
             with suppress(pa.ArrowInvalid, pa.ArrowNotImplementedError):
                 return column.cast(pa.string()).cast(kind)
-        # Arrow does not know this spelling, or a value is wrong: each distinct one is read alone.
+        # Arrow can't parse this format, or a value is invalid: parse each distinct value singly.
         encoded = column.dictionary_encode()
         values = []
         for data in encoded.dictionary.to_pylist():
@@ -105,14 +108,14 @@ class Reader:
                 row = self._rows + column.index(data).as_py() + 1
                 raise PgError(
                     State.INVALID_BINARY if self.binary else State.INVALID_TEXT,
-                    f"row {row}, column {name!r}: {data[:80].decode(errors='replace')!r} is no "
+                    f"row {row}, column {name!r}: {data[:80].decode(errors='replace')!r} is not a "
                     f"valid {kind}",
                 ) from error
         return pa.array(values, kind).take(encoded.indices)
 
 
 def _top_level(columns: Iterable[query_pb2.Column]) -> dict[str, pa.DataType | None]:
-    """The fields of ``SELECT *`` with their types; None for one that was always null."""
+    """Returns the top-level fields with their types, or None for a field that was always null."""
     types: dict[str, pa.DataType | None] = {}
     for column in columns:
         if column.path.partition(".")[0] in paths.RECORD_FIELDS:
@@ -131,14 +134,14 @@ def _top_level(columns: Iterable[query_pb2.Column]) -> dict[str, pa.DataType | N
 
 
 def _inferred(column: pa.Array) -> pa.DataType:
-    """Numbers go into documents as they are spelt, so they keep all digits."""
+    """Infers a new field's type. Numbers are copied as JSON text, so they keep all digits."""
     if not pc.match_substring_regex(column, _NUMBER).false_count:
         return _JSON
     return pa.string() if pc.match_substring_regex(column, _TRUTH).false_count else pa.bool_()
 
 
 def _as_json(texts: pa.Array) -> pa.Array:
-    """What is JSON stays as it is; any other text becomes a string."""
+    """Converts strings to JSON: valid JSON is kept as it is, and other text is quoted."""
     others = pc.invert(pc.match_substring_regex(texts, _NUMBER)).fill_null(False)
     if others.true_count:
         values = [_json_text(text) for text in texts.filter(others).to_pylist()]

@@ -1,4 +1,4 @@
-"""The messages of COPY TO STDOUT: one for each row, those of a whole batch made at once."""
+"""Encodes the messages of COPY TO STDOUT: one per row, built for a whole batch at once."""
 
 from typing import Final
 
@@ -16,7 +16,7 @@ _ESCAPES: Final = {"\\": "\\", "\b": "b", "\f": "f", "\n": "n", "\r": "r", "\t":
 
 
 class Writer:
-    """Makes the messages of one COPY."""
+    """Encodes the messages of one COPY TO STDOUT."""
 
     def __init__(self, options: Options) -> None:
         self._options = options
@@ -24,14 +24,14 @@ class Writer:
         self._unsent_header = BINARY_HEADER
 
     def begin(self, names: list[str]) -> bytes:
-        """What comes before the rows."""
+        """Returns the messages that start the COPY, including the header row if requested."""
         begin = messages.CopyOutResponse(self._binary, [self._binary] * len(names)).to_wire()
         if self._options.header:
             return begin + self.rows(pa.record_batch([[name] for name in names], names=names))
         return begin
 
     def rows(self, batch: pa.RecordBatch) -> bytes | memoryview:
-        """The messages of one or more rows."""
+        """Encodes a non-empty batch as one message per row."""
         if self._binary:
             data = data_rows([BINARY], batch, b"d")
             header, self._unsent_header = self._unsent_header, b""
@@ -48,7 +48,7 @@ class Writer:
         return arrays.content(arrays.joined(b"d", lengths, lines, b"\n"))
 
     def end(self) -> bytes:
-        """What comes after the rows."""
+        """Returns the messages that end the COPY."""
         trailer = messages.CopyData(self._unsent_header + BINARY_TRAILER).to_wire()
         return (trailer if self._binary else b"") + messages.CopyDone().to_wire()
 

@@ -21,7 +21,10 @@ _END_MARK: Final = re.compile(rb"(?:\A|(?<=\n))\\\.\r?\n\Z")
 
 
 class Splitter:
-    """Takes data that is cut anywhere. Without ``names``, the header gives them."""
+    """Splits COPY data that arrives in arbitrary chunks.
+
+    Empty ``names`` are read from the header.
+    """
 
     def __init__(self, options: Options, names: list[str]) -> None:
         self.names = names
@@ -30,7 +33,7 @@ class Splitter:
         self._before_header = options.header or options.format == "binary"
 
     def columns(self, data: bytes, last: bool) -> list[pa.Array]:
-        """The rows that are complete with this data; no columns if none is. Raises PgError."""
+        """Adds data and returns the completed rows as columns, or [] if none. Raises PgError."""
         self._rest += data
         columns = self._binary(last) if self._options.format == "binary" else self._lines(last)
         if last and self._rest:
@@ -38,7 +41,7 @@ class Splitter:
         if len(self._rest) > ROW_BYTES_MAX:
             raise PgError(
                 State.LIMIT,
-                f"a row has more than {ROW_BYTES_MAX >> 20} MiB, or a quote lacks its end",
+                f"a row has more than {ROW_BYTES_MAX >> 20} MiB, or a quote is not closed",
             )
         return columns
 
@@ -46,7 +49,7 @@ class Splitter:
         data, place, count = self._rest, 0, len(self.names)
         if self._before_header:
             if not BINARY_HEADER.startswith(data[: len(BINARY_HEADER)]):
-                raise _bad("the data does not begin as the binary format does")
+                raise _bad("the data does not begin with the binary COPY header")
             if len(data) < len(BINARY_HEADER):
                 return []
             place, self._before_header = len(BINARY_HEADER), False
@@ -85,7 +88,7 @@ class Splitter:
         return [(one[0].as_py() or b"").decode(errors="replace") for one in self._split(line, 0)]
 
     def _split(self, lines: bytes, count: int) -> list[pa.Array]:
-        """``count``: how many columns there must be; 0 for any number."""
+        """Parses complete lines into columns. ``count`` is the required number, or 0 for any."""
         options = self._options
         quoted, escaped_delimiter = options.format == "csv", b"\\" + options.delimiter.encode()
         if not quoted and escaped_delimiter in lines:

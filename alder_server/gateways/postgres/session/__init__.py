@@ -1,1 +1,1 @@
-"""A client that has logged in: its messages, statements, settings and open results."""
+"""The session of an authenticated client: its messages, statements, settings and open results."""

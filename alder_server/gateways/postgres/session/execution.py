@@ -1,4 +1,4 @@
-"""Carries out the statements of a session, whichever protocol has brought them."""
+"""Executes a session's statements, for both the simple and the extended query protocol."""
 
 import asyncio
 from collections.abc import Callable, Iterable
@@ -37,12 +37,15 @@ from alder_server.gateways.postgres.values.rows import data_rows
 from alder_server.gateways.postgres.wire import Wire, decoded
 
 COPY_BLOCK_BYTES: Final = 8 << 20
-"""So much of a COPY is checked before any of it is stored."""
+"""COPY data is validated in blocks of this size, each before any of its rows is stored."""
 Encode = Callable[[pa.RecordBatch], bytes | memoryview]
 
 
 class Executor:
-    """The state of a session. A transaction only limits the life of cursors and of SET LOCAL."""
+    """Executes statements and holds the session's state.
+
+    A transaction only limits the lifetime of cursors and of SET LOCAL.
+    """
 
     def __init__(self, wire: Wire, queries: Queries) -> None:
         self.in_transaction = False
@@ -59,7 +62,7 @@ class Executor:
         self._has_changed = False
 
     async def start(self, portal: Portal) -> pa.Schema | None:
-        """Starts a query that has not begun. Returns the columns; None if there will be no rows."""
+        """Starts a portal's query if needed. Returns its columns, or None if it returns no rows."""
         statement = portal.prepared.statement
         if portal.result is None and isinstance(statement, Query):
             portal.result = await self._queries.run(statement, portal.values)
@@ -69,7 +72,7 @@ class Executor:
         return self.columns(statement) if portal.result is None else portal.result.schema
 
     def columns(self, statement: Statement | None) -> pa.Schema | None:
-        """The columns of a statement that is no query."""
+        """Returns the result columns of SHOW or FETCH, and None for other statements."""
         match statement:
             case Show(name):
                 return self._shown(name).schema
@@ -78,7 +81,7 @@ class Executor:
         return None
 
     async def execute(self, portal: Portal, rows_max: int | None = None) -> None:
-        """Sends the answer of a portal that was started, or so many rows of it."""
+        """Sends the response of a started portal, with at most ``rows_max`` rows if that is set."""
         statement = portal.prepared.statement
         end: messages.PGMessage
         if portal.result is not None:
@@ -94,26 +97,28 @@ class Executor:
         self._wire.send(end)
 
     async def close_portals(self, names: Iterable[str] | None = None) -> None:
-        """Closes those of the names that are open; without names, all."""
+        """Closes the named portals that are open, or all portals if ``names`` is None."""
         for name in list(self.portals.items if names is None else names):
             portal = self.portals.remove(name)
             if portal is not None and portal.result is not None:
                 await portal.result.close()
 
     async def end_transaction(self) -> None:
-        """Also ends the one that statements outside of BEGIN and COMMIT are in."""
+        """Ends the transaction, including the implicit one of statements outside BEGIN."""
         self.in_transaction, self._rows_stored, self._has_changed = False, 0, False
         self._settings.end_transaction()
         await self.close_portals(name for name, one in self.portals.items.items() if not one.hold)
 
     async def _command(self, portal: Portal) -> str:
-        """Carries out what is no query; returns the tag of its answer."""
+        """Executes a statement that is not a query, and returns its command tag."""
         match statement := portal.prepared.statement:
             case Control():
                 return await self._control(statement)
             case Set(name, value, local, tag):
                 if not self._settings.change(name, value, local):
-                    self._wire.send(warning(f"{name} stays {self._settings.show(name)}"))
+                    self._wire.send(
+                        warning(f"{name} can't be changed and stays {self._settings.show(name)}")
+                    )
                 return tag
             case Declare():
                 await self._declare(statement, portal)
@@ -129,7 +134,9 @@ class Executor:
 
     async def _control(self, statement: Control) -> str:
         if statement.tag == "ROLLBACK" and self._rows_stored:
-            self._wire.send(warning(f"the {self._rows_stored} rows of COPY stay stored"))
+            self._wire.send(
+                warning(f"ROLLBACK does not undo COPY: its {self._rows_stored} rows stay stored")
+            )
         if statement.tag == "ROLLBACK" and self._has_changed:
             self._wire.send(warning("ROLLBACK does not undo CREATE, ALTER or DROP"))
         match statement:
@@ -193,7 +200,7 @@ class Executor:
                     )
                     await self._wire.send_encoded(data)
         except BaseException:
-            # Rows are lost, so the rest must not pass for the whole.
+            # Some rows were lost, so close the portal: the rest must not look like a full result.
             portals = self.portals.items.items()
             await self.close_portals(name for name, one in portals if one.result is result)
             raise
@@ -225,14 +232,14 @@ class Executor:
                     stored += len(batch.values)
         except BaseException:
             if stored:
-                self._wire.send(warning(f"COPY fails, but its first {stored} rows stay stored"))
+                self._wire.send(warning(f"COPY failed, but its first {stored} rows stay stored"))
             raise
         finally:
             self._rows_stored += stored
         return stored
 
     async def _copy_block(self) -> tuple[bytes, bool]:
-        """The next data of a COPY, and whether it is the last."""
+        """Reads the next block of COPY data. Returns it, and whether it is the last block."""
         data = bytearray()
         while len(data) < COPY_BLOCK_BYTES:
             kind, payload = await self._wire.message()
@@ -242,12 +249,14 @@ class Executor:
                 return bytes(data), True
             elif kind == b"f":
                 reason = decoded(messages.CopyFail, payload).error_message
-                raise PgError(State.CANCELLED, f"the client has given up the COPY: {reason}")
+                raise PgError(State.CANCELLED, f"the client aborted the COPY: {reason}")
             elif kind not in (b"H", b"S"):
-                raise Fatal(State.PROTOCOL_VIOLATION, f"a message {kind!r} came during a COPY")
+                raise Fatal(
+                    State.PROTOCOL_VIOLATION, f"unexpected message of type {kind!r} during COPY"
+                )
         return bytes(data), False
 
 
 def _is_slow(batch: pa.RecordBatch) -> bool:
-    """True if encoding would hold up the event loop: there is much, or nested values."""
+    """True if encoding the batch would block the event loop: it is large or has nested values."""
     return exceeds(batch, SMALL_BYTES) or any(kind.num_fields for kind in batch.schema.types)

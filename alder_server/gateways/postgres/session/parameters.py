@@ -19,9 +19,9 @@ from alder_server.gateways.postgres.values.rows import each_format
 PARAMETERS_MAX: Final = 65_535
 UNTYPED: Final = 0
 _UNKNOWN: Final = 705
-"""Some clients say by this OID that they leave the type to the server."""
+"""The OID of the type `unknown`, which some clients send to let the server infer the type."""
 _UNLIKE_SQL: Final = re.compile(rb"\{|(\d{4}-\d\d-\d\d |\d\d:\d\d:[\d.]+)[+-]\d\d")
-"""What may be an array, or a date or time of day with a zone, as the JDBC driver sends them."""
+"""Matches values that may be an array, or a date or time with a zone, as JDBC sends them."""
 _CASTS: Final[Mapping[int, str]] = {
     Oid.INTERVAL: "INTERVAL",
     Oid.TIMESTAMPTZ: "TIMESTAMPTZ",
@@ -29,9 +29,12 @@ _CASTS: Final[Mapping[int, str]] = {
     Oid.JSON: "JSON",
     Oid.JSONB: "JSON",
 }
-"""Values of these types reach the aggregator as text, or as a time without a zone."""
+"""Casts for the types whose values reach the aggregator as text or as a time without a zone."""
 _AT_ZONE: Final = re.compile(r"\s+AT\s+TIME\b", re.IGNORECASE)
-"""A time is cast only before this: in a condition, the cast would keep indexes from being used."""
+"""A timestamptz parameter is cast only before AT TIME ZONE.
+
+In a condition, the cast would prevent the use of indexes.
+"""
 _EXAMPLES: Final[Mapping[int, Value]] = {
     **dict.fromkeys((Oid.INT2, Oid.INT4), 1),
     **dict.fromkeys((Oid.INT8, Oid.OID), 1 << 31),
@@ -46,20 +49,22 @@ _EXAMPLES: Final[Mapping[int, Value]] = {
 
 
 def count_in(sql: str) -> int:
-    """The highest number of a parameter."""
+    """Returns the highest parameter number in a statement, or 0 if it has no parameters."""
     return max((number for number, _ in _places(sql)), default=0)
 
 
 def types_of(count: int, declared: Sequence[int]) -> list[int]:
-    """An OID for each parameter; :data:`UNTYPED` where the client has declared none."""
+    """Returns an OID for each parameter, or :data:`UNTYPED` where the client declared none."""
     if count > PARAMETERS_MAX:
-        raise PgError(State.LIMIT, f"a statement has at most {PARAMETERS_MAX} parameters")
+        raise PgError(State.LIMIT, f"a statement may have at most {PARAMETERS_MAX} parameters")
     oids = [UNTYPED if oid == _UNKNOWN else oid for oid in declared]
     return oids + [UNTYPED] * (count - len(oids))
 
 
 def with_casts(sql: str, oids: Sequence[int]) -> str:
-    """The statement with a cast for each parameter whose value does not show its type."""
+    """Adds a cast to each parameter whose type would otherwise be lost on the way to the
+    aggregator.
+    """
     casts = {number: _CASTS[oid] for number, oid in enumerate(oids, 1) if oid in _CASTS}
     parts, done = [], 0
     for number, end in _places(sql) if casts else ():
@@ -70,7 +75,7 @@ def with_casts(sql: str, oids: Sequence[int]) -> str:
 
 
 def examples(oids: Sequence[int]) -> dict[str, Value]:
-    """Values of the declared types, by which a statement is described before it has real ones."""
+    """Returns placeholder values of the declared types, to describe a statement before Bind."""
     found: dict[str, Value] = {}
     for number, oid in enumerate(oids, 1):
         if (value := _EXAMPLES.get(ELEMENTS.get(oid, oid))) is not None:
@@ -79,7 +84,7 @@ def examples(oids: Sequence[int]) -> dict[str, Value]:
 
 
 def needs_types(bind: messages.Bind, oids: Sequence[int]) -> bool:
-    """True if a value without a type is spelt in such a way that it can't pass as text."""
+    """True if an untyped parameter can't be passed as text, so that its type must be inferred."""
     formats = each_format(bind.param_formats, len(bind.param_values))
     return any(
         oid == UNTYPED and data is not None and (code or _UNLIKE_SQL.match(data))
@@ -88,18 +93,19 @@ def needs_types(bind: messages.Bind, oids: Sequence[int]) -> bool:
 
 
 def values_of(bind: messages.Bind, oids: Sequence[int]) -> list[Value]:
-    """The values in a message. One without a type is text, which is read as its place asks."""
+    """Decodes the values of a Bind message. Untyped values stay text and are coerced later."""
     if len(bind.param_values) != len(oids):
         raise PgError(
             State.PROTOCOL_VIOLATION,
-            f"the statement has {len(oids)} parameters, but {len(bind.param_values)} values came",
+            f"the statement has {len(oids)} parameters, but {len(bind.param_values)} values were "
+            "sent",
         )
     sent = zip(bind.param_values, oids, each_format(bind.param_formats, len(oids)), strict=True)
     return [read(data, oid or Oid.TEXT, bool(code)) for data, oid, code in sent]
 
 
 def _places(sql: str) -> Iterator[tuple[int, int]]:
-    """The number of each ``$1``, ``$2``, ..., and where it ends."""
+    """Yields the number and end offset of each parameter ``$1``, ``$2``, ... in the SQL text."""
     for sign, digits in pairwise(tokens(sql) if "$" in sql else ()):
         if sign.text == "$" and sign.end == digits.begin and digits.text.isdecimal():
             yield int(digits.text[:9]), digits.end

@@ -1,4 +1,4 @@
-"""What a session holds by name: prepared statements, and portals, which SQL calls cursors."""
+"""A session's named objects: prepared statements, and portals (cursors in SQL)."""
 
 from collections.abc import Sequence
 from dataclasses import dataclass
@@ -14,12 +14,17 @@ from alder_server.gateways.postgres.session.statements import Statement
 STATEMENTS_MAX: Final = 1_000
 PORTALS_MAX: Final = 16
 HELD_BYTES_MAX: Final = 8 << 20
-"""Of the texts of all statements of a session, and again of the parameters of all its portals."""
+"""A session's size limit for the text of all statements, and separately for all portal
+parameters.
+"""
 
 
 @dataclass(slots=True)
 class Prepared:
-    """A statement, None for an empty one. ``told``: the columns that the client knows it by."""
+    """A prepared statement; ``statement`` is None if it is empty.
+
+    ``told`` has the result columns that were described to the client.
+    """
 
     statement: Statement | None
     oids: Sequence[int] = ()
@@ -29,7 +34,7 @@ class Prepared:
 
 @dataclass(slots=True)
 class Portal:
-    """A statement with its values and, once it runs, its result."""
+    """A statement with its bound parameter values and, once it runs, its result."""
 
     prepared: Prepared
     values: Sequence[Value] = ()
@@ -43,7 +48,7 @@ Item = TypeVar("Item", Prepared, Portal)
 
 
 class Named(Generic[Item]):
-    """Statements or portals, up to a number and a size."""
+    """A session's statements or portals by name, limited in number and total size."""
 
     def __init__(self, what: str, count_max: int, unknown: State, duplicate: State) -> None:
         self.items: dict[str, Item] = {}
@@ -54,28 +59,28 @@ class Named(Generic[Item]):
         self._size_bytes = 0
 
     def get(self, name: str) -> Item:
-        """Raises PgError if there is none of this name."""
+        """Returns the item with this name. Raises PgError if there is none."""
         if name not in self.items:
             raise PgError(self._unknown, f'{self._what} "{name}" does not exist')
         return self.items[name]
 
     def add(self, name: str, item: Item) -> None:
-        """Raises PgError if the name is taken or there is no room."""
+        """Adds an item. Raises PgError if the name is taken or a limit would be exceeded."""
         if name in self.items:
             raise PgError(self._duplicate, f'{self._what} "{name}" already exists')
         size_bytes = self._size_bytes + len(name) + item.size_bytes
         count = len(self.items) - ("" in self.items)
-        # The one without a name always has room: a client needs it to close others.
+        # The unnamed item is exempt from the limits, because a client needs it to close others.
         if name and (count >= self._count_max or size_bytes > HELD_BYTES_MAX):
             raise PgError(
                 State.LIMIT,
-                f"a session has at most {self._count_max} {self._what}s, of "
-                f"{HELD_BYTES_MAX >> 20} MiB in all; close some",
+                f"a session may have at most {self._count_max} {self._what}s, of "
+                f"{HELD_BYTES_MAX >> 20} MiB in total; close some",
             )
         self.items[name], self._size_bytes = item, size_bytes
 
     def remove(self, name: str) -> Item | None:
-        """Takes one away, if it is there."""
+        """Removes and returns the item with this name, or returns None if there is none."""
         item = self.items.pop(name, None)
         if item is not None:
             self._size_bytes -= len(name) + item.size_bytes

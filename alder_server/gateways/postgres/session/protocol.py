@@ -1,4 +1,4 @@
-"""The messages of a client that has logged in: the simple and the extended query protocol."""
+"""Handles an authenticated client's messages in the simple and extended query protocols."""
 
 import asyncio
 import logging
@@ -30,16 +30,16 @@ from alder_server.gateways.postgres.values.rows import description
 from alder_server.gateways.postgres.wire import Wire, decoded
 
 REQUEST_BYTES_MAX: Final = 2 << 20
-"""The longest message with a statement or with parameters."""
+"""The maximum size of a message that carries a statement or parameters."""
 _SHORT_BYTES: Final = 4 << 10
-"""Longer statements and parameters are read on a thread."""
+"""Longer statements and parameters are parsed on a worker thread."""
 _COPY_KINDS: Final = (b"d", b"c", b"f")
-"""A client goes on sending these until it learns that its COPY has failed."""
+"""COPY message types. A client keeps sending them until it learns that its COPY has failed."""
 logger = logging.getLogger(__name__)
 
 
 class Session:
-    """Answers the messages of one client, one after the other."""
+    """Handles the messages of one client, one at a time."""
 
     def __init__(self, wire: Wire, login: Login | None, queries: Queries) -> None:
         self._wire = wire
@@ -49,7 +49,7 @@ class Session:
         self._running: asyncio.Timeout | None = None
 
     async def run(self) -> None:
-        """Returns when the client says goodbye. Raises Fatal."""
+        """Handles messages until the client sends Terminate. Raises Fatal."""
         skipping = False
         try:
             await self._ready()
@@ -67,17 +67,17 @@ class Session:
                     else:
                         skipping = not succeeded
                 elif kind not in REQUESTS and kind not in _COPY_KINDS:
-                    raise Fatal(State.PROTOCOL_VIOLATION, f"there is no message of kind {kind!r}")
+                    raise Fatal(State.PROTOCOL_VIOLATION, f"unknown message type {kind!r}")
         finally:
             await self._executor.close_portals()
 
     def cancel(self) -> None:
-        """Ends the statement that runs, if any, and with it the work of the leaves."""
+        """Cancels the running statement, if any, including its work on the leaves."""
         if self._running is not None and not self._running.expired():
             self._running.reschedule(0)
 
     async def _answer(self, kind: bytes, payload: bytes) -> bool:
-        """Answers a request; False if the answer is an error."""
+        """Handles one request message. Returns false if it sent an error."""
         name, handle = REQUESTS[kind]
         QUERY_ID.set("")
         try:
@@ -85,7 +85,8 @@ class Session:
                 await self._authenticate(name)
                 if len(payload) > REQUEST_BYTES_MAX:
                     raise PgError(
-                        State.LIMIT, f"a {name} message has at most {REQUEST_BYTES_MAX >> 20} MiB"
+                        State.LIMIT,
+                        f"a {name} message may have at most {REQUEST_BYTES_MAX >> 20} MiB",
                     )
                 await handle(self, payload)
             return True
@@ -113,7 +114,7 @@ class Session:
         before = self._queries.identity
         self._queries.identity = await self._login.authenticate(f"postgres {request}")
         if not before.grants <= self._queries.identity.grants:
-            # They may hold rows that the user may no longer read.
+            # Open portals may hold rows that the user is no longer allowed to read.
             await self._executor.close_portals()
 
     async def _ready(self) -> None:
@@ -178,7 +179,8 @@ class Session:
         else:
             portal = self._executor.portals.get(message.name)
             prepared, formats = portal.prepared, portal.formats
-            # If Execute follows, as it usually does, the result itself tells its columns.
+            # If Execute follows, as it usually does, run the query now and use its result's
+            # columns.
             runs = portal.result is not None or self._wire.next_kind == b"E"
             if isinstance(prepared.statement, Query) and not runs:
                 _, columns = await self._queries.describe(prepared.statement, portal.values)
@@ -188,7 +190,7 @@ class Session:
         self._wire.send(messages.NoData() if columns is None else description(columns, formats))
 
     async def _infer(self, prepared: Prepared) -> pa.Schema | None:
-        """Gives a type to each parameter that has none; returns the columns."""
+        """Infers the types of untyped parameters, and returns the statement's result columns."""
         statement, declared = prepared.statement, prepared.oids
         query = statement.query if isinstance(statement, Declare | CopyOut) else statement
         if not isinstance(query, Query):
@@ -221,7 +223,10 @@ class Session:
         self._wire.send(messages.CloseComplete())
 
     async def _function_call(self, payload: bytes) -> None:
-        raise PgError(State.NOT_SUPPORTED, "call functions in a SELECT")
+        raise PgError(
+            State.NOT_SUPPORTED,
+            "the FunctionCall message is not supported; call functions in a SELECT",
+        )
 
 
 REQUESTS: Final[Mapping[bytes, tuple[str, Callable[[Session, bytes], Awaitable[None]]]]] = {
@@ -233,13 +238,13 @@ REQUESTS: Final[Mapping[bytes, tuple[str, Callable[[Session, bytes], Awaitable[N
     b"C": ("Close", Session._close),
     b"F": ("FunctionCall", Session._function_call),
 }
-"""The messages that ask for something, by their first byte. Credentials are checked for each."""
+"""The name and handler of each request message, by type byte. Each request is authenticated."""
 
 
 async def _analysed(
     sql: str, declared: tuple[int, ...]
 ) -> tuple[Sequence[Statement], Sequence[int]]:
-    """The statements of a text, and the OIDs of its parameters."""
+    """Parses SQL text into statements, and returns them with the parameter OIDs."""
     if len(sql) + len(declared) > _SHORT_BYTES:
         statements, count = await asyncio.to_thread(_analysis.__wrapped__, sql, declared)
     else:

@@ -1,4 +1,4 @@
-"""What a session asks of the server: queries, descriptions and appends."""
+"""A session's calls to the server: running queries, describing them, and appending documents."""
 
 import itertools
 from collections.abc import AsyncGenerator, AsyncIterator, Mapping, Sequence
@@ -29,7 +29,7 @@ _FIELDS_S_MAX: Final = 30.0
 
 
 class Queries:
-    """Calls the backend for one session. ``warnings``: what its client has yet to be told."""
+    """Calls the backend for one session. ``warnings`` holds warnings not yet sent to the client."""
 
     def __init__(
         self,
@@ -39,7 +39,7 @@ class Queries:
         pid: int,
         session_id: str,
     ) -> None:
-        """``parameters``: those of the start-up message."""
+        """``parameters`` are the parameters of the client's startup message."""
         self.settings = Settings(parameters)
         self.identity = UNRESTRICTED
         self.warnings: list[str] = []
@@ -48,11 +48,13 @@ class Queries:
         self._who = parameters["user"], parameters.get("database") or "alder", pid
         self._query_ids = (f"{session_id}-{number}" for number in itertools.count(1))
         self._unread: dict[str, PositionVector] = {}
-        """What the session has appended, until an answer includes it."""
+        """The positions of the session's appends that no result has included yet
+        (read-your-writes).
+        """
         self._topic_ids: dict[str, str] = {}
 
     async def run(self, query: Query, values: Sequence[Value]) -> Result:
-        """Returns once the first rows are there."""
+        """Starts a query, and returns its result once the first rows have arrived."""
         if query.of_catalog:
             await self._await_own_fields()
             return Result(
@@ -68,7 +70,7 @@ class Queries:
         return Result(await anext(tables), tables)
 
     async def describe(self, query: Query, values: Parameters) -> tuple[dict[str, int], pa.Schema]:
-        """The OIDs of parameters by their numbers, and the columns, without running anything."""
+        """Returns the parameter OIDs by number and the result schema, without running the query."""
         await self._await_own_fields()
         if query.of_catalog:
             oids, schema = await self._catalog.describe(query.sql)
@@ -79,9 +81,9 @@ class Queries:
         return types, from_bytes(answer.arrow).schema
 
     async def columns_to_append(self, collection: str) -> Sequence[query_pb2.Column]:
-        """The fields of a collection. Raises AlderError if the user may not append to it."""
+        """Returns a collection's columns. Raises AlderError if the user may not append to it."""
         if not self.identity.may(Right.APPEND, collection):
-            # The log refuses it, so that the refusal is in the audit log.
+            # Let the log refuse an empty append, so that the refusal is in the audit log.
             await self._backend.log.append(_alone(log_pb2.AppendRequest(topic=collection)))
         await self._await_own_fields()
         request = query_pb2.DescribeCollectionRequest(name=collection)
@@ -90,14 +92,17 @@ class Queries:
         return described.columns
 
     async def append(self, target: documents.Target, batch: documents.Batch) -> documents.Target:
-        """Stores documents; returns where the next ones must go to stay in order."""
+        """Appends documents. Returns the target partition that keeps the next batch in order."""
         answer = await self._backend.log.append(_alone(documents.message(target, batch)))
         name, token = target.collection, PositionVector.from_proto(answer.token)
         self._unread[name] = self._unread.get(name, token).merged(token)
         return documents.Target(name, answer.token.positions[0].partition)
 
     async def _own_writes(self) -> Token:
-        """What is unread, without collections that were dropped: their positions never come."""
+        """Returns a position token for the session's appends that no result has included yet.
+
+        Dropped collections are removed, because their positions would never be reached.
+        """
         for name in list(self._unread):
             try:
                 same = await self._topic_id(name) == self._topic_ids[name]
@@ -112,7 +117,10 @@ class Queries:
         return (await self._backend.log.offsets(request, _LOG_S_MAX)).topic_id
 
     async def _await_own_fields(self) -> None:
-        """Descriptions take no positions, so a query waits for what was appended, for a while."""
+        """Waits a limited time until the session's appends, and their new fields, are visible.
+
+        Describe requests can't wait for positions, so this runs an empty query that does.
+        """
         for written in (await self._own_writes()).to_proto():
             sql = f"SELECT 1 FROM {quote(written.collection)} LIMIT 0"
             request = query_pb2.ExecuteRequest(sql=sql, min_positions=[written])
@@ -137,8 +145,10 @@ class Queries:
             if isinstance(responses, AsyncGenerator):
                 await responses.aclose()
         if not last:
-            raise AlderError(Reason.INTERNAL, "the answer ended before it was complete; ask again")
-        # Only now, so that a query has ended even if its client never asks for more.
+            raise AlderError(
+                Reason.INTERNAL, "the result ended before it was complete; retry the query"
+            )
+        # Yield the last rows only now, so the query ends even if the client fetches no more.
         yield table
 
     def _note(self, trailer: query_pb2.ExecuteTrailer) -> None:
@@ -148,8 +158,8 @@ class Queries:
             if read.shards_missing:
                 shards = ", ".join(str(one.shard) for one in read.shards_missing)
                 self.warnings.append(
-                    f"the answer covers {read.coverage:.0%} of {read.collection}; "
-                    f"missing shards: {shards}"
+                    f"the result covers {read.coverage:.0%} of {read.collection}; missing shards: "
+                    f"{shards}"
                 )
             elif read.collection in self._unread:
                 cut = PositionVector.from_proto(read.positions)

@@ -1,4 +1,4 @@
-"""The rows of a statement, taken from the aggregator only as fast as the client asks for them."""
+"""The rows of a statement, fetched from the aggregator only as fast as the client reads them."""
 
 from collections import deque
 from collections.abc import AsyncGenerator
@@ -10,7 +10,7 @@ from alder_server.gateways.postgres.types import Oid, oid_of_field
 
 
 class Result:
-    """``schema``: the columns as the client knows them."""
+    """A streamed query result. ``schema`` has the columns as described to the client."""
 
     def __init__(self, first: pa.Table, rest: AsyncGenerator[pa.Table, None] | None = None) -> None:
         self.schema = first.schema
@@ -19,9 +19,10 @@ class Result:
         self._cast = False
 
     def conform(self, told: pa.Schema, may_cast: bool) -> None:
-        """Keeps to the columns that the client was told. Raises ColumnsChanged if it can't.
+        """Adapts the result to the columns that were described to the client earlier.
 
-        ``may_cast``: there are parameters, on whose values names and types may depend.
+        Raises ColumnsChanged if it can't. ``may_cast`` is true if the statement has parameters,
+        whose values may affect column names and types.
         """
         if told.equals(self.schema, check_metadata=True):
             return
@@ -36,7 +37,7 @@ class Result:
         self.schema, self._cast = pa.schema(fields), True
 
     async def take(self, rows_max: int | None) -> pa.RecordBatch | None:
-        """The next rows, at least one; None at the end."""
+        """Returns the next non-empty batch of at most ``rows_max`` rows, or None at the end."""
         while not self._batches or not self._batches[0].num_rows:
             if self._batches:
                 self._batches.popleft()

@@ -1,4 +1,4 @@
-"""The settings of a session: Alder's own, and those of PostgreSQL that clients set or ask for."""
+"""Session settings: Alder's own, and the PostgreSQL settings that clients set or read."""
 
 import dataclasses
 import difflib
@@ -28,7 +28,7 @@ _FREE: Final = {
     "transaction_timeout": "0", "row_security": "on", "synchronous_commit": "on", "work_mem": "4MB",
     "lc_messages": "C", "lc_monetary": "C", "lc_numeric": "C", "lc_time": "C",
 }  # fmt: skip
-"""They can be set, but only ``statement_timeout`` has an effect."""
+"""Settings that clients may change. Only ``statement_timeout`` has an effect."""
 _OWN: Final = frozenset(field.name for field in dataclasses.fields(own.Settings))
 _REPORTED: Final = (
     "application_name", "client_encoding", "DateStyle", "default_transaction_read_only",
@@ -48,15 +48,18 @@ _CUSTOM: Final = re.compile(r"\w+(\.\w+)+")
 
 
 def _is_setting(name: str) -> bool:
-    """True for the name of a setting, in lower case. Programs may make up names with a dot."""
+    """True if a lowercase name is a known setting, or a custom one, which contains a dot."""
     return name in _FIXED or name in _FREE or name in _OWN or bool(_CUSTOM.fullmatch(name))
 
 
 class Settings:
-    """``values``: what SHOW answers. ``request`` and ``timeout_s``: what they mean for queries."""
+    """A session's settings.
+
+    ``values`` is what SHOW returns. ``request`` and ``timeout_s`` apply the settings to queries.
+    """
 
     def __init__(self, parameters: Mapping[str, str]) -> None:
-        """``parameters``: those of the start-up message; unknown ones are ignored."""
+        """Takes initial values from the startup message's ``parameters``, ignoring unknown ones."""
         given = {name.lower(): value for name, value in parameters.items()}
         for name, value in _OPTION.findall(given.get("options", "")):
             given[name.lower().replace("-", "_")] = re.sub(r"\\(.)", r"\1", value)
@@ -66,13 +69,13 @@ class Settings:
         self._apply({}, {})
 
     def show(self, name: str) -> str:
-        """The value of a setting. Raises PgError if it has none."""
+        """Returns the value of a setting. Raises PgError if the setting is unknown."""
         if name not in self.values:
             raise self._unknown(name)
         return self.values[name]
 
     def change(self, name: str, value: str | None, local: bool = False) -> bool:
-        """Sets a value, or the default for None. False if the setting has to keep another one."""
+        """Sets a value, or the default for None. Returns false if it is fixed at another value."""
         if name == "all" and value is None:
             self._apply({}, {})
         elif not _is_setting(name):
@@ -87,12 +90,12 @@ class Settings:
         return True
 
     def end_transaction(self) -> None:
-        """Forgets what SET LOCAL has set."""
+        """Discards the values set by SET LOCAL."""
         if self._local:
             self._apply(self._session, {})
 
     def unreported(self) -> list[tuple[str, str]]:
-        """What changed since the last call, of the settings that clients keep track of."""
+        """Returns the settings to send as ParameterStatus: those changed since the last call."""
         before, self._reported = self._reported, self.values
         if before is self.values:
             return []
@@ -100,14 +103,15 @@ class Settings:
         return [(name, value) for name, value in pairs if before.get(name.lower()) != value]
 
     def _apply(self, session: dict[str, str | None], local: dict[str, str | None]) -> None:
-        """Changes nothing if a value is wrong."""
+        """Validates and applies the session and local values. Changes nothing if one is invalid."""
         changed = session | local
         if len(changed) > SETTINGS_MAX or any(
             len(name) + len(value or "") > SETTING_CHARACTERS_MAX for name, value in changed.items()
         ):
             raise PgError(
                 State.LIMIT,
-                f"the limit is {SETTINGS_MAX} settings of {SETTING_CHARACTERS_MAX} characters",
+                f"a session may change at most {SETTINGS_MAX} settings, of at most "
+                f"{SETTING_CHARACTERS_MAX} characters each",
             )
         given = self._initial | {name: text for name, text in changed.items() if text is not None}
         settings = own.DEFAULTS
@@ -137,6 +141,7 @@ def _seconds(text: str) -> float:
     match = re.fullmatch(r"(\d+(?:\.\d*)?) *(us|ms|s|min|h|d|)", text.strip())
     if match is None:
         raise PgError(
-            State.INVALID_VALUE, "statement_timeout is a number of milliseconds, or like '30s'"
+            State.INVALID_VALUE,
+            "statement_timeout must be a number of milliseconds, or a duration like '30s'",
         )
     return min(float(match[1]) * _UNITS_S[match[2]], own.TIMEOUT_S_MAX)

@@ -1,1 +1,1 @@
-"""Values in the text and binary formats of PostgreSQL: columns written, single values read."""
+"""PostgreSQL's text and binary value formats: encodes whole columns, and decodes single values."""

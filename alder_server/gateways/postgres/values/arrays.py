@@ -1,4 +1,4 @@
-"""Steps between Arrow and numpy that both formats need. What stands for a null is arbitrary."""
+"""Arrow and numpy helpers for both value formats. The data at null positions is arbitrary."""
 
 from typing import Any, Final
 
@@ -8,7 +8,7 @@ import pyarrow.compute as pc
 from numpy.typing import NDArray
 
 INT64_MAX: Final = (1 << 63) - 1
-"""This and its negative are the infinite timestamps of the engine."""
+"""DuckDB represents infinite timestamps as this value and its negative."""
 INTERVAL: Final = np.dtype([("months", "i4"), ("days", "i4"), ("ns", "i8")])
 NOTHING: Final = pa.scalar(b"")
 _NULL_AS_NOTHING: Final = pc.JoinOptions("replace", "")
@@ -16,36 +16,36 @@ _US_PER_UNIT: Final = {"s": 1_000_000, "ms": 1_000, "us": 1}
 
 
 def numbers(column: pa.Array, kind: str | np.dtype[Any]) -> NDArray[Any]:
-    """The memory of a column of fixed width."""
+    """Returns the data of a fixed-width column as a numpy array, without copying."""
     return np.frombuffer(column.buffers()[1], kind, column.offset + len(column))[column.offset :]
 
 
 def offsets(column: pa.Array) -> NDArray[np.int32]:
-    """Where each text or byte string begins, and where the last one ends."""
+    """Returns the start offset of each string in a column, followed by the end of the last one."""
     return np.frombuffer(column.buffers()[1], np.int32, len(column) + 1, column.offset * 4)
 
 
 def content(column: pa.Array) -> memoryview:
-    """All texts or byte strings, one after the other."""
+    """Returns the concatenated bytes of all strings in a column, without copying."""
     bounds = offsets(column)
     return memoryview(column.buffers()[2] or b"").cast("B")[bounds[0] : bounds[-1]]
 
 
 def cut(data: bytes | NDArray[Any], bounds: NDArray[Any]) -> pa.Array:
-    """Byte strings: the data between each two bounds."""
+    """Builds a binary array by slicing ``data`` at the offsets in ``bounds``."""
     buffers = [None, pa.py_buffer(bounds.astype(np.int32, copy=False)), pa.py_buffer(data)]
     return pa.Array.from_buffers(pa.binary(), len(bounds) - 1, buffers)
 
 
 def packed(values: NDArray[Any]) -> pa.Array:
-    """Byte strings: the memory of each row."""
+    """Builds a binary array that has the raw bytes of each row of a numpy array."""
     return cut(
         values, np.arange(0, values.nbytes + 1, values.nbytes // len(values), dtype=np.int32)
     )
 
 
 def joined(*parts: pa.Array | bytes, separator: pa.Scalar = NOTHING) -> pa.Array:
-    """The byte strings of each row as one; a null adds nothing."""
+    """Concatenates binary columns row by row, treating null as empty."""
     return pc.call_function("binary_join_element_wise", [*parts, separator], _NULL_AS_NOTHING)
 
 
@@ -59,18 +59,21 @@ def lengths(values: pa.Array) -> NDArray[np.int32]:
 
 
 def with_nulls(values: pa.Array, column: pa.Array) -> pa.Array:
-    """The values, but null where the column is."""
+    """Returns ``values`` with null at every position where ``column`` is null."""
     return pc.if_else(column.is_valid(), values, None) if column.null_count else values
 
 
 def regrouped(elements: pa.Array, lists: pa.Array) -> pa.Array:
-    """Lists of the same lengths with other elements; empty where a list is null."""
+    """Groups flat ``elements`` into lists with the lengths of ``lists``.
+
+    Null lists become empty.
+    """
     counts = pc.list_value_length(lists).fill_null(0).to_numpy()
     return pa.ListArray.from_arrays(np.r_[0, np.cumsum(counts)].astype(np.int32), elements)
 
 
 def microseconds(column: pa.Array) -> NDArray[np.int64]:
-    """Timestamps in PostgreSQL's precision; infinite ones stay so."""
+    """Converts timestamps to microseconds, PostgreSQL's precision, preserving infinities."""
     values, unit = numbers(column, "i8"), column.type.unit
     if unit == "us":
         return values
@@ -79,7 +82,7 @@ def microseconds(column: pa.Array) -> NDArray[np.int64]:
 
 
 def decimal_digits(column: pa.Array) -> tuple[pa.Array, pa.Array, int]:
-    """Whether each decimal is negative, its digits without the point, and how many follow that."""
+    """Splits decimals into a negative flag, their digits without the point, and the scale."""
     scale = getattr(column.type, "scale", 0)
     texts = column.cast(pa.decimal128(38, scale)).view(pa.decimal128(38, 0)).cast(pa.string())
     texts = texts.fill_null("0")

@@ -1,4 +1,4 @@
-"""Whole columns in PostgreSQL's binary format. All its numbers are big-endian."""
+"""Encodes whole columns in PostgreSQL's binary format, in which all numbers are big-endian."""
 
 from collections.abc import Callable, Mapping
 from functools import partial
@@ -14,13 +14,13 @@ from alder_server.gateways.postgres.values import arrays
 from alder_server.gateways.postgres.values.text import concatenated, texts
 
 NEGATIVE: Final = 0x4000
-"""The sign of a numeric below zero."""
+"""The sign field of a negative numeric."""
 _GROUPS: Final = 11
-"""Digits of base 10,000 that hold 38 decimal digits, wherever the point is."""
+"""The number of base-10,000 digits that hold 38 decimal digits at any scale."""
 
 
 def binaries(column: pa.Array, oid: int) -> pa.Array:
-    """The bytes of each value; null stays null."""
+    """Encodes each value of a column in the binary format of ``oid``. Null stays null."""
     if column.null_count == len(column):
         return pa.nulls(len(column), pa.binary())
     if oid in ELEMENTS:
@@ -65,7 +65,7 @@ def _uuids(column: pa.Array) -> pa.Array:
 
 
 def _decimals(column: pa.Array) -> pa.Array:
-    """The number of digits of base 10,000, the exponent of the first, sign, scale, the digits."""
+    """Encodes numerics: digit count, weight, sign and scale, then the base-10,000 digits."""
     negative, digits, scale = arrays.decimal_digits(column)
     padded = pc.ascii_lpad(concatenated(digits, "0" * (-scale % 4)), _GROUPS * 4, "0")
     figures = np.frombuffer(arrays.content(padded), np.uint8).reshape(-1, _GROUPS, 4) - ord("0")
@@ -86,7 +86,7 @@ def _decimals(column: pa.Array) -> pa.Array:
 
 
 def _arrays(lists: pa.Array, oid: int) -> pa.Array:
-    """Dimensions, whether there are nulls, and the OID; length and first index; the elements."""
+    """Encodes arrays: dimension count, null flag, element OID, length, lower bound, elements."""
     flat = lists.flatten()
     elements = binaries(flat, oid)
     if len(elements):

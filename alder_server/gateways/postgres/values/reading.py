@@ -1,6 +1,7 @@
-"""Reads single values that clients send, in the text or the binary format.
+"""Decodes single values that clients send, in the text or the binary format.
 
-Intervals, UUIDs and JSON become text, and so do times that Python lacks: the engine reads them.
+Intervals, UUIDs, JSON, and times that Python can't represent are passed on as text, which DuckDB
+parses.
 """
 
 import datetime
@@ -30,17 +31,17 @@ _NAMES: Final[Mapping[int, str]] = {oid: oid.name.lower() for oid in Oid}
 
 
 def read(data: bytes | None, oid: int, binary: bool) -> Value:
-    """A value of this type. Raises PgError if it is none."""
+    """Decodes one value of the type ``oid``. Raises PgError if the data is invalid for it."""
     if data is None:
         return None
     try:
         return _from_binary(data, oid) if binary else _from_text(data.decode(), oid)
     except (ValueError, LookupError, ArithmeticError, struct.error) as error:
-        name = "array of one dimension" if oid in ELEMENTS else _NAMES.get(oid, f"type {oid}")
+        name = "one-dimensional array" if oid in ELEMENTS else _NAMES.get(oid, f"type {oid}")
         if binary:
-            raise PgError(State.INVALID_BINARY, f"a binary value is no valid {name}") from error
+            raise PgError(State.INVALID_BINARY, f"a binary value is not a valid {name}") from error
         shown = data[:80].decode(errors="replace")
-        raise PgError(State.INVALID_TEXT, f"{shown!r} is no valid {name}") from error
+        raise PgError(State.INVALID_TEXT, f"{shown!r} is not a valid {name}") from error
 
 
 def _from_text(text: str, oid: int) -> Value:
@@ -101,7 +102,10 @@ def _from_binary(data: bytes, oid: int) -> Value:
 
 
 def sized_values(data: bytes, place: int, count: int) -> tuple[list[bytes | None], int]:
-    """Values that follow their lengths, and their end. Raises struct.error if data is missing."""
+    """Reads ``count`` length-prefixed values, and returns them with their end offset.
+
+    Raises struct.error if the data is incomplete.
+    """
     values: list[bytes | None] = []
     for _ in range(count):
         (length,) = struct.unpack_from("!i", data, place)

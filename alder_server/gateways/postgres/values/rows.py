@@ -1,4 +1,4 @@
-"""The messages that describe and carry rows; those of a whole batch are made at once."""
+"""Encodes the RowDescription and DataRow messages, the latter for a whole batch at once."""
 
 from collections.abc import Sequence
 from typing import Final
@@ -19,17 +19,18 @@ _GAP: Final = pa.scalar(bytes(4))
 
 
 def each_format(formats: Sequence[int], count: int) -> Sequence[int]:
-    """A format for each value. A client may name none, which means text, or one for all."""
+    """Expands a client's format codes to one per value. None means text; one applies to all."""
     if len(formats) not in (0, 1, count) or not {TEXT, BINARY}.issuperset(formats):
         raise PgError(
             State.PROTOCOL_VIOLATION,
-            f"for {count} values, name no format, one, or {count}; 0 is text and 1 is binary",
+            f"invalid format codes: for {count} values, send none, one, or {count}; 0 is text and "
+            "1 is binary",
         )
     return formats if len(formats) == count else [formats[0] if formats else TEXT] * count
 
 
 def description(schema: pa.Schema, formats: Sequence[int]) -> messages.RowDescription:
-    """The names and types of columns."""
+    """Builds the RowDescription message with the names and types of the columns."""
     fields = []
     for field, code in zip(schema, each_format(formats, len(schema)), strict=True):
         oid, name = oid_of_field(field), field.name.replace("\0", "\\0")
@@ -39,14 +40,15 @@ def description(schema: pa.Schema, formats: Sequence[int]) -> messages.RowDescri
 
 
 def data_rows(formats: Sequence[int], batch: pa.RecordBatch, kind: bytes = b"D") -> memoryview:
-    """One message for each row. The batch has at least one."""
+    """Encodes a non-empty batch as one message per row."""
     codes = each_format(formats, batch.num_columns)
     oids = map(oid_of_field, batch.schema)
     columns = [
         binaries(column, oid) if code else texts(column, oid).view(pa.binary())
         for column, oid, code in zip(batch.columns, oids, codes, strict=True)
     ]
-    # Each piece of a join is dear, so it leaves gaps, into which numpy then writes the lengths.
+    # Each input of a join is expensive, so the lengths are not joined in. The join leaves gaps,
+    # which numpy then fills.
     head = kind + bytes(4) + len(columns).to_bytes(2)
     rows = arrays.joined(pa.scalar(head, pa.binary()), *columns, separator=_GAP)
     data, begins = arrays.content(rows), arrays.offsets(rows)[:-1].astype(np.intp)

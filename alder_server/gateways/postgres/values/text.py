@@ -1,4 +1,4 @@
-"""Whole columns in PostgreSQL's text format."""
+"""Encodes whole columns in PostgreSQL's text format."""
 
 import re
 from collections.abc import Callable, Mapping
@@ -20,14 +20,14 @@ from alder_server.gateways.postgres.values import arrays
 
 _FIRST_DAY: Final = -719_162
 _DAY_AFTER_LAST: Final = 2_932_897
-"""The years 1 to 9999, which Arrow writes as PostgreSQL does."""
+"""The days of the years 1 to 9999, which Arrow formats the same way as PostgreSQL."""
 _DAY_US: Final = 86_400_000_000
 _PLAIN_SCALE_MAX: Final = 6
-"""Arrow writes smaller decimals with an exponent."""
+"""Arrow formats decimals with a larger scale in exponent notation."""
 
 
 def texts(column: pa.Array, oid: int) -> pa.Array:
-    """The text of each value; null stays null."""
+    """Encodes each value of a column in the text format of ``oid``. Null stays null."""
     if column.null_count == len(column):
         return pa.nulls(len(column), pa.string())
     if oid in ELEMENTS:
@@ -37,7 +37,7 @@ def texts(column: pa.Array, oid: int) -> pa.Array:
 
 
 def concatenated(*parts: pa.Array | str) -> pa.Array:
-    """The texts of each row as one; null if any of them is."""
+    """Concatenates string columns row by row. The result is null if any part is null."""
     return pc.binary_join_element_wise(*parts, "")
 
 
@@ -64,7 +64,7 @@ def _bytes(column: pa.Array) -> pa.Array:
 
 
 def _without_zeros(times: pa.Array) -> pa.Array:
-    """Times in microseconds as text, with no more of a fraction than they need."""
+    """Formats microsecond times as text, without trailing zeros in the fraction."""
     return pc.ascii_rtrim(pc.ascii_rtrim(times.cast(pa.string()), "0"), ".")
 
 
@@ -87,7 +87,7 @@ def _timestamps(column: pa.Array) -> pa.Array:
 
 
 def _with_far(written: pa.Array, values: NDArray[Any], far: NDArray[Any], zone: str) -> pa.Array:
-    """Rewrites the rare dates or timestamps beyond the years 1 to 9999, each distinct one once."""
+    """Reformats the rare dates or timestamps outside the years 1 to 9999, once per value."""
     if not far.any():
         return written
     distinct, places = np.unique(values[far], return_inverse=True)
@@ -111,7 +111,7 @@ def _times(column: pa.Array) -> pa.Array:
 
 
 def _clock(us: NDArray[Any]) -> pa.Array:
-    """Hours, which may be 24 or more, minutes and seconds."""
+    """Formats microseconds as HH:MM:SS with a fraction. The hours may be 24 or more."""
     hours, rest = np.divmod(us, 3_600_000_000)
     minutes = pc.binary_replace_slice(_without_zeros(pa.array(rest, pa.time64("us"))), 0, 2, "")
     return concatenated(pc.ascii_lpad(pa.array(hours).cast(pa.string()), 2, "0"), minutes)
@@ -158,7 +158,7 @@ def _json(column: pa.Array) -> pa.Array:
             return rows.to_arrow_table().column(0).combine_chunks()
     except duckdb.Error as error:
         _engine.cache_clear()  # After an internal error, DuckDB refuses all further queries.
-        message = f"a column of the type {column.type} can't be sent; cast it to VARCHAR"
+        message = f"a column of type {column.type} can't be sent; cast it to VARCHAR"
         raise PgError(State.NOT_SUPPORTED, message) from error
 
 

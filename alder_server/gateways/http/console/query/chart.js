@@ -1,4 +1,4 @@
-// The chart of a result, with the controls to choose another.
+// The chart of a result, with the controls to choose another kind of chart.
 import { byId, empty, h } from "../shared/dom.js";
 import { counted } from "../shared/values.js";
 import { draw } from "./drawing.js";
@@ -14,8 +14,8 @@ let result;
 let choice;
 let shape;
 
-// What the user has chosen stays for as long as results have the same columns,
-// unless the title of a kind is given.
+// The user's chart settings are kept while results have the same columns,
+// unless the caller requests a kind of chart by its title.
 export function showChart(next, title) {
   result = next;
   if (title || shape !== JSON.stringify(result.columns) || !choice || !result.rows.length) {

@@ -56,7 +56,7 @@ async function complete(context) {
     const calls = functions.map((label) => ({ label, detail: "function", boost: -9 }));
     return found([...columns, ...tables, ...calls]);
   }
-  // What stands before the first dot and begins no path is the name or alias of a table.
+  // The part before the first dot is a table name or alias, unless it starts a field path.
   const isPath = columns.some(({ label }) => label.startsWith(head));
   return found(columns, typed.from + (isPath ? 0 : head.length));
 }
@@ -79,7 +79,7 @@ export function createEditor(host, onRun) {
         { key: "Mod-Enter", run },
         { key: "Ctrl-Enter", run },
         { key: "Tab", run: cm.acceptCompletion },
-        // Enter stays a line break, or an alias at the end of a line would become another word.
+        // Enter never accepts a completion, which would replace an alias at the end of a line.
         ...cm.completionKeymap.filter(({ key }) => key !== "Enter"),
         ...cm.defaultKeymap,
         ...cm.historyKeymap,
@@ -93,7 +93,7 @@ export function createEditor(host, onRun) {
       cm.history(),
       cm.lineNumbers(),
       cm.bracketMatching(),
-      cm.placeholder("Write SQL, or pick a question below"),
+      cm.placeholder("Write SQL, or pick a suggested query below"),
       cm.syntaxHighlighting(highlighting),
       cm.EditorView.lineWrapping,
       cm.EditorView.contentAttributes.of({ "aria-label": "SQL" }),
@@ -111,7 +111,7 @@ export function createEditor(host, onRun) {
       view.dispatch(view.state.replaceSelection(text));
       view.focus();
     },
-    // The selection; without one, everything.
+    // The selected text, or all text if nothing is selected.
     statement() {
       const { from, to } = view.state.selection.main;
       return (view.state.sliceDoc(from, to) || view.state.doc.toString()).trim();

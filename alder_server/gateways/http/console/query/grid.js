@@ -1,4 +1,4 @@
-// A table of any size: only the cells in sight exist.
+// A table of any size: only the visible cells are in the DOM.
 import { h, patch, showDialog } from "../shared/dom.js";
 import { clipped, count, isNumeric, textOf } from "../shared/values.js";
 
@@ -36,7 +36,7 @@ export class Grid {
     let end = widthOf(count(rows.length).length);
     this.#rows = rows;
     this.#columns = columns.map((column, index) => {
-      // A number that is cut would be misread, so all of them are measured.
+      // A truncated number would be misread, so the width of every number is measured.
       const longest = (isNumeric(column) ? rows : sample).reduce(
         (most, row) => Math.max(most, textOf(row[column.name]).length),
         Math.max(column.name.length, 9),

@@ -1,4 +1,4 @@
-// The lines of EXPLAIN as a tree whose branches can be closed.
+// The lines of EXPLAIN as a tree whose branches can be collapsed.
 import { h } from "../shared/dom.js";
 
 export function planTree(lines) {

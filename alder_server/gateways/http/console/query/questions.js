@@ -1,4 +1,4 @@
-// First questions about a collection, chosen by a sample of its rows.
+// Suggested queries for a collection, chosen from a sample of its rows.
 import { query } from "../shared/api.js";
 import { columnsOf, quoting } from "../shared/catalog.js";
 import { h, toast } from "../shared/dom.js";

@@ -41,10 +41,10 @@ export function showRows(next, { kind, isRefresh, isRepeatable }) {
   grid.show(result, isRefresh);
 }
 
-// An apostrophe keeps a text from being run as a formula. The mark at the start says that it is UTF-8.
+// An apostrophe keeps a string from being run as a formula. The byte order mark declares UTF-8.
 async function forSpreadsheets() {
   const text = await (await exported(result, "csv")).text();
-  // Browsers give no text for a file that is longer than a string can be.
+  // Browsers return empty text for a file that exceeds the maximum string length.
   if (!text) throw new Error("The result is too large for a spreadsheet.");
   const isFormula = (field) => /^"?\s*[=+@-]/.test(field) && !/^-[\d.]+(e[+-]?\d+)?$/.test(field);
   const guarded = (field) => (isFormula(field) ? field.replace(/^"?/, "$&'") : field);

@@ -1,11 +1,11 @@
-// Which chart suits a result, and its points. Nothing here touches the page.
+// Chooses a chart for a result and computes its points. Nothing here touches the DOM.
 import { count, counted, isNumeric, numberOf, textOf, timeOf } from "../shared/values.js";
 
 const SERIES_MAX = 10;
 const BARS_MAX = 40;
 const POINTS_MAX = 20_000;
 
-// The names of the columns by what they can be in a chart.
+// Column names, grouped by the role that they can have in a chart.
 export function rolesOf({ columns, rows }) {
   const names = (test) => columns.filter(test).map(({ name }) => name);
   const first = (name) => rows.find((row) => row[name] !== null)?.[name];
@@ -55,7 +55,7 @@ export function seriesOf(result, { kind, x, y, by }) {
   if (["scatter", "map"].includes(kind) && rows.length > POINTS_MAX) {
     const step = rows.length / POINTS_MAX;
     notes.push(`a sample of ${count(POINTS_MAX)} of ${count(rows.length)} points`);
-    // At random within each step: a fixed step could miss a whole series of rows that alternate.
+    // Pick at random within each step: a fixed step could miss a whole series if rows alternate.
     rows = Array.from({ length: POINTS_MAX }, (_, index) => rows[Math.floor((index + Math.random()) * step)]);
   }
   const values = y ? [y] : rolesOf(result).numbers.filter((name) => name !== x);
@@ -76,7 +76,7 @@ export function seriesOf(result, { kind, x, y, by }) {
     lost += one.data.length - kept.length;
     one.data = kept.sort((a, b) => a.x - b.x);
   }
-  if (lost) notes.push(`nothing of ${counted(lost, "point")} without ${kind === "time" ? "a time" : "both numbers"}`);
+  if (lost) notes.push(`all but ${counted(lost, "point")} without ${kind === "time" ? "a time" : "both numbers"}`);
   return { series, notes };
 }
 

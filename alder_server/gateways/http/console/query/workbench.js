@@ -1,4 +1,4 @@
-// The query view: runs what is in the editor, once or again and again.
+// The query view: runs what is in the editor, once or at an interval.
 import { query } from "../shared/api.js";
 import { catalog, forget } from "../shared/catalog.js";
 import { byId, empty, errorNotice, h, notice, patch } from "../shared/dom.js";
@@ -22,7 +22,7 @@ let turn = 0;
 // `kind` is "Table", or the title of a kind of chart.
 export async function ask(writeSql, kind) {
   const mine = ++turn;
-  // This may need a query, and the user may ask for something else meanwhile.
+  // This may need a query, and the user may start another one meanwhile.
   const sql = await writeSql();
   if (mine !== turn) return;
   location.hash = "query";
@@ -95,7 +95,7 @@ async function withProgress(sql, signal) {
   }
 }
 
-// The pause begins when an answer is there, so that slow queries don't pile up.
+// The pause begins when the result has arrived, so that slow queries don't pile up.
 function schedule() {
   clearTimeout(timer);
   const seconds = Number(byId("refresh").value);
@@ -114,13 +114,13 @@ function summaryOf({ info }) {
 
 function warningsOf({ rows, info }) {
   return [
-    rows.length < info.rows && `Table and chart have the first ${count(rows.length)} rows. Export gives all.`,
+    rows.length < info.rows && `The table and chart show the first ${count(rows.length)} rows. Export has all rows.`,
     info.stale_s && `Rows of the last ${duration(info.stale_s)} may be missing.`,
     ...info.shards_missing.map((one) => `Shard ${one.shard} of ${one.collection} is missing: ${one.reason}`),
   ].filter(Boolean);
 }
 
-// The comments and settings before a statement, and the statement. Comments nest.
+// Splits text into its leading comments and settings, and the statement. Comments nest.
 function split(sql) {
   let [place, depth, isSetting] = [0, 0, false];
   while (place < sql.length) {

@@ -8,7 +8,7 @@ const RESULT_BYTES_MAX = 256 << 20;
 function lost(cause) {
   if (cause?.name === "AbortError") throw cause;
   server.dispatchEvent(new Event("lost"));
-  const error = new Error("The connection to the server broke before the answer was complete.");
+  const error = new Error("The connection to the server broke before the response was complete.");
   throw Object.assign(error, { offline: true });
 }
 
@@ -18,7 +18,7 @@ async function request(method, path, body, signal) {
   const options = { method, headers, signal, body: JSON.stringify(body) };
   const response = await fetch(`v1/${path}`, options).catch(lost);
   if (response.ok) return response;
-  // An error that is not JSON comes from a proxy whose server is away.
+  // An error that is not JSON comes from a proxy whose server is down.
   const { error } = await response.json().catch(lost);
   if (response.status === 401) server.dispatchEvent(new Event("refused"));
   throw Object.assign(new Error(), error);
@@ -31,7 +31,7 @@ export async function call(method, path) {
 
 export const get = (path) => call("GET", path);
 
-// Numbers that JavaScript would round or spell otherwise keep their text.
+// Numbers that JavaScript would round or format differently keep their text.
 function exact(key, value, context) {
   const differs = typeof value === "number" && context && context.source !== String(value);
   return differs ? JSON.rawJSON(context.source) : value;
@@ -50,14 +50,14 @@ export async function query(sql, { signal, onBytes } = {}) {
     onBytes?.(bytes);
     if (bytes > RESULT_BYTES_MAX) {
       reader.cancel();
-      throw new Error("The result is too large for this page. Ask for fewer rows or columns.");
+      throw new Error("The result is too large for this page. Select fewer rows or columns.");
     }
   }
   const { columns, rows, info } = JSON.parse(text, exact);
   return { sql, columns, rows, info: JSON.parse(JSON.stringify(info)) };
 }
 
-// All rows of a result, of the same moment as those that are shown.
+// Fetches all rows of a result, as of the same positions as the rows that are shown.
 export async function exported({ sql, info }, format) {
   const response = await request("POST", `query?format=${format}`, { sql, as_of: info.positions });
   return response.blob().catch(lost);

@@ -39,7 +39,7 @@ export function columnsOf(table) {
   });
 }
 
-// In a path, a backslash protects the dots and backslashes of a key.
+// In a path, a backslash escapes the dots and backslashes of a key.
 function keysOf(path) {
   return path.match(/(\\.|[^.\\])+/gs).map((key) => key.replace(/\\([.\\])/g, "$1"));
 }

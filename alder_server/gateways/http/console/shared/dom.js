@@ -14,7 +14,7 @@ export function h(tag, attributes, ...children) {
   return element;
 }
 
-// Replaces only what differs, so that focus, selection and scrolling outlast an update.
+// Replaces only what differs, so that focus, selection and scrolling survive an update.
 export function patch(parent, ...children) {
   const wanted = present(children);
   while (parent.childNodes.length > wanted.length) parent.lastChild.remove();

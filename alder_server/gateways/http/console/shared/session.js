@@ -1,4 +1,4 @@
-// Signing in, and waiting for a server that is away.
+// Signing in, and waiting for a server that is down.
 import { get, server } from "./api.js";
 import { byId } from "./dom.js";
 

@@ -42,7 +42,7 @@ export async function cluster() {
     figures({
       "Nodes live": share(nodes, ({ state }) => ["live", "drained"].includes(state)),
       "Shards fully served": share(shards.filter(({ state }) => state === "serving"), isWhole),
-      "Jobs under way": count(jobs.filter((job) => !hasEnded(job)).length),
+      "Jobs in progress": count(jobs.filter((job) => !hasEnded(job)).length),
       Problems: count(status.problems.length),
     }),
     h("h2", {}, "Nodes"),
@@ -56,7 +56,7 @@ export async function cluster() {
 
 function nodeState(node, unreachable) {
   if (!node.live) return "gone";
-  if (unreachable.includes(node.node_id)) return "no answer";
+  if (unreachable.includes(node.node_id)) return "no response";
   return node.drained ? "drained" : "live";
 }
 

@@ -1,4 +1,4 @@
-// What the views are made of.
+// Building blocks that the views share.
 import { empty, h, notice, toast } from "../shared/dom.js";
 import { words } from "../shared/values.js";
 
@@ -23,7 +23,7 @@ export function table(label, rows, columns, ifNone = "None.") {
   return h("div", { class: "card listing" }, h("table", attributes, h("thead", {}, h("tr", {}, head)), body));
 }
 
-// A button whose work returns a sentence about what happened.
+// A button whose handler returns a message that describes the outcome.
 export function action(text, label, work, update) {
   async function onclick() {
     toast(await work().catch((error) => error.message));
@@ -41,7 +41,7 @@ export function problemsOf({ problems, unreachable, warnings, collections }) {
       notice("bad", `${collection}, ${part}${more.length ? ` and ${more.length} more` : ""}: ${message}`),
     ),
     collections.map(({ name, source_error: error }) => error && notice("bad", `${name}: ${error}`)),
-    unreachable.length > 0 && notice("bad", `No answer from ${unreachable.join(", ")}. Figures may be too low.`),
+    unreachable.length > 0 && notice("bad", `No response from ${unreachable.join(", ")}. Figures may be too low.`),
     warnings.map((text) => notice("warn", text)),
   );
 }

@@ -10,7 +10,7 @@ const pathOf = (name, rest, options) =>
 
 export async function quarantine(options, update) {
   const affected = (await get("status")).collections.filter((one) => one.quarantined);
-  const top = heading("Quarantine", "Records that could not be decoded wait here. Mend the cause, then redrive them.");
+  const top = heading("Quarantine", "Records that could not be decoded wait here. Fix the cause, then redrive them.");
   if (!affected.length) return [top, table("Records", [], [], "No record is in quarantine.")];
   const { name } = affected.find((one) => one.name === options.get("name")) ?? affected[0];
   const after = name === options.get("name") && options.get("after");

@@ -1,4 +1,4 @@
-// The queries that run, each with a button that ends it.
+// The running queries, each with a button that cancels it.
 import { call, get } from "../shared/api.js";
 import { h } from "../shared/dom.js";
 import { count, since } from "../shared/values.js";
@@ -16,7 +16,7 @@ export async function running(options, update) {
     ["Action", ({ query_id: id }) => action("Cancel", `Cancel query ${id}`, () => cancel(id), update), "number"],
   ];
   return [
-    heading("Running queries", "What this server works on now, the oldest first."),
+    heading("Running queries", "The queries that this server is running now, oldest first."),
     table("Running queries", queries, columns, "No query is running."),
   ];
 }

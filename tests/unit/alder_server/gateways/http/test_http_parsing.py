@@ -76,5 +76,5 @@ def test_completion_knows_all_functions_of_alder() -> None:
 
 
 def test_nan_is_not_valid_json() -> None:
-    with pytest.raises(AlderError, match="NaN is no JSON value"):
+    with pytest.raises(AlderError, match="NaN is not a valid JSON value"):
         json_documents('[{"a": NaN}]')
