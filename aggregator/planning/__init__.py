@@ -1,1 +1,1 @@
-"""What the leaves shall run, and what is left to do here."""
+"""The query planner: decides what the leaves run, and what is left for the aggregator."""

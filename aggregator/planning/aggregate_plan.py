@@ -1,13 +1,12 @@
-"""Class `partials`: splits an aggregate over one collection between the leaves and the aggregator.
+"""The plan class `partials`: splits an aggregate over one collection between leaves and aggregator.
 
-The leaves group and send the states of the aggregates. Here, states of equal keys are combined and
-finalised; then the select list, HAVING, QUALIFY, ORDER BY and LIMIT run over the finished groups.
-
-An argument of a DISTINCT aggregate becomes one more key on the leaves, and is aggregated here. For
-GROUPING SETS, leaves group by all keys, and the smaller sets are computed here. If one leaf has all
-rows of a group, or of each value (:mod:`aggregator.reads.distribution`), it counts distinct values
-itself, and the counts are added up. If only the first groups by an aggregate are needed, leaves
-need not send the others.
+The leaves group their rows and send partial aggregate states. The aggregator combines and finalises
+the states of equal keys, and then runs the select list, HAVING, QUALIFY, ORDER BY and LIMIT over
+the final groups. The argument of a DISTINCT aggregate becomes an extra group key on the leaves, and
+is aggregated on the aggregator. For GROUPING SETS, leaves group by all keys, and the aggregator
+computes the smaller sets. If one leaf has all rows of a group, or of each value
+(:mod:`aggregator.reads.distribution`), it counts distinct values itself, and the counts are added
+up. If only the top-N groups by an aggregate are needed, leaves need not send the others.
 
 If anything would not be exact (a state that can't be sent, a column that would get another type),
 there is no split, and the statement runs as class `gather`.
@@ -32,11 +31,11 @@ from alder.v1 import leaf_pb2
 
 @dataclass(frozen=True, slots=True)
 class Split:
-    """A statement in two parts; the engine still has to find the types of its columns.
+    """An aggregate query split into a leaf part and an aggregator part, with types not yet checked.
 
     ``sets`` and ``groupings``: see :class:`aggregator.planning.aggregate_splitter.Splitter`.
-    ``marker``: if leaves group by several DISTINCT arguments, one after the other, this column is 0
-    in the groups whose states count.
+    ``marker``: if leaves group separately by each of several DISTINCT arguments, this column is 0
+    in the groups whose aggregate states are to be used.
     """
 
     table: str
@@ -57,7 +56,7 @@ class Split:
 
     @property
     def partial(self) -> bool:
-        """True if results over parts of the rows can be combined."""
+        """True if the leaves' results for different subsets of the rows can be combined."""
         return not any(aggregate.final for aggregate in self.aggregates)
 
 
@@ -68,7 +67,7 @@ def split(
     parser: Parser,
     distribution: Distribution = UNKNOWN,
 ) -> Split | None:
-    """Splits an aggregate; None if the statement is none or can't be split."""
+    """Splits an aggregate query. Returns None if it is not an aggregate or can't be split."""
     for known in dict.fromkeys((distribution, UNKNOWN)):
         try:
             return _split(bound, reference, frozenset(functions), parser, known)
@@ -102,7 +101,8 @@ def _split(
     if not calls and not splitter.keys:
         return None
     if splitter.distinct and any(one.final for one, _ in calls):
-        # Such counts can be added up over leaves, but not over the groups of a DISTINCT argument.
+        # Final counts can be added up across leaves, but not across the groups of a DISTINCT
+        # argument.
         raise NoSplitError
     keys = [*splitter.keys.values(), *splitter.distinct.values()]
     key_items = [tree.named(expression, name) for name, expression in keys]
@@ -134,7 +134,7 @@ def _split(
 
 
 def _outer(node: tree.Node, items: list[tree.Node], splitter: Splitter) -> tree.Node:
-    """The rest of the statement, over the finished groups."""
+    """Builds the aggregator's part of the statement, which runs over the final groups."""
     outer_items = [splitter.outer(item) for item in items]
     having = node["having"] and splitter.outer(node["having"])
     modifiers = [
@@ -148,10 +148,10 @@ def _outer(node: tree.Node, items: list[tree.Node], splitter: Splitter) -> tree.
 def _leaf(
     splitter: Splitter, key_items: list[tree.Node], marker: str, conditions: list[tree.Node]
 ) -> tree.Node:
-    """The SQL for the leaves: keys, then states.
+    """Builds the leaves' SELECT, which returns the group keys and then the aggregate states.
 
     Grouping by several DISTINCT arguments together would give a group for each combination of
-    values. So leaves group by one after the other; the marker is 0 in the groups of the first.
+    values. So each argument gets its own grouping set; the marker is 0 in the groups of the first.
     """
     states = [
         tree.named(state, aggregate.column)
@@ -163,7 +163,8 @@ def _leaf(
         groups = [tree.constant("INTEGER", str(n)) for n in range(1, len(key_items) + 1)]
         return tree.select([*key_items, *states], rows, where, groups)
     read = sorted(names_in(states))
-    # Keys are computed in a subquery: otherwise a key inside of another key would be taken for it.
+    # Compute keys in a subquery. Otherwise a key that is part of another key's expression would be
+    # matched there too.
     inner = tree.select([*map(tree.column, read), *key_items], rows, where)
     keys = [tree.column(item["alias"]) for item in key_items]
     common = len(splitter.keys)
@@ -175,7 +176,7 @@ def _leaf(
 
 
 def _with_ending(made: Split, outer: tree.Node, bound: Bound, parser: Parser) -> Split:
-    """Adds which groups leaves may leave out, and how the result is finished without the engine."""
+    """Adds the top-N pushdown and a way to finish without DuckDB, where those are possible."""
     end = final_select(outer, GROUPS)
     if end is None:
         return made
@@ -227,7 +228,7 @@ def _keys(node: tree.Node, items: list[tree.Node], splitter: Splitter) -> list[t
 
 
 def _sets(node: tree.Node, splitter: Splitter) -> tuple[tuple[str, ...], ...]:
-    """The key columns of each grouping set; none if all groups have all keys."""
+    """Returns the key columns of each grouping set, or () for a plain GROUP BY."""
     groups = node["group_expressions"]
     if node["group_sets"] in ([], [list(range(len(groups)))]):
         return ()

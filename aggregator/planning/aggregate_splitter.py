@@ -1,7 +1,7 @@
-"""Finds the keys and aggregates in a statement and rewrites the rest of it over finished groups.
+"""Finds a statement's group keys and aggregates, and rewrites the rest to read the final groups.
 
-Each key and each aggregate becomes a column of the table of finished groups. If an expression needs
-anything else of the rows, the statement is not of class `partials`.
+Each key and each aggregate becomes a column of the table of final groups. If an expression needs
+any other data from the rows, the statement can't run as class `partials`.
 """
 
 from dataclasses import dataclass, field
@@ -14,25 +14,25 @@ from aggregator.statement import tree
 from aggregator.statement.aliases import explicit
 
 GROUPS: Final = "__groups"
-"""The table of finished groups, over which the rest of the statement runs."""
+"""The name of the table of final groups, over which the rest of the statement runs."""
 _LISTS: Final = frozenset({"array_agg", "list"})
 
 
 def is_own_state(function: str, arguments: int) -> bool:
-    """True where the result over some rows says all that is needed of them.
+    """True if an aggregate's result can serve as its partial state, as for min and max.
 
-    The engine has states of these functions as well, but can't restore those of times and BLOBs.
+    DuckDB can export states for these functions too, but can't restore those of times and BLOBs.
     """
     return function in {"min", "max"} and arguments == 1
 
 
 @dataclass(frozen=True, slots=True)
 class Aggregate:
-    """An aggregate of the statement.
+    """One aggregate call of the statement.
 
-    ``types_of``: columns that have the types of its arguments. ``key``: the key that stands for the
-    argument of a DISTINCT aggregate. ``final``: leaves send a finished count, and counts are added
-    up.
+    ``types_of``: probe columns that have the types of its arguments. ``key``: the extra group key
+    for the argument of a DISTINCT aggregate. ``final``: leaves send a final count, and the counts
+    are added up.
     """
 
     function: str
@@ -48,10 +48,10 @@ class NoSplitError(Exception):
 
 @dataclass(slots=True)
 class Splitter:
-    """Replaces the keys and aggregates of a statement by columns of the finished groups.
+    """Replaces the keys and aggregates of a statement by columns of the final groups.
 
     ``items``: the select list. ``sets``: the key columns of each grouping set, if there are any.
-    ``groupings``: the columns for calls of GROUPING, with the keys that these name.
+    ``groupings``: the column for each GROUPING() call, with the keys that the call names.
     """
 
     aliases: set[str]
@@ -78,14 +78,14 @@ class Splitter:
         self.keys.setdefault(tree.identity(node), (name, pushdown.over_rows(node)))
 
     def key_name(self, node: tree.Node) -> str:
-        """The column of a key. Raises NoSplitError if the expression is no key."""
+        """Returns the column name of a group key. Raises NoSplitError if ``node`` is not a key."""
         found = self.keys.get(tree.identity(node))
         if found is None:
             raise NoSplitError
         return found[0]
 
     def outer(self, node: tree.Node) -> tree.Node:
-        """Rewrites an expression over the finished groups."""
+        """Rewrites an expression to read the table of final groups."""
         if "class" in node:
             found = self.keys.get(tree.identity(node))
             if found is not None:
@@ -103,10 +103,10 @@ class Splitter:
         return tree.mapped(node, self.outer)
 
     def _finished(self, call: tree.Node) -> tree.Node:
-        """The result of an aggregate over the finished groups.
+        """Returns the expression that reads an aggregate's result from the final groups.
 
-        A list that is ordered by its own elements is sorted here, since elements that tie are
-        equal.
+        A list aggregate that is ordered by its own elements is sorted afterwards, which is safe
+        because elements that tie are equal.
         """
         orders = call["order_bys"]["orders"]
         if len(orders) != 1 or self._function(call) not in _LISTS or call["distinct"]:

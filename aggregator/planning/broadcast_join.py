@@ -1,13 +1,12 @@
-"""Aggregates over joins that the leaves of one collection can compute.
+"""Plans aggregates over joins that the leaves of one collection can compute.
 
-If each row of a join contains one row of some collection, the leaves of that collection can join
-their rows with the other tables, which are sent to them whole, and the states that they send back
-can be combined. The join becomes a subquery of the fragment. For the split between leaves and
-aggregator its columns look like those of one table, since no two columns of a statement have the
-same name.
+If each row of a join contains one row of some collection, that collection's leaves can join their
+rows with the other tables, which are broadcast to them, and return partial aggregates. The join
+becomes a subquery of the fragment. The aggregate is then split as if it read one table, which works
+because all columns of a bound statement have unique names.
 
-If two collections are joined by the value by which both are sharded in the same way, matching rows
-are on the same leaf already, and the second collection need not be sent.
+If two collections are sharded the same way by their join key, matching rows are already on the same
+leaf, and the second collection need not be sent (a colocated join).
 """
 
 from collections.abc import Iterable, Mapping, Sequence
@@ -25,9 +24,10 @@ from alder.catalog.field_types import ROW_COLUMN
 
 @dataclass(frozen=True, slots=True)
 class Joined:
-    """``bound`` is the statement in which ``join`` looks like the collection ``big`` alone.
+    """One way to run a join on the leaves of the collection ``big``.
 
-    ``colocated``: the collection whose rows the leaves of ``big`` have already.
+    ``bound`` is the statement rewritten as if it read only ``big``, and ``join`` is the subquery
+    that replaces that table. ``colocated`` is a second collection that those leaves read locally.
     """
 
     big: Reference
@@ -42,7 +42,7 @@ def joins(
     reductions: Iterable[Reduction] = (),
     distributions: Mapping[str, Distribution] = NO_DISTRIBUTIONS,
 ) -> list[Joined]:
-    """One way for each collection whose leaves can join; none for other statements."""
+    """Lists the ways to run a statement's join on leaves. Empty if the statement allows none."""
     node, aliases = pushed.rest, {one.alias for one in bound.bindings.references}
     if node["type"] != "SELECT_NODE" or node["sample"] is not None or node["cte_map"]["map"]:
         return []
@@ -67,7 +67,7 @@ def joins(
 
 
 def over_join(leaf: tree.Node, join: tree.Node) -> tree.Node:
-    """A fragment that reads the join instead of `rows`."""
+    """Rewrites a fragment to read the join instead of the table `rows`."""
     source = leaf["from_table"]
     if source["type"] == "SUBQUERY":
         inner = over_join(source["subquery"]["node"], join)
@@ -111,7 +111,7 @@ def _joined(
 
 
 def _tables(source: tree.Node) -> Iterable[tree.Node]:
-    """The tables of the joins in a FROM; an empty node for anything that is no collection."""
+    """Yields the tables of a FROM's joins, with an empty node for anything but a collection."""
     if source["type"] == "JOIN" and not source["using_columns"]:
         yield from _tables(source["left"])
         yield from _tables(source["right"])
@@ -120,7 +120,9 @@ def _tables(source: tree.Node) -> Iterable[tree.Node]:
 
 
 def _is_bound(part: tree.Node, aliases: set[str]) -> bool:
-    """False for a column that is none of a collection's: a lambda parameter, or an alias."""
+    """False for a column reference that is a lambda parameter or alias, not a collection's
+    field.
+    """
     if part.get("type") != "COLUMN_REF":
         return True
     names: Sequence[str] = part["column_names"]

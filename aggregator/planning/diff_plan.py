@@ -1,12 +1,12 @@
-"""The queries that DIFF needs to compare the answers of a query at two cuts. No I/O.
+"""Builds the queries that DIFF needs to compare the results of a query at two cuts.
 
-There are three ways:
+There are three strategies:
 
-1. The answer of a scan changes only with the rows of the log. So the query runs over the rows that
-   are in one cut but not in the other, and each result row carries the records that caused it.
-2. A group changes only if one of its rows does. So the changed rows name the groups, and only these
-   are computed at both cuts.
-3. Anything else is computed whole at both cuts.
+1. The result of a scan changes only where its rows do. So the query runs over the rows that are in
+   one cut but not in the other, and each result row carries the records that caused it.
+2. A group changes only if one of its rows does. So the changed rows identify the groups, and only
+   those groups are computed at both cuts.
+3. Any other query is computed in full at both cuts.
 """
 
 from collections.abc import Sequence
@@ -25,25 +25,25 @@ from alder.catalog.paths import CAUSES
 from alder.contract.arrow_ipc import SQL_TYPE_KEY
 
 GROUPS_MAX: Final = 1_000
-"""Up to so many values of a key, only the changed groups are computed; otherwise all."""
+"""The most changed values of a group key that are used as a filter. Above it, all are computed."""
 _LITERALS: Final = {
     "VARCHAR": "STRING",
     "BIGINT": "INTEGER",
     "INTEGER": "INTEGER",
     "BOOLEAN": "BOOLEAN",
 }
-"""The kind of literal for a key of this SQL type."""
+"""The kind of literal for a group key of each SQL type."""
 _OF_OTHER_ROWS: Final = frozenset({"score"})
 """Functions whose value for a row depends on other rows."""
 
 
 @dataclass(frozen=True, slots=True)
 class Difference:
-    """A query whose answers at two cuts are compared.
+    """A query whose results at two cuts are compared.
 
-    ``collection``: the one that it reads; None if the query is computed whole. ``keys``: those of
-    its groups; None for a scan. ``independent``: no group depends on another, so the changed ones
-    can be computed without the others. ``where``: its condition without aliases.
+    ``collection``: the collection that it reads; None if the query is computed in full. ``keys``:
+    its group keys; None for a scan. ``independent``: no group depends on another, so the changed
+    ones can be computed without the others. ``where``: its WHERE condition with aliases expanded.
     """
 
     node: tree.Node
@@ -53,16 +53,17 @@ class Difference:
     where: tree.Node | None = None
 
     def at(self, positions: str) -> tree.Node:
-        """The query at a cut; the keys of its groups follow its columns."""
+        """Returns the query as of a cut, with its group keys appended to the select list."""
         moved = tables_read.read_at(self.node, AsOf(POSITION, positions))
         if not self.keys:
             return moved
         return {**moved, "select_list": [*moved["select_list"], *_named(self.keys)]}
 
     def changed(self, at: str, except_at: str) -> tree.Node:
-        """The query over rows that are in the cut ``at`` and not in ``except_at``.
+        """Returns the query over the rows that are in the cut ``at`` but not in ``except_at``.
 
-        It gives the columns, or the keys of groups, and then the causes.
+        It selects the query's columns, or its group keys, followed by the records that caused each
+        change.
         """
         name = TableName(str(self.collection), as_of=AsOf(POSITION, at, except_at))
         rows = tree.renamed_table(self.node["from_table"], name.encode())
@@ -72,7 +73,7 @@ class Difference:
         return tree.select([*items, causes], rows, self.where)
 
     def of_groups(self, keys: pa.Table) -> "Difference":
-        """The same for the groups with these keys, and maybe some others."""
+        """Restricts the query to the groups with these keys. It may still include other groups."""
         if not self.independent:
             return self
         terms = tree.conjuncts(self.node["where_clause"])
@@ -86,9 +87,10 @@ class Difference:
 
 
 def difference(node: tree.Node, aggregates: frozenset[str], names: Names | None) -> Difference:
-    """Finds the way to compare the answers of a query.
+    """Chooses the strategy for comparing the results of a query at two cuts.
 
-    ``names`` are the columns if the query reads one collection and nothing else; None otherwise.
+    ``names`` has the collection's columns if the query reads only one collection, and is None
+    otherwise.
     """
     whole = Difference(node)
     if names is None or is_volatile(node) or _reads_more(node):
@@ -117,7 +119,7 @@ def reads_one_table(node: tree.Node) -> bool:
 
 
 def _reads_more(node: tree.Node) -> bool:
-    """True if a value of a row depends on more than the row."""
+    """True if a row's output depends on more than that row, as with sampling or subqueries."""
     if node["sample"] is not None or node["from_table"]["sample"] is not None:
         return True
     if node["from_table"]["column_name_alias"]:
@@ -129,14 +131,14 @@ def _reads_more(node: tree.Node) -> bool:
 
 
 def _is_column(item: tree.Node, names: Names) -> bool:
-    """True if the alias of an item is also the name of a column, which then wins."""
+    """True if a select item's alias is also the name of a column, which takes precedence."""
     return names.resolve([item["alias"]]) is not None
 
 
 def _keys(
     node: tree.Node, aliased: list[tree.Node], aggregates: frozenset[str]
 ) -> tuple[tree.Node, ...] | None:
-    """The group keys of a SELECT; None if it has no groups or the keys are not certain."""
+    """Returns the group keys of a SELECT, or None if it has no groups or they are ambiguous."""
 
     def combines(item: tree.Node) -> bool:
         return any(
@@ -183,7 +185,7 @@ def _named(keys: Sequence[tree.Node]) -> list[tree.Node]:
 
 
 def _is_one_of(key: tree.Node, field: pa.Field, values: pa.ChunkedArray) -> tree.Node | None:
-    """The condition that a key has one of these values; None if there is no SQL for it."""
+    """Builds the condition that a key has one of these values. None if there is no usable one."""
     kind = _LITERALS.get((field.metadata or {}).get(SQL_TYPE_KEY, b"").decode())
     if kind is None:
         return None

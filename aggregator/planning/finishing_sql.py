@@ -1,9 +1,9 @@
-"""Writes the SQL that finishes an aggregate over what the leaves sent.
+"""Builds the SQL that computes an aggregate's final result from the leaves' partials.
 
-States of equal keys are combined and finalised, finished counts are added up, and distinct values
-are aggregated. If a statement asks only for the number of distinct values of one column,
-:mod:`aggregator.gather.distinct_count` finds it without the engine. The engine tells the types of
-both parts; if they differ from those of the whole statement, there is no split.
+States of equal keys are combined and finalised, final counts are added up, and distinct values are
+aggregated. If a statement needs only the number of distinct values of one column,
+:mod:`aggregator.gather.distinct_count` computes it without DuckDB. DuckDB infers the column types
+of the split statement; if they differ from those of the original, the split is not used.
 """
 
 import re
@@ -31,10 +31,10 @@ _EQUAL_BY_BYTES: Final = INTEGERS | {"BOOLEAN", "DATE", "TIMESTAMP", "VARCHAR"}
 
 @dataclass(frozen=True, slots=True)
 class Finished:
-    """The finishing SQL, the columns of the gathered table and the types of the result.
+    """The final SQL of an aggregate, the columns of the gathered table, and the result types.
 
-    ``search``: how the first groups are found without fetching all. ``distinct_column``: the
-    gathered table has one row with the number of distinct values of this column.
+    ``search``: how to find the top-N groups without fetching all groups. ``distinct_column``: if
+    set, the gathered table has one row with the number of distinct values of this column.
     """
 
     sql: str
@@ -45,17 +45,20 @@ class Finished:
 
 
 class Types:
-    """Asks the engine for the column types of a split, over empty tables."""
+    """Infers the column types of a split aggregate by running it in DuckDB over empty tables."""
 
     def __init__(self) -> None:
         self._connection = duckdb_engine.connect()
 
     def close(self) -> None:
-        """Releases the engine."""
+        """Closes the DuckDB connection."""
         self._connection.close()
 
     def finished(self, split: Split, columns: list[tuple[str, str]]) -> Finished | None:
-        """The finishing SQL; None if the two parts would not give the result of the whole."""
+        """Builds the final SQL.
+
+        None if the split would not give the original statement's result.
+        """
         cursor = self._connection.cursor()
         try:
             return _finished(cursor, split, columns)
@@ -120,7 +123,7 @@ def _finished(
 
 
 def _distinct_column(split: Split, types: Mapping[str, str]) -> str:
-    """The column if only its number of distinct values is asked for; otherwise ""."""
+    """Returns the column if the query needs only its distinct count, else an empty string."""
     if split.keys or split.sets or len(split.distinct_keys) != 1:
         return ""
     if not all(one.key and one.function == "count" for one in split.aggregates):
@@ -130,7 +133,7 @@ def _distinct_column(split: Split, types: Mapping[str, str]) -> str:
 
 
 def _search(split: Split, types: Mapping[str, str]) -> TopSearch | None:
-    """How the first groups are found over several leaves; None if leaves must send all."""
+    """Describes the top-N search across leaves. Returns None if leaves must send all groups."""
     if split.aggregation is None or not split.aggregation.HasField("top"):
         return None
     wanted = split.aggregation.top

@@ -1,8 +1,8 @@
-"""Replaces a CTE that is read in one place by a subquery in that place.
+"""Inlines a CTE that is referenced once, as a subquery at that reference.
 
-Then conditions can be pushed into it, and it is planned like a subquery
-(:mod:`aggregator.planning.inline_subqueries`). A CTE stays if it is materialised on purpose, or if
-its name might mean something else.
+Conditions can then be pushed into it, and it is planned like a subquery
+(:mod:`aggregator.planning.inline_subqueries`). A CTE stays if it is explicitly materialised, or if
+its name is ambiguous.
 """
 
 from collections.abc import Sequence
@@ -18,9 +18,9 @@ _NONE: Final[tree.Node] = {"map": []}
 
 
 def in_place(query: tree.Node, bindings: Bindings) -> tree.Node | None:
-    """The query with one more CTE replaced; None if there is none that can be.
+    """Inlines one more CTE and returns the new query, or None if no CTE can be inlined.
 
-    Only a CTE that reads one collection alone is replaced. Statements with more than
+    Only a CTE that reads a single collection is inlined. Statements with more than
     :data:`ENTRIES_MAX` CTEs stay as they are.
     """
     parts = list(tree.walk(query))
@@ -36,7 +36,7 @@ def in_place(query: tree.Node, bindings: Bindings) -> tree.Node | None:
 
 
 def _is_exposed(cte: tree.Node, use: tree.Node, query: tree.Node) -> bool:
-    """True for a barrier that reads an alias, for which a column around ``use`` could be taken."""
+    """True if inlining a security barrier could let an outer column capture one of its aliases."""
     if not barriers.is_marked(cte):
         return False
     table = query.get("from_table")
@@ -46,7 +46,7 @@ def _is_exposed(cte: tree.Node, use: tree.Node, query: tree.Node) -> bool:
 
 
 def _only_use(parts: Sequence[tree.Node], entry: tree.Node) -> tree.Node | None:
-    """The one place that reads a CTE; None if the CTE must stay."""
+    """Returns the only reference to a CTE, or None if the CTE must not be inlined."""
     name, value = entry["key"].lower(), entry["value"]
     named = [part for part in parts if "key" in part and str(part["key"]).lower() == name]
     uses = [part for part in parts if _means(part, name)]
@@ -73,7 +73,7 @@ def _placed(query: tree.Node, entry: tree.Node, use: tree.Node) -> tree.Node:
 
 
 def _means(part: tree.Node, name: str) -> bool:
-    """True for a table that may be the CTE of this name."""
+    """True if a table reference may refer to the CTE with this name."""
     return (
         part.get("type") == "BASE_TABLE"
         and str(part["table_name"]).lower() == name
@@ -83,5 +83,5 @@ def _means(part: tree.Node, name: str) -> bool:
 
 
 def _renamed(own: Sequence[str], used: Sequence[str]) -> list[str]:
-    """Column aliases: those at the place of use win over those of the CTE."""
+    """Merges column aliases: those on the reference override those of the CTE's definition."""
     return [*used, *own[len(used) :]]

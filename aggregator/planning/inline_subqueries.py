@@ -1,14 +1,14 @@
-"""Merges subqueries into the SELECT around them, so that views are planned as if written out.
+"""Merges subqueries into their outer SELECT, so that views are planned as if written inline.
 
 There are two rewrites of the bound tree, from the inside out:
 
-1. A subquery that only selects columns and filters rows of one collection disappears. Its columns
+1. A subquery that only selects columns and filters rows of one collection is flattened. Its columns
    are replaced by their expressions, and its condition is added to the outer one.
 2. If a subquery aggregates, outer conditions that use only its group keys move into its WHERE, so
-   that leaves read fewer rows. They stay if leaves keep the partials of the subquery.
+   that leaves read fewer rows. They stay outside if leaves cache the subquery's partials.
 
-If a name might mean something else, the tree stays as it is. Into a barrier
-(:mod:`aggregator.statement.barriers`) a condition moves unguarded only if no value makes it fail.
+If a name is ambiguous, the tree stays as it is. A condition moves into a security barrier
+(:mod:`aggregator.statement.barriers`) without a guard only if no value can make it raise an error.
 """
 
 import re
@@ -33,19 +33,19 @@ _PLAIN_STAR = (
 )  # fmt: skip
 _PLAIN_TIME = re.compile(r"\d{4}-\d\d-\d\d( \d\d:\d\d:\d\d(\.\d{1,6})?)?", re.ASCII)
 Columns = Mapping[str, tree.Node]
-"""The expressions behind the columns of a subquery, by their names in lower case."""
+"""The expression behind each column of a subquery, by lowercase column name."""
 
 
 class _AmbiguousNameError(Exception):
-    """A name may mean something else, so the subquery stays."""
+    """A name could resolve differently after inlining, so the subquery is not inlined."""
 
 
 def _without_aliases(node: tree.Node, items: list[tree.Node]) -> tree.Node:
-    """An expression of a SELECT without aliases, which mean nothing outside of it."""
+    """Expands a SELECT's aliases in an expression, because they are undefined outside of it."""
     found = unaliased(node, items)
     if found is None:
         raise _AmbiguousNameError
-    # Names inside of lambdas have stayed, and would mean those of the SELECT around it.
+    # Aliases inside lambdas were not expanded, and would resolve to names of the outer SELECT.
     left = {names[0].lower() for names in _column_names(found)}
     if any(item["alias"].lower() in left for item in items):
         raise _AmbiguousNameError
@@ -54,9 +54,9 @@ def _without_aliases(node: tree.Node, items: list[tree.Node]) -> tree.Node:
 
 @dataclass(frozen=True, slots=True)
 class Inliner:
-    """Rewrites the trees of bound statements.
+    """Inlines the subqueries and CTEs of bound statements.
 
-    ``below_groups``: conditions may move into subqueries that aggregate.
+    With ``below_groups``, conditions may move into subqueries that aggregate.
     """
 
     parser: Parser
@@ -105,7 +105,7 @@ class Inliner:
         return node
 
     def _names(self, inner: tree.Node, renamed: list[str]) -> list[str]:
-        """The names of a subquery's columns. Raises _AmbiguousNameError if two are equal."""
+        """Returns a subquery's column names. Raises _AmbiguousNameError if two are equal."""
         items = inner["select_list"]
         if any(part.get("class") == "STAR" for item in items for part in tree.walk(item)):
             raise _AmbiguousNameError
@@ -116,7 +116,7 @@ class Inliner:
         return names
 
     def _dissolved(self, node: tree.Node, inner: tree.Node, names: list[str]) -> tree.Node:
-        """The outer SELECT over the table of its subquery."""
+        """Flattens a subquery: rewrites the outer SELECT to read the subquery's table directly."""
         if node["cte_map"]["map"]:
             raise _AmbiguousNameError
         within = inner["select_list"]
@@ -153,13 +153,17 @@ class Inliner:
         }
 
     def _guarded(self, merged: tree.Node, inner: tree.Node, bindings: Bindings) -> tree.Node:
-        """A SELECT that a barrier was merged into, as a barrier. Raises _AmbiguousNameError."""
+        """Turns a SELECT that absorbed a security barrier into a barrier itself.
+
+        Conditions that could raise an error are guarded by the barrier's own conditions. Raises
+        _AmbiguousNameError if that is not safe.
+        """
         items = merged["select_list"]
         having = merged["having"] and _without_aliases(merged["having"], items)
-        # The engine moves conditions on keys of groups and windows into the WHERE.
+        # DuckDB moves conditions on group and window keys into the WHERE, past the guard.
         if merged["qualify"] or (having and self._reads_keys(having)):
             raise _AmbiguousNameError
-        # No alias may stand for a name in the view, or be taken for a whole row on the leaf.
+        # No alias may shadow a name in the view, or be mistaken for the leaf's table `rows`.
         taken = {pushdown.ROWS, *(names[0].lower() for names in _column_names(inner))}
         if any(item["alias"].lower() in taken for item in items):
             raise _AmbiguousNameError
@@ -182,7 +186,7 @@ class Inliner:
     def _filtered(
         self, node: tree.Node, inner: tree.Node, names: list[str], bindings: Bindings
     ) -> tree.Node:
-        """The outer SELECT, with its conditions on group keys moved into the subquery."""
+        """Moves the outer SELECT's conditions on group keys into the aggregating subquery."""
         items = inner["select_list"]
         keys = self._keys(inner)
         columns = {
@@ -213,7 +217,7 @@ class Inliner:
         }
 
     def _keys(self, inner: tree.Node) -> set[str]:
-        """The group keys, as :func:`aggregator.statement.tree.identity` writes them."""
+        """Returns the group keys, in the form of :func:`aggregator.statement.tree.identity`."""
         items = inner["select_list"]
         if inner["aggregate_handling"] == "FORCE_AGGREGATES":
             return {tree.identity(item) for item in items if not self._aggregates(item)}
@@ -237,7 +241,7 @@ class _ColumnReplacer:
     aliases: set[str]
 
     def replaced(self, node: tree.Node) -> tree.Node:
-        """An expression over the table of the subquery; its alias stays."""
+        """Rewrites an expression to read the subquery's table, keeping the expression's alias."""
         if node.get("type") == "COLUMN_REF":
             return tree.named(self._replacement(node), node["alias"])
         if tree.is_kind(node, "SUBQUERY", "LAMBDA", "STAR", "POSITIONAL_REFERENCE"):
@@ -245,7 +249,7 @@ class _ColumnReplacer:
         return tree.mapped(node, self.replaced)
 
     def modifier(self, node: tree.Node) -> tree.Node:
-        """An ORDER BY, LIMIT or DISTINCT. A term that is an alias stays as it is."""
+        """Rewrites an ORDER BY, LIMIT or DISTINCT. A sort term that is an alias is unchanged."""
         if node["type"] != "ORDER_MODIFIER":
             return self.replaced(node)
         if tree.orders_by_all(node):
@@ -275,18 +279,18 @@ class _ColumnReplacer:
 
 
 def _cannot_fail(condition: tree.Node, bindings: Bindings) -> bool:
-    """True for a comparison of a stored column with literals of its own type."""
+    """True if a condition can't raise an error: it compares a column with literals of its type."""
     terms = index_terms.exact(condition, bindings.field_of)
     fields = [bindings.field_of(name) for name in _last_names(condition)]
     if terms and any(one and one.sql_type.startswith("TIMESTAMP") for one in fields):
-        # A text that is no time fails only once a row gets as far as this condition.
+        # An invalid timestamp string raises an error only when a row reaches this condition.
         texts = [value.strip('"') for term in terms for value in term.values_json]
         return all(_PLAIN_TIME.fullmatch(text) and spelled_time(text) for text in texts)
     return bool(terms)
 
 
 def _groups_plainly(inner: tree.Node) -> bool:
-    """True if there is one grouping set, and the subquery gives all groups."""
+    """True if the subquery has one grouping set and returns all its groups unchanged."""
     if inner["qualify"] or inner["modifiers"]:
         return False
     if any(part.get("class") == "WINDOW" for part in tree.walk(inner)):

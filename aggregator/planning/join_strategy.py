@@ -1,10 +1,11 @@
-"""Chooses how the tables of a join are gathered, from exact counts of their filtered rows. No I/O.
+"""Chooses a join strategy from the exact counts of each table's filtered rows.
 
-`reduce`: a small table is gathered first, and its join keys are sent to the leaves of the large
-one, which send only rows with one of these keys. `broadcast`: for an aggregate, small tables are
-sent whole to the leaves of the large one, which join them and send partial aggregates. `colocated`:
-the same for two large collections whose matching rows are on the same leaves. `gather`: all tables
-are gathered at once.
+- `reduce` (semi-join): a small table is gathered first, and its join keys are sent to the leaves of
+  the large one, which return only matching rows.
+- `broadcast`: for an aggregate, small tables are sent whole to the leaves of the large one, which
+  join them and return partial aggregates.
+- `colocated`: like `broadcast`, for two large collections whose matching rows share a leaf.
+- `gather`: all tables are gathered at once.
 """
 
 from collections.abc import Iterable, Mapping, Sequence
@@ -16,14 +17,16 @@ from alder.errors import AlderError, Reason
 
 STRATEGIES: Final = ("auto", "gather", "reduce", "broadcast", "colocated")
 SMALL_ROWS: Final = 20_000
-"""Up to so many rows, gathering is quicker than waiting for another round."""
+"""Up to this many rows, gathering a table is faster than waiting for another round trip."""
 FEWER: Final = 2
-"""The small table has at most one row for so many of the large one."""
+"""The large table must be at least this many times the size of the small one."""
 
 
 @dataclass(frozen=True, slots=True)
 class JoinLimits:
-    """Limits for what is sent along with a fragment: join keys, and rows and bytes of tables."""
+    """Limits on the data sent to leaves with a fragment: join keys, and broadcast rows and
+    bytes.
+    """
 
     keys_max: int = 1_000_000
     broadcast_rows_max: int = 200_000
@@ -32,7 +35,7 @@ class JoinLimits:
 
 @dataclass(frozen=True, slots=True)
 class Size:
-    """The rows of a table before any reduction, and the estimated bytes of one row."""
+    """A table's row count before any semi-join reduction, and the estimated bytes per row."""
 
     rows: int
     row_bytes: int
@@ -44,15 +47,15 @@ class Size:
 
 
 def check_strategy(name: str) -> None:
-    """Raises AlderError(INVALID_ARGUMENT) for a name that is no strategy ("" is auto)."""
+    """Raises AlderError(INVALID_ARGUMENT) for an unknown join strategy. "" means auto."""
     if name and name not in STRATEGIES:
         raise AlderError(
-            Reason.INVALID_ARGUMENT, f"{name!r} is no join strategy; use {', '.join(STRATEGIES)}"
+            Reason.INVALID_ARGUMENT, f"unknown join strategy {name!r}; use {', '.join(STRATEGIES)}"
         )
 
 
 def worth_counting(bounds: Mapping[str, int], forced: str) -> bool:
-    """True if some table may have many rows; ``bounds`` are upper limits of their numbers."""
+    """True if rows should be counted before choosing a strategy. ``bounds`` are upper limits."""
     return forced not in {"", "auto", "gather"} or any(
         rows > SMALL_ROWS for rows in bounds.values() if forced != "gather"
     )
@@ -61,7 +64,7 @@ def worth_counting(bounds: Mapping[str, int], forced: str) -> bool:
 def chosen_reductions(
     reductions: Iterable[Reduction], sizes: Mapping[str, Size], limits: JoinLimits, forced: str
 ) -> tuple[Reduction, ...]:
-    """The reductions that pay. They form no cycle, since each goes from fewer rows to more."""
+    """Selects the semi-joins that pay off. Each filters a larger table, so they form no cycle."""
     if forced == "gather":
         return ()
     found = []
@@ -79,7 +82,7 @@ def chosen_reductions(
 def may_broadcast(
     big: str, small: Sequence[str], sizes: Mapping[str, Size], limits: JoinLimits, forced: str
 ) -> bool:
-    """True if the leaves of ``big`` are to join it with all other tables."""
+    """True if the ``small`` tables should be broadcast to the leaves of ``big``."""
     rows = sum(sizes[table].rows for table in small)
     size_bytes = sum(sizes[table].size_bytes for table in small)
     if rows > limits.broadcast_rows_max or size_bytes > limits.broadcast_bytes_max:
@@ -97,7 +100,7 @@ def may_colocate(
     limits: JoinLimits,
     forced: str,
 ) -> bool:
-    """True if the leaves of ``big`` are to join their rows of ``colocated``, and other tables."""
+    """True if the leaves of ``big`` should join ``colocated`` locally, with ``small`` broadcast."""
     rows = sum(sizes[table].rows for table in small)
     size_bytes = sum(sizes[table].size_bytes for table in small)
     if rows > limits.broadcast_rows_max or size_bytes > limits.broadcast_bytes_max:
@@ -110,7 +113,7 @@ def may_colocate(
 def levels(
     tables: Sequence[str], needs: Mapping[str, Iterable[str]]
 ) -> tuple[tuple[str, ...], ...]:
-    """The tables in rounds, each after those that it needs. There are no cycles."""
+    """Orders the tables into stages, each after the tables that it needs. Assumes no cycles."""
     rounds: list[tuple[str, ...]] = []
     done: set[str] = set()
     while len(done) < len(tables):
@@ -118,7 +121,7 @@ def levels(
             table for table in tables if table not in done and set(needs.get(table, ())) <= done
         )
         if not ready:
-            raise AssertionError("reads wait for each other")
+            raise AssertionError("the reads have a dependency cycle")
         rounds.append(ready)
         done |= set(ready)
     return tuple(rounds)

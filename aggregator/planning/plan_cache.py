@@ -1,9 +1,9 @@
 """Parses and plans statements, and caches both.
 
 A parsed statement is cached by its text. A plan is cached by the shape of its statement
-(:mod:`aggregator.planning.statement_shapes`) and by all else that it depends on: the schemas, the
-distribution of collections over leaves, and the plan class that was asked for. The cache is used in
-the event loop; parser and planner work in a thread of their own.
+(:mod:`aggregator.planning.statement_shapes`) and by everything else that it depends on: the
+schemas, the distribution of collections over leaves, and the requested plan class. The cache is
+used on the event loop; the parser and planner run in their own thread.
 """
 
 import asyncio
@@ -48,21 +48,21 @@ from alder.v1 import query_pb2
 
 T = TypeVar("T")
 PLANS_MAX: Final = 256
-"""Statements, and plans, that are kept."""
+"""The number of entries in each cache of statements and of plans."""
 VALUES_BYTES_MAX: Final = 100_000
-"""A plan for larger parameters is not kept, since it holds them several times."""
+"""A plan with larger parameters is not cached, because it holds several copies of them."""
 _NO_TEMPLATE: Final = "no template"
 _NAMES_MAX: Final = 64
-"""Schemas whose column names are cached."""
+"""The number of schemas whose column names are cached."""
 
 
 @dataclass(frozen=True, slots=True)
 class ParsedStatement:
-    """A statement that was parsed and allowed, with its shape and the tables that it reads.
+    """A parsed and checked statement, with its shape and the tables that it reads.
 
-    ``accelerated``: it reads a view whose partials leaves keep. ``open_pivot``: a PIVOT whose
-    values must be queried first. ``barriers``: the views that are barriers for this reader.
-    ``marks``: the bindings of the views and the saved query in it.
+    ``accelerated``: it reads a view whose partials leaves cache. ``open_pivot``: a PIVOT whose
+    values must be queried first. ``barriers``: the views that are security barriers for this
+    reader. ``marks``: the stored name bindings of the views and the saved query that it uses.
     """
 
     statement: Statement
@@ -76,7 +76,7 @@ class ParsedStatement:
 
 @dataclass(frozen=True, slots=True)
 class _PlanRequest:
-    """What a plan is made for; ``nodes`` are the parameters that are not among the ``values``."""
+    """The inputs for building one plan. ``nodes`` are the parameters that are not in ``values``."""
 
     parsed: ParsedStatement
     plan_class: str
@@ -89,7 +89,7 @@ class _PlanRequest:
 
 
 class PlanCache:
-    """Parses and plans. Its methods belong to one event loop."""
+    """Parses and plans statements, with caching. Use it on one event loop only."""
 
     def __init__(self, wall_clock_us: Callable[[], int]) -> None:
         self._wall_clock_us = wall_clock_us
@@ -133,9 +133,9 @@ class PlanCache:
         return parsed
 
     async def expanded(self, parsed: ParsedStatement, pinned: views.Views) -> ParsedStatement:
-        """The statement with these versions of views in the place of their names.
+        """Returns the statement with each view name replaced by the pinned version of that view.
 
-        Raises AlderError: LIMIT, and what :meth:`statement` raises.
+        Raises AlderError: LIMIT, and the errors of :meth:`statement`.
         """
         if not pinned:
             return parsed
@@ -147,7 +147,7 @@ class PlanCache:
         return found
 
     async def marked(self, parsed: ParsedStatement, version: Version) -> ParsedStatement:
-        """The parsed text of a view or saved query, with the binding of its names attached."""
+        """Attaches the stored name bindings of a view or saved query to its parsed statement."""
         key = parsed.statement.sql, version
         found = self._expanded.get(key)
         if found is None:
@@ -157,18 +157,18 @@ class PlanCache:
         return found
 
     async def of_tree(self, node: tree.Node) -> ParsedStatement:
-        """The statement for a tree that was made from a checked statement."""
+        """Builds a ParsedStatement from a syntax tree derived from an already checked statement."""
         return await self._in_thread(lambda: self._of_tree(node))
 
     @property
     def aggregates(self) -> frozenset[str]:
-        """The names of all aggregates."""
+        """The names of all aggregate functions."""
         return self._functions.aggregates
 
     def literal_tree(
         self, parsed: ParsedStatement, values: Sequence[query_pb2.Parameter]
     ) -> tree.Node:
-        """The tree of a statement with literals for its parameters and the clock.
+        """Returns the statement's tree with parameters and the current time replaced by literals.
 
         Raises AlderError: INVALID_ARGUMENT if values and parameters don't match, UNSUPPORTED for a
         PIVOT without IN.
@@ -176,7 +176,7 @@ class PlanCache:
         if parsed.open_pivot is not None:
             raise AlderError(
                 Reason.UNSUPPORTED,
-                "PIVOT without IN is not supported here; say the values by ON … IN (…)",
+                "PIVOT without IN is not supported here; list the values with ON … IN (…)",
             )
         given = parameters.literals(parsed.statement, values)
         nodes = {name: parameters.as_node(value) for name, value in given.items()}
@@ -184,13 +184,13 @@ class PlanCache:
         return parameters.bound(fixed, nodes)
 
     async def values_query(self, pivot: OpenPivot, parsed: ParsedStatement) -> ParsedStatement:
-        """The statement that finds the values of an open PIVOT."""
+        """Returns the statement that queries the values for a PIVOT without an IN list."""
         return await self._in_thread(lambda: self._rewritten(parsed, pivot.values_query))
 
     async def with_values(
         self, pivot: OpenPivot, parsed: ParsedStatement, values: Sequence[str | None]
     ) -> ParsedStatement:
-        """The statement with the values of an open PIVOT. Raises AlderError(LIMIT)."""
+        """Fills in the values of a PIVOT without an IN list. Raises AlderError(LIMIT)."""
         node = open_pivots.with_values(parsed.statement.node, pivot, values)
         return await self._in_thread(lambda: self._rewritten(parsed, node))
 
@@ -202,13 +202,14 @@ class PlanCache:
         states: Mapping[int, State],
         texts: Statistics,
     ) -> Plan | MissingStatistics:
-        """Plans a statement for these schemas. Raises AlderError.
+        """Plans a statement for the collections' current schemas. Raises AlderError.
 
-        If it needs statistics of texts that ``texts`` lacks, the result is the list of these.
+        If the plan needs text statistics that are not in ``texts``, returns the missing ones
+        instead.
         """
         given = parameters.literals(parsed.statement, request.parameters)
         if any(isinstance(value, dict) and memberships.is_list(value) for value in given.values()):
-            # Lists change the form of the conditions that shapes take values out of.
+            # List parameters change the structure of conditions, so the shape can't be shared.
             statement = parsed.statement
             shape = statement_shapes.as_written(statement.sql, statement.node)
             parsed = replace(parsed, shape=shape)
@@ -254,7 +255,7 @@ class PlanCache:
         return await self._plan_for_values(asked, (parsed.shape.text, json.dumps(values), rest))
 
     async def _plan_for_values(self, asked: _PlanRequest, key: object) -> Plan | MissingStatistics:
-        """The plan for exactly these values, which are part of its key in the cache."""
+        """Returns the plan for exactly these values, which are part of its cache key."""
         found = self._plans.get(key)
         if isinstance(found, (Plan, tuple)):
             return found
@@ -302,7 +303,11 @@ class PlanCache:
     def _template(
         self, asked: _PlanRequest, values: Sequence[statement_shapes.Literal]
     ) -> Template | MissingStatistics | str:
-        """A plan for any values of these kinds; or what statistics are missing; or _NO_TEMPLATE."""
+        """Builds a plan template for any values of these kinds.
+
+        Returns the missing text statistics instead if there are any, or _NO_TEMPLATE if the plan
+        depends on the values or the clock.
+        """
         try:
             bound = self._bound(
                 asked, statement_shapes.with_placeholders(asked.parsed.shape, values)
@@ -316,7 +321,7 @@ class PlanCache:
         return Template(self._planned(asked, bound))
 
     def _uncached_plan(self, asked: _PlanRequest) -> tuple[Plan | MissingStatistics, bool]:
-        """The plan, and whether it may be cached: it may not if it depends on the clock."""
+        """Builds a plan. Also returns whether it is cacheable: it is not if it reads the clock."""
         try:
             bound = self._bound(asked, statement_shapes.whole(asked.parsed.shape, asked.values))
         except RecursionError as error:
@@ -339,7 +344,10 @@ class PlanCache:
         return Inliner(self._parser, self._functions.aggregates, below_groups).inlined(bound)
 
     def _names_of(self, schema: Schema, changes: bool) -> Names:
-        """The names of a schema. The cache holds the schema as well, so its id stays unique."""
+        """Returns a schema's column names.
+
+        The cache keeps the schema alive, so its id is unique.
+        """
         key = id(schema), changes
         found = self._names.get(key)
         if found is None:
@@ -362,7 +370,7 @@ class PlanCache:
 
 
 def _distribution(name: str, collection: Collection) -> Distribution:
-    """The distribution of a collection. Rows that DIFF compares are not joined on leaves."""
+    """Describes a collection's distribution. Rows that DIFF compares are never joined on leaves."""
     by = collection.key_path or collection.shard_by_path
     sole = len(collection.shards_by_leaf()) == 1
     as_of = TableName.decode(name).as_of
@@ -372,9 +380,10 @@ def _distribution(name: str, collection: Collection) -> Distribution:
 
 
 def _layouts(distributions: Sequence[Distribution]) -> Hashable:
-    """What plans need to know of where shards are read, so that they outlast moves and failovers.
+    """Summarizes shard placement as a plan cache key that survives moves and failovers.
 
-    For each collection: whether it is on one leaf, and the first one that is placed alike.
+    For each collection it has whether the collection is on one leaf, and the index of the first
+    collection with the same placement.
     """
     slots = [one.slots for one in distributions]
     return tuple((one.sole, slots.index(one.slots)) for one in distributions)

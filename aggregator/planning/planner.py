@@ -1,13 +1,13 @@
-"""Makes plans.
+"""Builds query plans.
 
-The plan classes (:class:`alder.contract.plan_classes.PlanClass`): an aggregate over one collection
-is `partials`, any other SELECT over one collection `rows`. All other statements are `gather`: they
-run here over the rows that leaves send. In them, each inner SELECT that reads one collection alone
-still takes the first class that fits it.
+There are three plan classes (:class:`alder.contract.plan_classes.PlanClass`). An aggregate over one
+collection is `partials`, and any other SELECT over one collection is `rows`. All other statements
+are `gather`: they run on the aggregator over the rows that leaves send. Within them, each inner
+SELECT that reads a single collection still gets the first class that fits it.
 
-Leaves apply the conditions that were pushed down to them, so those are not evaluated again here,
-and columns that only they read are not sent. If the caller asks for `gather`, leaves send rows and
-the statement runs as it was written. That is always right, so tests compare the other classes with
+Leaves apply the conditions that were pushed down, so those are not evaluated again, and columns
+that only they read are not sent. If the caller requests `gather`, leaves send rows and the
+statement runs as it was written. That is always correct, so tests compare the other classes with
 it.
 """
 
@@ -44,7 +44,7 @@ class _Aggregated:
 
 
 class Planner:
-    """Makes plans. Not thread-safe: one thread at a time."""
+    """Builds query plans. It is not thread-safe."""
 
     def __init__(self, parser: Parser, catalog: security.Catalog) -> None:
         self._parser = parser
@@ -52,7 +52,7 @@ class Planner:
         self._types = Types()
 
     def close(self) -> None:
-        """Releases the engine that finds types."""
+        """Closes the DuckDB connection that is used to infer types."""
         self._types.close()
 
     def plan(
@@ -61,7 +61,7 @@ class Planner:
         wanted_class: str,
         distributions: Mapping[str, Distribution] = NO_DISTRIBUTIONS,
     ) -> Plan:
-        """The plan; ``wanted_class`` is the letter of a plan class, or "" for the first that fits.
+        """Builds a plan. ``wanted_class`` is a plan class letter, or "" for the first that fits.
 
         ``distributions``: how collections are distributed over leaves. Raises
         AlderError(INVALID_ARGUMENT) if the wanted class can't run the statement.
@@ -69,7 +69,7 @@ class Planner:
         if wanted_class and wanted_class not in CODES.values():
             raise AlderError(
                 Reason.INVALID_ARGUMENT,
-                f"{wanted_class!r} is no plan class; use a (partials), b (rows) or e (gather)",
+                f"unknown plan class {wanted_class!r}; use a (partials), b (rows) or e (gather)",
             )
         plan = None
         if wanted_class in {"", PlanClass.PARTIALS}:
@@ -153,13 +153,13 @@ class Planner:
         )
 
     def _leaf_order(self, rest: tree.Node, reference: Reference) -> list[tree.Node] | None:
-        """DISTINCT ON, order and limit for the leaves; None if they can't apply all of them."""
+        """Returns the DISTINCT ON, ORDER BY and LIMIT for leaves; None if they can't apply all."""
         if rest["where_clause"] or not scan.picks_rows(rest, self._catalog.aggregates):
             return None
         return scan.top(rest, reference.alias)
 
     def _gather_parts(self, bound: Bound, distributions: Mapping[str, Distribution]) -> Plan:
-        """Class `gather`, with the class that fits it for each inner SELECT over one collection."""
+        """Builds a `gather` plan in which each single-collection subquery gets its best class."""
         made: dict[str, Read] = {}
 
         def part(node: tree.Node) -> tree.Node:
@@ -228,7 +228,9 @@ class Planner:
     def _joined(
         self, bound: Bound, pushed: pushdown.Pushed, plan: Plan, one: broadcast_join.Joined
     ) -> Plan | None:
-        """The plan in which the leaves of one collection join it with all others."""
+        """Builds the plan in which one collection's leaves run the whole join; None if they
+        can't.
+        """
         split = aggregate_plan.split(one.bound, one.big, self._catalog.aggregates, self._parser)
         if split is None:
             return None
@@ -265,9 +267,9 @@ class Planner:
     def _with_reductions(
         self, plan: Plan, bound: Bound, pushed: pushdown.Pushed, whole: Sequence[Read]
     ) -> Plan:
-        """Adds the possible reductions, and fragments that count rows to choose among them.
+        """Adds the possible semi-join reductions, and row count fragments to choose among them.
 
-        ``whole``: the reads that give all rows which meet their conditions.
+        ``whole`` lists the reads that return all rows that meet their conditions.
         """
         columns = {read.table: {name for name, _ in read.columns} for read in whole}
         found = tuple(
@@ -280,7 +282,7 @@ class Planner:
         return replace(plan, reads=self._counting(plan, bound, pushed), reductions=found)
 
     def _counting(self, plan: Plan, bound: Bound, pushed: pushdown.Pushed) -> tuple[Read, ...]:
-        """The reads of a plan; those that give rows also get a fragment that counts them."""
+        """Returns the plan's reads, adding a row count fragment to each one that returns rows."""
         references = {one.table: one for one in bound.bindings.references}
         return tuple(
             read
@@ -311,7 +313,7 @@ class Planner:
         return self._aggregated(Bound(node, bindings, names), distributions)
 
     def _gather_rows(self, bound: Bound) -> Plan:
-        """Class `gather` where leaves send rows only and the statement runs as it was written."""
+        """Builds the plain `gather` plan: leaves send rows, and the statement runs as written."""
         pushed = pushdown.pushed(bound.node, bound.bindings, only_where=True)
         reads = [
             fragments.rows(
@@ -326,7 +328,7 @@ class Planner:
         return self._finished(bound, bound.node, reads)
 
     def _finished(self, bound: Bound, rest: tree.Node, reads: Sequence[Read]) -> Plan:
-        """The statement over the gathered tables, as class `gather`."""
+        """Builds a `gather` plan that runs ``rest`` over the tables gathered by ``reads``."""
         constant = not reads and _is_constant(rest)
         names = bound.bindings.user_names()
         sql = self._parser.to_sql(barriers.sealed(rest))

@@ -1,9 +1,10 @@
 """Removes columns that inner queries select but nothing uses, so that leaves need not send them.
 
-``SELECT *`` in a subquery, a CTE or an EXISTS names every field. If no other part of the statement
-contains the name of an item, the item becomes NULL, so that the positions of the others stay. Names
-are compared over the whole statement, whatever they refer to. So some unused items may be kept, but
-no used one is removed. Nothing is removed if a `*` or a whole row may refer to it.
+``SELECT *`` in a subquery, a CTE or an EXISTS selects every field. If no other part of the
+statement mentions a select item's name, the item is replaced by NULL, which keeps the positions of
+the others. Names are compared across the whole statement, whatever they refer to. So some unused
+items may be kept, but no used one is removed. Nothing is removed if a `*` or a whole-row reference
+may use it.
 """
 
 from collections import Counter
@@ -20,13 +21,16 @@ _ROUNDS_MAX: Final = 16
 
 @dataclass(frozen=True, slots=True)
 class ColumnPruner:
-    """``aggregates``: names of aggregate functions; ``tables``: names of gathered tables."""
+    """Removes unused columns.
+
+    ``aggregates`` names the aggregate functions, and ``tables`` the gathered tables.
+    """
 
     aggregates: frozenset[str]
     tables: frozenset[str]
 
     def pruned(self, query: tree.Node) -> tree.Node:
-        """The statement without unused columns."""
+        """Returns the statement without unused columns."""
         query = self._without_lists(query)
         for _ in range(_ROUNDS_MAX):
             names = self._names(query)
@@ -37,7 +41,7 @@ class ColumnPruner:
         return query
 
     def _without_lists(self, query: tree.Node) -> tree.Node:
-        """Removes the select lists of EXISTS, which only asks whether there are rows."""
+        """Removes the select lists of EXISTS subqueries, which only test whether rows exist."""
 
         def change(node: tree.Node) -> tree.Node:
             node = tree.mapped(node, change)
@@ -52,7 +56,7 @@ class ColumnPruner:
         return change(query)
 
     def _without_items(self, query: tree.Node, names: Counter[str]) -> tree.Node:
-        """Puts NULL for the unused items of subqueries and CTEs."""
+        """Replaces the unused select items of subqueries and CTEs by NULL."""
 
         def change(node: tree.Node) -> tree.Node:
             node = tree.mapped(node, change)
@@ -92,7 +96,7 @@ class ColumnPruner:
         )
 
     def _names(self, query: tree.Node) -> Counter[str] | None:
-        """How often each name occurs, in lower case; None if a `*` or a row may mean any name."""
+        """Counts each lowercase name. None if a `*` or whole-row reference may use any column."""
         names: Counter[str] = Counter()
         stars = 0
         tables: set[str] = set()
@@ -124,7 +128,7 @@ class ColumnPruner:
 
 
 def _names_in(node: tree.Node) -> list[str]:
-    """The names in an expression, qualifiers too, lower case."""
+    """Returns the column names and qualifiers in an expression, in lowercase."""
     return [
         name.lower()
         for part in tree.walk(node)
@@ -142,7 +146,7 @@ def _reads_alias(parts: Iterable[tree.Node], items: Iterable[tree.Node]) -> bool
 
 
 def _inside(item: tree.Node) -> Iterable[tree.Node]:
-    """The parts of an item; none if the item is just a column."""
+    """Returns the nodes of a select item's expression, or none if the item is just a column."""
     return () if item["type"] == "COLUMN_REF" else tree.walk(item)
 
 

@@ -1,10 +1,10 @@
-"""Shapes: one plan for all statements that differ only in values compared with columns.
+"""Statement shapes, which let statements that differ only in WHERE values share one plan.
 
-A value is taken out of the WHERE if it stands alone on one side of a comparison, with a column on
-the other side whose type takes every value of that kind. The statement is planned with a
-placeholder instead, and each query fills in its own values. A placeholder is an ordinary literal
-that the statement contains nowhere else, so the planner needs no special case. Any other value may
-influence the plan, so it stays in the statement.
+A value is extracted from the WHERE if it is one whole side of a comparison, and the other side is a
+column whose type accepts every value of that kind. The statement is planned with a placeholder
+instead, and each query fills in its own values. A placeholder is an ordinary literal that occurs
+nowhere else in the statement, so the planner needs no special case. Any other value may influence
+the plan, so it stays in the statement.
 """
 
 import json
@@ -22,7 +22,7 @@ from aggregator.values.families import spelled_time
 from alder.v1 import leaf_pb2
 
 Literal = tuple[str, str]
-"""Kind and text of a literal, as from :func:`aggregator.statement.tree.literal`."""
+"""The kind and text of a literal, as returned by :func:`aggregator.statement.tree.literal`."""
 
 SLOTS_MAX: Final = 10_000
 _COMPARISONS: Final = frozenset(
@@ -47,15 +47,19 @@ _INTEGER_MAX: Final = 1 << 53
 _PLACEHOLDER: Final = re.compile(
     rf"""(['"]){_TEXT_PLACEHOLDER}(\d+)\1|\b{_NUMBER_PLACEHOLDER // 10_000}(\d{{4}})\b"""
 )
-"""Numbers that are placeholders or values are exact as DOUBLE, so they all compare alike."""
+"""Matches placeholders.
+
+Numeric placeholders and the values that replace them are all exact as DOUBLE, so they behave the
+same in comparisons.
+"""
 
 
 @dataclass(frozen=True, slots=True)
 class Shape:
-    """A statement without some of its values; equal shapes have equal ``text``.
+    """A statement with some of its values extracted. Equal shapes have equal ``text``.
 
-    ``values``: what was taken out: literals, or names of parameters. ``parameters``: the names of
-    those that occur elsewhere, too.
+    ``values``: the extracted literals or parameter names. ``parameters``: the names of the
+    parameters that remain in the statement.
     """
 
     text: str
@@ -65,7 +69,7 @@ class Shape:
 
 
 def shape_of(sql: str, node: tree.Node) -> Shape:
-    """The shape of a statement."""
+    """Returns the shape of a statement, by extracting the values from its WHERE."""
     where = node.get("where_clause")
     values: list[Literal | str] = []
     if node.get("type") == "SELECT_NODE" and where is not None:
@@ -73,18 +77,18 @@ def shape_of(sql: str, node: tree.Node) -> Shape:
     if not values or len(values) > SLOTS_MAX:
         return as_written(sql, node)
     text = json.dumps(_without_places(taken))
-    if holds_placeholder(text):  # Escapes could hide it in the SQL.
+    if holds_placeholder(text):  # Check the tree, because escapes could hide it in the SQL.
         return as_written(sql, node)
     return Shape(text, taken, tuple(values), _parameters(taken))
 
 
 def as_written(sql: str, node: tree.Node) -> Shape:
-    """The shape that stands for one statement alone."""
+    """Returns a shape with no values extracted, which matches only this exact statement."""
     return Shape(sql, node, (), _parameters(node))
 
 
 def kinds(values: Sequence[Literal]) -> str | None:
-    """The kinds of the values, on which the plan depends; None if it may depend on more."""
+    """Encodes the values' kinds as a cache key. None if the plan may depend on a value itself."""
     return "".join([kind[0] for kind, _ in values]) if all(map(_can_be_replaced, values)) else None
 
 
@@ -99,12 +103,12 @@ def _lookalikes(text: str) -> int:
 
 
 def with_placeholders(shape: Shape, values: Sequence[Literal]) -> tree.Node:
-    """The statement with a placeholder for each value."""
+    """Returns the shape's syntax tree with a placeholder for each extracted value."""
     return _filled(shape, lambda slot: _placeholder(slot, values[slot][0]))
 
 
 def whole(shape: Shape, values: Sequence[Literal | tree.Node]) -> tree.Node:
-    """The statement with its values."""
+    """Returns the shape's syntax tree with the given values filled in."""
 
     def value(slot: int) -> tree.Node:
         found = values[slot]
@@ -114,9 +118,10 @@ def whole(shape: Shape, values: Sequence[Literal | tree.Node]) -> tree.Node:
 
 
 def fits_any_value(bound: Bound) -> bool:
-    """True if each placeholder is compared with a column that takes any value of its kind.
+    """True if each placeholder is compared with a column that accepts any value of its kind.
 
-    Binding makes new texts and names. A value that was filled into one would be read as SQL.
+    It is also false if binding copied a placeholder into a new string or name, where a filled-in
+    value would be interpreted as SQL.
     """
     placeholders = sum(_slot_of(part) is not None for part in tree.walk(bound.node))
     return placeholders == _lookalikes(json.dumps(bound.node)) and all(
@@ -128,7 +133,7 @@ def fits_any_value(bound: Bound) -> bool:
 
 
 class Template:
-    """A plan with placeholders."""
+    """A cached plan with placeholders, which each query fills with its own values."""
 
     def __init__(self, plan: Plan) -> None:
         self._plan = plan
@@ -141,7 +146,7 @@ class Template:
         self._colocated = [(table, Template(other)) for table, other in plan.colocated]
 
     def filled(self, values: Sequence[Literal]) -> Plan:
-        """The plan for these values, which have the same kinds as the placeholders."""
+        """Returns the plan for these values, which must have the placeholders' kinds."""
         quoted = [_in_sql(value) for value in values]
         in_json = [_in_json(value) for value in values]
         reads = tuple(
@@ -162,7 +167,7 @@ class Template:
 
 
 class _Text:
-    """A text, split at its placeholders."""
+    """A string that is split at its placeholders, so that it can be filled in quickly."""
 
     def __init__(self, text: str) -> None:
         self._parts: list[str] = []
@@ -176,7 +181,7 @@ class _Text:
 
     @property
     def slot(self) -> int | None:
-        """The number of the placeholder if it is all of the text."""
+        """The placeholder's number if the whole string is one placeholder, else None."""
         return self._slots[0] if self._parts == ["", "", ""] else None
 
     def filled(self, values: Sequence[str]) -> str:
@@ -186,7 +191,7 @@ class _Text:
 
 
 class _Terms:
-    """Terms for indexes with placeholders among their values."""
+    """Index terms that have placeholders among their values."""
 
     def __init__(self, terms: Sequence[leaf_pb2.Term]) -> None:
         self._texts = [[_Text(value) for value in term.values_json] for term in terms]
@@ -226,7 +231,7 @@ class _Fragment:
 
 
 def _without_texts(fragment: leaf_pb2.Fragment) -> leaf_pb2.Fragment:
-    """The fragment without the fields that are filled in."""
+    """Returns a copy of the fragment with the SQL and term values cleared, to be filled in."""
     bare = leaf_pb2.Fragment()
     bare.CopyFrom(fragment)
     bare.ClearField("sql")
@@ -238,7 +243,7 @@ def _without_texts(fragment: leaf_pb2.Fragment) -> leaf_pb2.Fragment:
 
 
 def _without_values(node: tree.Node, values: list[Literal | str]) -> tree.Node:
-    """A condition with numbered slots in the place of its values, which go to ``values``."""
+    """Replaces a condition's values by numbered slots, and appends the values to ``values``."""
 
     def take(child: tree.Node) -> tree.Node:
         value = tree.literal(child) or child.get("identifier")
@@ -273,7 +278,7 @@ def _is_name(node: tree.Node) -> bool:
 
 
 def _pairs(node: tree.Node) -> list[tuple[tree.Node, tree.Node]]:
-    """The two sides of each comparison in a node, both ways round."""
+    """Returns the (possible column, possible value) operand pairs of a comparison node."""
     match str(node.get("type")):
         case "COMPARE_IN":
             first, *others = node["children"]

@@ -49,7 +49,7 @@ def test_a_query_that_exceeds_memory_spills_and_returns_the_same_result(spilling
 
 
 def test_spill_size_is_limited_and_the_engine_stays_usable(spilling: Engine) -> None:
-    with pytest.raises(AlderError, match="more room on disk than") as caught:
+    with pytest.raises(AlderError, match="more disk space than") as caught:
         answer(spilling, SORTED.format(4_000_000))
     assert caught.value.reason is Reason.LIMIT
     assert answer(spilling, "SELECT 1 AS one").to_pylist() == [{"one": 1}]
