@@ -1,9 +1,9 @@
 """The leaf as a service: what tailers and aggregators call.
 
-`Leaf` creates the parts of a leaf, starts and stops them, and hands each call to the module of its
-kind in `leaf/calls/`. The event loop only decides and waits. RocksDB, Arrow and DuckDB run on
-worker threads. Pushes, queries and maintenance have threads of their own, so that a slow query
-delays no push.
+`Leaf` creates the parts of a leaf, starts and stops them, and dispatches each request to its module
+in `leaf/calls/`. The event loop only decides and waits. RocksDB, Arrow and DuckDB run on worker
+threads. Pushes, queries and maintenance have separate thread pools, so that a slow query delays no
+push.
 """
 
 import asyncio
@@ -54,7 +54,7 @@ from leaf.shard.shard import Shard
 
 
 class Leaf:
-    """Implements :class:`alder.contract.interfaces.LeafClient`."""
+    """A leaf node. Implements :class:`alder.contract.interfaces.LeafClient`."""
 
     shares_memory = True
 
@@ -71,12 +71,12 @@ class Leaf:
         peers: Peers | None = None,
         checkpoints: str = "",
     ) -> None:
-        """``history`` tells whether a damaged shard can be built again (default: it always can).
+        """``history`` reports whether a damaged shard can be rebuilt (default: always).
 
-        ``disk_free_bytes`` tells the room on the disk (default: asks the operating system).
-        ``documents`` makes columns of patched documents; without it, collections of patches are
-        refused. ``peers`` finds the leaves from which replicas are copied. ``checkpoints`` is the
-        directory or bucket for regular checkpoints.
+        ``disk_free_bytes`` returns the free disk space (default: from the operating system).
+        ``documents`` decodes patched documents into columns; without it, collections that use merge
+        patches are rejected. ``peers`` finds the leaves from which replicas are copied.
+        ``checkpoints`` is the directory or bucket for regular checkpoints.
         """
         settings = settings or LeafSettings()
         history = history or WholeHistory()
@@ -183,7 +183,7 @@ class Leaf:
         )
 
     async def start(self) -> None:
-        """Opens the shards that the snapshot places here, and follows it from now on."""
+        """Opens the shards that the catalog places here, and starts the background tasks."""
         self._directory.mkdir(parents=True, exist_ok=True)
         self._workers.remove_leftovers()
         await self._staging.remove_leftovers()
@@ -218,21 +218,21 @@ class Leaf:
             self._readiness.changed()
 
     def open_shards(self) -> Mapping[ShardKey, Shard]:
-        """The open shards that queries may name, for a publisher."""
+        """The open shards that queries may read, for publishing to query processes."""
         joins = self._shards.placement.joins
         return {key: shard for key, shard in self._shards.all().items() if not joins(key)}
 
     def watch(self, changed: Callable[[], object]) -> None:
-        """Has a function called after each push, seal and merge, and when shards come or go."""
+        """Sets the callback for each push, seal and merge, and for added or removed shards."""
         self._readiness.on_change = changed
 
     @property
     def generation(self) -> int:
-        """Grows with each start of the leaf, which tells it to the catalog; 0 until it started."""
+        """The leaf's start counter, which it reports to the catalog; 0 before it has started."""
         return self._shards.generation
 
     async def close(self) -> None:
-        """Refuses new calls, waits for those that run, then syncs and closes every shard."""
+        """Rejects new requests, waits for running ones, then syncs and closes every shard."""
         self._readiness.close()
         for task in self._tasks:
             task.cancel()
@@ -254,7 +254,7 @@ class Leaf:
     async def apply(
         self, request: PushFields, timeout_s: float | None = None
     ) -> leaf_pb2.ApplyResponse:
-        """Applies a push to each of its shards. Each shard accepts or refuses its part alone."""
+        """Applies a push to its shards. Each shard accepts or rejects its part independently."""
         return await self._pushes.apply(request)
 
     async def positions(
@@ -262,19 +262,18 @@ class Leaf:
     ) -> leaf_pb2.PositionsResponse:
         """Positions and schema of shards, after waiting until they reach ``min_positions``.
 
-        Raises AlderError where a shard asked for is not open: NOT_OWNER where it does not belong
-        here, else why.
+        Raises AlderError if a requested shard is not open: NOT_OWNER if it does not belong here,
+        otherwise the error from opening it.
         """
         return await self._fragments.positions(request, timeout_s)
 
     async def execute(
         self, request: leaf_pb2.FragmentRequest, timeout_s: float | None = None
     ) -> AsyncIterator[leaf_pb2.FragmentResponse]:
-        """Runs a fragment at a cut, and streams its answer.
+        """Runs a fragment at a cut, and streams its result.
 
-        Raises AlderError: NOT_OWNER for a shard that is not here, UNAVAILABLE
-        where a shard does not reach the cut in time, DEADLINE, and what
-        :func:`leaf.query.executor.run_fragment` raises.
+        Raises AlderError: NOT_OWNER for a shard that is not here, UNAVAILABLE if a shard does not
+        reach the cut in time, DEADLINE, and the errors of :func:`leaf.query.executor.run_fragment`.
         """
         responses = await self._fragments.run(request, timeout_s, False, fragment_responses)
         for response in responses:
@@ -287,25 +286,25 @@ class Leaf:
         timeout_s: float | None = None,
         unfinished: bool = False,
     ) -> FragmentAnswer:
-        """Runs a fragment for a caller in this process, who gets the table by reference.
+        """Runs a fragment for a caller in this process, which gets the table by reference.
 
-        ``take`` is told its size first. ``unfinished``: the answer may also be the rows that the
-        fragment reads; the caller then runs the fragment over them. Raises what :meth:`execute`
-        raises.
+        ``take`` is first called with the table's size. If ``unfinished`` is set, the result may be
+        the fragment's input rows instead, and the caller then runs the fragment over them. Raises
+        the same errors as :meth:`execute`.
         """
         return await self._fragments.answer(request, take, timeout_s, unfinished)
 
     async def list_quarantine(
         self, request: quarantine_pb2.ShardQuarantineRequest, timeout_s: float | None = None
     ) -> AsyncIterator[common_pb2.QuarantinedRecord]:
-        """Records in quarantine, of each shard by source, partition and offset."""
+        """Yields each shard's quarantined records, ordered by source, partition and offset."""
         async for record in self._quarantine.list(request):
             yield record
 
     async def redrive(
         self, request: quarantine_pb2.LeafRedriveRequest, timeout_s: float | None = None
     ) -> quarantine_pb2.LeafRedriveResponse:
-        """Applies records that were in quarantine, and tells which were refused again."""
+        """Applies records that were quarantined, and reports those that were refused again."""
         self._readiness.check_open()
         self._maintenance.check_disk_room()
         with self._copies.redriving():
@@ -321,7 +320,7 @@ class Leaf:
     async def describe(
         self, request: leaf_pb2.DescribeLeafRequest, timeout_s: float | None = None
     ) -> leaf_pb2.DescribeLeafResponse:
-        """Sizes and state of caches and serving shards. A damaged one is given to the repair."""
+        """Describes the caches and serving shards. Damaged shards are reported for repair."""
         collections = self._follower.snapshot.collections.values()
         names = {collection.collection_id: collection.name for collection in collections}
         epochs = {
@@ -351,7 +350,7 @@ class Leaf:
         )
 
     async def samples(self) -> list[Sample]:
-        """Replicas and caches for Prometheus."""
+        """The replica and cache metrics, as Prometheus samples."""
         shards, catalog = self.open_shards(), self._follower.snapshot
         of_shards = await asyncio.to_thread(shard_samples, shards, catalog)
         return [*of_shards, *cache_samples(self._caches())]
@@ -372,7 +371,7 @@ class Leaf:
         return await self._replicas.report(request)
 
     def problems(self) -> list[common_pb2.Problem]:
-        """What is wrong with the serving replicas here."""
+        """The current problems of the serving replicas and of checkpoint uploads."""
         of_uploads = self._uploads.problems() if self._uploads else []
         return self._repair.problems(self._node_id) + of_uploads
 
@@ -388,9 +387,9 @@ class Leaf:
     async def keep_partials(
         self, request: leaf_pb2.KeepPartialsRequest, timeout_s: float | None = None
     ) -> leaf_pb2.KeepPartialsResponse:
-        """Has the partials of an accelerated view kept on disk, one per sealed segment.
+        """Starts storing an accelerated view's partials on disk, one per sealed segment.
 
-        Raises AlderError: NOT_OWNER, UNAVAILABLE where a shard can't be written.
+        Raises AlderError: NOT_OWNER, or UNAVAILABLE if a shard can't be written.
         """
         kept = await keep_partials(
             request, self._shards, self._readiness, self._maintenance_threads

@@ -1,1 +1,1 @@
-"""One module per kind of call: it waits for the shards, keeps them open, and runs on a thread."""
+"""One module per kind of request. Each waits for its shards, holds them, and uses a thread."""

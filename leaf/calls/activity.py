@@ -1,4 +1,4 @@
-"""What shards were busy with of late: for how long, and with which fragments."""
+"""Tracks the recent load of shards, and the fragments that recently ran on them."""
 
 import math
 import threading
@@ -16,20 +16,23 @@ FRAGMENTS_MAX: Final = 16
 
 
 class Activity:
-    """Time is measured on any thread; fragments belong to the event loop."""
+    """The recent load and fragments of a leaf's shards.
+
+    Work may be timed on any thread. Fragments must be recorded and read on the event loop.
+    """
 
     def __init__(self, clock: Callable[[], float] = time.monotonic) -> None:
         self._clock = clock
         self._lock = threading.Lock()
         self._loads: dict[ShardKey, tuple[float, float]] = {}
-        """An exponential moving average, and the time that it stands for."""
+        """For each shard, an exponential moving average of its load, and when it was updated."""
         self._fragments: dict[int, deque[leaf_pb2.Fragment]] = defaultdict(
             lambda: deque(maxlen=FRAGMENTS_MAX)
         )
 
     @contextmanager
     def working_on(self, keys: Collection[ShardKey]) -> Iterator[None]:
-        """Shares the time of some work evenly among its shards."""
+        """Times the ``with`` block and divides the time evenly among the given shards."""
         begun_s = self._clock()
         try:
             yield
@@ -41,17 +44,17 @@ class Activity:
                     self._loads[key] = self.load(key) + share, now_s
 
     def load(self, key: ShardKey) -> float:
-        """Seconds of work per second."""
+        """The shard's recent load, in seconds of work per second."""
         load, at_s = self._loads.get(key, (0.0, -math.inf))
         return load * math.exp((at_s - self._clock()) / WINDOW_S)
 
     def note(self, request: leaf_pb2.FragmentRequest) -> None:
-        """Remembers the fragment of a call, unless rows come along with it."""
+        """Remembers a request's fragment, unless it has input tables, keys or a join."""
         fragment, joined = request.fragment, request.HasField("joined")
         if not (fragment.inputs or fragment.key_filters or request.groups.keys or joined):
             self._fragments[request.collection_id].append(fragment)
 
     def fragments(self, collection_id: int) -> Sequence[leaf_pb2.Fragment]:
-        """The latest fragments over a collection, each once."""
+        """The distinct fragments that most recently ran on a collection."""
         noted = self._fragments.get(collection_id, ())
         return list({one.SerializeToString(): one for one in noted}.values())

@@ -1,4 +1,4 @@
-"""Takes checkpoints of shards, one after the other; pushes wait only for that of their shard."""
+"""Takes checkpoints of shards one at a time. A push waits only for its own shard's checkpoint."""
 
 import math
 import time
@@ -22,7 +22,7 @@ from leaf.shard.shard import Shard
 
 @dataclass(slots=True)
 class CheckpointCalls:
-    """What a leaf puts into a checkpoint."""
+    """Takes the checkpoints of a leaf's shards, and tracks redrives that could invalidate them."""
 
     shards: Shards
     readiness: Readiness
@@ -32,7 +32,7 @@ class CheckpointCalls:
 
     @contextmanager
     def redriving(self) -> Iterator[None]:
-        """Notes a redrive. It moves records between shards, so their checkpoints may not fit."""
+        """Marks a running redrive, which can make checkpoints of several shards inconsistent."""
         self._redrives += 1
         try:
             yield
@@ -42,15 +42,15 @@ class CheckpointCalls:
 
     @property
     def since_redrive_s(self) -> float:
-        """0 while one runs; infinite if there was none."""
+        """Seconds since the last redrive ended: 0 while one runs, infinite if there was none."""
         return 0 if self._redrives else time.monotonic() - self._redriven_s
 
     async def take(
         self, request: backup_pb2.HoldCheckpointRequest, target: Path
     ) -> backup_pb2.Checkpoint:
-        """Lays the shards out in ``target`` as they are in the leaf's directory.
+        """Writes checkpoints of the shards to ``target``, in the layout of a leaf's directory.
 
-        Raises AlderError where a shard is not open or can't be copied, and OSError.
+        Raises OSError, or AlderError if a shard is not open or can't be copied.
         """
         checkpoint = backup_pb2.Checkpoint()
         wanted = {(one.collection_id, one.shard): one.complete for one in request.shards}

@@ -1,9 +1,10 @@
-"""The calls of a query: where shards stand, and a fragment over them.
+"""The requests of a query: reading shard positions, and running a fragment.
 
-Each collection that a fragment reads is read from the shards and at the cut that the call names for
-it (I4, I6). A shard has the same slots in every epoch, so the caller's may be any. All shards stay
-open until the answer is made. If one is missing or is being built again, the call fails, because an
-answer without its rows would be wrong (I5). If one turns out to be damaged, the repair is told.
+Each collection that a fragment reads is read from exactly the shards and at the cut that the
+request names (invariants I4, I6). A shard has the same slots in every epoch, so the caller may use
+any epoch. All shards stay open until the response is built. If one is missing or is being rebuilt,
+the request fails, because a result without its rows would be wrong (I5). A shard that turns out to
+be damaged is reported for repair.
 """
 
 import asyncio
@@ -53,7 +54,7 @@ class _CollectionRead:
 
 
 class FragmentCalls:
-    """Runs what aggregators ask of the shards of a leaf."""
+    """Serves aggregators' position and fragment requests on the shards of a leaf."""
 
     def __init__(
         self,
@@ -65,7 +66,7 @@ class FragmentCalls:
         activity: Activity,
         settings: LeafSettings,
     ) -> None:
-        """``on_error`` is told the error of a call on some shards, and gives the one to raise."""
+        """``on_error`` gets a request's error and its shards, and returns the error to raise."""
         self._shards = shards
         self._readiness = readiness
         self._on_error = on_error
@@ -77,7 +78,7 @@ class FragmentCalls:
     async def positions(
         self, request: leaf_pb2.PositionsRequest, timeout_s: float | None
     ) -> leaf_pb2.PositionsResponse:
-        """Where shards stand, once they have reached what is asked for or the wait is over."""
+        """Reports the shards' positions, after waiting for them to reach ``min_positions``."""
         self._readiness.check_open()
         wanted = PositionVector.from_proto(request.min_positions)
         keys = await self._readiness.wait_for_shards(request.collection_id, request.shards)
@@ -99,7 +100,7 @@ class FragmentCalls:
         timeout_s: float | None,
         unfinished: bool,
     ) -> FragmentAnswer:
-        """Runs a fragment for a caller in this process; ``take`` is told the size of its answer."""
+        """Runs a fragment for a caller in this process; ``take`` gets the result's size."""
         answer = await self.run(request, timeout_s, unfinished, fragment_answer)
         take(answer.size_bytes)
         return answer
@@ -111,15 +112,15 @@ class FragmentCalls:
         unfinished: bool,
         respond: Callable[[FragmentResult, float], T],
     ) -> T:
-        """Runs a fragment and returns what ``respond`` makes of the result.
+        """Runs a fragment, passes the result to ``respond``, and returns what that returns.
 
-        ``respond`` gets the result and the time at which the call came, in seconds. It runs on the
-        thread of the fragment. ``unfinished``: the result may also be the rows that the fragment
-        reads; the caller then runs the fragment over them.
+        ``respond`` runs on the fragment's thread, and also gets the request's arrival time in
+        seconds. If ``unfinished`` is set, the result may be the fragment's input rows instead, and
+        the caller then runs the fragment over them.
 
-        Raises AlderError: NOT_OWNER, UNAVAILABLE, DEADLINE, and what :func:`run_fragment` raises.
+        Raises AlderError: NOT_OWNER, UNAVAILABLE, DEADLINE, and the errors of :func:`run_fragment`.
         """
-        # An aggregator in this process has set the id, and logs the query itself.
+        # If the query id is already set, an aggregator in this process logs the query.
         with (
             server_span("alder.fragment", request.traceparent, request.query_id) as span,
             nullcontext() if QUERY_ID.get() == request.query_id else _logged(request),
@@ -176,10 +177,10 @@ class FragmentCalls:
         named = partial(readiness.collection, requested.collection, requested.collection_id)
         await readiness.wait_for(lambda: named() is not None, self._settings.follow_wait_s)
         collection = named()
-        # Without their numbers, only the epoch says which shards are meant.
+        # If the request lists no shard numbers, only the epoch identifies the shards.
         if collection is None or not (requested.shards or collection.epoch == requested.epoch):
             raise readiness.not_owner(requested.collection)
-        # Before the wait, so that the caller can turn to another replica at once.
+        # Check before waiting, so that the caller can switch to another replica at once.
         check_complete({key: shard for key in keys if (shard := self._shards.get(key))})
         if cut is not None:
             both = cut if except_at is None else cut.merged(except_at)
@@ -235,7 +236,7 @@ class FragmentCalls:
 
 @contextmanager
 def _logged(request: leaf_pb2.FragmentRequest) -> Iterator[None]:
-    """Logs how a fragment ends. All lines of its task get the id of its query."""
+    """Logs the outcome of a fragment, and tags the task's log lines with the query id."""
     QUERY_ID.set(request.query_id)
     begun_s = time.monotonic()
 
@@ -249,13 +250,13 @@ def _logged(request: leaf_pb2.FragmentRequest) -> Iterator[None]:
         log(level_of(error), f"failed: {error}")
         raise
     except asyncio.CancelledError:
-        log(logging.INFO, "ended: its aggregator no longer waits for it")
+        log(logging.INFO, "was cancelled: its aggregator no longer waits for it")
         raise
-    log(logging.DEBUG, "was answered")
+    log(logging.DEBUG, "succeeded")
 
 
 def fragment_tools(settings: LeafSettings) -> FragmentTools:
-    """The engine and the caches with which fragments run. The engine is to be closed."""
+    """Creates the DuckDB pool and the caches for fragments. The caller must close the pool."""
     engine, partials = Engine(settings.query_memory_bytes), PartialCache(settings.partials_bytes)
     kernels = Kernels(engine, partials, settings.codes_bytes, settings.dictionary_bytes)
     return FragmentTools(

@@ -1,7 +1,7 @@
-"""CHECK INDEX calls: compare the indexes of a leaf's shards with scans.
+"""CHECK INDEX requests, which compare the indexes of a leaf's shards with scans.
 
-A check reads much, so one runs at a time. A shard in which it finds damage is given to the repair,
-like one in which a query finds damage.
+A check reads a lot, so only one runs at a time. If it finds damage, the shard is reported for
+repair, just as if a query had found it.
 """
 
 import asyncio
@@ -21,13 +21,13 @@ from leaf.settings import LeafSettings
 from leaf.verify.index_check import CheckContext, check_shards
 
 CHECK_SHARE_OF_DEADLINE: Final = 0.8
-"""What of its deadline a check uses, so that what it found still arrives."""
+"""The fraction of its deadline that a check may use, so that its findings arrive in time."""
 CHECKED_VALUES_MAX: Final = 16
-"""Values of each field and segment that a check searches for."""
+"""How many values of each field and segment a check searches for."""
 
 
 class IndexCheckCalls:
-    """Runs checks on the threads of queries."""
+    """Runs index checks on the query threads."""
 
     def __init__(
         self,
@@ -49,7 +49,7 @@ class IndexCheckCalls:
     async def check(
         self, request: leaf_pb2.CheckIndexRequest, timeout_s: float | None
     ) -> leaf_pb2.CheckIndexResponse:
-        """Checks the shards that are asked for. Raises AlderError: NOT_OWNER, DEADLINE."""
+        """Checks the indexes of the requested shards. Raises NOT_OWNER or DEADLINE."""
         self._readiness.check_open()
         keys = await self._readiness.wait_for_shards(request.collection_id, request.shards)
         limit_s = self._settings.check_time_s_max

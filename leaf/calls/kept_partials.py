@@ -1,4 +1,4 @@
-"""The call by which an aggregator has the partials of an accelerated view kept on disk."""
+"""The request with which an aggregator makes a leaf store an accelerated view's partials."""
 
 from concurrent.futures import Executor
 from functools import partial
@@ -15,7 +15,7 @@ async def keep_partials(
     readiness: Readiness,
     threads: Executor,
 ) -> leaf_pb2.KeepPartialsResponse:
-    """Tells each shard what to keep, and counts the segments that have it."""
+    """Stores a view's fragments in each shard, and reports how many partials are ready."""
     readiness.check_open()
     keys = await readiness.wait_for_shards(request.collection_id, [])
     ready = total = 0

@@ -1,8 +1,8 @@
-"""Calls of `alder verify`, which compares a shard with one that is built anew from the log.
+"""The requests of `alder verify`, which compares a shard with one rebuilt from the log.
 
-They give digests of what is stored, and of the rows that meet some predicates. To read all of a
-shard takes a while, so this runs on the threads of queries and ends with its deadline. Digests
-that the controller asks for in the background take turns on a thread of their own.
+They return digests of the stored data, and of the rows that meet given predicates. Reading a whole
+shard takes a while, so this runs on the query threads and stops at its deadline. Background digest
+requests from the controller run one at a time on a separate thread.
 """
 
 from collections.abc import Callable, Sequence
@@ -47,11 +47,11 @@ from leaf.verify.range_digests import (
 
 T = TypeVar("T")
 DOCUMENT_CHARACTERS_MAX: Final = 16_384
-"""Characters of a document that an answer contains; the rest is cut off."""
+"""Documents in a response are truncated to this many characters."""
 DAMAGES_MAX: Final = 100
-"""Damaged blocks that one answer lists."""
+"""The maximum number of damaged blocks that one response lists."""
 ROWS_MAX: Final = 4_096
-"""Rows that one answer lists."""
+"""The maximum number of rows that one response lists."""
 
 
 class ProofCalls:
@@ -65,7 +65,7 @@ class ProofCalls:
         threads: Executor,
         tools: FragmentTools,
     ) -> None:
-        """``threads`` are those of queries."""
+        """``threads`` is the leaf's pool of query threads."""
         self._shards = shards
         self._readiness = readiness
         self._repair = repair
@@ -79,7 +79,7 @@ class ProofCalls:
         """Digests of what a shard stores, by ranges of offsets.
 
         Raises AlderError: NOT_OWNER, UNAVAILABLE, DEADLINE, OUT_OF_RANGE for a cut before the
-        shard's history, LIMIT for more rows than are named in one call.
+        shard's history, LIMIT for more rows than one response may list.
         """
         at = PositionVector.from_proto(request.at) if request.HasField("at") else None
 
@@ -108,14 +108,15 @@ class ProofCalls:
     async def probe(
         self, request: proof_pb2.ProbeRequest, timeout_s: float | None = None
     ) -> proof_pb2.ProbeResponse:
-        """For each condition the number and the digest of the rows that meet it.
+        """For each condition, the count and the digest of the rows that meet it.
 
         Raises AlderError: NOT_OWNER, UNAVAILABLE, DEADLINE, LIMIT for too many conditions.
         """
         at = PositionVector.from_proto(request.at)
         if len(request.conditions) > CONDITIONS_MAX:
             raise AlderError(
-                Reason.LIMIT, f"one call takes {CONDITIONS_MAX} conditions; ask for fewer at once"
+                Reason.LIMIT,
+                f"a request may have at most {CONDITIONS_MAX} conditions; send fewer at once",
             )
 
         def answer(
@@ -160,7 +161,7 @@ class ProofCalls:
     async def conditions(
         self, collection: str, key: ShardKey, seed: int, count: int
     ) -> list[Condition]:
-        """Conditions made of values that a shard has. Raises AlderError: NOT_OWNER, CORRUPT."""
+        """Builds conditions from values that a shard stores. Raises NOT_OWNER or CORRUPT."""
 
         def answer(shard: Shard, view: ShardView, cancellation: Cancellation) -> list[Condition]:
             return sample_conditions(view, shard.keyed, seed, count)
@@ -176,9 +177,9 @@ class ProofCalls:
         timeout_s: float | None,
         background: bool = False,
     ) -> T:
-        """Runs a call on a shard that has reached ``at``, and stays open meanwhile.
+        """Waits until a shard has reached ``at``, and runs ``call`` while holding it open.
 
-        Raises AlderError: NOT_OWNER, UNAVAILABLE, DEADLINE, and what the call raises.
+        Raises AlderError: NOT_OWNER, UNAVAILABLE, DEADLINE, and the errors of ``call``.
         """
         self._readiness.check_open()
         collection_id, number = key
@@ -196,7 +197,7 @@ class ProofCalls:
 
 
 def ranges_of(messages: Sequence[proof_pb2.OffsetRange]) -> list[Range]:
-    """The ranges of a request, cut off at the smallest and largest offset that there can be."""
+    """The offset ranges of a request, clamped to the range of valid offsets."""
     return [
         Range(
             (one.source, one.partition),
@@ -233,7 +234,7 @@ def _range_digest(sums: RangeSums) -> proof_pb2.RangeDigest:
 
 
 def _stored_rows(view: ShardView, report: RangeReport) -> list[proof_pb2.StoredRow]:
-    """By source, partition and offset. Raises AlderError(LIMIT)."""
+    """The report's rows as messages, sorted by log position. Raises AlderError(LIMIT)."""
     found: dict[int, proof_pb2.StoredRow] = {}
 
     def at(row_id: int) -> proof_pb2.StoredRow:
@@ -256,7 +257,8 @@ def _stored_rows(view: ShardView, report: RangeReport) -> list[proof_pb2.StoredR
     rows = [*found.values(), *map(_quarantined, report.quarantined)]
     if len(rows) > ROWS_MAX:
         raise AlderError(
-            Reason.LIMIT, f"one call names {ROWS_MAX} rows; ask for shorter ranges of offsets"
+            Reason.LIMIT,
+            f"a response may list at most {ROWS_MAX} rows; request shorter offset ranges",
         )
     return sorted(rows, key=lambda row: (row.source, row.partition, row.offset, row.ordinal))
 
@@ -293,7 +295,7 @@ def _by_stream(mine: RowIds) -> list[RowIds]:
 
 
 def _between(view: ShardView, mine: RowIds) -> proof_pb2.OffsetRange:
-    """The offsets within which row ids of one stream, which ascend, lie."""
+    """The offset range that contains the given ascending row ids of one stream."""
     source, partition = view.streams[int(streams_of(mine[:1])[0])]
     first, last = view.streams.offsets_of(mine[[0, -1]]).tolist()
     return proof_pb2.OffsetRange(

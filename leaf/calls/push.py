@@ -1,7 +1,8 @@
-"""Calls that push rows: one push has a part for each of some shards.
+"""Push requests. One push has a separate part for each of several shards.
 
-A push waits until the leaf knows its epoch and has its shards, and while live tails are too large.
-Every shard accepts or refuses its part alone, so the parts of one push may end differently.
+A push waits until the leaf knows its epoch and has opened its shards, and while the live tails are
+too large. Each shard accepts or rejects its part independently, so the parts of one push may have
+different outcomes.
 """
 
 from collections import defaultdict
@@ -25,7 +26,7 @@ from leaf.shard.shard import Shard
 
 
 class PushCalls:
-    """Applies what tailers push to the shards of a leaf."""
+    """Applies tailers' pushes to the shards of a leaf."""
 
     def __init__(
         self,
@@ -38,7 +39,7 @@ class PushCalls:
         activity: Activity,
         settings: LeafSettings,
     ) -> None:
-        """``threads`` are those on which pushes are applied."""
+        """``threads`` is the pool on which pushes are applied."""
         self._node_id = node_id
         self._shards = shards
         self._readiness = readiness
@@ -51,7 +52,7 @@ class PushCalls:
         """The epochs of the pushes that are being applied, by collection."""
 
     async def apply(self, request: PushFields) -> leaf_pb2.ApplyResponse:
-        """Applies a push. Raises AlderError: UNAVAILABLE without room, and as the shards do."""
+        """Applies a push. Raises UNAVAILABLE if disk or live tail is full, and shard errors."""
         keys = [(request.collection_id, part.shard) for part in request.shards]
         self._readiness.check_open()
         self._maintenance.check_disk_room()
@@ -73,7 +74,11 @@ class PushCalls:
         return min([epoch, *self._epochs_in_use[collection_id]])
 
     def _is_opening(self, key: ShardKey) -> bool:
-        """False for one that is built, repaired or dropped: other parts would wait with it."""
+        """True if the shard is about to open, so that a push should wait for it.
+
+        False while it is being built, repaired or dropped, since waiting would delay the other
+        parts.
+        """
         shards = self._shards
         was_followed = shards.revision == shards.placement.snapshot.revision
         return not (shards.get(key) or (was_followed and key in shards.placement.replicas))
@@ -100,24 +105,24 @@ class PushCalls:
                 epochs.remove(epoch)
 
     async def _wait_for_room(self, keys: Sequence[ShardKey]) -> None:
-        """Holds a push back while live tails grow faster than they are sealed."""
+        """Applies backpressure: delays a push while live tails grow faster than sealing."""
         if not await self._readiness.wait_for(
             lambda: self._maintenance.has_tail_room(keys), self._settings.room_wait_s
         ):
             raise AlderError(
                 Reason.UNAVAILABLE,
-                f"{self._node_id} seals more slowly than rows arrive; push again later",
+                f"{self._node_id} can't seal rows as fast as they arrive; push again later",
             )
 
 
 def apply_all(
     request: PushFields, shards: Mapping[ShardKey, Shard], epoch: int, assignment: int
 ) -> leaf_pb2.ApplyResponse:
-    """Applies a push to each of its shards. A shard that is not open here answers NOT_OWNER.
+    """Applies a push to each of its shards. A shard that is not open here returns NOT_OWNER.
 
     ``epoch`` and ``assignment`` are the newest ones that this leaf knows.
 
-    Raises what :meth:`Shard.apply` raises; the shards before that one have applied it.
+    Raises the errors of :meth:`Shard.apply`; the shards before the failing one keep the push.
     """
     response = leaf_pb2.ApplyResponse()
     first_seen = first_seen_of(request.fields)

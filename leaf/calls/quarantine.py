@@ -1,4 +1,4 @@
-"""Calls on the quarantine of a leaf's shards: list its records, apply them again, drop them."""
+"""Quarantine requests on a leaf's shards: list, redrive and drop records."""
 
 from collections.abc import AsyncIterator
 from concurrent.futures import Executor
@@ -17,11 +17,11 @@ from leaf.shard.quarantine import Page, Position, position_of
 from leaf.shard.shard import Shard
 
 LISTED_BYTES_MAX: Final = 4 << 10
-"""A list has the beginning of each record; a record that is asked for alone is shown whole."""
+"""A listing truncates each record to this size. A single requested record is returned whole."""
 
 
 class QuarantineCalls:
-    """Runs these calls on the threads of pushes, since most of them write."""
+    """Serves quarantine requests on the push threads, since most of them write."""
 
     def __init__(self, shards: Shards, readiness: Readiness, threads: Executor) -> None:
         self._shards = shards
@@ -31,7 +31,7 @@ class QuarantineCalls:
     async def list(
         self, request: quarantine_pb2.ShardQuarantineRequest
     ) -> AsyncIterator[common_pb2.QuarantinedRecord]:
-        """The records of a page, of each shard on its own."""
+        """Yields one page of quarantined records from each requested shard in turn."""
         page = Page.of(request.page, QUARANTINE_RECORDS_MAX, LISTED_BYTES_MAX)
         keys = await self._readiness.wait_for_shards(request.collection_id, request.shards)
         with self._shards.using(keys) as shards:
@@ -45,7 +45,7 @@ class QuarantineCalls:
     async def redrive(
         self, request: quarantine_pb2.LeafRedriveRequest
     ) -> quarantine_pb2.LeafRedriveResponse:
-        """Applies redriven records. Raises AlderError: NOT_OWNER, and as the shards do."""
+        """Applies redriven records. Raises NOT_OWNER, and the errors of the shards."""
         keys = [(request.collection_id, part.shard) for part in request.shards]
         await self._readiness.wait_for_shards(request.collection_id, [number for _, number in keys])
         collection = self._readiness.collection(request.collection, request.collection_id)
@@ -73,12 +73,14 @@ class QuarantineCalls:
     async def drop(
         self, request: quarantine_pb2.LeafDropRequest
     ) -> quarantine_pb2.LeafDropResponse:
-        """Drops records. Raises AlderError: LIMIT for too many, UNAVAILABLE, NOT_OWNER."""
+        """Drops quarantined records. Raises LIMIT for too many, UNAVAILABLE or NOT_OWNER."""
         limit = QUARANTINE_RECORDS_MAX
         if len(request.records) > limit:
-            raise AlderError(Reason.LIMIT, f"one call drops {limit} records; name fewer at once")
+            raise AlderError(
+                Reason.LIMIT, f"a request may drop at most {limit} records; name fewer at once"
+            )
         wanted = list(map(position_of, request.records))
-        # Those that do not serve yet as well, or the records would be back after a move.
+        # Include replicas that do not serve yet, or the records would reappear after a move.
         numbers = [key[1] for key in self._shards.owned() if key[0] == request.collection_id]
         keys = await self._readiness.wait_for_shards(request.collection_id, numbers)
         with self._shards.using(keys) as shards:

@@ -1,12 +1,12 @@
-"""Waits until this leaf is ready for a call: it knows the epoch, has the shards and their rows.
+"""Waits until this leaf can serve a request: it has the epoch, the shards and their rows.
 
-Callers may learn of a change in the catalog before this leaf does. A restarted leaf may be behind a
-cut that it told before. So a call waits a little. If the wait ends in vain, the call is refused,
-and its caller is told what to do next. No call ever runs on other shards or another cut than it
-named (I4, I6).
+A caller may learn of a catalog change before this leaf does, and a restarted leaf may be behind a
+cut that it reported earlier. So a request waits briefly. If the wait times out, the request is
+rejected with an error that says what to do. A request never runs on other shards or at another cut
+than it names (invariants I4, I6).
 
-Nothing is polled: whatever may end a wait calls :meth:`Readiness.changed`. Everything here runs on
-the event loop.
+Nothing is polled: every event that may end a wait calls :meth:`Readiness.changed`. Everything here
+runs on the event loop.
 """
 
 import asyncio
@@ -23,7 +23,7 @@ from leaf.settings import LeafSettings
 
 
 class Readiness:
-    """What a leaf knows of the catalog, and which of its shards are open."""
+    """Lets requests check and wait for the leaf's catalog state and open shards."""
 
     def __init__(
         self, node_id: str, shards: ServedShards, follower: Follower, settings: LeafSettings
@@ -37,21 +37,21 @@ class Readiness:
         self.on_change: Callable[[], object] = lambda: None
 
     def changed(self) -> None:
-        """Wakes all calls that wait, so that they check their condition again."""
+        """Wakes all waiting requests, so that they check their condition again."""
         self._moved.notify()
         self.on_change()
 
     def close(self) -> None:
-        """Calls that come from now on are refused."""
+        """Rejects all requests from now on."""
         self._closing = True
 
     def check_open(self) -> None:
-        """Raises AlderError(UNAVAILABLE) while the leaf stops."""
+        """Raises AlderError(UNAVAILABLE) if the leaf is stopping."""
         if self._closing:
             raise AlderError(Reason.UNAVAILABLE, f"{self._node_id} is stopping; try again")
 
     def collection(self, name: str, collection_id: int) -> Collection | None:
-        """The collection of that name, if it is the one with that id."""
+        """The collection with this name, or None if it is missing or has another id."""
         found = self._follower.snapshot.collections.get(name)
         return found if found is not None and found.collection_id == collection_id else None
 
@@ -66,7 +66,7 @@ class Readiness:
         return collection is not None and collection.epoch >= request.epoch
 
     def have_reached(self, keys: Sequence[ShardKey], wanted: PositionVector) -> bool:
-        """True if every one of these shards that is open has the rows up to there."""
+        """True if each of these shards that is open has reached the ``wanted`` positions."""
         shards = [self._shards.get(key) for key in keys]
         return all(shard is None or shard.view.positions.reaches(wanted) for shard in shards)
 
@@ -79,11 +79,11 @@ class Readiness:
         )
 
     def refusal(self, collection: str, keys: Sequence[ShardKey]) -> AlderError:
-        """Why a call on these shards, of which one is not open, is refused."""
+        """The error for a request on these shards, when one of them is not open."""
         return self._shards.refusal(keys) or self.not_owner(collection)
 
     async def wait_for_shards(self, collection_id: int, numbers: Sequence[int]) -> list[ShardKey]:
-        """The keys of these shards of a collection; without numbers, of all that serve here.
+        """The keys of the given shards of a collection, or of all its serving shards.
 
         Waits for shards that are about to open. They may still be missing afterwards.
         """
@@ -105,7 +105,8 @@ class Readiness:
         if not await self.wait_for(lambda: self.have_reached(keys, cut), wait_s):
             raise AlderError(
                 Reason.UNAVAILABLE,
-                f"a shard on {self._node_id} has not caught up with the rows asked for; try again",
+                f"a shard on {self._node_id} has not caught up with the requested position; try "
+                "again",
             )
 
     async def wait_for(self, condition: Callable[[], bool], wait_s: float) -> bool:

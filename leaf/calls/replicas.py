@@ -1,4 +1,4 @@
-"""Reports a leaf's replicas: to the controller, which moves them, and to leaves that copy them."""
+"""Reports a leaf's replicas to the controller, which moves them, and to leaves that copy them."""
 
 import asyncio
 import shutil
@@ -20,7 +20,7 @@ from leaf.shard.shard import Shard
 
 @dataclass(frozen=True, slots=True)
 class ReplicaCalls:
-    """Reads no store, and waits for no query."""
+    """Builds replica reports without reading any store or waiting for queries."""
 
     shards: Shards
     readiness: Readiness
@@ -31,7 +31,11 @@ class ReplicaCalls:
     settings: LeafSettings
 
     async def report(self, request: ReplicasRequest) -> ReplicasResponse:
-        """Raises AlderError(UNAVAILABLE) if the leaf stops, or does not know the revision yet."""
+        """Reports the state and size of the requested replicas.
+
+        Raises AlderError(UNAVAILABLE) if the leaf is stopping or has not reached the catalog
+        revision.
+        """
         self.readiness.check_open()
         shards, wait_for = self.shards, self.readiness.wait_for
         if not await wait_for(
@@ -39,7 +43,7 @@ class ReplicaCalls:
         ):
             raise AlderError(
                 Reason.UNAVAILABLE,
-                f"the leaf has not followed the catalog to revision {request.revision} yet",
+                f"the leaf has not applied catalog revision {request.revision} yet",
             )
         progress = self.copier.progress
         if request.wait_ms and (building := progress.keys() & self._keys(request)):
@@ -63,7 +67,7 @@ class ReplicaCalls:
             report.positions.CopyFrom(shard.view.positions.to_proto())
             report.rows = shard.view.rows_stored
         elif refusal := self.shards.refusal([key]):
-            report.incomplete = f"does not open: {refusal.message}"
+            report.incomplete = f"can't be opened: {refusal.message}"
             if self.shards.placement.joins(key) and state_of(refusal) == State.FOREIGN:
                 report.failure = refusal.message
         else:

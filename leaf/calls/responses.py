@@ -1,4 +1,4 @@
-"""Turns results and states of shards into the messages that callers get."""
+"""Converts fragment results and shard states to response messages."""
 
 import time
 from collections.abc import Mapping
@@ -23,7 +23,7 @@ from leaf.snapshot.view import ShardView
 
 
 def fragment_responses(result: FragmentResult, started_s: float) -> list[leaf_pb2.FragmentResponse]:
-    """The messages of an answer: one Arrow stream in pieces, and the trailer with the last."""
+    """The responses for a result: an Arrow stream in pieces; the last one has the trailer."""
     pieces = chunks(to_bytes(result.table))
     responses = [leaf_pb2.FragmentResponse(arrow=piece) for piece in pieces]
     responses[-1].trailer.CopyFrom(_trailer(result, started_s))
@@ -31,7 +31,7 @@ def fragment_responses(result: FragmentResult, started_s: float) -> list[leaf_pb
 
 
 def fragment_answer(result: FragmentResult, started_s: float) -> FragmentAnswer:
-    """The answer for a caller in this process, who gets the table by reference."""
+    """The result for a caller in this process, which gets the table by reference."""
     trailer = _trailer(result, started_s)
     size_bytes = result.table.nbytes if result.size_bytes is None else result.size_bytes
     return FragmentAnswer(result.table, trailer, size_bytes, result.projection, result.fixed)
@@ -56,8 +56,9 @@ def _trailer(result: FragmentResult, started_s: float) -> leaf_pb2.FragmentTrail
 def positions_response(
     shards: Mapping[ShardKey, ServedShard], request: leaf_pb2.PositionsRequest, reached: bool
 ) -> leaf_pb2.PositionsResponse:
-    """Where shards of one collection stand, with its schema unless the caller needs none."""
-    # Before the views: a shard that catches up in between would pass for complete with too little.
+    """The positions of one collection's shards, with the schema if the caller needs it."""
+    # Read this before the views, or a shard that catches up in between would be reported as
+    # complete with its old positions.
     missing = {key: shard.missing for key, shard in shards.items()}
     views = {key: shard.view for key, shard in sorted(shards.items())}
     version = sum(view.schema.version for view in views.values())
@@ -119,7 +120,7 @@ def describe_shard(
 
 
 def describe_caches(caches: Mapping[str, CacheUsage]) -> list[leaf_pb2.CacheDescription]:
-    """Caches by what they keep."""
+    """Converts the usage of named caches to protobuf messages."""
     return [
         leaf_pb2.CacheDescription(
             name=name,

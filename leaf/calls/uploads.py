@@ -1,8 +1,8 @@
-"""Puts checkpoints of this leaf's shards into the store at an interval, one at a time.
+"""Periodically uploads checkpoints of this leaf's shards to the checkpoint store, one at a time.
 
-The first live leaf of a shard does it, always the same, since only its own files are in the store
-already. The next ones step in if the stored checkpoint stays old. One leaf of the cluster prunes.
-Nothing but work is lost if two leaves do either at once.
+The first live leaf of a shard uploads it. It is always the same leaf, because only its files are
+already in the store. The next leaves take over if the stored checkpoint stays outdated. One leaf of
+the cluster prunes the store. If two leaves upload or prune at once, only work is wasted.
 """
 
 import asyncio
@@ -28,12 +28,12 @@ from leaf.settings import LeafSettings
 logger = logging.getLogger(__name__)
 TICK_S: Final = 1.0
 TURNS_PER_RANK: Final = 3
-"""So many intervals a leaf waits for each leaf before it."""
+"""A leaf waits this many intervals for each live leaf ahead of it before it uploads."""
 
 
 @dataclass(slots=True)
 class _Turn:
-    """When a shard was last compared with the store, and how often ``stored_id`` was too old."""
+    """When a shard was last compared with the store, and how often ``stored_id`` was outdated."""
 
     at_s: float = -math.inf
     stored_id: str = ""
@@ -42,7 +42,7 @@ class _Turn:
 
 
 class Uploads:
-    """Runs on the event loop."""
+    """Uploads and prunes the regular checkpoints of one leaf. Runs on the event loop."""
 
     def __init__(
         self,
@@ -63,14 +63,14 @@ class Uploads:
         self._pruning = _Turn(time.monotonic())
 
     async def run_forever(self) -> None:
-        """Works until cancelled."""
+        """Uploads and prunes checkpoints as they become due, until cancelled."""
         try:
             while True:
                 await asyncio.sleep(min(TICK_S, self._settings.checkpoint_interval_s))
                 serving = filter(self._shards.placement.serves, self._shards.owned())
                 self._turns = {key: self._turns.get(key) or _Turn() for key in serving}
                 for key, turn in self._turns.items():
-                    # The log does not tell of a redrive, so only a checkpoint keeps it.
+                    # Redrives are not in the log, so only a checkpoint preserves them.
                     redriven = 0 < self._calls.since_redrive_s < time.monotonic() - turn.at_s
                     if (redriven or self._is_due(turn)) and self._is_worth_storing(key):
                         await self._take(turn, self._upload(key, turn))
@@ -80,7 +80,7 @@ class Uploads:
             self._pruner.stopping.set()
 
     def problems(self) -> list[common_pb2.Problem]:
-        """Why checkpoints are not stored, or not pruned."""
+        """The current failures of checkpoint uploads and pruning."""
         found = [
             problem_of(collection.name, f"checkpoint of shard {key[1]} on {self._node_id}", error)
             for key, turn in self._turns.items()

@@ -1,1 +1,1 @@
-"""What a leaf does by itself: opens shards, syncs, seals, merges and repairs them."""
+"""The background work of a leaf: opening, syncing, sealing, merging and repairing shards."""

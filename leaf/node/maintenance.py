@@ -1,8 +1,8 @@
 """The maintenance loop of a leaf: syncs the WALs of shards, seals live tails, merges segments.
 
-One seal runs per shard and one merge per leaf, while pushes and queries go on. A seal or a merge
-that fails changes nothing and is tried again. While the disk has too little room, pushes are
-refused and nothing is sealed or merged, but queries are answered.
+At most one seal runs per shard and one merge per leaf, while pushes and queries continue. A failed
+seal or merge changes nothing and is retried. While the disk has too little free space, pushes are
+rejected and nothing is sealed or merged, but queries are still served.
 """
 
 import asyncio
@@ -23,11 +23,11 @@ from leaf.shard.shard import Shard
 
 logger = logging.getLogger(__name__)
 GIVE_BACK_S: Final = 2.0
-"""Time between two returns of free memory while rows are sealed."""
+"""The minimum interval at which free memory is returned to the operating system after seals."""
 MERGE_RETRY_S: Final = 60.0
 """Time after which a merge that failed is tried again."""
 TURNS_PER_ROUND: Final = 100
-"""Shards without new rows that one round looks at."""
+"""How many idle shards one maintenance round visits."""
 
 
 class Maintenance:
@@ -46,7 +46,7 @@ class Maintenance:
     ) -> None:
         """``changed`` is called after each seal and merge, ``suspect`` for a damaged shard.
 
-        ``clock`` gives seconds.
+        ``clock`` returns the time in seconds.
         """
         self._shards = shards
         self._workers = workers
@@ -63,7 +63,7 @@ class Maintenance:
         self._merge_from_s: dict[ShardKey, float] = {}
         self._reopened_s = clock()
         self._tails: dict[ShardKey, int] = {}
-        """Bytes of each live tail when it was last counted; a push counts its own shards only."""
+        """The last measured size of each live tail. A push measures only its own shards."""
         self._tail_bytes = 0
         self._active: set[ShardKey] = set()
         self._turns: list[ShardKey] = []
@@ -86,15 +86,15 @@ class Maintenance:
                 await self._reopen()
 
     async def measure_free_disk(self) -> None:
-        """Measures whether the disk has room for pushes."""
+        """Checks whether the disk has enough free space for pushes."""
         loop = asyncio.get_running_loop()
         problem = await loop.run_in_executor(self._threads, self._look_at_disk)
         if problem != self._disk_problem:
-            logger.warning("%s", problem or "the leaf's disk has room: rows are taken again")
+            logger.warning("%s", problem or "the leaf's disk has free space again; accepting rows")
         self._disk_problem = problem
 
     def check_disk_room(self) -> None:
-        """Raises AlderError(UNAVAILABLE) while the disk has too little room for pushes."""
+        """Raises AlderError(UNAVAILABLE) while the disk has too little free space for pushes."""
         if self._disk_problem:
             raise AlderError(Reason.UNAVAILABLE, self._disk_problem)
 
@@ -103,19 +103,21 @@ class Maintenance:
             if self._disk_free_bytes() >= self._settings.disk_free_bytes_min:
                 return ""
         except OSError as error:
-            return f"the leaf takes no rows, its directory can't be used ({error}); is it mounted?"
+            return (
+                f"the leaf accepts no rows: its directory can't be used ({error}); is it mounted?"
+            )
         return (
             f"less than {self._settings.disk_free_bytes_min >> 20} MiB are free on the leaf's "
-            "disk, so it takes no rows, and answers queries from those that it has; make room, "
-            "and it goes on by itself"
+            "disk, so it accepts no rows but still serves queries; free up space, and it resumes "
+            "automatically"
         )
 
     def has_tail_room(self, keys: Iterable[ShardKey]) -> bool:
         """False while a push to these shards must wait until live tails are sealed.
 
         All live tails of a leaf share one limit. Once it is reached, only shards with less than an
-        even share of it take pushes, so that a bulk load delays no other collection. So the tails
-        never exceed twice the limit and what is being pushed.
+        even share of it accept pushes, so that a bulk load delays no other collection. So the tails
+        never exceed twice the limit plus the pushes in flight.
         """
         bytes_max = self._settings.tail_bytes_max
         if self._tail_bytes >= bytes_max:
@@ -123,10 +125,10 @@ class Maintenance:
         return not any(self._is_crowded(key, bytes_max) for key in keys)
 
     def seal_if_due(self, key: ShardKey) -> None:
-        """Begins to seal the live tail of a shard if it is large enough.
+        """Starts sealing a shard's live tail if it is large enough.
 
-        Once all live tails together have half of their limit, an even share of that is enough, so
-        that many small tails are sealed in time, too.
+        Once all live tails together reach half of their limit, an even share of that is large
+        enough, so that many small tails are also sealed in time.
         """
         if shard := self._shards.get(key):
             self._active.add(key)
@@ -142,7 +144,7 @@ class Maintenance:
             task.add_done_callback(partial(self._seal_ended, key))
 
     async def drain(self) -> None:
-        """Waits until no seal or merge runs. A merge is broken off."""
+        """Aborts any running merge, and waits until no seal or merge runs."""
         self._workers.stop()
         while running := [*self._seals.values(), *([self._merge] if self._merge else [])]:
             await asyncio.wait(running)
@@ -161,7 +163,7 @@ class Maintenance:
                     await self._sync(key, shard)
 
     def _next_round(self) -> list[ShardKey]:
-        """The shards that have just changed, and others in turns; all while tails are large."""
+        """The shards to visit: recently changed ones and some others; all if tails are large."""
         if not self._turns:
             self._count_tails()
             self._turns = list(self._tails)
@@ -172,7 +174,7 @@ class Maintenance:
         return sorted(keys)
 
     def _is_crowded(self, key: ShardKey, size_bytes: int) -> bool:
-        """True if all live tails together have this size, and this one an even share of it."""
+        """True if all live tails total ``size_bytes`` and this one has an even share or more."""
         return (
             self._tail_bytes >= size_bytes
             and self._tails.get(key, 0) * len(self._tails) >= size_bytes
@@ -248,17 +250,17 @@ class Maintenance:
             await asyncio.wait({tending})
 
     async def _reopen(self) -> None:
-        """Opens what could not be opened, and again what can't be written any more.
+        """Retries shards that failed to open, and reopens shards that can't be written.
 
-        RocksDB refuses all writes after one that failed, until it is opened again. A leaf that
-        stops waits for an opening, or the store would never be closed.
+        After a failed write, RocksDB rejects all writes until it is reopened. A stopping leaf waits
+        for the opening to finish, or the store would never be closed.
         """
         await self.measure_free_disk()
         if self._disk_problem:
             return
         for key, shard in self._shards.all().items():
             if shard.needs_reopening:
-                logger.info("opening shard %s again, because it can't be written", key)
+                logger.info("reopening shard %s, because it can't be written", key)
                 await asyncio.shield(self._shards.reopen(key))
                 self._merge_from_s.pop(key, None)
         await asyncio.shield(self._shards.open_missing())
@@ -279,7 +281,7 @@ class Maintenance:
                         )
                     await loop.run_in_executor(self._threads, shard.publish_seal, plan, sealed)
                 except AlderError as error:
-                    logger.error("shard %s could not be sealed, trying again: %s", key, error)
+                    logger.error("shard %s could not be sealed, retrying: %s", key, error)
                     if error.reason is Reason.CORRUPT:
                         self._suspect(key)
                 finally:

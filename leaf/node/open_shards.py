@@ -1,14 +1,15 @@
 """The open shards of a leaf: opens those that the catalog places here, and closes the others.
 
-Replicas that the catalog dropped are deleted. Those that it never placed here are kept, unused.
-One that joins is opened once it is built.
+Replicas that the catalog dropped are deleted. Replicas that it never placed here are kept, but not
+used. A joining replica is opened once it is built.
 
-Whoever works with a shard holds it through :meth:`Shards.using`; it is closed only when nobody does
-any more. A damaged shard is emptied, and tailers fill it again, if its sources still have their
-beginning. Otherwise it stays closed, and queries are told why. If somebody else emptied a shard or
-put an old copy in its place, its generation tells that (:mod:`leaf.shard.completeness`).
+Code that uses a shard holds it through :meth:`Shards.using`, and a shard is closed only when
+nothing holds it. A damaged shard is emptied and refilled by the tailers, if its sources still have
+their first records. Otherwise it stays closed, and queries fail with the reason. If a shard was
+wiped or replaced with an old copy from outside, its generation reveals that
+(:mod:`leaf.shard.completeness`).
 
-Everything here runs on the event loop; worker threads open and close.
+Everything here runs on the event loop; stores are opened and closed on worker threads.
 """
 
 import asyncio
@@ -39,19 +40,19 @@ from leaf.shard.shard import Shard
 logger = logging.getLogger(__name__)
 T = TypeVar("T")
 _OpenFunction = Callable[[Path, Collection, int], Shard]
-"""Opens a shard. The number is the newest generation in which the shard may have answered."""
+"""Opens a shard. The integer is the newest leaf generation in which it may have served queries."""
 
 
 class Follower(Protocol):
-    """Follows the catalog."""
+    """Provides the current catalog snapshot and signals changes to it."""
 
     @property
     def snapshot(self) -> Snapshot:
-        """The newest snapshot at hand."""
+        """The newest catalog snapshot that this process has."""
         ...
 
     async def changed(self) -> None:
-        """Waits for the next snapshot."""
+        """Waits for the next catalog snapshot."""
         ...
 
 
@@ -80,7 +81,7 @@ class Shards:
         self._history = history or WholeHistory()
         self.placement = Placement()
         self.revision = 0
-        """That of the catalog which was last followed to the end."""
+        """The last catalog revision that was applied completely."""
         self._open: dict[ShardKey, _OpenShard] = {}
         self._refusals: dict[ShardKey, AlderError] = {}
         self._unbuilt: set[ShardKey] = set()
@@ -88,11 +89,11 @@ class Shards:
         self._deleted: set[ShardKey] = set()
         self._changing = asyncio.Lock()
         self._answered_in: dict[ShardKey, int] = {}
-        """The newest generation in which each shard may have answered; none for one that is new."""
+        """The newest generation in which each shard may have served; new shards are absent."""
 
     @property
     def generation(self) -> int:
-        """Grows with each start of the leaf; known once the catalog is followed."""
+        """The leaf's start counter. It is known once the first catalog snapshot is applied."""
         return self._stores.generation
 
     def cache_usage(self) -> CacheUsage:
@@ -105,7 +106,7 @@ class Shards:
         return None if found is None else found.shard
 
     def of_collection(self, collection_id: int) -> list[int]:
-        """The numbers of the open shards of a collection that serve, ascending."""
+        """The ascending numbers of a collection's shards that are open and serving."""
         keys = (key for key in self._open if key[0] == collection_id)
         return sorted(key[1] for key in keys if self.placement.serves(key))
 
@@ -115,7 +116,7 @@ class Shards:
 
     @contextmanager
     def using(self, keys: list[ShardKey]) -> Iterator[dict[ShardKey, Shard]]:
-        """Keeps shards open while the context lasts. Gives those of these keys that are open."""
+        """Yields those of the shards that are open, and keeps them open within the block."""
         held = {key: self._open[key] for key in keys if key in self._open}
         for entry in held.values():
             entry.users += 1
@@ -136,23 +137,24 @@ class Shards:
         return self.placement.fed
 
     def is_unbuilt(self, key: ShardKey) -> bool:
-        """True for a joining replica of which nothing is here yet."""
+        """True for a joining replica that has no data on this leaf yet."""
         return key in self._unbuilt
 
     def undeleted(self) -> set[ShardKey]:
-        """Dropped replicas of which something may be left."""
+        """The dropped replicas that may still have files on disk."""
         return self.placement.dropped.keys() - self._deleted
 
     def refusal(self, keys: Iterable[ShardKey]) -> AlderError | None:
         """Why one of these shards could not be opened; None if all could."""
         found = next((self._refusals[key] for key in keys if key in self._refusals), None)
-        # An error that is raised many times would keep the frames of all of them.
+        # Clear the traceback, or an error that is raised many times would accumulate all their
+        # frames.
         return None if found is None else found.with_traceback(None)
 
     async def follow(self, snapshot: Snapshot) -> None:
-        """Opens and removes shards until they are those of the snapshot.
+        """Opens and removes shards to match a catalog snapshot.
 
-        A shard that can't be opened is left out and logged; :meth:`open_missing` tries again.
+        A shard that can't be opened is skipped and logged; :meth:`open_missing` retries it.
         """
         if not snapshot.revision:
             return
@@ -160,7 +162,7 @@ class Shards:
             stores, earlier = self._stores, self.placement
             now = self.placement = Placement.of(snapshot, self._node_id)
             stores.origins = snapshot.origins
-            # Looking through the directories of all shards takes long, and most changes drop none.
+            # Scanning all shard directories is slow, and most catalog changes drop no shard.
             look = not earlier.fed or bool(stores.kept or earlier.replicas - now.replicas.keys())
             if not self.generation:
                 node = snapshot.nodes.get(self._node_id)
@@ -183,12 +185,12 @@ class Shards:
                 try:
                     await self._on_thread(partial(stores.remove_unplaced, now))
                 except OSError as error:
-                    logger.warning("dropped replicas can't be looked for now: %s", error)
+                    logger.warning("can't scan for dropped replicas now: %s", error)
             await self._add_missing()
             self.revision = snapshot.revision
 
     async def open_missing(self) -> None:
-        """Tries again to open what belongs here and is not open, and to delete what is dropped."""
+        """Retries opening the shards that belong here, and deleting the dropped ones."""
         async with self._changing:
             self._drop_undeleted()
             await self._add_missing()
@@ -202,14 +204,14 @@ class Shards:
                 await self._add(key, self._stores.open)
 
     async def rebuild(self, key: ShardKey) -> None:
-        """Empties a shard once it is unused. It answers again once it has all its rows back."""
+        """Empties a shard once it is unused. It serves again when it has all its rows back."""
         async with self._changing:
             if entry := self._open.pop(key, None):
                 await self._close(entry)
                 await self._add(key, self._stores.empty)
 
     async def install(self, key: ShardKey, copy: Path) -> None:
-        """Makes a directory the replica of a shard, in the place of what is there."""
+        """Installs a directory as the replica of a shard, replacing any existing one."""
         async with self._changing:
             if entry := self._open.pop(key, None):
                 why = f"shard {key[1]} is being replaced by a copy; try again"
@@ -238,7 +240,7 @@ class Shards:
                 await self._add(key, self._stores.open)
 
     async def _find_built(self, key: ShardKey, collection: Collection) -> bool:
-        """True if a joining replica is on the disk; else notes why not."""
+        """True if a joining replica exists on disk; otherwise records why it does not."""
         path = self._stores.path(collection, key[1])
         try:
             if await self._on_thread(partial(self._stores.is_built, path)):
@@ -265,7 +267,7 @@ class Shards:
                 shard = await self._on_thread(partial(self._stores.empty, path, collection, last))
         except (AlderError, OSError) as error:
             if key not in self._refusals:
-                logger.error("shard %d of %s does not open: %s", key[1], collection.name, error)
+                logger.error("shard %d of %s can't be opened: %s", key[1], collection.name, error)
             self._refusals[key] = (
                 error if isinstance(error, AlderError) else store_failure(path, "opened", error)
             )
@@ -280,7 +282,7 @@ class Shards:
         except AlderError as why:
             raise AlderError(
                 why.reason,
-                f"{path} is damaged, and is kept until its sources can be asked: {why.message}",
+                f"{path} is damaged, and is kept until its sources can be reached: {why.message}",
                 state=State.DAMAGED,
             ) from error
         if missing:
@@ -297,7 +299,7 @@ class Shards:
             self._drops[key] = asyncio.create_task(drop, name=f"leaf-drop-{key}")
 
     async def _drop(self, key: ShardKey, collection: Collection, entry: _OpenShard | None) -> None:
-        """Runs beside other changes, which must not wait for the replica's last query or merge."""
+        """Deletes a replica in its own task, so that other changes don't wait for its users."""
         path = self._stores.path(collection, key[1])
         try:
             if entry is not None:
@@ -311,14 +313,14 @@ class Shards:
             del self._drops[key]
 
     async def _close(self, entry: _OpenShard) -> None:
-        """Closes a shard once it is unused. Rows that can't be written are read again later."""
+        """Closes a shard once it is unused. Unwritten rows are later read from the log again."""
         while entry.users:
             entry.unused.clear()
             await entry.unused.wait()
         try:
             await self._on_thread(entry.shard.close)
         except AlderError as error:
-            logger.error("%s did not close well: %s", entry.shard.path, error)
+            logger.error("%s did not close cleanly: %s", entry.shard.path, error)
 
     async def _on_thread(self, call: Callable[[], T]) -> T:
         return await asyncio.get_running_loop().run_in_executor(self._executor, call)

@@ -1,7 +1,7 @@
-"""Looks for replicas that need a repair before any query meets them.
+"""The scrubber: finds replicas that need repair before a query does.
 
-Damage is found by reading each replica now and then, slowly. A replica that lost its rows, does not
-open, or needs records that its sources no longer have, is replaced by a copy once there is one.
+It finds damage by slowly reading each replica at intervals. A replica that lost its rows, can't be
+opened, or needs records that its sources no longer have is replaced as soon as a copy is available.
 """
 
 import asyncio
@@ -26,12 +26,12 @@ from leaf.shard.shard import Shard
 SCRUB_WORK_S: Final = 0.001
 SCRUB_REST_S: Final = 0.02
 ASKED_PER_ROUND: Final = 8
-"""Replicas for which one round asks the sources, so that a leaf with many idles as cheaply."""
+"""How many replicas per round are compared with their sources, to keep an idle leaf cheap."""
 
 
 @dataclass(slots=True)
 class Patrol:
-    """Runs on the event loop."""
+    """Scrubs a leaf's replicas and replaces those that need it. Runs on the event loop."""
 
     shards: Shards
     repair: Repair
@@ -42,9 +42,10 @@ class Patrol:
     _turns: list[ShardKey] = field(default_factory=list)
 
     async def scrub_forever(self) -> None:
-        """Reads the replicas in turns.
+        """Scrubs the replicas one after the other, until cancelled.
 
-        Order and pauses are random, so that a leaf that is often started again gets to all, too.
+        The order and the pauses are random, so that a leaf that restarts often still covers them
+        all.
         """
         while self.settings.scrub_every_s:
             keys = list(self.shards.all())
@@ -55,14 +56,14 @@ class Patrol:
                 await self._scrub(key)
 
     async def scrub_copies_forever(self) -> None:
-        """Reads each new replica that was opened without a scrub, as soon as it is there."""
+        """Scrubs each new replica that was opened without a scrub, as soon as it is open."""
         while True:
             await self._scrub(await self.copier.unscrubbed.get())
 
     async def replace_forever(self) -> None:
-        """Has replicas replaced that can't become whole by themselves, or only slowly."""
+        """Replaces replicas that can't recover by themselves, or only slowly, until cancelled."""
         while True:
-            self.copier.follow()  # For replicas whose directory could not be looked at before.
+            self.copier.follow()  # Retries replicas whose directory was not accessible before.
             keys = list(filter(self.copier.has_sources, self.shards.owned()))
             turns = self._turns or keys
             asked, self._turns = turns[:ASKED_PER_ROUND], turns[ASKED_PER_ROUND:]
@@ -88,7 +89,7 @@ class Patrol:
         shard, collection = self.shards.get(key), self.shards.collection(key)
         if shard is None or collection is None:
             return False
-        # One that is filled again may have passed over records that its sources have lost.
+        # A replica that is being refilled may have skipped records that its sources no longer have.
         since = shard.completeness.refill_since
         at = shard.view.positions if since is None else since
         with suppress(AlderError):

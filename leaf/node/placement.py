@@ -12,7 +12,7 @@ ShardKey = tuple[int, int]
 
 @dataclass(frozen=True, slots=True)
 class Placement:
-    """The replicas of one leaf: those that it keeps open, and those that it is to delete."""
+    """The replicas of one leaf: those that it must keep open, and those that it must delete."""
 
     snapshot: Snapshot = field(default_factory=Snapshot)
     replicas: Mapping[ShardKey, Replica] = field(default_factory=dict)
@@ -22,7 +22,7 @@ class Placement:
 
     @classmethod
     def of(cls, snapshot: Snapshot, node_id: str) -> "Placement":
-        """What a snapshot says of a leaf."""
+        """Extracts the placement of one leaf from a catalog snapshot."""
         replicas, peers = {}, {}
         fed: dict[ShardKey, Collection] = {}
         dropped: dict[ShardKey, Collection] = {}
@@ -41,11 +41,11 @@ class Placement:
         return cls(snapshot, replicas, fed, dropped, peers)
 
     def serves(self, key: ShardKey) -> bool:
-        """True for a replica of the present shard map."""
+        """True for a replica that is part of the current shard map."""
         return key in self.replicas and self.replicas[key].state is ReplicaState.SERVING
 
     def joins(self, key: ShardKey) -> bool:
-        """True for a replica that is to serve later."""
+        """True for a joining replica, which will serve later."""
         return key in self.replicas and self.replicas[key].state is ReplicaState.JOINING
 
     def peers(self, key: ShardKey) -> Sequence[str]:
@@ -62,7 +62,10 @@ class Placement:
 
 
 def _sources(collection: Collection) -> dict[int, tuple[str, ...]]:
-    """A shard that does not serve yet is made by one leaf, so that all its replicas are equal."""
+    """The leaves from which each shard can be copied.
+
+    A shard that does not serve yet is built by only one leaf, so that all its replicas are equal.
+    """
     sources = {one.shard: one.leaves for one in collection.shards}
     for one in collection.in_transit:
         if one.state is ReplicaState.DRAINING:

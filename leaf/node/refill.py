@@ -1,9 +1,9 @@
-"""Decides when a replica that lost rows may answer again.
+"""Decides when a replica that lost rows may serve queries again.
 
-It is read again from its sources, and must reach the positions at which it last answered (I8).
-These are lost with it. But no answer can have had more rows than the sources had when the replica
-was opened. So it has to reach where the sources end at some moment after that. The end of a file is
-known once it has been read.
+The replica is refilled from its sources, and must reach the positions that it last served
+(invariant I8). Those positions were lost with it. But no result can have included more rows than
+the sources had when the replica was opened, so it is enough to reach the end of the sources as of
+some later moment. The end of a file is known once the file has been read.
 """
 
 import asyncio
@@ -31,11 +31,11 @@ class Refills:
         self._woken = asyncio.Event()
 
     def wake(self) -> None:
-        """Begins the next round at once, because a replica was built."""
+        """Starts the next round at once. It is called after a replica was built."""
         self._woken.set()
 
     async def run_forever(self) -> None:
-        """Looks for the target of every shard that has none yet, until cancelled."""
+        """Finds the target of every refilling shard that has none yet, until cancelled."""
         while True:
             self._woken.clear()
             lost = {
@@ -62,12 +62,12 @@ class Refills:
             target, unknown = target_of(collection, await self._history.ends(collection))
             if unknown:
                 complete.refill_problem = (
-                    f"where {unknown} ends is not known yet; see alder status for what keeps it "
-                    "from being read"
+                    f"the end of {unknown} is not known yet; see alder status for why it is not "
+                    "being read"
                 )
                 return
             with self._shards.using([key]) as held:
                 if held.get(key) is shard:
                     await uninterrupted(self._threads, lambda: complete.rebuild_to(target))
         except AlderError as error:
-            complete.refill_problem = f"how far they go is not known: {error.message}"
+            complete.refill_problem = f"the end of the sources is not known: {error.message}"

@@ -1,9 +1,9 @@
 """Repairs replicas in which a query, a check or maintenance found damage.
 
-First all of the shard is read, because a wrong guess would throw a sound replica away. If it is
-damaged, a copy takes its place (:mod:`leaf.node.copying`). Without one it is emptied, and tailers
-fill it again, since they follow its positions. That is done only if the sources still have their
-beginning: rows that only the replica has must not be lost.
+First the whole shard is read, because a false alarm would discard an intact replica. If it is
+damaged, it is replaced with a copy (:mod:`leaf.node.copying`). If there is no copy, it is emptied,
+and the tailers refill it, since they follow its positions. That happens only if the sources still
+have their first records, because rows that only this replica has must not be lost.
 """
 
 import asyncio
@@ -29,7 +29,7 @@ FAILED_RETRY_S: Final = 5.0
 
 
 def check_complete(shards: Mapping[ShardKey, ServedShard]) -> None:
-    """Raises AlderError(UNAVAILABLE) if a shard may lack rows with which it once answered (I8)."""
+    """Raises AlderError(UNAVAILABLE) if a shard may lack rows that it has served before (I8)."""
     for (_, number), shard in shards.items():
         if shard.missing:
             raise _refilling(number, shard)
@@ -40,7 +40,7 @@ def _refilling(number: int, shard: ServedShard) -> AlderError:
 
 
 class Repair:
-    """Repairs of the open shards. Everything here runs on the event loop."""
+    """Checks and repairs suspected shards. Everything here runs on the event loop."""
 
     def __init__(
         self,
@@ -52,7 +52,7 @@ class Repair:
         changed: Callable[[], None],
         clock: Callable[[], float] = time.monotonic,
     ) -> None:
-        """``retry_s`` after a shard was found sound or beyond repair, it may be read again."""
+        """A shard that was found intact or unrepairable is not checked again for ``retry_s``."""
         self._shards = shards
         self._copier = copier
         self._history = history
@@ -65,20 +65,20 @@ class Repair:
         self._unrepairable: dict[ShardKey, str] = {}
 
     def suspect(self, key: ShardKey) -> None:
-        """Begins to look for damage in a shard in which something could not be read."""
+        """Starts checking a shard for damage after a read from it has failed."""
         if key not in self._tasks and self._clock() >= self._again_from_s.get(key, 0.0):
             self._tasks[key] = asyncio.create_task(self._repair(key), name=f"leaf-repair-{key}")
             self._tasks[key].add_done_callback(lambda task: self._ended(key, task))
 
     def forget(self, key: ShardKey) -> None:
-        """Forgets what was found in a replica, because a new one takes its place."""
+        """Clears the findings about a replica, because it was replaced."""
         self._unrepairable.pop(key, None)
 
     def on_error(self, error: AlderError, keys: Sequence[ShardKey]) -> AlderError:
-        """Takes the error of a call on these shards, and returns the one to raise.
+        """Handles a request's error on these shards, and returns the error to raise.
 
-        After one that tells of damage, the shards are suspected. If one is known to be beyond
-        repair, the returned error says so.
+        A CORRUPT error starts a check of the shards. If one is known to be unrepairable, the
+        returned error says so.
         """
         if error.reason is not Reason.CORRUPT:
             return error
@@ -89,7 +89,7 @@ class Repair:
         return AlderError(error.reason, message, **error.metadata)
 
     def problems(self, node_id: str) -> list[common_pb2.Problem]:
-        """What is wrong with the shards that belong here, as queries are told."""
+        """The problems of the serving shards on this leaf, with the errors that queries get."""
         return [
             problem_of(collection.name, f"shard {key[1]} on {node_id}", error)
             for key, collection in self._shards.owned().items()
@@ -102,7 +102,7 @@ class Repair:
             await asyncio.wait(self._tasks.values())
 
     def problem(self, key: ShardKey) -> AlderError | None:
-        """What is known to be wrong with a replica."""
+        """The known problem of a replica, as an error; None if there is none."""
         shard = self._shards.get(key)
         if shard is None:
             return self._shards.refusal([key])
@@ -115,7 +115,7 @@ class Repair:
         self._again_from_s[key] = self._clock() + self._retry_s
         if not task.cancelled() and (error := task.exception()) is not None:
             logger.error("shard %s could not be repaired: %s", key, error)
-            # Nothing was found out, so the next query that meets the damage may begin again.
+            # The check was inconclusive, so let a query that hits the damage restart it soon.
             self._again_from_s[key] = self._clock() + min(self._retry_s, FAILED_RETRY_S)
         self._changed()
 
@@ -133,7 +133,7 @@ class Repair:
     async def _replace(self, key: ShardKey, shard: Shard, damage: str) -> bool:
         if not self._copier.has_sources(key):
             return False
-        logger.error("shard %s is damaged, and a copy is looked for: %s", key, damage)
+        logger.error("shard %s is damaged, looking for a copy: %s", key, damage)
         shard.completeness.being_replaced = True
         self._changed()
         try:

@@ -1,8 +1,8 @@
-"""The directory of a replica: which catalog placed it here, how it is deleted, and how replaced.
+"""A replica's directory: which catalog placed it here, and how it is deleted and replaced.
 
-Beside its store a replica has a small file with the origin of its collection's id
-(:mod:`alder.catalog.origins`). Replicas of earlier releases have none, and belong to the first
-catalog that has a place for them. Everything here blocks.
+Next to its store, a replica has a small file with the origin of its collection's id
+(:mod:`alder.catalog.origins`). Replicas of earlier releases have no such file, and belong to the
+first catalog that places them here. Everything here blocks.
 """
 
 import os
@@ -20,16 +20,16 @@ from alder.errors import AlderError, Reason
 
 _ORIGIN_FILE: Final = "ORIGIN"
 UNPLACED_FILE: Final = "UNPLACED"
-"""Marks a replica that the catalog did not name, until it is opened again."""
+"""The file that marks a replica which the catalog did not list, until it is opened again."""
 _DIGITS_MIN: Final = 12
 _DELETED: Final = ".deleted"
 _SUCCESSOR: Final = ".new"
 
 
 def noted_origin(path: Path) -> str:
-    """The origin as it is noted; empty if it is not.
+    """The catalog origin recorded in a replica's directory; empty if there is none.
 
-    Raises AlderError(UNAVAILABLE) where that can't be read for now.
+    Raises AlderError(UNAVAILABLE) if it can't be read at the moment.
     """
     try:
         return (path / _ORIGIN_FILE).read_text(errors="replace")
@@ -38,29 +38,30 @@ def noted_origin(path: Path) -> str:
     except OSError as error:
         raise AlderError(
             Reason.UNAVAILABLE,
-            f"the shard in {path} can't be opened for now, and is kept as it is; check its disk "
-            f"({error})",
+            f"the shard in {path} can't be opened at the moment, and is left unchanged; check its "
+            f"disk ({error})",
         ) from error
 
 
 def check_origin(path: Path, origin: int) -> None:
-    """Raises AlderError(UNAVAILABLE) where another catalog placed the replica here.
+    """Raises AlderError(UNAVAILABLE) if another catalog placed the replica here.
 
-    An ``origin`` of 0 comes from a controller that knows of none.
+    An ``origin`` of 0 comes from a controller that does not track origins.
     """
     if origin and not _is_rest_of(noted_origin(path), str(origin)):
         raise AlderError(
             Reason.UNAVAILABLE,
-            f"{path} has the rows of a collection of another catalog, and is kept as it is; put "
-            "the catalog.sqlite back that was in use with it, or delete this directory",
+            f"{path} has the rows of a collection of another catalog, and is left unchanged; "
+            "restore the catalog.sqlite that was used with it, or delete this directory",
             state=State.FOREIGN,
         )
 
 
 def check_partitions(path: Path, read: Mapping[PartitionKey, str], collection: Collection) -> None:
-    """Raises AlderError(UNAVAILABLE) if the replica has read what the catalog does not know.
+    """Raises AlderError(UNAVAILABLE) if the replica has read a partition unknown to the catalog.
 
-    An older copy of the catalog numbers files anew, and positions would then be those of others.
+    A catalog restored from an older copy assigns file numbers again, so the replica's positions
+    could then refer to other files.
     """
     known = {
         (source.name, one.partition): source.topic_id or one.identity
@@ -71,24 +72,28 @@ def check_partitions(path: Path, read: Mapping[PartitionKey, str], collection: C
         if name != LOG_SOURCE and known.get((name, number)) != identity:
             raise AlderError(
                 Reason.UNAVAILABLE,
-                f"{path} has read {name}/{number} under a newer catalog, and is kept as it is; put "
-                "that catalog back, restore the leaves from the same backup as the catalog, or "
-                "delete this directory to have it filled again",
+                f"{path} has read {name}/{number} under a newer catalog, and is left unchanged; "
+                "restore that catalog, restore the leaves from the same backup as the catalog, "
+                "or delete this directory to have it refilled",
                 state=State.FOREIGN,
             )
 
 
 def _is_rest_of(noted: str, origin: str) -> bool:
-    """True also if a long origin was cut or lost a digit: two random ones are never so alike."""
+    """True if the recorded origin matches, allowing for truncation or one damaged digit.
+
+    This applies to long origins only: two random ones are never that similar.
+    """
     differences = sum(one != other for one, other in zip(noted, origin, strict=False))
     is_long = len(origin) >= _DIGITS_MIN
     return noted in ("", origin) or (is_long and len(noted) <= len(origin) and differences <= 1)
 
 
 def note_origin(path: Path, origin: int) -> None:
-    """Notes which catalog placed the replica here.
+    """Records which catalog placed the replica here.
 
-    Where the disk refuses, the next opening does it: until then the replica is only kept longer.
+    If the write fails, the next opening retries it. Until then, the replica can't be deleted as
+    dropped.
     """
     with suppress(AlderError, OSError):
         if origin and noted_origin(path) != str(origin):
@@ -101,7 +106,7 @@ def note_origin(path: Path, origin: int) -> None:
 
 
 def delete(path: Path) -> None:
-    """Deletes a replica: at once for all who look for it, even if deleting its files fails."""
+    """Deletes a replica. It is renamed first, so it is gone even if removing its files fails."""
     deleted = path.with_name(path.name + _DELETED)
     shutil.rmtree(deleted, ignore_errors=True)
     path.rename(deleted)
@@ -109,38 +114,38 @@ def delete(path: Path) -> None:
 
 
 def move_aside(path: Path) -> Path:
-    """Gives a replica a name that no shard has, and returns it."""
+    """Renames a replica's directory to a name that no shard uses, and returns the new path."""
     names = (path.with_name(f"{path.name}.kept-{number}") for number in count(1))
     return path.rename(next(name for name in names if not name.exists()))
 
 
 def is_deleted(path: Path) -> bool:
-    """True for what is left of a replica whose deletion did not end."""
+    """True for the remains of a replica whose deletion did not finish."""
     return path.name.endswith(_DELETED)
 
 
 def new_successor(path: Path) -> Path:
-    """Where to build what is to replace a replica; nothing is there."""
+    """The path at which a replica's replacement is built. Anything already there is removed."""
     successor = path.with_name(path.name + _SUCCESSOR)
     shutil.rmtree(successor, ignore_errors=True)
     return successor
 
 
 def replaced(path: Path) -> Path:
-    """The replica that a directory belongs to: itself, or the one whose successor it is."""
+    """The replica path that a directory belongs to: its own, or the one that it will replace."""
     return path.with_name(path.name.removesuffix(_SUCCESSOR))
 
 
 def install_successor(path: Path) -> None:
-    """Puts the successor in the place of a replica that is gone; does nothing if there is none."""
+    """Moves a finished replacement into place if the replica itself is gone."""
     successor = path.with_name(path.name + _SUCCESSOR)
     if successor.exists() and not path.exists():
         successor.rename(path)
 
 
 def beyond_repair(replica: Path, missing: str) -> str:
-    """Why a replica can't be built again, and what to do, as the end of a sentence."""
+    """Why a replica can't be rebuilt and what to do, as the end of a sentence."""
     return (
-        f"because {missing}; put a sound copy of the replica in the place of {replica}, or drop "
-        "the collection: see 'Lost leaf' in the manual"
+        f"because {missing}; replace {replica} with an intact copy of the replica, or drop the "
+        "collection: see 'Lost leaf' in the manual"
     )

@@ -1,7 +1,7 @@
 """The replicas in a leaf's directory: opens, empties, replaces and deletes them.
 
-Calls block, run one at a time, and raise AlderError or OSError. ``last`` is always the newest
-generation in which the replica may have answered.
+Calls block, run one at a time, and raise AlderError or OSError. ``last`` is always the newest leaf
+generation in which the replica may have served queries.
 """
 
 import logging
@@ -44,9 +44,9 @@ class ReplicaStores:
         self.origins = Origins()
         self.generation = 0
         self.kept: set[Path] = set()
-        """Replicas that this catalog has no place for, and has not dropped or could not remove."""
+        """Unused replicas: the catalog neither lists nor dropped them, or removal failed."""
         self.reached: dict[Path, PositionVector] = {}
-        """Where shards stood that were closed after a failed write, and may come back with less."""
+        """The positions of shards closed after a failed write, which may reopen with less."""
 
     def path(self, collection: Collection, shard: int) -> Path:
         """The directory of a replica."""
@@ -68,12 +68,12 @@ class ReplicaStores:
         return shard
 
     def is_built(self, path: Path) -> bool:
-        """True if the directory of a joining replica is there, and was made for it."""
+        """True if a joining replica's directory exists and was built for it."""
         self._move_aside_if_kept(path)
         return path.exists()
 
     def empty(self, path: Path, collection: Collection, last: int) -> Shard:
-        """Replaces a replica; how far it was is on disk before anything of it is deleted."""
+        """Replaces a replica with an empty one, saving its progress before deleting it."""
         past = past_of(path)
         successor = self._create_shard(replica_directory.new_successor(path), collection)
         try:
@@ -86,9 +86,10 @@ class ReplicaStores:
     def install(
         self, copy: Path, owed: PositionVector | None, path: Path, collection: Collection, last: int
     ) -> Shard:
-        """Puts a finished copy in the place of a replica, which need not exist.
+        """Installs a finished copy as a replica, replacing the existing one if there is one.
 
-        ``owed``: the copy answers once it has come so far, without asking where its sources end.
+        If ``owed`` is given, the copy serves queries once it reaches these positions, instead of
+        the end of its sources.
         """
         make_directory(path.parent)
         copy.rename(replica_directory.new_successor(path))
@@ -98,12 +99,12 @@ class ReplicaStores:
         sync(path.parent)
         shard = self.open(path, collection, last)
         if owed is not None:
-            with suppress(AlderError):  # It waits for the ends of its sources then.
+            with suppress(AlderError):  # On failure, it catches up with its sources instead.
                 shard.completeness.rebuild_to(owed)
         return shard
 
     def drop(self, path: Path, collection: Collection) -> None:
-        """Deletes all that is there of a replica, unless another catalog placed it here (I10)."""
+        """Deletes all files of a replica, unless another catalog placed it here (I10)."""
         try:
             replica_directory.check_origin(path, self.origins.of(collection.collection_id))
         except AlderError as error:
@@ -119,12 +120,16 @@ class ReplicaStores:
             sync(path.parent)
 
     def note_origins(self, opened: Mapping[ShardKey, Shard]) -> None:
-        """For replicas that were opened under a controller that knew of no origins."""
+        """Records the origin of replicas opened under a controller that tracked no origins."""
         for key, shard in opened.items():
             replica_directory.note_origin(shard.path, self.origins.of(key[0]))
 
     def _move_aside_if_kept(self, path: Path) -> None:
-        """An older catalog gives out numbers again; undoing its job must not delete these rows."""
+        """Renames an unlisted replica whose path a new replica needs.
+
+        A catalog restored from an older copy reuses shard numbers, and undoing one of its jobs must
+        not delete the old rows.
+        """
         if (path in self.kept and path.exists()) or (path / UNPLACED_FILE).exists():
             aside = replica_directory.move_aside(path)
             self.kept.add(aside)
@@ -139,8 +144,8 @@ class ReplicaStores:
     def _open_in_generation(self, shard: Shard, path: Path, last: int) -> None:
         if not shard.completeness.open_in(self.generation, last):
             logger.error(
-                "%s is not the replica that answered last; it is filled again from its "
-                "sources, and does not answer until then",
+                "%s is not the replica that last served queries; it is being refilled from its "
+                "sources and serves no queries until then",
                 path,
             )
         if path in self.reached:
@@ -151,7 +156,10 @@ class ReplicaStores:
         documents = None
         if collection.builds_on_earlier:
             if self._documents is None:
-                raise AlderError(Reason.UNSUPPORTED, "this leaf can't apply patches")
+                raise AlderError(
+                    Reason.UNSUPPORTED,
+                    "this leaf was started without a document decoder, so it can't apply patches",
+                )
             documents = partial(self._documents, collection)
         origin = self.origins.of(collection.collection_id)
         replica_directory.check_origin(path, origin)
@@ -171,8 +179,8 @@ class ReplicaStores:
     def remove_unplaced(self, placement: Placement) -> None:
         """Deletes the replicas of collections that were dropped.
 
-        One of a living collection is kept: the catalog may be an older copy, which does not know
-        that the shard was moved here.
+        An unlisted replica of an existing collection is kept, because the catalog may be an older
+        copy that does not know that the shard was moved here.
         """
         named = {**placement.fed, **placement.dropped}
         expected = {self.path(collection, key[1]) for key, collection in named.items()}
@@ -193,14 +201,14 @@ class ReplicaStores:
     def _remove_or_keep(self, path: Path, origin: int) -> None:
         try:
             if origin and replica_directory.noted_origin(path) == str(origin):
-                logger.info("removing %s, which the catalog does not place here any more", path)
+                logger.info("removing %s, which the catalog no longer places here", path)
                 replica_directory.delete(path)
             elif path not in self.kept:
                 self.kept.add(path)
                 logger.warning(
-                    "%s is kept, but not used: the catalog does not name it, and does not say that "
-                    "it dropped it; put the catalog.sqlite back that was in use with it, or delete "
-                    "this directory if it is not needed",
+                    "%s is kept, but not used: the catalog neither lists it nor has dropped it; "
+                    "restore the catalog.sqlite that was used with it, or delete this directory "
+                    "if it is not needed",
                     path,
                 )
                 with suppress(OSError):

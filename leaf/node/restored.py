@@ -1,7 +1,8 @@
-"""Keeps a replica that was made of a checkpoint from answering before it has caught up (I8).
+"""Keeps a replica restored from a checkpoint from serving before it has caught up (I8).
 
-Its generation does not give it away: the leaf may not have been started again since the checkpoint
-was taken. So the closed replica gets the notes that :mod:`leaf.shard.completeness` reads.
+Its generation does not reveal that it is behind, because the leaf may not have restarted since the
+checkpoint was taken. So these functions write the records that :mod:`leaf.shard.completeness` reads
+into the closed replica.
 """
 
 from contextlib import closing
@@ -13,7 +14,7 @@ from leaf.format import keyspace
 
 
 def wait_for_positions(path: Path, target: PositionVector) -> None:
-    """Lets the replica answer once it has reached these positions. Raises AlderError."""
+    """Makes a closed replica wait for ``target`` before it serves queries. Raises AlderError."""
     with closing(Store(path, keyspace.FAMILIES)) as store:
         if noted := store.get(keyspace.META, keyspace.REBUILD_KEY):
             target = PositionVector({**keyspace.decode_positions(noted).offsets, **target.offsets})
@@ -21,15 +22,16 @@ def wait_for_positions(path: Path, target: PositionVector) -> None:
 
 
 def wait_for_sources(path: Path, positions: PositionVector) -> None:
-    """Lets the replica, which stands at ``positions``, answer once it has all that its sources have
-    when it is opened. Raises AlderError.
+    """Makes a closed replica catch up with its sources before it serves queries.
+
+    ``positions`` are the replica's current positions. Raises AlderError.
     """
     with closing(Store(path, keyspace.FAMILIES)) as store:
         _note(store, keyspace.REFILL_KEY, positions)
 
 
 def note_generation(path: Path, generation: int) -> None:
-    """Lets the copy of another leaf's replica pass for one of a leaf of this generation."""
+    """Sets the leaf generation in a copied replica, so that its new leaf accepts it as current."""
     with closing(Store(path, keyspace.FAMILIES)) as store:
         batch = store.batch()
         batch.put(keyspace.META, keyspace.GENERATION_KEY, b"%d" % generation)

@@ -1,4 +1,4 @@
-"""What answering needs of shards. Those of a leaf have it, and their copies in query processes."""
+"""The interfaces through which queries read shards, in a leaf and in query processes."""
 
 from collections.abc import Iterable, Mapping
 from contextlib import AbstractContextManager
@@ -11,7 +11,7 @@ from leaf.snapshot.view import ShardView
 
 
 class ServedShard(Protocol):
-    """The reading side of :class:`leaf.shard.shard.Shard`."""
+    """The read interface of :class:`leaf.shard.shard.Shard`."""
 
     @property
     def view(self) -> ShardView: ...
@@ -24,7 +24,7 @@ class ServedShard(Protocol):
 
 
 class ServedShards(Protocol):
-    """The reading side of :class:`leaf.node.open_shards.Shards`."""
+    """The read interface of :class:`leaf.node.open_shards.Shards`."""
 
     def get(self, key: ShardKey) -> ServedShard | None: ...
     def of_collection(self, collection_id: int) -> list[int]: ...

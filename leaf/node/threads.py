@@ -1,7 +1,7 @@
 """Runs blocking work on worker threads, so that the event loop only decides and waits.
 
-A caller that is cancelled or out of time still waits until its thread has ended. Otherwise it would
-let go of a shard that the thread still reads, and the shard could be closed.
+A caller that is cancelled or times out still waits until its thread has finished. Otherwise it
+would release a shard that the thread still reads, and the shard could be closed.
 """
 
 import asyncio
@@ -18,7 +18,7 @@ T = TypeVar("T")
 
 
 async def uninterrupted(threads: Executor, call: Callable[[], T]) -> T:
-    """Runs a call that can't be interrupted. Raises what it raises."""
+    """Runs a call on a thread, and waits for it to finish even if the caller is cancelled."""
     future = asyncio.get_running_loop().run_in_executor(threads, call)
     try:
         return await asyncio.shield(future)
@@ -30,11 +30,11 @@ async def uninterrupted(threads: Executor, call: Callable[[], T]) -> T:
 async def interruptible(
     threads: Executor, call: Callable[[], T], cancellation: Cancellation, timeout_s: float | None
 ) -> T:
-    """Runs a call that ends early once ``cancellation`` is cancelled, as it is after the timeout.
+    """Runs a call on a thread, and stops it through ``cancellation`` on timeout or cancel.
 
-    A call that still waits for a thread by then never runs.
+    A call that is still queued by then never runs.
 
-    Raises AlderError(DEADLINE), and what the call raises.
+    Raises AlderError(DEADLINE), and the errors of the call.
     """
     job = threads.submit(call)
     try:
@@ -49,9 +49,9 @@ async def interruptible(
 async def in_turn(
     workers: Workers, call: Callable[[Cancellation], T], timeout_s: float | None
 ) -> T:
-    """Runs a call that changes nothing when a worker is free, or in their express lane.
+    """Runs a read-only call when a worker is free, or in the workers' express lane.
 
-    Raises AlderError(DEADLINE), and what the call raises.
+    Raises AlderError(DEADLINE), and the errors of the call.
     """
 
     def attempt() -> Awaitable[T]:

@@ -1,9 +1,9 @@
 """Builds the partials of accelerated views in the background, one per sealed segment.
 
-They are kept on disk, so that a query of the view need not read the segment. One thread builds them
-one after the other, so that queries and merges get the processors in between. Partials of views
-that are accelerated no more are removed. Those that answered a query from disk are loaded into
-memory for the next query.
+They are stored on disk, so that a query of the view need not read the segment. One thread builds
+them one at a time, which leaves CPU time for queries and merges. The partials of views that are no
+longer accelerated are removed. Partials that a query has read from disk are loaded into memory for
+the next query.
 """
 
 import asyncio
@@ -31,7 +31,7 @@ logger = logging.getLogger(__name__)
 
 
 class ViewPartialsBuilder:
-    """Builds and removes partials on the disk of a leaf. Its methods belong to one event loop."""
+    """Builds and removes the stored partials of a leaf. Use it from one event loop only."""
 
     def __init__(
         self,
@@ -52,7 +52,7 @@ class ViewPartialsBuilder:
         self._woken = asyncio.Event()
 
     def wake(self) -> None:
-        """Begins the next round at once, because a view was accelerated."""
+        """Starts the next round at once. It is called after a view was accelerated."""
         self._woken.set()
 
     def usage(self) -> CacheUsage:
@@ -61,7 +61,7 @@ class ViewPartialsBuilder:
         return CacheUsage(used, self._settings.stored_partials_bytes)
 
     async def run_forever(self) -> None:
-        """Builds what is missing, again and again, until cancelled."""
+        """Builds missing partials at regular intervals, until cancelled."""
         while True:
             self._woken.clear()
             for key in self._shards.all():
@@ -73,7 +73,7 @@ class ViewPartialsBuilder:
                 continue
 
     async def drain(self) -> None:
-        """Breaks off what is being built."""
+        """Cancels the running build and waits for it to end."""
         self._cancellation.cancel()
         await asyncio.to_thread(self._thread.shutdown)
 
@@ -91,13 +91,13 @@ class ViewPartialsBuilder:
                     if error.reason is Reason.CORRUPT:
                         self._suspect(key)
                 finally:
-                    # Only a leaf that closes does not wait for the end.
+                    # The build is unfinished here only if the leaf is closing.
                     if not building.done():
                         self._cancellation.cancel()
                     await asyncio.wait({building})
 
     def _build_missing(self, shard: Shard, snapshot: Snapshot) -> None:
-        """Removes what is kept no more, and builds what is missing while there is room."""
+        """Removes obsolete partials, and builds missing ones up to the disk limit."""
         view, stored = shard.view, shard.partial_store
         load_into_memory(stored.take_cold(), view, shard.keyed, self._tools, self._cancellation)
         stored.forget(lambda _, one: not _is_accelerated(one, snapshot))
@@ -115,7 +115,7 @@ class ViewPartialsBuilder:
                 except AlderError as error:
                     if error.reason is not Reason.SCHEMA_CHANGED:
                         raise
-                    logger.info("the view %s is to be planned again: %s", one.view, error)
+                    logger.info("the view %s must be planned again: %s", one.view, error)
                     continue
                 if not stored.put(name, selected, table, self._room_bytes()):
                     return
@@ -132,14 +132,14 @@ def load_into_memory(
     tools: FragmentTools,
     cancellation: Cancellation,
 ) -> None:
-    """Runs fragments that were answered from disk, which leaves their partials in memory."""
+    """Runs fragments whose partials were read from disk, which caches them in memory."""
     mode = FragmentMode(point_lookup=False)
     for one in cold:
         run_fragment({0: view}, one.fragment, None, keyed, tools, cancellation, mode)
 
 
 def _is_accelerated(kept: leaf_pb2.KeptFragment, snapshot: Snapshot) -> bool:
-    """False once a snapshot that is new enough says that this version is accelerated no more."""
+    """False if a sufficiently new catalog snapshot no longer accelerates this view version."""
     if snapshot.revision < kept.revision:
         return True
     view = snapshot.definitions.get(kept.view)

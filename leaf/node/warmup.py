@@ -31,7 +31,7 @@ _MODES: Final = (FragmentMode(), FragmentMode(memoise=False, kernels=False))
 
 
 def warm_up(tools: FragmentTools) -> list[FragmentResult]:
-    """Runs an aggregation by the kernels, then by the engine. Returns both results."""
+    """Runs one aggregation on the kernels and then in DuckDB. Returns both results."""
     table = pa.table({name: pa.array(c, column_type(name)) for name, c in _COLUMNS.items()})
     view = ShardView(
         streams=Streams([("rehearsal", 0)]),

@@ -1,7 +1,7 @@
 """Starts the worker processes of a leaf.
 
-A new process imports this module before any other of the leaf, so it must import none of them:
-they make Arrow values as they load, for which pyarrow would import pandas.
+A new process imports this module before any other leaf module, so it must not import any of them:
+they create Arrow values at import time, which would make pyarrow import pandas.
 """
 
 import os
@@ -18,26 +18,26 @@ from alder.runtime.quick_import import quick_import
 
 LOWEST_PRIORITY: Final = 19
 LOW_PRIORITY: Final = 10
-"""For splits and merges of shards: somebody waits, and the lowest would starve on a busy leaf."""
+"""The nice value for shard splits and merges. A user waits for them, so they must not starve."""
 
 
 def seal_pool(workers: int) -> ProcessPoolExecutor:
-    """Processes with the priority of the leaf."""
+    """A pool of processes for sealing, at the same priority as the leaf."""
     return ProcessPoolExecutor(workers, SpawnContext(), _begin)
 
 
 def merge_pool() -> ProcessPoolExecutor:
-    """One process that works at the lowest priority."""
+    """A pool with one process for merging segments, at the lowest priority."""
     return ProcessPoolExecutor(1, SpawnContext(), _begin_merging)
 
 
 def low_priority_pool() -> ProcessPoolExecutor:
-    """One process that gives way to the leaf."""
+    """A pool with one process at a lower priority than the leaf."""
     return ProcessPoolExecutor(1, _LowPriority(), _begin)
 
 
 class _LowPriorityProcess(SpawnProcess):
-    """Gives way from its start on: for a small shard, its imports are most of its work."""
+    """A process whose priority is lowered at once, since imports may be most of its work."""
 
     def start(self) -> None:
         super().start()

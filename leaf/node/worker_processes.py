@@ -1,13 +1,13 @@
 """The worker processes that seal and merge.
 
-Both only compute, and would hold the interpreter lock of the leaf's own process, so that pushes and
-queries had to wait.
+Both tasks are CPU-bound. In the leaf's own process they would hold the GIL and delay pushes and
+queries.
 
 - Workers that seal start with the leaf, so that a bulk load does not wait for their imports. One
   that dies is replaced.
-- Nobody waits for a merge. Each has a process of its own at the lowest priority, which ends with
-  the merge and gives its memory back.
-- Rows go to a worker in a file that it maps, because a pipe would copy them several times.
+- Nobody waits for a merge. Each has its own process at the lowest priority, which ends with the
+  merge and releases its memory.
+- Rows go to a worker in a memory-mapped file, because a pipe would copy them several times.
 - A worker ends by itself when its leaf is gone, even if the leaf was killed.
 """
 
@@ -40,10 +40,10 @@ _ROWS_PREFIX: Final = "sealing-"
 
 
 class WorkerProcesses:
-    """Seals and merges in worker processes, or in an executor that is given."""
+    """Runs seals and merges in worker processes, or in the given executor."""
 
     def __init__(self, workers: int, directory: Path, executor: Executor | None = None) -> None:
-        """``directory`` is where rows are put for the workers to read."""
+        """``directory`` holds the temporary files through which rows reach the workers."""
         self._workers = workers
         self._directory = directory
         self._given_executor = executor
@@ -51,7 +51,7 @@ class WorkerProcesses:
         self._stopping = threading.Event()
 
     def start(self) -> None:
-        """Starts a process that seals; returns at once."""
+        """Starts a seal worker without waiting for it."""
         if self._given_executor is None:
             self._seal_pool().submit(_do_nothing)
 
@@ -62,10 +62,10 @@ class WorkerProcesses:
         indexes: Sequence[IndexSetting],
         threads: Executor,
     ) -> SealedSegment:
-        """The segment that a worker makes of some tables. ``threads`` write them to a file for it.
+        """Seals tables into a segment in a worker. ``threads`` write them to a file for it.
 
-        Raises AlderError(UNAVAILABLE) where they can't be written, or where the worker died; the
-        next call starts another.
+        Raises AlderError(UNAVAILABLE) if they can't be written or the worker died; the next call
+        starts a new worker.
         """
         loop = asyncio.get_running_loop()
         path = await loop.run_in_executor(threads, self._write, tables)
@@ -75,7 +75,7 @@ class WorkerProcesses:
         except BrokenExecutor as error:
             self._own_pool = None
             raise AlderError(
-                Reason.UNAVAILABLE, "the worker process that seals died; it is started again"
+                Reason.UNAVAILABLE, "the seal worker process died; it will be restarted"
             ) from error
         except OSError as error:
             raise AlderError(Reason.UNAVAILABLE, f"rows can't be sealed now: {error}") from error
@@ -84,10 +84,10 @@ class WorkerProcesses:
 
     @contextmanager
     def merging(self, wanted: Callable[[], bool] = lambda: True) -> Iterator[Compute]:
-        """A process for one merge. The thread that merges calls it for each part of the merge.
+        """Yields a function that runs each step of one merge in a dedicated process.
 
-        Such a call raises AlderError(UNAVAILABLE) if the process died, after :meth:`stop`, and
-        once the merge is not ``wanted`` any more.
+        The function raises AlderError(UNAVAILABLE) if the process died, after :meth:`stop`, and
+        once ``wanted`` returns False.
         """
         if self._given_executor is not None:
             yield _ProcessCompute(self._given_executor, self._stopping, wanted)
@@ -96,9 +96,9 @@ class WorkerProcesses:
             yield _ProcessCompute(executor, self._stopping, wanted)
 
     async def run_aside(self, call: Callable[[], T], threads: Executor) -> T:
-        """Runs long work in a process of its own, which is killed if the caller is cancelled.
+        """Runs long work in its own process, which is killed if the caller is cancelled.
 
-        Raises what the call raises, and AlderError(UNAVAILABLE) if the process died.
+        Raises the errors of the call, and AlderError(UNAVAILABLE) if the process died.
         """
         if self._given_executor is not None:
             job = threads.submit(call)
@@ -123,11 +123,11 @@ class WorkerProcesses:
             pool.shutdown(wait=False)
 
     def stop(self) -> None:
-        """Breaks off merges that run."""
+        """Aborts running merges at their next step."""
         self._stopping.set()
 
     def close(self) -> None:
-        """Ends the processes. Nothing may be sealing."""
+        """Shuts down the worker processes. No seal may be running."""
         if self._own_pool is not None:
             self._own_pool.shutdown(cancel_futures=True)
             self._own_pool = None
@@ -151,7 +151,8 @@ class WorkerProcesses:
                     raise
         except OSError as error:
             raise AlderError(
-                Reason.UNAVAILABLE, f"rows can't be written down to be sealed: {error}"
+                Reason.UNAVAILABLE,
+                f"rows can't be written to a temporary file for sealing: {error}",
             ) from error
         return path
 
@@ -162,7 +163,7 @@ class WorkerProcesses:
 
 
 class _ProcessCompute:
-    """Runs functions of a merge in a process: a :class:`leaf.segment.merge_job.Compute`."""
+    """Runs the steps of a merge in a process. Implements ``merge_job.Compute``."""
 
     def __init__(
         self, executor: Executor, stopping: threading.Event, wanted: Callable[[], bool]
@@ -173,14 +174,17 @@ class _ProcessCompute:
 
     def __call__(self, function: Callable[P, T], *args: P.args, **kwargs: P.kwargs) -> T:
         if self._stopping.is_set():
-            raise AlderError(Reason.UNAVAILABLE, "the leaf is stopping; it merges when it is back")
+            raise AlderError(
+                Reason.UNAVAILABLE,
+                "the leaf is stopping; the merge will be repeated after a restart",
+            )
         if not self._wanted():
             raise AlderError(Reason.UNAVAILABLE, "the shard is being closed")
         try:
             return self._executor.submit(function, *args, **kwargs).result()
         except BrokenExecutor as error:
             raise AlderError(
-                Reason.UNAVAILABLE, "the worker process that merges died; it is started again"
+                Reason.UNAVAILABLE, "the merge worker process died; it will be restarted"
             ) from error
 
 
@@ -191,15 +195,15 @@ def _do_nothing() -> None:
 def _seal_file(
     path: Path, cluster_by: Sequence[str], indexes: Sequence[IndexSetting]
 ) -> SealedSegment:
-    """Runs in a worker process. Makes the segment of the tables in a file."""
+    """Seals the tables in a file into a segment. It runs in a worker process."""
     return seal([_read(path)], cluster_by, indexes)
 
 
 def _read(path: Path) -> pa.Table:
-    """All rows of a file as one table, copied, so that the mapped pages of the file are free again.
+    """Copies all rows of a file into one table, so that the file's mapped pages are released.
 
-    Rows of a segment are in the order of their row ids, but partitions take turns in a live tail.
-    So the tables are sorted by their first row ids, and most often no row needs to be moved again.
+    A segment's rows are sorted by row id, but partitions are interleaved in a live tail. So the
+    tables are sorted by their first row id, after which usually no row has to move again.
     """
     tables = []
     with pa.memory_map(str(path)) as source:

@@ -1,1 +1,1 @@
-"""Rules about rows, their keys and tombstones; pure, without I/O."""
+"""The rules for rows, keys and tombstones, as pure functions without I/O."""

@@ -1,10 +1,10 @@
-"""Digests: an order-independent fingerprint of everything a shard has taken in.
+"""Digests: an order-independent fingerprint of everything that a shard has ingested.
 
-The digest is the sum modulo 2**128 of a 128-bit hash per row and per deletion, so that two replicas
-at the same position vector compare in one step, however their batches and segments were cut. It
-tells damage and defects, not forgery: the hash is XXH3, which is fast and the same everywhere, and
-no cryptographic one. Hashes of many rows are an array of uint64 with two columns, the high half and
-the low one, which sums by group without a loop over rows.
+The digest is the sum modulo 2**128 of a 128-bit hash per row and per deletion. So two replicas at
+the same position vector can be compared in one step, however their rows were split into batches and
+segments. It detects damage and bugs, but not forgery: the hash is XXH3, which is fast and portable
+but not cryptographic. The hashes of many rows are a uint64 array with two columns, the high and the
+low half, which can be summed by group without a loop over rows.
 """
 
 import hashlib
@@ -21,11 +21,11 @@ from alder.catalog.positions import PartitionKey
 
 MODULUS: Final = 1 << 128
 _NO_DOCUMENT: Final = b"\xff"
-"""What a deletion has in a document's place: no document, since it is not UTF-8."""
+"""Hashed instead of the document for a deletion. No document equals it, as it is not UTF-8."""
 _BLOCK_ROWS: Final = 1024
 _HALF: Final = np.uint64(0xFFFF_FFFF)
 _SPREAD: Final = np.uint64(0x9E37_79B9_7F4A_7C15)
-"""An odd number, so that different places give different seeds."""
+"""An odd multiplier, so that different row positions give different seeds."""
 Hashes = NDArray[np.uint64]
 
 
@@ -36,7 +36,7 @@ def digest_rows(
     seeds = seeds_of(places, origins([(source, partition)])[0])
     values = _hashed(documents)
     total = 0
-    # Between two blocks other threads may run.
+    # Work in blocks, so that other threads can run in between.
     for begin in range(0, len(seeds), _BLOCK_ROWS):
         block = values.slice(begin, _BLOCK_ROWS).to_pylist()
         some = seeds[begin : begin + _BLOCK_ROWS].tolist()
@@ -45,14 +45,14 @@ def digest_rows(
 
 
 def origins(streams: Sequence[PartitionKey]) -> Hashes:
-    """A number for each partition, the same in every replica."""
+    """A 64-bit hash of each (source, partition), which is the same on every replica."""
     names = (f"{source}\x00{partition}\x00".encode() for source, partition in streams)
     data = b"".join(hashlib.blake2b(name, digest_size=8).digest() for name in names)
     return np.frombuffer(data, dtype="<u8").astype(np.uint64)
 
 
 def seeds_of(places: NDArray[np.int64], origin: Hashes | np.uint64) -> Hashes:
-    """A number for each row id by its place; ``origin`` is that of its partition."""
+    """The hash seed of each row, from its position in its stream and its partition's ``origin``."""
     seeds: Hashes = places.astype(np.uint64) * _SPREAD ^ origin
     return seeds
 
@@ -62,7 +62,7 @@ def row_hashes(
 ) -> Hashes:
     """The hashes that :func:`digest_rows` adds up, shape (rows, 2).
 
-    ``values`` are documents, or binary values of another kind. ``between`` is called often.
+    ``values`` are documents or other binary values. ``between`` is called before each block.
     """
     values = _hashed(values)
     parts = [b""]
@@ -103,17 +103,17 @@ def group_sums(hashes: Hashes, groups: NDArray[np.int64], count: int) -> list[in
 
 
 def combined(*digests: int) -> int:
-    """The digest of several disjoint sets of rows."""
+    """Combines the digests of disjoint sets of rows into the digest of their union."""
     return sum(digests) % MODULUS
 
 
 def to_hex(digest: int) -> str:
-    """32 hexadecimal digits."""
+    """Formats a digest as 32 hexadecimal digits."""
     return f"{digest:032x}"
 
 
 def _hashed(values: pa.ChunkedArray) -> pa.ChunkedArray:
-    """The bytes of which the hashes of rows are made."""
+    """The bytes to hash for each row: its value, or a marker if the value is null."""
     values = values.cast(pa.binary())
     return pc.fill_null(values, _NO_DOCUMENT) if values.null_count else values
 

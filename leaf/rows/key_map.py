@@ -1,8 +1,8 @@
-"""The key map of a keyed collection: for each key its last version in every stream.
+"""The key map of a keyed collection: the last version of each key in every stream.
 
-An entry is a run of fixed records, one per stream that has the key. Nearly all keys live in one
-stream, so the entries of a whole push are taken apart as one array; the few others keep their
-bytes.
+An entry is a sequence of fixed-size records, one per stream that has the key. Nearly all keys occur
+in only one stream, so the entries for a whole push are parsed as one array; the few other entries
+stay as bytes.
 """
 
 import struct
@@ -20,17 +20,17 @@ from leaf.rows.row_ids import PLACE_BITS
 
 _VERSION: Final = struct.Struct(">qqq")
 ROW_ID, NUMBER, TIME_US = range(3)
-"""The columns of versions as an array."""
+"""The column indexes in an array of versions."""
 UNNUMBERED: Final = -(1 << 63)
-"""The number of a deletion that came without one."""
+"""The version number of a deletion that arrived without one."""
 Versions = NDArray[np.int64]
 Mask = NDArray[np.bool_]
 
 
 class Version(NamedTuple):
-    """A row or deletion of a key.
+    """One version of a key: a row or a deletion.
 
-    ``number`` is the value of the collection's version field, 0 where there is no such field;
+    ``number`` is the value of the collection's version field, 0 if there is no such field;
     ``time_us`` is the running maximum of the log time.
     """
 
@@ -40,16 +40,17 @@ class Version(NamedTuple):
 
     @property
     def stream(self) -> int:
-        """The stream that it came in."""
+        """The number of the stream that this version arrived in."""
         return self.row_id >> PLACE_BITS
 
 
 @dataclass(frozen=True, slots=True)
 class KnownKeys:
-    """What the key map says of some keys, for a push of one stream.
+    """The key map entries for the keys in a push to one stream.
 
-    ``lasts`` (int64, shape (keys, 3)) has the last version of each key that only this stream has,
-    which ``known`` marks. ``spread`` marks keys that other streams have, with their ``entries``.
+    ``known`` marks the keys that only this stream has, and ``lasts`` (int64, shape (keys, 3)) holds
+    their last versions. ``spread`` marks the keys that other streams have; ``entries`` holds the
+    raw entries.
     """
 
     lasts: Versions
@@ -59,11 +60,11 @@ class KnownKeys:
 
 
 def parsed(entries: Sequence[bytes | None], stream: int) -> KnownKeys:
-    """Entries taken apart. Raises AlderError(CORRUPT)."""
+    """Parses the key map entries for a push to ``stream``. Raises AlderError(CORRUPT)."""
     array = pa.array(entries, pa.binary())
     lengths = pc.fill_null(pc.binary_length(array), 0).to_numpy()
     if (lengths % _VERSION.size).any():
-        raise AlderError(Reason.CORRUPT, "an entry of the key map is cut off")
+        raise AlderError(Reason.CORRUPT, "an entry of the key map is truncated")
     single = lengths == _VERSION.size
     lasts = np.zeros((len(entries), 3), dtype=np.int64)
     lasts[single] = np.frombuffer(
@@ -74,26 +75,26 @@ def parsed(entries: Sequence[bytes | None], stream: int) -> KnownKeys:
 
 
 def all_versions(entries: Sequence[bytes]) -> tuple[Versions, NDArray[np.int64]]:
-    """The versions in some entries, and the place of each one's entry. Raises CORRUPT."""
+    """All versions in the entries, and the index of each version's entry. Raises CORRUPT."""
     counts, rests = np.divmod(np.fromiter(map(len, entries), np.int64), _VERSION.size)
     if rests.any():
-        raise AlderError(Reason.CORRUPT, "an entry of the key map is cut off")
+        raise AlderError(Reason.CORRUPT, "an entry of the key map is truncated")
     versions = np.frombuffer(b"".join(entries), dtype=">i8").astype(np.int64).reshape(-1, 3)
     return versions, np.repeat(np.arange(len(entries)), counts)
 
 
 def encoded(lasts: Versions) -> list[bytes]:
-    """The entries of keys that one stream has."""
+    """Encodes the key map entries of keys that occur in only one stream."""
     data, size = lasts.astype(">i8").tobytes(), _VERSION.size
     return [data[begin : begin + size] for begin in range(0, len(data), size)]
 
 
 def encode(versions: Mapping[int, Version]) -> bytes:
-    """The entry of a key, given its last version by stream."""
+    """Encodes the key map entry of a key from its last version in each stream."""
     return b"".join(_VERSION.pack(*version) for version in versions.values())
 
 
 def decode(entry: bytes | None) -> dict[int, Version]:
-    """The inverse of :func:`encode`, for an entry that :func:`parsed` has taken."""
+    """The inverse of :func:`encode`, for an entry that :func:`parsed` has validated."""
     found = (Version(*fields) for fields in _VERSION.iter_unpack(entry or b""))
     return {version.stream: version for version in found}

@@ -1,13 +1,12 @@
-"""Late upserts: rows of a keyed collection that come after later rows of the same partition.
+"""Late upserts: keyed rows that are applied after later rows of the same partition.
 
-That happens when quarantined records are redriven. Afterwards the tombstones must be those that the
-shard would have, had the row come in time (invariant I1).
+This happens when quarantined records are redriven. Afterwards, the shard must have the same
+tombstones as if the row had arrived in order (invariant I1).
 
-So the whole history of the key is decided anew. All its versions can be found: the key map has the
-last one of each stream, and every other one was deleted by a later one of its stream. The late
-version is put in its place among them, and the streams are decided one after the other by the same
-rules as any push (:mod:`leaf.rows.upserts`). The work grows with the number of versions that the
-key has had.
+So the whole history of the key is resolved again. All its versions can be found: the key map has
+the last one of each stream, and every other one was deleted by a later version in its stream. The
+late version is inserted among them, and the streams are resolved one after the other by the rules
+for any push (:mod:`leaf.rows.upserts`). The work grows with the number of versions of the key.
 """
 
 from bisect import bisect
@@ -27,10 +26,10 @@ from leaf.rows.upserts import Resolution, deleted_by, resolve
 
 @dataclass(frozen=True, slots=True)
 class Insertion(Resolution):
-    """What late rows do to a keyed shard.
+    """The changes that late rows make to a keyed shard.
 
-    ``replaced`` are earlier tombstones (deleted, deleted by) that are none any more. ``refused``
-    are the row ids of rows that have no place in the order, and change nothing.
+    ``replaced`` are existing (deleted, deleted by) tombstones that no longer apply. ``refused`` are
+    the ids of rows that can't be inserted into the version order, and change nothing.
     """
 
     replaced: frozenset[tuple[int, int]]
@@ -45,12 +44,12 @@ def insert(
     lookup: Callable[[Sequence[bytes]], list[bytes | None]],
     are_rows: Callable[[RowIds], Mask],
 ) -> Insertion:
-    """Decides rows of one stream that may come later than those after them; keys are distinct.
+    """Resolves late rows of one stream, whose keys must be distinct.
 
     ``versions`` (int64) has the columns of :mod:`leaf.rows.key_map`; ``are_rows`` is true for the
-    row ids of documents. A row is refused whose time is later than that of the next version of its
-    key in its stream, or whose number a later deletion without one would have had. Raises
-    AlderError(CORRUPT) for a broken key map.
+    row ids of documents, as opposed to deletions. A row is refused if its time is later than that
+    of its key's next version in the stream, or if a later unnumbered deletion would have taken its
+    version number. Raises AlderError(CORRUPT) for a damaged key map.
     """
     entries = lookup(keys)
     parsed(entries, 0)
@@ -85,7 +84,7 @@ class _History:
 
     @classmethod
     def of(cls, lasts: dict[int, Version], tombstones: Tombstones) -> "_History":
-        """The history that ends with these last versions: all that they deleted, and so on."""
+        """Reconstructs a key's history by following tombstones back from its last versions."""
         streams = {}
         for stream, last in lasts.items():
             found = {last.row_id: last}
@@ -99,7 +98,7 @@ class _History:
         return cls(streams)
 
     def takes(self, late: Version, are_rows: Callable[[RowIds], Mask]) -> bool:
-        """Puts a version at its place in the log; False if it doesn't fit there."""
+        """Inserts a version at its log position; False if that would affect later versions."""
         mine = self._streams.setdefault(late.stream, [])
         place = bisect([version.row_id for version in mine], late.row_id)
         before, after = mine[:place], mine[place:]
@@ -110,7 +109,8 @@ class _History:
         top = max((one.number for one in before), default=UNNUMBERED)
         is_row = are_rows(np.asarray([one.row_id for one in after], dtype=np.int64))
         for one, row in zip(after, is_row.tolist(), strict=True):
-            # Such a deletion may have come without a number; it would have the late one's then.
+            # This deletion may have arrived without a number, and would then have taken the late
+            # row's number.
             if not row and one.number == top and late.number > top:
                 return False
             top = max(top, one.number)
@@ -124,7 +124,7 @@ class _History:
         return TombstoneBlock.merged([TombstoneBlock.of_rows([]), *blocks])
 
     def decided(self, key: bytes, streams: Sequence[PartitionKey]) -> tuple[bytes, TombstoneBlock]:
-        """The key's entry and tombstones, as pushes of one stream after the other decide them."""
+        """Recomputes the key's entry and tombstones by replaying one stream after the other."""
         entry: bytes | None = None
         tombstones = Tombstones()
         blocks = [TombstoneBlock.of_rows([])]

@@ -1,15 +1,15 @@
 """Partial updates: in a merging collection each document is a JSON merge patch (RFC 7396).
 
-A patch changes what its own partition has made of the key, so what comes of it depends on that
-partition's log alone (I1); a key that has nothing, or was deleted, begins as an empty object. A
-patch with a lower version than its partition has of the key changes nothing; it is kept as a patch
-of an empty object, and is in no answer.
+A patch applies to the document that its own partition has built for the key, so the result depends
+only on that partition's log (invariant I1). A new or deleted key starts as an empty object. A patch
+whose version is lower than the key's version in its partition changes nothing: it is stored as a
+patch of an empty object, and no query sees it.
 
-What partitions have made of keys is stored beside the key map, with its version, in the batch of
-the push. It is there also where no row is any more, so what is purged, and when, changes nothing.
-Patches of a key are applied one after the other in Python, because each needs what the one before
-made: the engine's function would need a statement for every time that a key repeats. Numbers are
-carried over as they are spelt, so that no digit is lost.
+The current document of each key and partition is stored next to the key map, with its version, in
+the same batch as the push. It stays even when its row is gone, so purging never affects the result.
+The patches of a key are applied one by one in Python, because each needs the previous result;
+DuckDB's function would need one statement per repetition of a key. Numbers are copied as text, so
+that no digit is lost.
 """
 
 import json
@@ -34,16 +34,17 @@ _FIELD: Final = b'":'
 _UNWRITABLE: Final = "the document that the patch makes can't be written"
 _TOO_LARGE: Final = "with the patch its document has"
 REFUSALS: Final = (_UNWRITABLE, _TOO_LARGE)
-"""How the reasons begin for which a patch goes to the quarantine of its key's shard."""
+"""The prefixes of the reasons for which a patch is quarantined in its key's shard."""
 Json: TypeAlias = "bool | orjson.Fragment | str | list[Json] | dict[str, Json] | None"
 _DECODER: Final = json.JSONDecoder(parse_int=orjson.Fragment, parse_float=orjson.Fragment)
 
 
 @dataclass(frozen=True, slots=True)
 class Patched:
-    """The rows of a push with the documents that its patches make, None where no row is left.
+    """The result of applying the patches in a push.
 
-    ``living`` are new values of what is stored beside the key map.
+    ``rows`` has the patched documents, or is None if no row is left. ``living`` has the new current
+    documents, which are stored next to the key map.
     """
 
     rows: PushedRows | None
@@ -53,19 +54,19 @@ class Patched:
 
 
 class Patches:
-    """Applies the patches of a shard. One call at a time."""
+    """Applies the merge patches of one shard. Not thread-safe."""
 
     def __init__(
         self,
         documents: DocumentColumns,
         read: Callable[[Sequence[bytes]], list[bytes | None]],
     ) -> None:
-        """``read`` gives stored values of keys."""
+        """``read`` fetches the stored current documents of keys."""
         self._documents = documents
         self._read = read
 
     def apply(self, stream: int, rows: PushedRows) -> Patched:
-        """What a push of this stream makes. Raises AlderError(CORRUPT) for what is stored."""
+        """Applies the patches in a push. Raises CORRUPT if a stored document is damaged."""
         table = rows.table
         distinct = table.column("_key").combine_chunks().dictionary_encode()
         names = stored_names(stream, distinct.dictionary)
@@ -95,12 +96,12 @@ class Patches:
 
 
 def name_prefix(stream: int) -> bytes:
-    """What comes before the key in the names of a stream's documents."""
+    """The store key prefix of a stream's current documents."""
     return _STREAM.pack(stream)
 
 
 def stored_names(stream: int, keys: pa.Array) -> list[bytes]:
-    """Under which names the documents of keys are stored that a stream has made."""
+    """The store keys of the current documents that a stream has for the given keys."""
     prefix = name_prefix(stream)
     return [prefix + name for name in keys.cast(pa.binary()).to_pylist()]
 
@@ -108,10 +109,10 @@ def stored_names(stream: int, keys: pa.Array) -> list[bytes]:
 def with_documents(
     rows: PushedRows, documents: pa.Array, made: DocumentColumns
 ) -> tuple[PushedRows, bool]:
-    """The rows with these documents and the columns that ``made`` gives them.
+    """Replaces the rows' documents, and adds the columns that ``made`` decodes from them.
 
-    The rows have no other columns than those of their records. The second value is True if some
-    fields have no column.
+    ``rows`` must have only system and record columns. The second result is True if some fields got
+    no column.
     """
     table = rows.table
     is_document = documents.is_valid()
@@ -130,11 +131,11 @@ def with_documents(
 
 
 class _RefusedError(Exception):
-    """The document that a patch makes goes to quarantine; the message is the reason."""
+    """The patch must be quarantined; the message is the reason."""
 
 
 class KeyDocument:
-    """What a partition has made of a key: the number of its version and its document."""
+    """The current document of a key in one partition, and its version number."""
 
     def __init__(self, number: int = UNNUMBERED, text: bytes | None = None) -> None:
         self.number = number
@@ -143,26 +144,26 @@ class KeyDocument:
 
     @classmethod
     def stored(cls, value: bytes | None) -> "KeyDocument":
-        """The state that :meth:`value` has written. Raises AlderError(CORRUPT)."""
+        """The inverse of :meth:`value`. Raises AlderError(CORRUPT)."""
         if value is None:
             return cls()
         if len(value) < _NUMBER.size:
-            raise AlderError(Reason.CORRUPT, "the stored document of a key is cut off")
+            raise AlderError(Reason.CORRUPT, "the stored document of a key is truncated")
         return cls(_NUMBER.unpack_from(value)[0], value[_NUMBER.size :] or None)
 
     def value(self) -> bytes:
-        """The number and the text of the document, which a deleted key has not."""
+        """Serializes the version number and the document text; a deleted key has no text."""
         return _NUMBER.pack(self.number) + (self.text or b"")
 
     def applied(self, patch: str | None, number: int, limits: DocumentColumns) -> bytes | None:
-        """The document that a patch makes, or a deletion (None), which become the key's.
+        """Applies a patch, or a deletion if ``patch`` is None, and returns the new document.
 
-        Raises _RefusedError; it is as it was then.
+        Raises _RefusedError, in which case the state is unchanged.
         """
         if number == UNNUMBERED:
             number = self.number
         if number < self.number:
-            # Of no consequence: a later version has been here already.
+            # A later version has already been applied, so this patch does not change the state.
             return KeyDocument(number, None).applied(patch, number, limits)
         if patch is None:
             self.number, self.text, self._document = number, None, None
@@ -176,7 +177,7 @@ class KeyDocument:
 
 
 def merged(target: Json, patch: Json) -> Json:
-    """RFC 7396, section 2, MergePatch. The target may be changed, and parts of it be shared."""
+    """MergePatch from RFC 7396, section 2. It may modify the target and reuse parts of it."""
     if not isinstance(patch, dict):
         return patch
     result = target if isinstance(target, dict) else {}
@@ -189,7 +190,7 @@ def merged(target: Json, patch: Json) -> Json:
 
 
 def parsed_json(text: str) -> Json:
-    """The value of a JSON text, in which numbers are as they are spelt."""
+    """Parses JSON text, keeping each number as its original text."""
     document: Json = _DECODER.decode(text)
     return document
 
@@ -204,7 +205,7 @@ def _text(document: Json, limits: DocumentColumns) -> bytes:
             f"{_TOO_LARGE} {len(text)} bytes, which exceeds the limit of "
             f"{limits.size_bytes_max} bytes; remove fields from it first"
         )
-    # Colons within texts make this too large at most.
+    # The count is an upper bound, because strings may contain the same characters.
     if text.count(_FIELD) > limits.fields_max and (found := _fields(document)) > limits.fields_max:
         raise _RefusedError(
             f"{_TOO_LARGE} {found} fields, which exceeds the limit of "
@@ -214,7 +215,7 @@ def _text(document: Json, limits: DocumentColumns) -> bytes:
 
 
 def _fields(document: Json) -> int:
-    """Keys at every depth."""
+    """Counts the object keys at every depth."""
     if isinstance(document, dict):
         return len(document) + sum(map(_fields, document.values()))
     return sum(map(_fields, document)) if isinstance(document, list) else 0

@@ -1,14 +1,14 @@
-"""What a shard answers to a push: the decision of invariant I2, without any I/O.
+"""Decides whether a shard accepts a push (invariant I2). This module does no I/O.
 
-A push is accepted only if it comes from the current shard map, for this very collection, from the
-source that the shard has been reading, by an assignment of partitions that is not out of date, and
-begins exactly where the shard stands. Every other push changes nothing and is answered with the
-shard's position, so that lost, repeated and reordered pushes can neither skip an offset nor apply
-one twice.
+A push is accepted only if it uses the current shard map, is for this collection, comes from the
+source that the shard has been reading, has a current partition assignment, and starts exactly at
+the shard's position. Any other push changes nothing, and the response has the shard's position. So
+lost, repeated and reordered pushes can neither skip an offset nor apply one twice.
 
-The position alone keeps the rows right; the assignment keeps a tailer that lost its lease without
-knowing from doing anything at all. The newest one is known from the catalog and from pushes, and
-forgotten with the process: one that starts hears from the catalog first, which never goes back.
+The position check alone keeps the rows correct. The assignment check stops a tailer that has not
+noticed the loss of its lease from doing anything at all. The newest assignment is learned from the
+catalog and from pushes, and is not stored: a new process first reads the catalog, which never goes
+back.
 """
 
 from collections.abc import Mapping
@@ -21,9 +21,9 @@ from alder.v1 import leaf_pb2
 
 @dataclass(frozen=True, slots=True)
 class PushHeader:
-    """All of a shard's part of a push but its rows. Offsets ``[from_offset, to_offset)``.
+    """The metadata of a push to one shard, which covers the offsets ``[from_offset, to_offset)``.
 
-    ``first_seen``: fields that the tailer met for the first time, in the rows of any shard.
+    ``first_seen`` has the fields that the tailer saw for the first time, in the rows of any shard.
     """
 
     collection_id: int
@@ -39,17 +39,17 @@ class PushHeader:
 
     @property
     def key(self) -> PartitionKey:
-        """The partition that is pushed."""
+        """The source and partition of the push."""
         return self.source, self.partition
 
 
 @dataclass(frozen=True, slots=True)
 class AcceptanceState:
-    """What the decision depends on. An identity is remembered from the first push on.
+    """The shard state that decides whether a push is accepted.
 
-    ``leader_epochs``: of logs that have leaders, which one wrote what is before the position, -1 if
-    that is not known; only the tailers know what to make of it. ``assignment``: the newest one that
-    is known, from whomever.
+    ``identities`` has each source's identity from its first push on. For logs with leaders,
+    ``leader_epochs`` has the leader epoch of the record before each position (-1 if unknown); only
+    tailers interpret it. ``assignment`` is the newest assignment seen in the catalog or in a push.
     """
 
     collection_id: int
@@ -60,14 +60,14 @@ class AcceptanceState:
     assignment: int = 0
 
     def informed(self, epoch: int, assignment: int, push: PushHeader) -> "AcceptanceState":
-        """With what the catalog knows, and what a push tells by having come."""
+        """The state updated with the catalog's epoch and assignment and the push's assignment."""
         newest = max(self.assignment, assignment, push.assignment)
         return replace(self, epoch=epoch, assignment=newest)
 
 
 @dataclass(frozen=True, slots=True)
 class Decision:
-    """The answer to a push; ``next_offset`` is the shard's position after it."""
+    """The response to a push; ``next_offset`` is the shard's position afterwards."""
 
     status: leaf_pb2.ApplyStatus
     next_offset: int
@@ -79,7 +79,7 @@ class Decision:
 
 
 def decide(state: AcceptanceState, push: PushHeader) -> Decision:
-    """Whether a shard in this state takes the push."""
+    """Decides whether a shard in this state accepts the push."""
     position = state.positions[push.key]
     if push.collection_id != state.collection_id:
         return Decision(leaf_pb2.APPLY_STATUS_NOT_OWNER, 0)
@@ -98,7 +98,8 @@ def applied(state: AcceptanceState, push: PushHeader) -> AcceptanceState:
     """The state after an accepted push."""
     leader_epochs = state.leader_epochs
     if push.to_offset > push.from_offset:
-        # One that is not known replaces one that belongs to an earlier position.
+        # An unknown leader epoch must also replace the old one, which belongs to an earlier
+        # position.
         leader_epochs = {**leader_epochs, push.key: push.leader_epoch}
     return replace(
         state,

@@ -1,7 +1,7 @@
-"""The rows of a push, checked before anything depends on them.
+"""Parses and validates the rows of a push.
 
-A shard stores what it is given for ever, so names, types and order are verified here once; later
-modules rely on them.
+A shard stores its input permanently, so column names, types and row order are verified here once,
+and later modules rely on them.
 """
 
 from collections.abc import Iterable
@@ -29,13 +29,17 @@ SYSTEM_COLUMNS: Final = {
     "_doc": pa.string(),
     "_key": pa.string(),
 }
-"""Columns that rows have beside those of their fields; ``_key`` in keyed collections only."""
+"""The columns that rows have besides their fields. Only keyed collections have ``_key``."""
 ORDINALS: Final = "_ordinal"
-"""A pushed column that is not stored: the number of each document within its record (int64), where
-one may become several."""
+"""A pushed column (int64) that is not stored: each document's number within its record.
+
+It is present only if a record can become several documents.
+"""
 NUMBERS: Final = "_version"
-"""A pushed column that is not stored: the number of each row's version (int64), null for a deletion
-without one."""
+"""A pushed column (int64) that is not stored: each row's version number.
+
+It is null for a deletion that has no version.
+"""
 
 QUARANTINE_SCHEMA: Final = pa.schema(
     [
@@ -50,10 +54,11 @@ _NONE_QUARANTINED: Final = QUARANTINE_SCHEMA.empty_table()
 
 @dataclass(frozen=True, slots=True)
 class PushedRows:
-    """Checked rows of a push: ``places`` ascend, the table has all columns that are stored.
+    """The validated rows of a push. ``table`` has all columns that will be stored.
 
-    ``places`` (:mod:`leaf.rows.row_ids`) end with ``ordinal_bits`` of the document's ordinal.
-    ``numbers`` are those of :class:`leaf.rows.key_map.Version`, ``UNNUMBERED`` where there is none.
+    ``places`` are the ascending positions of the rows in their stream (:mod:`leaf.rows.row_ids`);
+    their lowest ``ordinal_bits`` bits are the document's ordinal. ``numbers`` are the version
+    numbers (:class:`leaf.rows.key_map.Version`), ``UNNUMBERED`` for a row without one.
     """
 
     places: NDArray[np.int64]
@@ -68,11 +73,11 @@ class PushedRows:
 
     @property
     def first_places(self) -> NDArray[np.int64]:
-        """The place that the first document of each row's record has."""
+        """For each row, the stream position of the first document of its record."""
         return self.offsets << self.ordinal_bits
 
     def taken(self, rows: NDArray[np.int64]) -> "PushedRows":
-        """Some of the rows, by their numbers, which ascend."""
+        """The subset with the given ascending row numbers."""
         table = self.table.take(pa.array(rows))
         return replace(self, places=self.places[rows], table=table, numbers=self.numbers[rows])
 
@@ -83,7 +88,7 @@ class PushedRows:
         return [name for name in new if self.table.column(name).null_count < self.table.num_rows]
 
     def first_seen(self, push: PushHeader, columns: Iterable[str]) -> dict[str, FirstSeen]:
-        """By path: where these columns have their first value here."""
+        """For the path of each given column, the first record in this push that has a value."""
         found: dict[str, FirstSeen] = {}
         for place, name in enumerate(columns):
             _, path = split_column_name(name)
@@ -97,17 +102,17 @@ class PushedRows:
 
 @cache
 def column_type(name: str) -> pa.DataType:
-    """The Arrow type of a stored column. Raises ValueError for a name that is no such column."""
+    """The Arrow type of a stored column. Raises ValueError for an invalid column name."""
     return (
         SYSTEM_COLUMNS[name] if name in SYSTEM_COLUMNS else arrow_type(split_column_name(name)[0])
     )
 
 
 def with_fields_of(schema: Schema, push: PushHeader, rows: PushedRows, overflow: bool) -> Schema:
-    """The schema with the fields of pushed rows.
+    """Adds the fields of pushed rows to a schema.
 
-    The tailer tells where it met a field first. It does not for a record that was in quarantine,
-    and if it met the field first in one that is.
+    Normally the tailer reports where it first saw a field. It does not for a redriven record, or if
+    it first saw the field in a record that is quarantined. Then the pushed rows are used instead.
     """
     columns = rows.new_columns(schema)
     untold = [name for name in columns if split_column_name(name)[1] not in schema.fields]
@@ -118,12 +123,12 @@ def with_fields_of(schema: Schema, push: PushHeader, rows: PushedRows, overflow:
 def parse_rows(
     data: bytes | memoryview, push: PushHeader, keyed: bool, rows_max: int, ordinal_bits: int = 0
 ) -> PushedRows | None:
-    """The rows of a push, None for an empty one.
+    """Parses and validates the rows of a push; None if it has no rows.
 
-    With ``ordinal_bits`` they have :data:`ORDINALS`.
+    If ``ordinal_bits`` is not 0, the rows must have the column :data:`ORDINALS`.
 
-    Raises AlderError(INVALID_ARGUMENT) for rows that are not what the contract says, LIMIT for too
-    many, CORRUPT for bytes that are no Arrow stream.
+    Raises AlderError: INVALID_ARGUMENT for rows that violate the protocol, LIMIT for too many rows,
+    CORRUPT if the data is not an Arrow stream.
     """
     if not data:
         return None
@@ -131,29 +136,33 @@ def parse_rows(
     if table.num_rows == 0:
         return None
     if table.num_rows > rows_max:
-        raise AlderError(Reason.LIMIT, f"a push holds at most {rows_max} rows; push fewer at once")
+        raise AlderError(
+            Reason.LIMIT, f"a push may have at most {rows_max} rows; push fewer at once"
+        )
     required = ["_offset", "_time", "_log_time", "_doc", *(["_key"] if keyed else [])]
     required += [ORDINALS] * bool(ordinal_bits)
     names = table.column_names
     missing = [name for name in required if name not in names]
     if missing or len(set(names)) != table.num_columns:
-        raise _refused(f"they lack the columns {missing}, or hold a column twice")
+        raise _refused(f"they lack the columns {missing} or have a duplicate column")
     places = _checked_places(table, push, ordinal_bits)
     numbers = _checked_numbers(table, keyed) if NUMBERS in names else np.zeros_like(places)
     stored = (name for name in names if name not in required and name != NUMBERS)
     kept = [*(name for name in required[1:] if name != ORDINALS), *stored]
     table = _as_stored(table, tuple(kept))
     if table.column("_doc").null_count and not keyed:
-        raise _refused("a row without a document deletes a key, but the collection has no keys")
+        raise _refused(
+            "a row has no document, which means a deletion, but the collection has no key"
+        )
     if any(table.column(name).null_count for name in kept if name in _FULL):
         raise _refused("a time or a key is missing")
     return PushedRows(places, table, numbers, ordinal_bits)
 
 
 def parse_quarantine(data: bytes | memoryview, push: PushHeader) -> pa.Table:
-    """The quarantined records of a push, in :data:`QUARANTINE_SCHEMA`; no rows for none.
+    """Parses the quarantined records of a push into :data:`QUARANTINE_SCHEMA`; may be empty.
 
-    Raises AlderError as :func:`parse_rows`.
+    Raises the same errors as :func:`parse_rows`.
     """
     if not data:
         return _NONE_QUARANTINED
@@ -161,12 +170,12 @@ def parse_quarantine(data: bytes | memoryview, push: PushHeader) -> pa.Table:
     try:
         table = table.select(QUARANTINE_SCHEMA.names).cast(QUARANTINE_SCHEMA)
     except (pa.ArrowException, KeyError) as error:
-        raise _refused(f"the quarantined records have other columns: {error}") from error
+        raise _refused(f"the quarantined records have the wrong columns: {error}") from error
     offsets = table.column("offset").to_numpy()
     if table.num_rows and not (
         offsets.min() >= push.from_offset and offsets.max() < push.to_offset
     ):
-        raise _refused("a quarantined record lies outside of the pushed range")
+        raise _refused("a quarantined record is outside the pushed offset range")
     return table
 
 
@@ -179,11 +188,11 @@ def _checked_places(table: pa.Table, push: PushHeader, ordinal_bits: int) -> NDA
     if ordinal_bits:
         ordinals = _numbers_of(table, ORDINALS)
         if ordinals.min() < 0 or ordinals.max() >= 1 << ordinal_bits:
-            raise _refused(f"a record becomes at most {1 << ordinal_bits} documents")
+            raise _refused(f"a record may have at most {1 << ordinal_bits} documents")
         places = offsets << ordinal_bits | ordinals
     inside = offsets[0] >= push.from_offset and offsets[-1] < push.to_offset
     if not inside or not (np.diff(places) > 0).all():
-        raise _refused("offsets must ascend and lie inside of the pushed range")
+        raise _refused("offsets must ascend and be inside the pushed range")
     return places
 
 
@@ -198,7 +207,7 @@ def _numbers_of(table: pa.Table, name: str) -> NDArray[np.int64]:
 def _checked_numbers(table: pa.Table, keyed: bool) -> NDArray[np.int64]:
     column = table.column(NUMBERS)
     if not keyed or column.type != pa.int64():
-        raise _refused("_version must be int64, and only rows with a key have one")
+        raise _refused("_version must be int64, and is allowed only in a keyed collection")
     if pc.any(pc.and_(pc.is_null(column), pc.is_valid(table.column("_doc")))).as_py():
         raise _refused("a document has no version")
     numbers: NDArray[np.int64] = pc.fill_null(column, UNNUMBERED).to_numpy()
@@ -206,7 +215,7 @@ def _checked_numbers(table: pa.Table, keyed: bool) -> NDArray[np.int64]:
 
 
 def _as_stored(table: pa.Table, names: tuple[str, ...]) -> pa.Table:
-    """These columns, with the types that their names say."""
+    """Selects the named columns and casts each to the type that its name implies."""
     table = table.select(names)
     with suppress(ValueError):
         if table.schema.equals(_stored_schema(names), check_metadata=True):
@@ -229,7 +238,7 @@ def _checked_column(name: str, column: pa.ChunkedArray) -> pa.ChunkedArray:
 
 def _cast(column: pa.ChunkedArray, expected: pa.DataType) -> pa.ChunkedArray:
     if pa.types.is_timestamp(column.type) and column.type.tz not in (None, "UTC"):
-        raise ValueError("times are in UTC")
+        raise ValueError("timestamps must be in UTC")
     return column.cast(expected)
 
 

@@ -1,14 +1,14 @@
-"""Retention: what time it is in a shard, and which cuts it still answers, both from the log alone.
+"""Retention: a shard's log time and the cuts that it can serve, both derived from the log.
 
-A replica has no clock of its own (invariant I1). The time at a cut is the newest log time of the
-rows in it, counted in whole steps. For each stream the shard keeps at which row each step began.
-That is found row by row, so it does not depend on how rows were pushed, and it is written with the
-position.
+A replica does not use a clock (invariant I1). The time at a cut is the newest log time of the rows
+in it, rounded down to whole steps. For each stream, the shard records the row at which each step
+began. This is determined row by row, so it does not depend on how rows were batched, and it is
+written together with the position.
 
-Two settings of a collection follow this time. Rows whose event time is older than ``retain`` at a
-cut are not in its answer. Cuts that lie further back than ``history`` are refused: those that lack
-a row which had been logged by then. So a row that is in none of the other cuts may be removed, now
-or later, and no answer shows whether it was.
+Two collection settings use this time. A query at a cut does not see rows whose event time is older
+than ``retain``. A cut that is further back than ``history``, meaning that it lacks a row which had
+been logged by then, is rejected. So a row that is invisible at all permitted cuts can be removed at
+any time without affecting any result.
 """
 
 from collections.abc import Sequence
@@ -22,9 +22,9 @@ from alder.catalog.model import CollectionSettings
 from leaf.rows.row_ids import PLACE_BITS, PLACE_MAX, RowIds
 
 STEPS: Final = 16
-"""Steps in which the time of a history passes."""
+"""The number of log time steps that the history period is divided into."""
 HISTORY_SHARE: Final = 8
-"""Without a setting, history reaches back for this part of the time that rows are retained."""
+"""If ``history`` is not set, it is 1/N of the retention period."""
 STEP_US_MIN: Final = 1_000_000
 Integers = NDArray[np.int64]
 Mask = NDArray[np.bool_]
@@ -32,7 +32,7 @@ Mask = NDArray[np.bool_]
 
 @dataclass(frozen=True, slots=True)
 class StepStart:
-    """In its stream, ``step`` begins with the row at this place (:mod:`leaf.rows.row_ids`)."""
+    """The start of a log time step: the position in its stream of the step's first row."""
 
     place: int
     step: int
@@ -40,9 +40,10 @@ class StepStart:
 
 @dataclass(frozen=True, slots=True)
 class LogTime:
-    """The time of a shard; ``streams`` has the beginnings of steps of each stream, ascending.
+    """The log time of a shard. ``streams`` has the ascending step starts of each stream.
 
-    ``step_us`` 0: no time is kept, because everything is. ``retain_us`` 0: rows of any age.
+    If ``step_us`` is 0, time is not tracked, because nothing is ever removed. If ``retain_us`` is
+    0, rows never expire.
     """
 
     retain_us: int = 0
@@ -52,19 +53,19 @@ class LogTime:
 
     @classmethod
     def of(cls, settings: CollectionSettings, streams: Sequence[Sequence[StepStart]]) -> "LogTime":
-        """The time that such a collection keeps."""
+        """Builds the log time from a collection's settings and the stored step starts."""
         history_us = settings.history_us or settings.retain_us // HISTORY_SHARE
         step_us = max(STEP_US_MIN, history_us // STEPS) if history_us else 0
         return cls(settings.retain_us, history_us, step_us, tuple(map(tuple, streams)))
 
     def steps(self, stream: int, log_times_us: Integers) -> Integers:
-        """The step at each of some more rows of a stream; ``step_us`` is not 0."""
+        """The time step at each of a stream's next rows. ``step_us`` must not be 0."""
         steps: Integers = np.maximum.accumulate(log_times_us // self.step_us)
         starts = self._starts(stream)
         return np.maximum(steps, starts[-1].step) if starts else steps
 
     def passed(self, stream: int, places: Integers, steps: Integers) -> "LogTime":
-        """The time after some more rows of a stream, whose places ascend, with their steps."""
+        """The log time after a stream's next rows, given their ascending positions and steps."""
         starts = self._starts(stream)
         before = starts[-1].step if starts else None
         begins = np.flatnonzero(np.diff(steps, prepend=steps[0] - 1 if before is None else before))
@@ -74,7 +75,7 @@ class LogTime:
         return self._with_starts(stream, (*starts, *more))
 
     def inserted(self, stream: int, place: int, step: int) -> tuple["LogTime", int]:
-        """The time with a row that comes later than those after it, and the step at it."""
+        """The log time after inserting a redriven row, and the time step at that row."""
         starts = self._starts(stream)
         earlier = [start for start in starts if start.place <= place]
         if earlier and earlier[-1].step >= step:
@@ -83,21 +84,21 @@ class LogTime:
         return self._with_starts(stream, (*earlier, StepStart(place, step), *later)), step
 
     def late(self, times_us: Integers, steps: Integers) -> Mask:
-        """True for the event times that are too old in the step in which they came."""
+        """True for each event time that had already expired at the step in which it arrived."""
         mask: Mask = times_us < steps * self.step_us - self.retain_us
         return mask & (self.retain_us > 0)
 
     def floor(self) -> RowIds:
-        """For each stream the first row id that a cut may lack: those before are in every cut."""
+        """For each stream, the first row id that a permitted cut may exclude."""
         places = [
             starts[self._first_in_history(starts)].place if starts else 0 for starts in self.streams
         ]
         return _ends(places)
 
     def oldest_us(self, ends: RowIds) -> int | None:
-        """The oldest event time in the answer at a cut; None for any.
+        """The oldest event time that is visible at a cut; None if there is no limit.
 
-        ``ends`` has the first row id of each stream outside of the cut.
+        ``ends`` has, for each stream, the first row id after the cut.
         """
         if not self.retain_us:
             return None
@@ -112,13 +113,13 @@ class LogTime:
         return max(steps) * self.step_us - self.retain_us if steps else None
 
     def missing(self, ends: RowIds) -> int | None:
-        """The first stream of which a cut lacks so much that it is refused; None: it isn't."""
+        """The first stream in which a cut is older than the history; None if it is permitted."""
         floor = self.floor()
         lacking = np.flatnonzero(ends[: len(floor)] < floor)
         return int(lacking[0]) if len(lacking) else None
 
     def _with_starts(self, stream: int, starts: tuple[StepStart, ...]) -> "LogTime":
-        """With other steps of a stream, but for those that tell only of cuts which are refused."""
+        """Replaces a stream's step starts, dropping those that only rejected cuts would need."""
         streams = [self._starts(number) for number in range(max(len(self.streams), stream + 1))]
         streams[stream] = starts
         later = replace(self, streams=tuple(streams))
@@ -126,7 +127,7 @@ class LogTime:
         return replace(self, streams=tuple(streams))
 
     def _first_in_history(self, starts: Sequence[StepStart]) -> int:
-        """The place of the first start of a step within the history, of the last one if none is."""
+        """The index of the first step start within the history, or of the last if none is."""
         newest = max(starts[-1].step for starts in self.streams if starts)
         since = newest - -(-self.history_us // self.step_us)
         return next(

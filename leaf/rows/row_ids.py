@@ -1,16 +1,17 @@
-"""Row ids: which row of a shard is meant, packed into one int64.
+"""Row ids: the identity of a row within a shard, packed into one int64.
 
-A row is identified for ever by where its record stands in the log: source, partition and offset. A
-shard numbers the partitions that it has seen and calls them streams. A row id has the stream's
-number in its high bits and the row's place in the stream in its low ones. So sets of row ids are
-plain integer arrays, and inside a stream they ascend as the log does.
+A row is permanently identified by the log position of its record: source, partition and offset. A
+shard numbers the partitions that it has seen and calls them streams. A row id has the stream number
+in its high bits and the row's position in the stream, called its place, in its low bits. So sets of
+row ids are plain integer arrays, and within a stream they ascend in log order.
 
-The place is the offset. Where a record may become several documents, the document's number in its
-record, the ordinal, follows in the lowest bits. So a row id still names one row, and code that only
-compares row ids needs not know of ordinals. A cut lies between two records, never inside of one.
+The place is normally the offset. If a record can become several documents, the document's number
+within its record, the ordinal, is appended in the lowest bits. So a row id still identifies one
+row, and code that only compares row ids can ignore ordinals. A cut always lies between two records,
+never inside one.
 
-Users see the same as text: `_id` is ``source/partition/offset`` for rows without a key. Columns
-with row ids are stored under the name ``_birth``.
+Users see row ids as text: `_id` is ``source/partition/offset`` for rows without a key. The column
+of row ids is stored under the name ``_birth``.
 """
 
 import re
@@ -33,10 +34,10 @@ _NUMBER: Final = re.compile(r"0|[1-9][0-9]{0,13}")
 
 
 class Streams(tuple[PartitionKey, ...]):
-    """The partitions of a shard in the order of their numbers, and how places in them are made.
+    """The partitions of a shard, ordered by stream number, and the layout of their row ids.
 
-    ``ordinal_bits``: the low bits of a place that are the document's ordinal; 0 where a record
-    becomes one document at most.
+    ``ordinal_bits`` is the number of low bits that hold the document's ordinal; it is 0 if a record
+    has at most one document.
     """
 
     ordinal_bits: int
@@ -47,7 +48,7 @@ class Streams(tuple[PartitionKey, ...]):
         return made
 
     def with_key(self, key: PartitionKey) -> "Streams":
-        """These and one more."""
+        """A copy with one more partition appended."""
         return Streams((*self, key), self.ordinal_bits)
 
     def offsets_of(self, row_ids: RowIds) -> NDArray[np.int64]:
@@ -55,17 +56,17 @@ class Streams(tuple[PartitionKey, ...]):
         return places_of(row_ids) >> self.ordinal_bits
 
     def ordinals_of(self, row_ids: RowIds) -> pa.Array:
-        """The ordinal (int64) of each row, null where there are none."""
+        """The ordinal (int64) of each row; all null if records are not split into documents."""
         if not self.ordinal_bits:
             return pa.nulls(len(row_ids), pa.int64())
         return pa.array(row_ids & ((1 << self.ordinal_bits) - 1))
 
     def first_places(self, offsets: NDArray[np.int64]) -> NDArray[np.int64]:
-        """For each offset the place of its first document; those beyond all have the last place."""
+        """The stream position of each offset's first document, capped at the largest one."""
         return np.minimum(offsets, PLACE_MAX >> self.ordinal_bits) << self.ordinal_bits
 
     def format_ids(self, row_ids: RowIds) -> list[str]:
-        """What `_id` is for these rows, if they have no key. :func:`parse_ids` reads it."""
+        """Formats row ids as the `_id` of rows without a key; see :func:`parse_ids`."""
         numbers, offsets = streams_of(row_ids).tolist(), self.offsets_of(row_ids).tolist()
         ids = [f"{self[n][0]}/{self[n][1]}/{at}" for n, at in zip(numbers, offsets, strict=True)]
         if not self.ordinal_bits:
@@ -75,18 +76,18 @@ class Streams(tuple[PartitionKey, ...]):
 
 
 def check_row_ids_fit(stream: int, to_offset: int, ordinal_bits: int) -> None:
-    """Raises AlderError(LIMIT) where a stream's number or its offsets don't fit into row ids."""
+    """Raises AlderError(LIMIT) if a stream number or offset does not fit into a row id."""
     offset_max = PLACE_MAX >> ordinal_bits
     if not (0 <= stream <= STREAM_MAX and 0 <= to_offset <= offset_max):
         raise AlderError(
             Reason.LIMIT,
-            f"a shard takes {STREAM_MAX + 1} partitions and offsets up to {offset_max}; "
-            "spread the source over more collections",
+            f"a shard supports {STREAM_MAX + 1} partitions and offsets up to {offset_max}; spread "
+            "the source over more collections",
         )
 
 
 def pack_row_ids(stream: int, places: NDArray[np.int64]) -> RowIds:
-    """The ids of rows of one stream."""
+    """Builds row ids from a stream number and positions in that stream."""
     return np.int64(stream << PLACE_BITS) | places
 
 
@@ -96,12 +97,12 @@ def streams_of(row_ids: RowIds) -> NDArray[np.int64]:
 
 
 def places_of(row_ids: RowIds) -> NDArray[np.int64]:
-    """The place of each row in its stream."""
+    """The position of each row in its stream: its offset, followed by any ordinal bits."""
     return row_ids & PLACE_MAX
 
 
 def last_row_ids(row_ids: RowIds) -> RowIds:
-    """The largest row id of each stream that has some, ascending."""
+    """The largest of the given row ids in each stream, ascending."""
     ascending = np.sort(row_ids)
     last: RowIds = ascending[np.diff(streams_of(ascending), append=-1) != 0]
     return last
@@ -113,11 +114,11 @@ def is_id(text: str) -> bool:
 
 
 def parse_ids(ids: Iterable[str], streams: Streams) -> RowIds:
-    """The row ids of the rows without a key that have these `_id`, ascending, each once.
+    """Parses the `_id` values of rows without a key into sorted, distinct row ids.
 
-    An `_id` is ``source/partition/offset``, and ``/ordinal`` where a record may become several
-    documents; the source may hold slashes. All must be what :func:`is_id` takes; those of other
-    partitions, or beyond all offsets and ordinals, name no row.
+    An `_id` is ``source/partition/offset``, followed by ``/ordinal`` if a record can become several
+    documents; the source may contain slashes. Every value must pass :func:`is_id`. Values with an
+    unknown partition, or an offset or ordinal out of range, are skipped.
     """
     bits = streams.ordinal_bits
     firsts = {f"{key[0]}/{key[1]}": n << PLACE_BITS for n, key in enumerate(streams)}
@@ -134,7 +135,7 @@ def parse_ids(ids: Iterable[str], streams: Streams) -> RowIds:
 
 
 def cut_ends(streams: Streams, cut: PositionVector) -> RowIds:
-    """For each stream, the first row id that is not in the cut any more."""
+    """For each stream, the first row id after the cut."""
     offsets = np.asarray([cut[key] for key in streams], dtype=np.int64)
     numbers = np.arange(len(streams), dtype=np.int64) << PLACE_BITS
     return numbers | np.maximum(streams.first_places(offsets), 0)

@@ -1,9 +1,9 @@
-"""Tombstones, and which rows are alive at a cut of the log (invariant I4); without any I/O.
+"""Tombstones, and which rows are alive at a cut of the log (invariant I4). No I/O.
 
-A tombstone says that one row was deleted by another: a later document of the same key, or a
-deletion. A row is alive at a cut iff the row is in the cut and nothing that deleted it is. Both are
-compared with the same position vector, so an answer depends on the vector alone and stays the same
-while rows keep coming.
+A tombstone records that one row was deleted by another: a later document with the same key, or a
+deletion. A row is alive at a cut if it is in the cut and nothing that deleted it is. Both are
+compared with the same position vector, so a result depends only on that vector and does not change
+while new rows arrive.
 """
 
 from collections.abc import Sequence
@@ -19,11 +19,11 @@ Mask = NDArray[np.bool_]
 
 
 class TombstoneBlock:
-    """Some tombstones: the row ``deleted[i]`` is dead from the row id ``deleted_by[i]`` on.
+    """A block of tombstones: row ``deleted[i]`` is deleted by row ``deleted_by[i]``.
 
-    That is a later document of its key, or a deletion. ``deleted`` ascends; a row may be there
-    repeatedly, deleted by several. ``times`` and ``numbers`` are the log times of the deleted rows,
-    in microseconds, and the numbers of their versions.
+    The deleting row is a later document with the same key, or a deletion. ``deleted`` is sorted,
+    and a row may appear several times if several rows delete it. ``times`` and ``numbers`` are the
+    log times (in microseconds) and version numbers of the deleted rows.
     """
 
     def __init__(
@@ -44,7 +44,7 @@ class TombstoneBlock:
 
     @classmethod
     def of_rows(cls, rows: Sequence[tuple[int, ...]]) -> "TombstoneBlock":
-        """A block of (deleted, deleted by, time, number)."""
+        """Builds a block from (deleted, deleted by, time, version number) tuples."""
         return cls(*np.asarray(rows, dtype=np.int64).reshape(-1, 4).T)
 
     @property
@@ -54,28 +54,28 @@ class TombstoneBlock:
 
     @cached_property
     def order_by_deleter(self) -> NDArray[np.int64]:
-        """The order in which ``deleted_by`` ascends."""
+        """The permutation that sorts ``deleted_by``."""
         return np.argsort(self.deleted_by, kind="stable")
 
     @cached_property
     def deleters_ascending(self) -> RowIds:
-        """``deleted_by`` in that order."""
+        """``deleted_by``, sorted."""
         return self.deleted_by[self.order_by_deleter]
 
     def chosen(self, places: NDArray[np.int64] | Mask) -> "TombstoneBlock":
-        """The tombstones at some places, or those that a mask marks."""
+        """The tombstones that an array of indexes or a mask selects."""
         return TombstoneBlock(*(column[places] for column in self.columns))
 
     @staticmethod
     def merged(blocks: Sequence["TombstoneBlock"]) -> "TombstoneBlock":
-        """Several blocks, at least one, as one."""
+        """Concatenates one or more blocks."""
         columns = zip(*(block.columns for block in blocks), strict=True)
         return TombstoneBlock(*map(np.concatenate, columns))
 
 
 @dataclass(frozen=True, slots=True)
 class Tombstones:
-    """All tombstones of a shard, in blocks of falling size, so that adding some is cheap."""
+    """All tombstones of a shard, in blocks of decreasing size, so that adding more is cheap."""
 
     blocks: tuple[TombstoneBlock, ...] = ()
 
@@ -83,7 +83,7 @@ class Tombstones:
         return sum(len(block) for block in self.blocks)
 
     def added(self, block: TombstoneBlock) -> "Tombstones":
-        """With one more block, which is merged with smaller ones."""
+        """A copy with one more block, which is merged with the last blocks if they are small."""
         if not len(block):
             return self
         blocks = [*self.blocks, block]
@@ -94,9 +94,11 @@ class Tombstones:
 
 @dataclass(frozen=True, slots=True)
 class Horizon:
-    """A cut as one shard sees it: the first row id of each stream outside, and who is dead inside.
+    """What decides a row's visibility in one shard at a cut.
 
-    ``dead`` ascends. Rows of an event time before ``oldest_us`` are too old; None: none is.
+    ``ends`` has the first row id after the cut for each stream. ``dead`` has the sorted ids of the
+    rows that are deleted at the cut. Rows with an event time before ``oldest_us`` have expired; it
+    is None if rows never expire.
     """
 
     ends: RowIds
@@ -105,7 +107,7 @@ class Horizon:
 
 
 def horizon(ends: RowIds, tombstones: Tombstones, oldest_us: int | None = None) -> Horizon:
-    """How a shard sees a cut; ``ends`` come from :func:`leaf.rows.row_ids.cut_ends`."""
+    """Computes the horizon of a cut; ``ends`` come from :func:`leaf.rows.row_ids.cut_ends`."""
     dead_rows = [block.deleted[before(block.deleted_by, ends)] for block in tombstones.blocks]
     dead = np.concatenate(dead_rows) if dead_rows else np.empty(0, dtype=np.int64)
     return Horizon(ends, np.sort(dead, kind="stable"), oldest_us)
@@ -118,7 +120,7 @@ def before(row_ids: RowIds, ends: RowIds) -> Mask:
 
 
 def alive(row_ids: RowIds, at: Horizon) -> Mask:
-    """True for the rows alive at the horizon, but for their age."""
+    """True for the rows that are in the cut and not deleted. Expiry is not checked."""
     mask = before(row_ids, at.ends)
     if len(at.dead):
         mask &= ~is_member(row_ids, at.dead)
@@ -126,7 +128,7 @@ def alive(row_ids: RowIds, at: Horizon) -> Mask:
 
 
 def is_member(values: RowIds, members: RowIds) -> Mask:
-    """True for the values that are in ``members``, which ascend and are not empty."""
+    """True for each value that is in ``members``, which must be sorted and not empty."""
     places = np.searchsorted(members, values)
     places[places == len(members)] = 0
     mask: Mask = members[places] == values

@@ -1,11 +1,12 @@
-"""Values that a change of a database leaves out, because they are large and did not change.
+"""Fills in values that a database change event omits because they are large and unchanged.
 
-Debezium writes a placeholder where a database does not tell such a value (https://debezium.io/
+Debezium writes a placeholder if the database does not send such a value (https://debezium.io/
 documentation/reference/stable/connectors/postgresql.html, "Toasted values"). The document gets the
-value that its key had before; it has none if that is unknown.
+value that its key had before; if that is unknown, the field is omitted.
 
-What partitions have made of keys is stored as for patches (:mod:`leaf.rows.merge_patches`) and by
-the same rules: it depends on the partition's log alone (I1), and a lower version changes nothing.
+The current document of each key is stored as for merge patches (:mod:`leaf.rows.merge_patches`) and
+by the same rules: it depends only on the partition's log (invariant I1), and a lower version
+changes nothing.
 """
 
 import base64
@@ -36,7 +37,7 @@ _TEXT: Final = "__debezium_unavailable_value"
 _BASE64: Final = base64.b64encode(_TEXT.encode()).decode()
 _HEX: Final = _TEXT.encode().hex()
 _UUID: Final = "b68a35a7-17ad-35b3-af2a-ae46edb4545a"
-"""The name-based UUID of the text."""
+"""The name-based UUID of the placeholder text."""
 _FORMS: Final = frozenset(
     map(
         orjson.dumps,
@@ -47,12 +48,12 @@ _FORMS: Final = frozenset(
         ),
     )
 )
-"""The placeholder as columns of each type have it: text, bytes, lists and maps."""
+"""The JSON forms of the placeholder for each column type: text, bytes, lists and maps."""
 _PARTS: Final = "|".join((_TEXT, _BASE64.rstrip("="), _HEX, _UUID, "95, ?95, ?100, ?101, ?98"))
 
 
 class UnsentValues:
-    """Completes the documents of a shard. One call at a time."""
+    """Fills in the omitted values in one shard's change events. Not thread-safe."""
 
     def __init__(
         self,
@@ -60,13 +61,13 @@ class UnsentValues:
         read: Callable[[Sequence[bytes]], list[bytes | None]],
         versioned: bool,
     ) -> None:
-        """``read`` gives stored values of keys. ``versioned``: rows have numbers of versions."""
+        """``read`` fetches keys' stored documents. ``versioned``: rows have version numbers."""
         self._documents = documents
         self._read = read
         self._versioned = versioned
 
     def apply(self, stream: int, rows: PushedRows) -> Patched:
-        """What a push of this stream makes. Raises AlderError(CORRUPT) for what is stored."""
+        """Completes the documents in a push. Raises CORRUPT if a stored one is damaged."""
         documents = rows.table.column("_doc").combine_chunks()
         lacks = pc.fill_null(pc.match_substring_regex(documents, _PARTS), False)
         distinct = rows.table.column("_key").combine_chunks().dictionary_encode()
@@ -102,7 +103,7 @@ class UnsentValues:
     def _made(
         self, rows: PushedRows, places: NDArray[np.int64], documents: Sequence[bytes]
     ) -> tuple[PushedRows, bool]:
-        """The rows, with other documents at these places, which ascend."""
+        """Replaces the documents at the given ascending row numbers, and their columns."""
         own = [name for name in rows.table.column_names if _is_of_record(name)]
         changed = rows.taken(places)
         changed = replace(changed, table=changed.table.select(own))
@@ -121,7 +122,7 @@ def _is_of_record(name: str) -> bool:
 
 
 def _completed(document: bytes, earlier: bytes | None) -> bytes:
-    """The document with the earlier values in the place of placeholders."""
+    """Replaces the placeholders in a document with the values from the earlier document."""
     members, known = parsed_json(document.decode()), parsed_json((earlier or b"{}").decode())
     if not isinstance(members, dict) or not isinstance(known, dict):
         return document

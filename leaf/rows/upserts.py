@@ -1,20 +1,19 @@
-"""Upserts: which rows the later documents of a key delete, in whatever order partitions arrive.
+"""Upserts: decides which rows a key's later versions delete, in any order of arrival.
 
-The versions of a key are totally ordered by (number of the version field, running maximum of the
-log time within the partition, source, partition, offset). Without a version field the first is
-always the same, and the order agrees with the offsets inside of a partition. A deletion that came
-without a number has the highest one that its partition had of the key until then, so it deletes
-all that this partition had.
+The versions of a key are totally ordered by (version number, running maximum of the log time within
+the partition, source, partition, offset). Without a version field the number is constant, and the
+order agrees with the offsets within a partition. A deletion without a number takes the key's
+highest number so far in its partition, so it deletes all versions from that partition.
 
-A version is dead at a cut iff a later one is in the cut. What is recorded for that depends on the
-log alone, not on the order of arrival, which keeps replicas equal (I1) and cuts exact (I4): a
-version that is the last of its partition when it comes is deleted once per partition, by its first
-successor there; one that is not is deleted once, by the one that is the last then, and is in no
-answer.
+A version is dead at a cut if a later version is in the cut. The tombstones depend only on the log,
+not on the order in which partitions arrive, which keeps replicas equal (I1) and cuts exact (I4). A
+version that is the highest of its partition when it arrives is deleted once per partition, by its
+first successor there. Any other version is deleted once, by the version that is highest at that
+time, and is never visible.
 
-The key map holds the last version per partition. Keys that one partition has are decided by it
-alone, all together; where several have a key, and another one is ahead of the pushed one, its older
-versions are found by walking back over the tombstones inside that partition.
+The key map holds the last version per partition. Keys that occur in only one partition are resolved
+from the key map alone, vectorized. If a key occurs in several partitions and another one is ahead
+of the pushed one, its older versions are found by following that partition's tombstones backwards.
 """
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
@@ -44,14 +43,14 @@ from leaf.rows.tombstones import TombstoneBlock, Tombstones
 
 @dataclass(frozen=True, slots=True)
 class Resolution:
-    """What a push does to a keyed shard: new tombstones, and new values of the key map."""
+    """The changes that a push makes to a keyed shard: new tombstones and key map entries."""
 
     tombstones: TombstoneBlock
     keys: Mapping[bytes, bytes]
 
 
 def running_maximum(times_us: NDArray[np.int64], before_us: int) -> NDArray[np.int64]:
-    """The running maximum within a partition, given that of the earlier rows."""
+    """The running maximum of log times; ``before_us`` is the maximum of the earlier rows."""
     result: NDArray[np.int64] = np.maximum.accumulate(np.maximum(times_us, before_us))
     return result
 
@@ -63,10 +62,10 @@ def resolve(
     tombstones: Tombstones,
     lookup: Callable[[Sequence[bytes]], list[bytes | None]],
 ) -> Resolution:
-    """Decides a push of one row or more, which belong to one stream and ascend by row id.
+    """Resolves the upserts in a non-empty push to one stream, with ascending row ids.
 
     ``keys`` are strings, ``versions`` (int64) has the columns of :mod:`leaf.rows.key_map`.
-    ``streams`` must include the pushed one. Raises AlderError(CORRUPT) for a broken key map.
+    ``streams`` must include the pushed one. Raises AlderError(CORRUPT) for a damaged key map.
     """
     distinct = keys.dictionary_encode()
     names: list[bytes] = distinct.dictionary.cast(pa.binary()).to_pylist()
@@ -88,7 +87,7 @@ def resolve(
 def _of_one_stream(
     versions: Versions, owners: NDArray[np.int64], known: KnownKeys
 ) -> tuple[TombstoneBlock, Versions, NDArray[np.int64]]:
-    """Tombstones, the last versions of keys and which keys, where no other stream has the keys."""
+    """Resolves keys that no other stream has. Returns tombstones, last versions and their keys."""
     mine = np.unique(owners)
     mine = mine[known.known[mine]]
     rows, owners = np.concatenate([known.lasts[mine], versions]), np.concatenate([mine, owners])
@@ -110,12 +109,13 @@ def _of_one_stream(
 
 
 def _is_highest(rows: Versions, owners: NDArray[np.int64]) -> NDArray[np.bool_]:
-    """True for the rows above which no earlier one of their key is. Numbers what has no number.
+    """True for each row whose version number is at least that of all earlier rows of its key.
 
-    ``owners`` ascend; rows of a key are in the order in which they came.
+    Also fills in the number of unnumbered rows. ``owners`` is sorted, and the rows of a key are in
+    arrival order.
     """
     numbers, levels = np.unique(rows[:, NUMBER], return_inverse=True)
-    # Levels of a later key are above those of all earlier ones, so one pass serves all keys.
+    # Offset each key's levels above those of all earlier keys, so that one pass handles all keys.
     base = owners * len(numbers)
     tops = np.maximum.accumulate(base + levels)
     unnumbered = rows[:, NUMBER] == UNNUMBERED
@@ -125,7 +125,7 @@ def _is_highest(rows: Versions, owners: NDArray[np.int64]) -> NDArray[np.bool_]:
 
 
 class _Resolver:
-    """Decides versions of keys that several streams have, one by one."""
+    """Resolves, one version at a time, the keys that occur in several streams."""
 
     def __init__(self, streams: Sequence[PartitionKey], tombstones: Tombstones) -> None:
         self._streams = streams
@@ -133,7 +133,7 @@ class _Resolver:
         self._found: list[tuple[int, int, int, int]] = []
 
     def add(self, lasts: dict[int, Version], version: Version) -> None:
-        """One more version of a key, whose last versions per stream are ``lasts``."""
+        """Adds a version of a key; ``lasts`` has the key's last version in each stream."""
         previous = lasts.get(version.stream)
         if previous is not None and version.number == UNNUMBERED:
             version = version._replace(number=previous.number)
@@ -150,7 +150,7 @@ class _Resolver:
     def _place(
         self, lasts: Mapping[int, Version], previous: Version | None, version: Version
     ) -> None:
-        """What a version does that follows ``previous`` in its stream."""
+        """Records the tombstones for a version that follows ``previous`` in its stream."""
         if previous is not None:
             self._delete(previous, version)
         for stream, last in lasts.items():
@@ -160,7 +160,7 @@ class _Resolver:
                 self._meet(last, previous, version)
 
     def _meet(self, last: Version, previous: Version | None, version: Version) -> None:
-        """Decides between ``version`` and the versions of another stream after ``previous``."""
+        """Resolves ``version`` against another stream's versions that follow ``previous``."""
         successor: Version | None = None
         other: Version | None = last
         while other is not None and (
@@ -183,14 +183,15 @@ class _Resolver:
     def _predecessor(self, version: Version) -> Version | None:
         """The version of the same key and stream that this one replaced, in an earlier push."""
         for replaced in deleted_by(version, self._tombstones):
-            # A version that was too low when it came lies behind the one that deleted it.
+            # Skip versions that were already outdated on arrival: they come later in the log than
+            # the version that deleted them.
             if replaced.row_id < version.row_id:
                 return replaced
         return None
 
 
 def deleted_by(version: Version, tombstones: Tombstones) -> Iterator[Version]:
-    """The versions of the same stream that a version deleted."""
+    """Yields the versions in the same stream that ``version`` deleted."""
     for block in tombstones.blocks:
         deleters = block.deleters_ascending
         place = int(np.searchsorted(deleters, version.row_id))

@@ -1,1 +1,1 @@
-"""One replica of a shard: everything that writes to it."""
+"""The write side of one shard replica: applying pushes, sealing, merging and recovery."""

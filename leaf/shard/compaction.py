@@ -1,7 +1,7 @@
-"""Compaction of a shard: merges of its segments, and the purge of what no answer needs.
+"""Compaction of a shard: merges its segments, and purges data that no query can see.
 
-Both end in one commit that names the segments that are there afterwards. Views that hold others go
-on with them; their blocks are deleted once nobody does.
+Both end in one commit of the new segment list. Existing views keep using the old segments, whose
+blocks are deleted after their last reader.
 """
 
 import time
@@ -18,7 +18,7 @@ from leaf.shard.state import ReplicaState
 
 
 class Compaction:
-    """One merge at a time. Methods block; they belong on worker threads."""
+    """Compacts one shard, one merge at a time. Methods block; call them on worker threads."""
 
     def __init__(
         self,
@@ -28,9 +28,9 @@ class Compaction:
         settings: LeafSettings,
         clock: Callable[[], float] = time.monotonic,
     ) -> None:
-        """``name`` is that of the shard, for errors; ``collection`` are its settings.
+        """``name`` is the shard's name, for errors; ``collection`` has its settings.
 
-        ``clock`` gives seconds, and decides only when segments are merged.
+        ``clock`` returns seconds, and affects only when segments are merged.
         """
         self._replica = replica
         self._name = name
@@ -45,7 +45,7 @@ class Compaction:
         self._rows_born = replica.view.counters.rows_born
         self._born_s = clock()
         self._settled: tuple[object, ...] | None = None
-        """A state in which nothing becomes due, however much time passes."""
+        """The last state that was found to need no compaction, however much time passes."""
 
     @property
     def due(self) -> bool:
@@ -61,9 +61,9 @@ class Compaction:
         return due
 
     def purge(self) -> None:
-        """Removes what no answer needs: whole segments, and tombstones; finds out what merges may.
+        """Drops expired segments and unneeded tombstones, and counts rows that merges can drop.
 
-        Raises AlderError: CORRUPT for a damaged block, UNAVAILABLE where the store can't write.
+        Raises AlderError: CORRUPT for a damaged block, UNAVAILABLE if the store can't be written.
         """
         replica = self._replica
         replaced, view = replica.tombstones_replaced, replica.view
@@ -90,9 +90,9 @@ class Compaction:
             replica.publish(batch, manifest, after)
 
     def begin(self) -> MergePlan | None:
-        """The next segments to be merged; None where none are, or some are being merged already.
+        """Plans the next merge; None if there is nothing to merge or a merge is running.
 
-        Must be followed by :meth:`end`, whether or not it was published. Raises
+        A plan must be followed by :meth:`end`, whether or not the merge was published. Raises
         AlderError(CORRUPT) for a damaged block.
         """
         replica = self._replica
@@ -110,10 +110,10 @@ class Compaction:
             return self._merge
 
     def merge(self, plan: MergePlan, compute: Compute) -> None:
-        """Merges segments and puts the result, if a row is left, in their place.
+        """Merges the planned segments and replaces them with the result, if any row is left.
 
-        Raises AlderError: CORRUPT for a damaged block, UNAVAILABLE where the store can't write, and
-        what ``compute`` raises. Nothing has changed then.
+        Raises AlderError, leaving the shard unchanged: CORRUPT for a damaged block, UNAVAILABLE if
+        the store can't be written, and any error of ``compute``.
         """
         replica = self._replica
         writer = replica.segments.writer(plan.segment)
@@ -136,7 +136,7 @@ class Compaction:
             self._merge = None
 
     def end(self, plan: MergePlan) -> None:
-        """Ends a merge, published or not."""
+        """Ends a merge, and discards its output unless it was published."""
         with self._replica.lock:
             if self._merge is plan:
                 self._merge = None
@@ -147,7 +147,7 @@ class Compaction:
         return choose_merges(segments, self._policy, droppable, self._is_at_rest())
 
     def _is_at_rest(self) -> bool:
-        """True if no rows have come for a while, as far as those who asked this before saw."""
+        """True if no new rows were seen for a while. Only calls of this method observe rows."""
         rows_born = self._replica.view.counters.rows_born
         if rows_born != self._rows_born:
             self._rows_born, self._born_s = rows_born, self._clock()

@@ -1,14 +1,15 @@
 """Deferred writes: large pushes that stay in memory until their rows are sealed.
 
-A bulk load would write its rows twice, first to the live tail and a moment later to a segment. That
-serves nobody, since what a crash loses is read from the log again. So a large push is not written
-by itself; the commit that publishes its segment writes the rest of it. All pushes after it wait as
-well, because positions and blocks must reach the store in order. A load that has ended is sealed
-soon; only what is too little for a segment is written as usual.
+A bulk load would write its rows twice, first to the live tail and a moment later to a segment. The
+first write is unnecessary, since anything that a crash loses is read from the log again. So a large
+push is not written on its own; the commit that publishes its segment also writes its metadata. All
+later pushes are deferred too, because positions and blocks must reach the store in order. When a
+load ends, its rows are sealed soon; only a remainder that is too small for a segment is written as
+usual.
 
 Only collections in which no row is ever deleted or expires defer writes.
 
-The invariant: the store holds the state after some prefix of the pushes, exactly (I1, I2).
+Invariant: the store holds exactly the state after some prefix of the pushes (I1, I2).
 """
 
 from collections import deque
@@ -21,9 +22,9 @@ from alder.runtime.store.rocksdb import Batch
 from leaf.shard.write_set import PushWrite
 
 DEFERRED_BYTES_MIN: Final = 1 << 20
-"""Smaller pushes are cheap to write, and come from sources that wait for no seal."""
+"""Smaller pushes are not deferred: they are cheap to write, and no seal follows them soon."""
 DEFERRED_S_MAX: Final = 3.0
-"""Sealing a full live tail takes less."""
+"""How long a large push waits for its seal. Sealing a full live tail takes less time."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -34,13 +35,13 @@ class _Deferred:
 
 
 class DeferredWrites:
-    """Pushes that are applied and not in the store yet, oldest first.
+    """The pushes that are applied but not yet written to the store, oldest first.
 
-    Its user keeps threads apart; :attr:`large` and :attr:`due` may be asked from any.
+    The caller must serialize access, except to :attr:`large` and :attr:`due`.
     """
 
     def __init__(self, clock: Callable[[], float]) -> None:
-        """``clock`` gives seconds."""
+        """``clock`` returns the time in seconds."""
         self._clock = clock
         self._writes: deque[_Deferred] = deque()
         self._since_s: float | None = None
@@ -50,44 +51,44 @@ class DeferredWrites:
 
     @property
     def large(self) -> bool:
-        """True if a large push is among them; small ones behind one need not wait for a seal."""
+        """True if a large push is deferred. Small ones alone need not wait for a seal."""
         return self._since_s is not None
 
     @property
     def due(self) -> bool:
-        """True if the load seems to have ended: a large push has waited for its seal for long."""
+        """True if a large push has waited so long for its seal that the load seems to be over."""
         since_s = self._since_s
         return since_s is not None and self._clock() - since_s >= DEFERRED_S_MAX
 
     def defers(self, write: PushWrite) -> bool:
-        """Whether this push is to be deferred."""
+        """True if this push must be deferred: it is large, or earlier pushes are deferred."""
         return bool(self._writes) or _is_large(write)
 
     def add(self, write: PushWrite) -> None:
-        """Defers a push."""
+        """Appends a push to the deferred ones."""
         self._writes.append(_Deferred(write, _is_large(write), self._clock()))
         self._note_oldest_large()
 
     def put_first(self, batch: Batch) -> None:
-        """Puts the oldest one into a batch; :meth:`drop_first` once it is committed."""
+        """Adds the oldest push to a batch. Call :meth:`drop_first` after the commit."""
         self._writes[0].write.put(batch)
 
     def drop_first(self) -> None:
-        """Forgets the oldest one."""
+        """Removes the oldest deferred push."""
         self._writes.popleft()
         self._note_oldest_large()
 
     def put_sealed(self, batch: Batch, to_block: int) -> None:
-        """Puts those before ``to_block``, whose rows a segment holds, into the batch that names it.
+        """Adds the metadata of the pushes before ``to_block`` to their segment's commit batch.
 
-        :meth:`drop_sealed` once it is committed.
+        Call :meth:`drop_sealed` after the commit.
         """
         for deferred in self._writes:
             if deferred.write.number < to_block:
                 deferred.write.put_without_rows(batch)
 
     def drop_sealed(self, to_block: int) -> None:
-        """Forgets those before ``to_block``."""
+        """Removes the deferred pushes before block ``to_block``."""
         while self._writes and self._writes[0].write.number < to_block:
             self._writes.popleft()
         self._note_oldest_large()

@@ -13,11 +13,17 @@ from leaf.shard.state import ReplicaState
 
 PUSHES_MAX: Final = 256
 REDRIVE_QUIET_S: Final = 3.0
-"""A redrive reaches replicas one by one and moves no position, so that they differ for a moment."""
+"""How long digests are not reported after a redrive.
+
+A redrive reaches the replicas one by one and moves no position, so they differ for a moment.
+"""
 
 
 class DigestHistory:
-    """Kept in memory only. Whoever notes something holds the replica's lock."""
+    """The digest changes of a replica's recent pushes, kept in memory only.
+
+    Callers of the ``note_`` methods must hold the replica's lock.
+    """
 
     def __init__(self, replica: ReplicaState, clock: Callable[[], float]) -> None:
         self._replica = replica
@@ -26,7 +32,7 @@ class DigestHistory:
         self._redriven_s = -math.inf
 
     def note_push(self, push: PushHeader, digest: int) -> None:
-        """Notes a push and the digest after it, before the view has it."""
+        """Records a push and the resulting digest. Call it before the view is updated."""
         if push.to_offset > push.from_offset:
             added = (digest - self._replica.view.counters.digest) % MODULUS
             self._pushes.append((push.source, push.partition, push.from_offset, added))
@@ -37,7 +43,7 @@ class DigestHistory:
         self._redriven_s = self._clock()
 
     def add_to(self, report: ReplicaReport) -> None:
-        """Sets positions, digest and recent pushes of one moment. Blocks."""
+        """Adds a consistent set of positions, digest and recent pushes to a report. Blocks."""
         with self._replica.lock:
             view, pushes = self._replica.view, list(self._pushes)
         if self._clock() - self._redriven_s < REDRIVE_QUIET_S:

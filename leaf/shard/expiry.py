@@ -1,12 +1,12 @@
-"""Expiry: which rows and tombstones no permitted query can ask for any more.
+"""Expiry: finds the rows and tombstones that no permitted query can see any more.
 
-A shard answers as of the newest cut and of those within its history (:mod:`leaf.rows.retention`). A
-row may be removed when it is in no answer at any of them: because what deleted it is in all of
-them, or because its event time is older than any of them retains. It is removed when its segment is
-merged, and no answer shows when that is. A tombstone may go when it is in all of these cuts and the
-row that it deletes is not stored any more.
+A shard serves queries at the newest cut and at cuts within its history
+(:mod:`leaf.rows.retention`). A row can be removed when it is invisible at all these cuts, because
+the row that deleted it is in all of them or because it has expired in all of them. It is removed
+when its segment is merged, which no query can observe. A tombstone can be removed when it is in all
+these cuts and the row that it deletes is no longer stored.
 
-Everything here decides over a view; only :func:`put_tombstones` writes.
+Everything here only reads a view, except :func:`put_tombstones`, which writes.
 """
 
 from collections.abc import Collection, Mapping, Sequence
@@ -30,9 +30,11 @@ TOMBSTONES_PER_BLOCK: Final = 1 << 18
 
 @dataclass(frozen=True, slots=True)
 class Purge:
-    """The row ids of rows that are dead in every cut, ascending, and the oldest event time in any.
+    """The criteria for removing rows from a shard.
 
-    ``floor`` has the first row id of each stream that a cut may lack.
+    ``dead`` has the sorted ids of rows that are deleted at every permitted cut, and ``oldest_us``
+    is the oldest event time visible at any of them. ``floor`` has, for each stream, the first row
+    id that a permitted cut may exclude.
     """
 
     floor: RowIds
@@ -40,7 +42,7 @@ class Purge:
     oldest_us: int | None
 
     def rows_of(self, segment: Segment) -> Rows:
-        """The numbers of the rows of a segment that may go, ascending. Raises CORRUPT."""
+        """The ascending numbers of a segment's rows that can be removed. Raises CORRUPT."""
         mask = np.zeros(segment.rows, dtype=bool)
         if self.expires(segment):
             mask[:] = True
@@ -51,12 +53,12 @@ class Purge:
         return np.flatnonzero(mask)
 
     def expires(self, segment: Segment) -> bool:
-        """True if all rows of a segment are too old, found without reading them."""
+        """True if all rows of a segment have expired, judging by its metadata alone."""
         return self.oldest_us is not None and segment.time_high_us < self.oldest_us
 
 
 def purge_of(view: ShardView) -> Purge | None:
-    """What may go; None where everything is kept or nothing is old enough."""
+    """The criteria for removing rows; None if everything is kept or nothing is old enough."""
     floor = view.log_time.floor()
     if not floor.any():
         return None
@@ -68,7 +70,7 @@ def purge_of(view: ShardView) -> Purge | None:
 
 
 def tombstones_kept(view: ShardView, purge: Purge) -> TombstoneBlock:
-    """The tombstones that are still of use; the shard has some. Raises AlderError(CORRUPT)."""
+    """The tombstones that are still needed. The shard must have some. Raises CORRUPT."""
     block = TombstoneBlock.merged(view.tombstones.blocks)
     kept = ~before(block.deleted_by, purge.floor)
     kept[~kept] = are_stored(view, block.deleted[~kept])
@@ -78,7 +80,7 @@ def tombstones_kept(view: ShardView, purge: Purge) -> TombstoneBlock:
 def tombstones_without(
     tombstones: Tombstones, replaced: Collection[tuple[int, int]]
 ) -> TombstoneBlock:
-    """All tombstones but these (deleted, deleted by)."""
+    """All tombstones except the given (deleted, deleted by) pairs."""
     block = TombstoneBlock.merged([TombstoneBlock.of_rows([]), *tombstones.blocks])
     kept = np.ones(len(block), dtype=bool)
     for place in np.flatnonzero(np.isin(block.deleted, [row for row, _ in replaced])).tolist():
@@ -87,13 +89,13 @@ def tombstones_without(
 
 
 class ExpiryTracker:
-    """Remembers what of a shard may go, so that only what is new is looked at. For one thread."""
+    """Caches how many rows can be removed, so that only changes are scanned. Not thread-safe."""
 
     def __init__(self) -> None:
         self._floor: tuple[int, ...] = ()
         self._segments: frozenset[int] = frozenset()
         self.droppable: Mapping[int, int] = {}
-        """Rows that may go by segment."""
+        """The number of removable rows, by segment number."""
 
     def due(self, view: ShardView) -> bool:
         """True if there may be something that :meth:`scan` has not seen."""
@@ -102,7 +104,7 @@ class ExpiryTracker:
         return any(floor) and (floor != self._floor or not numbers <= self._segments)
 
     def scan(self, view: ShardView) -> tuple[set[int], TombstoneBlock | None]:
-        """The segments that may go as a whole, and the tombstones to keep, None for all.
+        """Returns the segments that can be dropped, and the tombstones to keep (None: all).
 
         Raises AlderError(CORRUPT).
         """
@@ -127,7 +129,7 @@ class ExpiryTracker:
 
 
 def rows_dropped(view: ShardView, segments: Sequence[int]) -> tuple[Rows, ...]:
-    """The numbers of each segment's rows that may go; empty where nothing may. Raises CORRUPT."""
+    """The removable row numbers of each segment; empty if nothing can be. Raises CORRUPT."""
     purge = purge_of(view)
     if purge is None:
         return ()
@@ -138,10 +140,10 @@ def rows_dropped(view: ShardView, segments: Sequence[int]) -> tuple[Rows, ...]:
 def put_tombstones(
     store: Store, batch: Batch, kept: TombstoneBlock, begin: int, end: int, number_next: int
 ) -> tuple[int, Tombstones]:
-    """Has a batch replace the blocks of tombstones ``[begin, end)`` by these, in as few as will do.
+    """Adds writes to a batch that replace the tombstone blocks ``[begin, end)`` with ``kept``.
 
-    Gives the number of the first block then, and all tombstones, those of blocks from ``end`` to
-    ``number_next`` included. Raises AlderError(CORRUPT).
+    Uses as few blocks as possible. Returns the new first block number and all tombstones, including
+    those in the blocks from ``end`` to ``number_next``. Raises AlderError(CORRUPT).
     """
     count = min(end - begin, -(-len(kept) // TOMBSTONES_PER_BLOCK))
     tombstones = Tombstones()

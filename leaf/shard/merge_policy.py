@@ -1,12 +1,13 @@
-"""Which segments of a shard are merged: a pure decision, by size tiers.
+"""The size-tiered policy that chooses which segments of a shard to merge. No I/O.
 
-A tier holds segments of about the same number of rows, and once it holds enough of them, some
-become one of the next tier. So a row is written a logarithmic number of times, and a query meets a
-logarithmic number of segments. Where no rows come for a while, what is left in the tiers is merged
-too, as long as that makes a segment markedly larger than each of its parts: what repeats all over a
-shard has one dictionary then. Dead rows stay, because an older cut may still ask for them, but for
-those that no cut can ask for any more (:mod:`leaf.shard.expiry`); a segment that has many of them
-is written anew, whatever its tier holds.
+A tier holds segments with a similar number of rows. Once it has enough of them, some are merged
+into one segment of the next tier. So each row is rewritten a logarithmic number of times, and a
+query reads a logarithmic number of segments. When a shard is idle, the remaining segments are
+merged across tiers, provided that the result is clearly larger than each input; values that repeat
+across the shard then share one dictionary.
+
+Deleted rows are kept, because queries at older cuts may need them, until no permitted cut can see
+them (:mod:`leaf.shard.expiry`). A segment with many such rows is rewritten regardless of its tier.
 """
 
 from collections.abc import Mapping, Sequence
@@ -16,16 +17,16 @@ from typing import Final
 from leaf.format.keyspace import SegmentEntry
 
 TIER_ROWS_MIN: Final = 1024
-"""Segments with fewer rows are all of the lowest tier."""
+"""All segments with fewer rows belong to the lowest tier."""
 _AT_REST_RATIO_MAX: Final = 2
-"""Rows of a segment for each row of the smaller ones that it is merged with where none come."""
+"""In an idle shard, a segment joins smaller ones if it has at most N times their total rows."""
 
 
 @dataclass(frozen=True, slots=True)
 class MergePolicy:
-    """``factor`` segments of a tier make one; none gets larger than the limits by merging.
+    """``factor`` segments of a tier are merged into one, up to the row and byte limits.
 
-    A factor below 2 means that nothing is merged.
+    A factor below 2 disables merging.
     """
 
     factor: int
@@ -39,13 +40,13 @@ def choose_merges(
     droppable: Mapping[int, int],
     at_rest: bool = False,
 ) -> list[tuple[SegmentEntry, ...]]:
-    """Disjoint groups to be merged: of one tier and at least two, or one with much to drop.
+    """Chooses disjoint groups of segments to merge.
 
-    ``droppable`` has the number of rows that may go by segment; where they are half of it, the
-    segment is written anew without them. Of the others, one beyond half of a limit is left alone,
-    so that any two candidates fit together and a group that a limit cuts short yields a segment
-    that is left alone in turn. Where nothing else is to be done and shards are ``at_rest``, no rows
-    coming, segments are merged across tiers.
+    A group is two or more segments of one tier, or a single segment in which at least half of the
+    rows can be removed; ``droppable`` has that row count by segment. Other segments above half of a
+    limit are left alone. So any two candidates fit together, and a group that a limit cuts short
+    yields a segment that is then left alone. If there is nothing else to do and the shard is idle
+    (``at_rest``), segments are merged across tiers.
     """
     chosen: list[tuple[SegmentEntry, ...]] = [
         (entry,) for entry in segments if _is_mostly_gone(entry, droppable)
@@ -74,7 +75,7 @@ def _is_mostly_gone(entry: SegmentEntry, droppable: Mapping[int, int]) -> bool:
 
 
 def tier_of(rows: int, factor: int) -> int:
-    """The tier of a segment."""
+    """The size tier of a segment with ``rows`` rows."""
     tier, limit = 0, TIER_ROWS_MIN
     while rows >= limit:
         tier, limit = tier + 1, limit * factor
@@ -95,7 +96,7 @@ def _group(tier: Sequence[SegmentEntry], policy: MergePolicy) -> tuple[SegmentEn
 def _group_at_rest(
     segments: Sequence[SegmentEntry], policy: MergePolicy
 ) -> tuple[SegmentEntry, ...]:
-    """The small ones, and larger ones as long as those before are not much fewer rows."""
+    """For an idle shard: the small segments, plus each larger one that does not dwarf them."""
     rows = size_bytes = 0
     group: set[int] = set()
     for entry in sorted(segments, key=lambda entry: entry.rows):

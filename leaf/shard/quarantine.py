@@ -1,8 +1,8 @@
-"""The records in quarantine of a shard: read in pages, dropped, and let go once they are applied.
+"""A shard's quarantined records: lists them in pages, drops them, and removes redriven ones.
 
-What became of a record by a command is kept beside it, in the same write batch: a dropped one stays
-where it is and is only marked, so that it can still be seen, and compared with the log; of a
-redriven one the mark alone is left, where its row is, so that no repetition applies it twice.
+The outcome of a drop or redrive is stored as a mark, in the same write batch. A dropped record
+stays and is only marked, so that it can still be inspected and compared with the log. A redriven
+record leaves only a mark in the shard that has its row, so that a retry can't apply it twice.
 """
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
@@ -22,10 +22,10 @@ Position = tuple[str, int, int]
 
 @dataclass(frozen=True, slots=True)
 class Page:
-    """At most ``records_max`` records after a position, or the one at a position.
+    """A request for up to ``records_max`` records after ``after``, or for the record ``only``.
 
-    ``dropped``: those that were dropped, instead of those that wait. Values are cut to
-    ``value_bytes_max``, but not that of ``only``.
+    ``dropped`` selects dropped records instead of pending ones. Values are truncated to
+    ``value_bytes_max``, except that of ``only``.
     """
 
     records_max: int
@@ -38,7 +38,7 @@ class Page:
     def of(
         cls, request: quarantine_pb2.QuarantineRequest, records_max: int, value_bytes_max: int
     ) -> "Page":
-        """What a request asks for, within these limits."""
+        """Builds the page from a request, capped at the given limits."""
         return cls(
             min(request.records_max or records_max, records_max),
             value_bytes_max,
@@ -58,26 +58,26 @@ class Page:
 
 
 def position_of(message: quarantine_pb2.RecordPosition) -> Position:
-    """A position as it came."""
+    """Converts a protobuf record position to a tuple."""
     return message.source, message.partition, message.offset
 
 
 class Quarantine:
-    """That of one shard. Methods that put into a batch, or drop, are for who holds the lock."""
+    """The quarantine of one shard. The ``put_`` methods require the replica's lock."""
 
     def __init__(
         self, replica: ReplicaState, records: Sequence[StreamRecord], write_out: Callable[[], None]
     ) -> None:
-        """``records`` grows with the shard's streams.
+        """``records`` is the shard's list of stream records, which may grow later.
 
-        ``write_out`` brings what was applied to the store; the lock is held then.
+        ``write_out`` writes all applied pushes to the store; it is called with the lock held.
         """
         self._replica = replica
         self._records = records
         self._write_out = write_out
 
     def page(self, page: Page) -> list[common_pb2.QuarantinedRecord]:
-        """The records of a page, by source, partition and offset."""
+        """The records of a page, ordered by source, partition and offset."""
         found: list[common_pb2.QuarantinedRecord] = []
         for key, stream in sorted(self._streams().items()):
             begin, end = page.offsets(key)
@@ -99,12 +99,12 @@ class Quarantine:
     def between(
         self, key: PartitionKey, begin: int, end: int
     ) -> Iterator[common_pb2.QuarantinedRecord]:
-        """The records of offsets ``[begin, end)`` of a partition, ascending, dropped ones too."""
+        """A partition's records at offsets ``[begin, end)`` in order, including dropped ones."""
         stream = self._streams().get(key)
         return iter(()) if stream is None else self._scanned(stream, begin, end)
 
     def waiting(self, stream: int, offsets: Iterable[int]) -> list[int]:
-        """Those of these offsets whose records are in quarantine and not dropped."""
+        """Filters offsets to those whose records are quarantined and not dropped."""
         store = self._replica.store
         return [
             offset
@@ -114,24 +114,24 @@ class Quarantine:
         ]
 
     def redriven(self, stream: int, places: Iterable[int]) -> list[bool]:
-        """Whether the row of each place was applied here by a redrive."""
+        """For each position in the stream, whether a redrive has applied that row here."""
         keys = [keyspace.settled_key(stream, place) for place in places]
         return [
             mark == keyspace.REDRIVEN for mark in self._replica.store.get_many(keyspace.META, keys)
         ]
 
     def put_gone(self, batch: Batch, stream: int, offsets: Iterable[int]) -> None:
-        """Has a batch take records that wait out of quarantine."""
+        """Adds the removal of quarantined records to a batch."""
         for offset in offsets:
             batch.delete(keyspace.QUARANTINE, keyspace.quarantine_key(stream, offset))
 
     def put_redriven(self, batch: Batch, stream: int, places: Iterable[int]) -> None:
-        """Has a batch remember that the rows of these places are applied with it."""
+        """Adds marks to a batch which record that these rows were applied by a redrive."""
         for place in places:
             batch.put(keyspace.META, keyspace.settled_key(stream, place), keyspace.REDRIVEN)
 
     def put_dropped(self, batch: Batch, positions: Iterable[Position]) -> list[Position]:
-        """Has a batch drop those of the records that wait here; they are returned."""
+        """Adds drop marks to a batch for the records that are pending here, and returns those."""
         dropped = []
         streams = self._streams()
         for source, partition, offset in positions:
@@ -151,7 +151,7 @@ class Quarantine:
         return self._replica.store.get(keyspace.META, key) == keyspace.DROPPED
 
     def _dropped_key(self, stream: int, offset: int) -> bytes:
-        """A record is dropped whole: what became of it is kept where its first document's is."""
+        """The key of a record's drop mark. A record is dropped whole, via its first document."""
         return keyspace.settled_key(stream, offset << self._replica.view.streams.ordinal_bits)
 
     def _scanned(

@@ -1,9 +1,10 @@
-"""Opening a shard's store: what was committed before, checked, or a clear refusal.
+"""Opens a shard's store and validates its committed state.
 
-A leaf does not fsync each push, so RocksDB may come back with less than was written. Losing the end
-is harmless: the positions that come back with it say so, and the tailer sends it again. Losing the
-middle is not, and shows as a gap in the block numbers between the manifest and the counters; such a
-replica is refused, so that it can be emptied and built again from the log, which is the truth.
+A leaf does not fsync each push, so after a crash RocksDB may have less than was written. Losing the
+latest writes is harmless: the recovered positions are older too, and the tailer sends the rows
+again. Losing writes in the middle is not harmless, and shows up as a gap in the block numbers
+between the manifest and the counters. Such a replica is rejected, so that it can be emptied and
+rebuilt from the log, which is the source of truth.
 """
 
 from collections.abc import Iterable
@@ -48,7 +49,7 @@ class Recovered:
     rebuild_to: PositionVector = field(default_factory=PositionVector)
 
     def acceptance(self, collection_id: int) -> AcceptanceState:
-        """What decides about the next pushes; the epoch comes with the first one."""
+        """The initial state for accepting pushes. The epoch is set with the first push."""
         records = {(record.source, record.partition): record for record in self.streams}
         return AcceptanceState(
             collection_id,
@@ -59,7 +60,7 @@ class Recovered:
         )
 
     def view(self, settings: CollectionSettings, acceptance: AcceptanceState) -> ShardView:
-        """What readers see first. Raises AlderError(LIMIT) where there are too many streams."""
+        """The initial view for readers. Raises AlderError(LIMIT) if there are too many streams."""
         if self.streams:
             check_row_ids_fit(len(self.streams) - 1, 0, 0)
         keys = ((record.source, record.partition) for record in self.streams)
@@ -81,30 +82,30 @@ def open_replica(
 ) -> tuple[Store, Recovered]:
     """Opens or creates the store of the shard ``name``.
 
-    Raises AlderError: CORRUPT where it is damaged, so that it may be emptied, UNSUPPORTED for
-    another format, UNAVAILABLE where it can't be opened for now.
+    Raises AlderError: CORRUPT if it is damaged and may be emptied, UNSUPPORTED for another format,
+    UNAVAILABLE if it can't be opened at the moment.
     """
     store = Store(path, keyspace.FAMILIES, memory=memory)
     try:
         return store, recover(store, name, cache)
     except Exception as error:
         _close(store)
-        # What lacks memory can't be decoded either, but is not damaged.
+        # A decoding failure that was caused by lack of memory is not damage.
         if isinstance(error, AlderError) and not isinstance(error.__cause__, MemoryError):
             raise
         raise AlderError(
             Reason.UNAVAILABLE,
-            f"the shard {name} can't be opened for now, and is kept as it is: {error!r}",
+            f"the shard {name} can't be opened at the moment, and is left unchanged: {error!r}",
         ) from error
 
 
 @dataclass(frozen=True, slots=True)
 class Past:
-    """What a replica knew of how far it has been.
+    """The progress of a replica that is being replaced.
 
-    ``reached`` is where it stood, or had to come if that is further; ``generation`` that in which
-    it was opened last. It is not ``known`` how far it was where damage hides it, or where the
-    replica was still waiting to hear it.
+    ``reached`` is its positions, or its catch-up target if that is further. ``generation`` is the
+    leaf generation that last opened it. ``known`` is False if damage hides its progress, or if the
+    replica was still waiting to learn its catch-up target.
     """
 
     reached: PositionVector = field(default_factory=PositionVector)
@@ -113,9 +114,9 @@ class Past:
 
 
 def past_of(path: Path) -> Past:
-    """The past of a closed replica.
+    """Reads how far a closed replica had progressed.
 
-    Raises AlderError(UNAVAILABLE) where it can't be told for now.
+    Raises AlderError(UNAVAILABLE) if that can't be read at the moment.
     """
     try:
         store = Store(path, keyspace.FAMILIES)
@@ -140,16 +141,15 @@ def _positions(streams: Iterable[StreamRecord]) -> PositionVector:
 
 
 def _close(store: Store) -> None:
-    """Closes a store of which only what was read, or why not, matters."""
+    """Closes a store that was only read, ignoring errors."""
     with suppress(AlderError):
         store.close()
 
 
 def recover(store: Store, name: str, cache: PageCache) -> Recovered:
-    """Reads the store of the shard ``name`` and removes what an unfinished seal or merge
-    left in it.
+    """Loads the store of the shard ``name``, and removes leftovers of unfinished seals and merges.
 
-    Raises AlderError(CORRUPT) where what is there can't be a prefix of what was committed.
+    Raises AlderError(CORRUPT) if the contents can't be a prefix of what was committed.
     """
     if store.get(keyspace.META, keyspace.FORMAT_KEY) is None:
         return _initialised(store)
@@ -170,9 +170,9 @@ def recover(store: Store, name: str, cache: PageCache) -> Recovered:
 
 
 def outline(store: Store) -> tuple[Manifest, PositionVector, dict[PartitionKey, str]]:
-    """Manifest, positions and the identities of sources, without opening any rows.
+    """Reads the manifest, positions and source identities, without loading any rows.
 
-    Makes a new store an empty replica. Raises as :func:`recover`.
+    A new store is initialized as an empty replica. Raises the same errors as :func:`recover`.
     """
     if store.get(keyspace.META, keyspace.FORMAT_KEY) is None:
         _initialised(store)
@@ -186,7 +186,7 @@ def outline(store: Store) -> tuple[Manifest, PositionVector, dict[PartitionKey, 
 def _initialised(store: Store) -> Recovered:
     for family in keyspace.FAMILIES:
         if next(iter(store.scan(family)), None) is not None:
-            raise AlderError(Reason.CORRUPT, "the store holds data, but not its format")
+            raise AlderError(Reason.CORRUPT, "the shard's store has data, but no format version")
     empty = Recovered((), Counters(), Manifest(), Schema(), (), (), Tombstones())
     batch = store.batch()
     batch.put(keyspace.META, keyspace.FORMAT_KEY, keyspace.LEAF_FORMAT)
@@ -201,15 +201,15 @@ def _check_format(store: Store) -> None:
     if found != keyspace.LEAF_FORMAT:
         raise AlderError(
             Reason.UNSUPPORTED,
-            f"the shard is stored in format {found.decode(errors='replace')}, this program knows "
-            f"format {keyspace.LEAF_FORMAT.decode()}; run the version that wrote it",
+            f"the shard is stored in format {found.decode(errors='replace')}, but this version of "
+            f"Alder supports format {keyspace.LEAF_FORMAT.decode()}; run the version that wrote it",
         )
 
 
 def _required(store: Store, key: bytes) -> bytes:
     value = store.get(keyspace.META, key)
     if value is None:
-        raise AlderError(Reason.CORRUPT, f"the record {key.decode()!r} of the shard is missing")
+        raise AlderError(Reason.CORRUPT, f"the shard's metadata record {key.decode()!r} is missing")
     return value
 
 
@@ -226,7 +226,7 @@ def _streams(store: Store) -> tuple[StreamRecord, ...]:
     found = list(store.scan(keyspace.META, prefix, prefix_end(prefix)))
     expected = [keyspace.stream_key(stream) for stream in range(len(found))]
     if [key for key, _ in found] != expected:
-        raise AlderError(Reason.CORRUPT, "a stream's record is missing")
+        raise AlderError(Reason.CORRUPT, "the stored position of a partition is missing")
     return tuple(keyspace.decode_stream(value) for _, value in found)
 
 
@@ -244,7 +244,9 @@ def _tail(
             raise AlderError(Reason.CORRUPT, f"block {number} of the live tail is missing")
         block = TailBlock.decode(value)
         if block.stream >= streams:
-            raise AlderError(Reason.CORRUPT, f"block {number} belongs to an unknown stream")
+            raise AlderError(
+                Reason.CORRUPT, f"block {number} of the live tail belongs to an unknown partition"
+            )
         if block.table.num_rows:
             tail = appended(tail, MemtableChunk(number, block.table), 0)
         number += 1
@@ -267,7 +269,7 @@ def _tombstones(store: Store, manifest: Manifest, counters: Counters) -> Tombsto
 
 
 def _remove_orphans(store: Store, manifest: Manifest) -> None:
-    """Removes the blocks of every number that the manifest does not name."""
+    """Removes the blocks of all segments that are not in the manifest."""
     ends = [*(keyspace.number_key(entry.segment) for entry in manifest.segments), _NUMBERS_END]
     batch = store.batch()
     begin = keyspace.number_key(0)

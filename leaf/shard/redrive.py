@@ -1,10 +1,10 @@
-"""Redrive: what quarantined records change in a shard when they become rows after all.
+"""Redrive: computes the changes to a shard when quarantined records become rows.
 
-A record that was in quarantine and can be decoded by now becomes a row at its place in the log, and
-the shard is afterwards what it would be had the record never been bad (I1): the same rows,
-tombstones, digest and log time. What later rows made of earlier ones by their order is made anew
-only as far as the late row has a part in it. Where that is not enough, because the log time of
-others would depend on it, the row is refused.
+A quarantined record that can now be decoded becomes a row at its original log position. Afterwards
+the shard is the same as if the record had never been quarantined (invariant I1): it has the same
+rows, tombstones, digest and log time. Upserts are resolved again only where the late row is
+involved. If that is not enough, because the log time of other rows would depend on it, the row is
+refused.
 """
 
 from collections.abc import Iterator, Mapping
@@ -38,23 +38,23 @@ from leaf.snapshot.selection import SelectedRows, are_stored, parts_of, stored_c
 from leaf.snapshot.view import ShardView
 
 OUT_OF_ORDER: Final = (
-    "the order of records after it depends on its log time or its version; alder rebuild NAME "
-    "builds the collection anew"
+    "the order of records after it depends on its log time or its version; run alder rebuild "
+    "NAME to rebuild the collection"
 )
 OF_PATCHES: Final = (
-    "later records may build on what it makes; alder rebuild NAME builds the collection anew, "
-    "by the settings of today"
+    "later records may build on it; run alder rebuild NAME to rebuild the collection with its "
+    "current settings"
 )
 _EARLIEST_US: Final = -(1 << 63)
 
 
 @dataclass(frozen=True, slots=True)
 class Redrive:
-    """What some late rows change.
+    """The changes that redriven rows make to a shard.
 
-    ``replaced`` are stored tombstones (deleted, deleted by) that are none any more: a late row
-    deletes the row instead. ``places`` are those of the rows in the change, ``refused`` the offsets
-    of those that are not, with the reason.
+    ``replaced`` are stored (deleted, deleted by) tombstones that no longer apply, because a late
+    row now deletes that row. ``places`` are the stream positions of the applied rows. ``refused``
+    maps the offsets of the other rows to the reason.
     """
 
     write_set: WriteSet
@@ -64,34 +64,34 @@ class Redrive:
 
 
 def check_redrive(state: AcceptanceState, push: PushHeader) -> None:
-    """Raises AlderError unless the records are of this collection and the shard is past them."""
+    """Raises AlderError unless the redrive is for this shard and it has passed the offsets."""
     if push.collection_id != state.collection_id or push.epoch != state.epoch:
         raise AlderError(
-            Reason.NOT_OWNER, "the shards have changed hands meanwhile; redrive the records again"
+            Reason.NOT_OWNER, "the shard map has changed in the meantime; redrive the records again"
         )
     if state.identities.get(push.key, push.source_identity) != push.source_identity:
         raise AlderError(
             Reason.IDENTITY_CHANGED,
-            f"source {push.source} is another topic or file by now than the shard has read",
+            f"source {push.source} is no longer the same topic or file that the shard has read",
         )
     if push.assignment < state.assignment:
         raise AlderError(
             Reason.STALE_ASSIGNMENT,
-            "partitions were shared out anew and this tailer does not know it yet; redrive again",
+            "the partitions were reassigned and this tailer is out of date; redrive again",
         )
     if push.to_offset > state.positions[push.key]:
         raise AlderError(
             Reason.UNAVAILABLE,
-            f"a shard has not come as far as offset {push.to_offset - 1} yet; redrive again later",
+            f"a shard has not reached offset {push.to_offset - 1} yet; redrive again later",
         )
 
 
 def late_parts(
     view: ShardView, stream: int, parsed: PushedRows, redriven: list[bool]
 ) -> Iterator[PushedRows]:
-    """The rows that are not here yet, in parts in which no key is twice.
+    """Yields the rows that the shard does not have yet, in batches without duplicate keys.
 
-    ``redriven`` tells of each row whether it was applied by a redrive before.
+    ``redriven`` marks the rows that an earlier redrive has applied.
     """
     numbers = pack_row_ids(stream, parsed.places)
     rows = np.flatnonzero(~(np.asarray(redriven, dtype=bool) | are_stored(view, numbers)))
@@ -111,7 +111,7 @@ def late_parts(
 def last_of_keys(
     stream: int, parsed: PushedRows, lookup: Lookup
 ) -> tuple[PushedRows, dict[int, str]]:
-    """The rows after which their stream has nothing of their key, and why others are refused."""
+    """The rows that are the last of their key in their stream, and why the others are refused."""
     entries = lookup([key.encode() for key in parsed.table.column("_key").to_pylist()])
     lasts = (decode(entry).get(stream) for entry in entries)
     numbers = pack_row_ids(stream, parsed.places).tolist()
@@ -131,9 +131,10 @@ def redrive_of(
     overflow: bool,
     lookup: Lookup | None,
 ) -> Redrive:
-    """The change that late rows make. ``lookup`` reads the key map of a keyed collection.
+    """Computes the changes for late rows. ``lookup`` reads the key map of a keyed collection.
 
-    ``record`` is that of their stream, which ``view.streams`` includes. Raises AlderError(CORRUPT).
+    ``record`` belongs to the rows' stream, which ``view.streams`` must include. Raises
+    AlderError(CORRUPT).
     """
     stream = view.streams.index(push.key)
     asked = parsed.offsets
@@ -172,9 +173,9 @@ def redrive_of(
 
 
 def put_redrive(batch: Batch, replica: ReplicaState, late: Redrive) -> tuple[WriteSet, Manifest]:
-    """Puts the change of late rows into a batch.
+    """Adds the changes of a redrive to a batch.
 
-    Gives the change and the manifest as they are with it. Raises AlderError(CORRUPT).
+    Returns the resulting write set and manifest. Raises AlderError(CORRUPT).
     """
     before, manifest, view = replica.view, replica.manifest, late.write_set.view
     tombstones = before.tombstones
@@ -197,9 +198,9 @@ def put_redrive(batch: Batch, replica: ReplicaState, late: Redrive) -> tuple[Wri
 def _in_order(
     view: ShardView, stream: int, parsed: PushedRows
 ) -> tuple[PushedRows, NDArray[np.int64]]:
-    """The rows that leave the log times of those after them as they are, and their own.
+    """Keeps the rows that don't change the ordering time of later rows; also returns their times.
 
-    The log time that orders a row is the largest up to it in its stream, microseconds.
+    A row's ordering time is the largest log time up to that row in its stream, in microseconds.
     """
     numbers, times = [np.empty(0, dtype=np.int64)], [np.empty(0, dtype=np.int64)]
     for part in parts_of(view):
@@ -239,7 +240,7 @@ def _inserted(
 
 
 def _passed(before: LogTime, stream: int, parsed: PushedRows) -> tuple[LogTime, int]:
-    """The log time with the rows, and how many of their documents were too old when they came."""
+    """The log time after inserting the rows, and how many had already expired on arrival."""
     if not before.step_us or not parsed.table.num_rows:
         return before, 0
     times, log_times = (

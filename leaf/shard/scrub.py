@@ -1,7 +1,7 @@
-"""Scrubbing: reads everything that a shard stores, and says what is damaged, block by block.
+"""Scrubbing: reads everything that a shard stores and reports each damaged block.
 
-Queries check only what they read. A scrub finds damage in the rest, while there is still another
-replica or the log to build the shard again from.
+Queries verify only what they read. A scrub finds damage in the rest, while another replica or the
+log is still available to rebuild the shard.
 """
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
@@ -28,15 +28,15 @@ from leaf.segment.reader import Segment
 from leaf.snapshot.memtable import TailBlock
 
 FORMATS: Final = f"leaf {keyspace.LEAF_FORMAT.decode()}, frame {FRAME_FORMAT}"
-"""What is sound for a program that knows other formats may be unreadable for this one."""
+"""The format versions of this release. Data that another release found intact may be unreadable."""
 _OF_COLUMNS: Final = frozenset({PAGE, TERMS})
-"""Parts of a column that are its values; the others are of indexes."""
+"""The block kinds that hold a column's values. All other kinds belong to indexes."""
 _READ_BYTES: Final = 4 << 20
-"""About this much is read at once. Other threads run meanwhile, which they can't during a scan."""
+"""The approximate size of one batched read, which releases the GIL, unlike a store scan."""
 
 
 class Scrub:
-    """One reading of the segments and keys of the shard ``name``; counts what it reads."""
+    """One scrub of the segments and keys of the shard ``name``. It counts what it reads."""
 
     def __init__(
         self,
@@ -46,9 +46,10 @@ class Scrub:
         check: Callable[[], None],
         segments: Sequence[Segment] = (),
     ) -> None:
-        """``check`` is called between blocks, and raises to end the reading.
+        """``check`` is called between blocks, and raises an exception to end the scrub.
 
-        ``segments`` are held, or a merge could delete their blocks, which would look like damage.
+        References to ``segments`` are held, because otherwise a merge could delete their blocks,
+        which would look like damage.
         """
         self._segments = segments
         self.blocks = 0
@@ -59,7 +60,7 @@ class Scrub:
         self._check = check
 
     def damages(self) -> Iterator[str]:
-        """Whatever is damaged or missing. Blocks for long. Raises AlderError(UNSUPPORTED)."""
+        """Yields a message for each damaged or missing block. Slow. Raises UNSUPPORTED."""
         try:
             for _ in chain(*map(self._store.scan, (keyspace.KEYS, keyspace.LIVING))):
                 self._check()
@@ -69,10 +70,9 @@ class Scrub:
             yield from self._segment(entry)
 
     def damages_everywhere(self) -> Iterator[str]:
-        """Whatever is damaged, also in the live tail, in quarantine and in small records.
+        """Like :meth:`damages`, but also checks the live tail, quarantine and metadata.
 
-        Of a live tail there is a sound copy in memory, so its damage is no reason to empty a
-        shard.
+        The live tail has an intact copy in memory, so damage to it is no reason to empty a shard.
         """
         yield from self.damages()
         for family in (keyspace.META, keyspace.QUARANTINE):
@@ -91,7 +91,7 @@ class Scrub:
             yield f"the live tail of shard {self._name}: {_corrupt(error)}"
 
     def _is_sound(self, entry: SegmentEntry, columns: Mapping[str, ColumnMeta]) -> bool:
-        """By checksums and size alone, which is faster than naming each block."""
+        """Checks a segment by checksums and total size only, which is faster than by block."""
         blocks = size_bytes = 0
         try:
             for value in chain(self._column_blocks(entry, columns), self._index_blocks(entry)):
@@ -121,10 +121,10 @@ class Scrub:
             yield from self._store.get_many(keyspace.COLUMNS, keys[begin : begin + step])
 
     def _index_blocks(self, entry: SegmentEntry) -> Iterator[bytes]:
-        """Only a scan finds them, since the description does not name them all."""
+        """Yields a segment's index blocks by a scan, since its metadata does not list them all."""
         prefix = keyspace.number_key(entry.segment)
         for key, value in self._store.scan(keyspace.POSTINGS, prefix, prefix_end(prefix)):
-            parts_of(key[len(prefix) :])  # Raises for a part that only a newer program knows.
+            parts_of(key[len(prefix) :])  # Raises for a block kind from a newer release.
             yield value
 
     def _segment(self, entry: SegmentEntry) -> Iterator[str]:
@@ -133,8 +133,8 @@ class Scrub:
         try:
             description = self._store.get(keyspace.COLUMNS, prefix + META_SUFFIX)
             if description is None:
-                raise AlderError(Reason.CORRUPT, f"the description of {what} is missing")
-            columns = decode_meta(description, f"the description of {what}").columns
+                raise AlderError(Reason.CORRUPT, f"the metadata of {what} is missing")
+            columns = decode_meta(description, f"the metadata of {what}").columns
         except AlderError as error:
             yield _corrupt(error)
             return
@@ -149,7 +149,7 @@ class Scrub:
             if damage := self._damage(value, f"{named.of(block)} in {what}"):
                 sound = False
                 yield damage
-        # Where the store can't read a block, it ends the scan: the others are read one by one.
+        # A store scan ends at the first unreadable block, so read the remaining ones individually.
         for block in sorted(_needed(columns) - found):
             told = f"{named.of(block)} in {what}"
             family = keyspace.COLUMNS if parts_of(block)[1] in _OF_COLUMNS else keyspace.POSTINGS
@@ -164,11 +164,11 @@ class Scrub:
                 sound = False
                 yield damage
         if sound and size_bytes != entry.size_bytes:
-            # An index may do without a block, so that nothing else tells of one that is lost.
+            # Some index blocks are optional, so only the total size reveals that one is lost.
             yield f"a block of {what} is missing"
 
     def _scanned(self, prefix: bytes) -> Iterator[tuple[bytes, bytes]]:
-        """The blocks of a segment, of each family up to the first one that can't be read."""
+        """Yields a segment's blocks, up to the first unreadable one in each column family."""
         for family in keyspace.SEGMENT_FAMILIES:
             try:
                 for key, value in self._store.scan(family, prefix, prefix_end(prefix)):
@@ -190,22 +190,22 @@ class Scrub:
 
 
 class _Names:
-    """The blocks of a segment as errors name them."""
+    """Describes the blocks of a segment for error messages."""
 
     def __init__(self, columns: Mapping[str, ColumnMeta]) -> None:
         self._columns = columns
         self._names = {meta.number: name for name, meta in columns.items()}
 
     def of(self, block: bytes) -> str:
-        """A block by its suffix."""
+        """Describes the block with this key suffix."""
         if block == META_SUFFIX:
-            return "the description"
+            return "the metadata"
         number, part, page = parts_of(block)
         name = self._names.get(number)
         if name is None:
             return "a block of an unknown column"
         if part == TERMS:
-            return f"the terms of column {name!r}"
+            return f"the dictionary of column {name!r}"
         if part != PAGE:
             return f"a block of the index of column {name!r}"
         meta = self._columns[name]
@@ -215,7 +215,7 @@ class _Names:
 
 
 def _of_columns(columns: Mapping[str, ColumnMeta]) -> Iterator[bytes]:
-    """The pages and terms of all columns."""
+    """Yields the key suffixes of the stored pages and dictionaries of all columns."""
     for meta in columns.values():
         for page in range(meta.pages):
             if not meta.zone_of_page(page).empty:
@@ -225,7 +225,7 @@ def _of_columns(columns: Mapping[str, ColumnMeta]) -> Iterator[bytes]:
 
 
 def _needed(columns: Mapping[str, ColumnMeta]) -> set[bytes]:
-    """The blocks that must be there, the description left out."""
+    """The key suffixes of all blocks that a segment must have, except its metadata."""
     needed = set(_of_columns(columns))
     for meta in columns.values():
         for index in meta.indexes:
@@ -242,7 +242,7 @@ def _tail_damage(value: bytes) -> str:
 
 
 def _corrupt(error: AlderError) -> str:
-    """What it says; raised where it is no damage."""
+    """Returns the message of a CORRUPT error, and raises any other error."""
     if error.reason is not Reason.CORRUPT:
         raise error
     return error.message

@@ -1,9 +1,8 @@
-"""Sealing, the shard's part of it: which memtable chunks become a segment, and what is written
-then.
+"""The shard's side of sealing: which live tail chunks become a segment, and what is committed.
 
-One commit names the new segment in the manifest and drops the tail blocks that it replaces. Before
-that commit the segment's blocks (:mod:`leaf.segment.files`) are garbage, which the next opening of
-the replica removes; after it the tail blocks are.
+One commit adds the new segment to the manifest and deletes the tail blocks that it replaces. Before
+that commit, the segment's blocks (:mod:`leaf.segment.files`) are garbage, which is removed when the
+replica is next opened. After the commit, the tail blocks are garbage.
 """
 
 from dataclasses import dataclass, replace
@@ -21,8 +20,7 @@ from leaf.snapshot.view import ShardView
 class SealPlan:
     """The chunks to be sealed as ``segment``: all tail blocks before ``to_block``.
 
-    Rows are ordered by the paths ``cluster_by``; ``indexes`` are what the collection's settings
-    name.
+    Rows are sorted by the paths ``cluster_by``; ``indexes`` come from the collection's settings.
     """
 
     segment: int
@@ -35,9 +33,9 @@ class SealPlan:
 def tail_to_seal(
     view: ShardView, rows_min: int, bytes_min: int
 ) -> tuple[tuple[MemtableChunk, ...], int]:
-    """The oldest chunks that make a segment, or all there are, and the first block after them.
+    """The oldest chunks that fill a segment (or all chunks), and the first block after them.
 
-    A live tail that has grown far beyond a segment would need many times its memory at once.
+    Sealing a very long live tail at once would need many times its size in memory.
     """
     rows = size_bytes = 0
     for index, chunk in enumerate(view.tail):
@@ -49,9 +47,10 @@ def tail_to_seal(
 
 
 def remove_tail(store: Store, begin: int, end: int) -> None:
-    """Frees the room of tail blocks ``[begin, end)``, which are deleted. Raises UNAVAILABLE.
+    """Frees the disk space of the deleted tail blocks ``[begin, end)``. Raises UNAVAILABLE.
 
-    Flushing every family lets the write-ahead log go, which holds the blocks once more.
+    Every column family is flushed, so that RocksDB can delete the write-ahead log, which has
+    another copy of the blocks.
     """
     for family in keyspace.FAMILIES:
         store.flush(family)

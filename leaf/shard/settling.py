@@ -1,4 +1,4 @@
-"""The two ways out of a shard's quarantine: a record is redriven, or dropped."""
+"""Removes records from a shard's quarantine, by redriving or dropping them."""
 
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
@@ -28,10 +28,10 @@ from leaf.snapshot.view import ShardView
 
 @dataclass(frozen=True, slots=True)
 class Settling:
-    """Takes records out of the quarantine of a shard. Its user holds the replica's lock.
+    """Redrives and drops a shard's quarantined records. The caller holds the replica's lock.
 
-    ``lookup`` reads the key map, if rows have keys. ``with_rows`` gives the view of a write set,
-    with its rows in the live tail.
+    ``lookup`` reads the key map if the collection is keyed. ``with_rows`` returns the view of a
+    write set with its rows added to the live tail.
     """
 
     replica: ReplicaState
@@ -49,7 +49,7 @@ class Settling:
         waiting: pa.Table,
         overflow: bool,
     ) -> dict[int, str]:
-        """Applies late rows and notes which records wait on. Returns the refused ones by offset."""
+        """Applies redriven rows and updates the quarantine. Returns refusal reasons by offset."""
         refused: dict[int, str] = {}
         self.writer.write_all()
         stream = self.writer.numbers[push.key]
@@ -68,7 +68,7 @@ class Settling:
         return refused
 
     def drop(self, positions: Sequence[Position]) -> list[Position]:
-        """Drops those of the records that wait here, and returns them."""
+        """Drops the given records that are pending in this shard, and returns them."""
         self.writer.write_all()
         batch = self.replica.store.batch()
         dropped = self.quarantine.put_dropped(batch, positions)
@@ -78,7 +78,7 @@ class Settling:
     def _redrive_part(
         self, push: PushHeader, rows: PushedRows, overflow: bool
     ) -> Mapping[int, str]:
-        """Applies late rows, of which no two have the same key. Returns those that are refused."""
+        """Applies redriven rows with distinct keys. Returns refusal reasons by offset."""
         replica, stream = self.replica, self.writer.numbers[push.key]
         lookup = self.lookup
         record, refused = self.writer.records[stream], dict[int, str]()

@@ -1,9 +1,9 @@
-"""One shard replica: applies pushes exactly once and hands out immutable views.
+"""One shard replica: applies pushes exactly once and provides immutable views.
 
-All that a push changes (rows, tombstones, key map, quarantine, position) is one RocksDB batch (I2);
-:mod:`leaf.shard.store_writer` says when it is written. There is one writer at a time. Readers take
-:attr:`Shard.view`, which is replaced only after the commit, so they never wait and never see a part
-of a push. A failed commit leaves the view as it was.
+Everything that a push changes (rows, tombstones, key map, quarantine, position) is one RocksDB
+batch (I2); :mod:`leaf.shard.store_writer` decides when it is written. There is one writer at a
+time. Readers take :attr:`Shard.view`, which is replaced only after the commit, so they never wait
+and never see a part of a push. A failed commit leaves the view as it was.
 """
 
 import time
@@ -45,11 +45,11 @@ from leaf.snapshot.partial_store import PartialStore
 from leaf.snapshot.view import ShardView
 
 PUSH_ROWS_MAX: Final = 1_000_000
-"""Rows of one push; tailers send far fewer."""
+"""The maximum number of rows in one push; tailers send far fewer."""
 
 
 class Shard:
-    """A shard on its own store. Methods block; they belong on worker threads."""
+    """A shard replica with its own RocksDB store. Methods block; call them on worker threads."""
 
     def __init__(
         self,
@@ -65,10 +65,10 @@ class Shard:
     ) -> None:
         """Opens or creates the replica.
 
-        ``collection`` are the collection's settings. With ``documents``, which gets the paths
-        that have columns, documents depend on earlier ones: they are patches, or whole ones of a
-        database, which leave out values. ``clock`` gives seconds, and decides only when the live
-        tail is sealed. Raises as :func:`leaf.shard.recovery.open_replica`.
+        ``collection`` has the collection's settings. ``documents`` is given if documents depend on
+        earlier ones (merge patches, or database change events that omit values); it is called with
+        the paths that have columns. ``clock`` returns seconds, and affects only when the live tail
+        is sealed. Raises the same errors as :func:`leaf.shard.recovery.open_replica`.
         """
         self.path: Final = path
         self._keyed = keyed
@@ -85,7 +85,7 @@ class Shard:
         self._tail_since_s = clock()
         self._acceptance = recovered.acceptance(collection_id)
         self.identities: Final = self._acceptance.identities
-        """Of the topics and files that it had read when it was opened."""
+        """The identities of the topics and files that the shard had read when it was opened."""
         view = recovered.view(self._collection, self._acceptance)
         self._replica = ReplicaState(store, segments, recovered.manifest, view)
         self._writer = StoreWriter(self._replica, recovered.streams, keyed, clock)
@@ -108,37 +108,37 @@ class Shard:
 
     @property
     def view(self) -> ShardView:
-        """What readers take: immutable, replaced after each commit."""
+        """The current immutable snapshot for readers. It is replaced after each commit."""
         return self._replica.view
 
     @property
     def keyed(self) -> bool:
-        """True if its rows have keys."""
+        """True if the collection has a key."""
         return self._keyed
 
     @property
     def opening(self) -> int:
-        """Another number for each opening of the replica."""
+        """An id that is different each time the replica is opened."""
         return self.completeness.opening
 
     @property
     def missing(self) -> str:
-        """Why it does not answer yet, as a part of a sentence; empty if it does."""
+        """Why the shard can't serve queries yet, as the end of a sentence; empty if it can."""
         return self.completeness.missing
 
     @property
     def files_version(self) -> int:
-        """Grows when files were removed or partials stored, neither of which changes the view."""
+        """A counter that grows when files change but the view does not: removals and partials."""
         return self._replica.segments.removed + self._sealed_to_block + self.partial_store.version
 
     @property
     def failing(self) -> bool:
-        """True from a write that failed on to the next one that does not."""
+        """True after a failed write, until a write succeeds again."""
         return self._replica.failing
 
     @property
     def needs_reopening(self) -> bool:
-        """True if its store may refuse writes until it is opened again."""
+        """True if the store may reject writes until it is reopened."""
         return self.failing or self._replica.store.has_failed
 
     def apply(
@@ -150,10 +150,10 @@ class Shard:
         overflow: bool,
         assignment: int = 0,
     ) -> Decision:
-        """Takes a push, or says why not. ``epoch`` and ``assignment`` are those known here.
+        """Applies a push or rejects it. ``epoch`` and ``assignment`` come from the catalog.
 
-        Raises AlderError: INVALID_ARGUMENT, CORRUPT or LIMIT for rows that can't be taken,
-        UNAVAILABLE where the store can't write; nothing is applied then.
+        Raises AlderError, in which case nothing is applied: INVALID_ARGUMENT, CORRUPT or LIMIT for
+        invalid rows, UNAVAILABLE if the store can't be written.
         """
         with self._replica.lock:
             self._acceptance = self._acceptance.informed(epoch, assignment, push)
@@ -169,14 +169,14 @@ class Shard:
         return decision
 
     def sync(self) -> None:
-        """Brings all that was applied to disk, positions without rows included.
+        """Makes everything that was applied durable, including positions that moved without rows.
 
-        Raises AlderError(UNAVAILABLE) where the store can't write.
+        Raises AlderError(UNAVAILABLE) if the store can't be written.
         """
         self._sync(hold=False)
 
     def _sync(self, *, hold: bool) -> None:
-        """With ``hold``, pushes that wait for their seal go on waiting if one is near."""
+        """Syncs the store. With ``hold``, deferred pushes stay deferred if a seal is near."""
         with self._replica.lock:
             if self.failing or not (hold and self._seal_is_near):
                 self._writer.write_all()
@@ -194,9 +194,9 @@ class Shard:
         )
 
     def maintain(self) -> None:
-        """What is to be done now and then: syncs, and deletes what nobody needs any more.
+        """Does the periodic work: syncs the store and deletes data that is no longer used.
 
-        Raises AlderError(UNAVAILABLE) where the store can't write.
+        Raises AlderError(UNAVAILABLE) if the store can't be written.
         """
         positions = self.view.positions
         self._sync(hold=True)
@@ -206,18 +206,18 @@ class Shard:
             self._maintained = positions
 
     def damage(self) -> str:
-        """What of the store is damaged; empty if nothing is. Reads all of it."""
+        """Describes the first damage in the store; empty if there is none. May read everything."""
         return self._replica.damage or next(self.scrub().damages(), "")
 
     def scrub(self, check: Callable[[], None] = lambda: None) -> Scrub:
-        """A reading of all that is stored; ``check`` is called between blocks, and may end it."""
+        """Prepares a scrub of the shard. ``check`` is called between blocks and may raise."""
         with self._replica.lock:
             manifest, segments = self._replica.manifest, self.view.segments
         return Scrub(self._replica.store, manifest, self._name, check, segments)
 
     @property
     def seal_due(self) -> bool:
-        """True if the live tail is large or old enough for a segment and none is being made."""
+        """True if the live tail is large or old enough to seal, and no seal is running."""
         view = self.view
         if self._seal is not None:
             return False
@@ -228,9 +228,9 @@ class Shard:
         )
 
     def begin_seal(self) -> SealPlan | None:
-        """Sets live tail aside for sealing, as much as makes a segment; None where there is none.
+        """Plans a seal of up to one segment's worth of live tail; None if there is nothing to do.
 
-        Must be followed by :meth:`end_seal`, whether or not it was published.
+        A plan must be followed by :meth:`end_seal`, whether or not the segment was published.
         """
         with self._replica.lock:
             view = self.view
@@ -245,10 +245,10 @@ class Shard:
             return self._seal
 
     def publish_seal(self, plan: SealPlan, sealed: SealedSegment) -> None:
-        """Stores a segment and puts it in the place of the rows that it was made of.
+        """Stores a sealed segment and replaces the live tail rows that it was built from.
 
-        The blocks are on disk before the one commit that makes them count. Raises
-        AlderError(UNAVAILABLE) where the store can't write.
+        The blocks are on disk before the single commit that makes them visible. Raises
+        AlderError(UNAVAILABLE) if the store can't be written.
         """
         self._replica.segments.write(plan.segment, sealed.blocks)
         segment = self._replica.segments.open(plan.segment)
@@ -268,16 +268,16 @@ class Shard:
             self._seal = None
 
     def end_seal(self, plan: SealPlan) -> None:
-        """Ends a seal, published or not; what it set aside unpublished is live tail again."""
+        """Ends a seal. If its segment was not published, the rows stay in the live tail."""
         with self._replica.lock:
             if self._seal is plan:
                 self._seal = None
                 self._replica.segments.discard(plan.segment)
 
     def collect(self) -> None:
-        """Frees the room of segments that nobody can read any more, and of sealed live tail.
+        """Frees the disk space of unused segments and of sealed live tail blocks.
 
-        Raises AlderError(UNAVAILABLE) where the store can't write; it is tried again then.
+        Raises AlderError(UNAVAILABLE) if the store can't be written; the next call retries.
         """
         self._replica.segments.collect()
         if self._sealed_to_block != self._replica.manifest.sealed_to_block:
@@ -295,12 +295,13 @@ class Shard:
         overflow: bool,
         assignment: int = 0,
     ) -> dict[int, str]:
-        """Applies records that were in quarantine at their place in the log, once; on disk then.
+        """Durably applies quarantined records at their log positions, exactly once.
 
-        ``settled`` are the offsets that leave the quarantine here, ``quarantine`` has the records
-        that wait on. Returns the offsets of refused rows with the reason; their records wait on.
+        ``settled`` are the offsets that leave this shard's quarantine, and ``quarantine`` has the
+        records that stay in it. Returns the offsets of refused rows with the reason; their records
+        stay too.
 
-        Raises AlderError as :meth:`apply`, and as :func:`leaf.shard.redrive.check_redrive`.
+        Raises the same errors as :meth:`apply` and :func:`leaf.shard.redrive.check_redrive`.
         """
         parsed = self._parsed(rows, push)
         waiting = parse_quarantine(quarantine, push)
@@ -313,9 +314,9 @@ class Shard:
         return refused
 
     def drop_quarantined(self, positions: Sequence[Position]) -> list[Position]:
-        """Drops those of the records that wait here, and returns them; on disk afterwards.
+        """Durably drops the given records that are pending in this shard, and returns them.
 
-        Raises AlderError(UNAVAILABLE) where the store can't write.
+        Raises AlderError(UNAVAILABLE) if the store can't be written.
         """
         with self._replica.lock:
             dropped = self._settling.drop(positions)
@@ -323,9 +324,9 @@ class Shard:
         return dropped
 
     def checkpoint(self, target: Path) -> PositionVector:
-        """Makes a new directory a replica with all that was applied; returns where it stands."""
+        """Writes a checkpoint of all applied data to a new directory. Returns its positions."""
         self.sync()
-        # Most of the work is done before pushes have to wait.
+        # Flush before taking the lock, so that pushes are blocked only briefly.
         self._replica.store.flush_all()
         with self._replica.lock:
             self._writer.write_all()

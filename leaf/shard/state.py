@@ -1,7 +1,7 @@
-"""The state of a replica that all parts of a shard share: store, manifest, and readers' view.
+"""The state that all parts of a shard share: its store, its manifest and the readers' view.
 
-The order of every change is commit, manifest, view, under one lock: a reader never sees what the
-store could lose alone, and a failed commit leaves everything as it was.
+Every change commits to the store, then updates the manifest, then the view, under one lock. So a
+reader never sees a change before the store has it, and a failed commit leaves everything unchanged.
 """
 
 import threading
@@ -18,14 +18,14 @@ from leaf.snapshot.view import ShardView
 
 @dataclass(frozen=True, slots=True)
 class SyncMark:
-    """What a sync has to bring to disk, and the failures before it."""
+    """The state when a sync starts: whether any writes are unsynced, and the failure count."""
 
     unsynced: bool
     failures: int
 
 
 class ReplicaState:
-    """Manifest and view change under :attr:`lock` only; anybody may read them at any time."""
+    """A replica's store, manifest and view. Writers hold :attr:`lock`; readers need no lock."""
 
     def __init__(
         self, store: Store, segments: SegmentFiles, manifest: Manifest, view: ShardView
@@ -36,18 +36,18 @@ class ReplicaState:
         self.manifest = manifest
         self.view = view
         self.failing = False
-        """True from a write that failed on to the next one that does not."""
+        """True after a failed write, until a write succeeds again."""
         self.tombstones_replaced = 0
-        """Counts redrives that replaced stored tombstones: purges that began before start anew."""
+        """Counts redrives that replaced stored tombstones, which invalidates running purges."""
         self.damage = ""
-        """What the store met when it merged its files, which nobody else may ever read."""
+        """Damage that RocksDB found while compacting, in data that nothing else may ever read."""
         self._failures = 0
         self.unsynced = False
 
     def commit(self, batch: Batch) -> None:
-        """Writes a batch; the lock is held.
+        """Writes a batch. The caller holds the lock.
 
-        Raises AlderError where it can't: CORRUPT where damage keeps the store from it, UNAVAILABLE.
+        Raises AlderError: CORRUPT if damage prevents the write, otherwise UNAVAILABLE.
         """
         self.unsynced = True
         try:
@@ -56,24 +56,24 @@ class ReplicaState:
             raise self._failed(error) from error
 
     def publish(self, batch: Batch, manifest: Manifest, view: ShardView) -> None:
-        """Commits a batch with the manifest in it, and installs both; the lock is held.
+        """Commits a batch with the manifest, then installs the manifest and the view.
 
-        Raises AlderError where the store can't write: CORRUPT for damage, else UNAVAILABLE.
+        The caller holds the lock. Raises the same errors as :meth:`commit`.
         """
         batch.put(keyspace.META, keyspace.MANIFEST_KEY, keyspace.encode_manifest(manifest))
         self.commit(batch)
         self.manifest, self.view = manifest, view
 
     def mark(self) -> SyncMark:
-        """What is to be synced, taken while the lock is held, for :meth:`flush`."""
+        """Captures what :meth:`flush` has to sync. The caller holds the lock."""
         mark = SyncMark(self.unsynced, self._failures)
         self.unsynced = False
         return mark
 
     def flush(self, mark: SyncMark) -> None:
-        """Brings what was committed before the mark to disk; the lock need not be held.
+        """Syncs everything that was committed before the mark. The lock need not be held.
 
-        Raises AlderError where the store can't write: CORRUPT for damage, else UNAVAILABLE.
+        Raises the same errors as :meth:`commit`.
         """
         if not mark.unsynced:
             return
@@ -93,10 +93,10 @@ class ReplicaState:
             return AlderError(
                 Reason.CORRUPT,
                 f"the shard can't be written, because it is damaged ({error.message}); the leaf "
-                "builds it again if the log reaches back",
+                "will rebuild it if the source still has its records",
             )
         return AlderError(
             Reason.UNAVAILABLE,
-            f"the shard can't be written ({error}); queries go on, and writing is tried again by "
-            "itself; make room if the disk is full",
+            f"the shard can't be written ({error}); queries continue and writes are retried "
+            "automatically; free up space if the disk is full",
         )

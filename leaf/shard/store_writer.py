@@ -1,9 +1,9 @@
-"""When what a shard has applied reaches its store.
+"""Decides when a shard's applied changes are written to its store.
 
 Most pushes are written at once. Two things may wait in memory: positions that moved without rows,
-which go with the next write or sync, and large pushes, which go with their segment
-(:mod:`leaf.shard.deferred_writes`). Everything reaches the store in the order in which it was
-applied, so the store always holds the state after some prefix of the pushes.
+which are written with the next write or sync, and large pushes, which are written with their
+segment (:mod:`leaf.shard.deferred_writes`). Everything reaches the store in the order in which it
+was applied, so the store always holds the state after some prefix of the pushes.
 """
 
 from collections.abc import Callable, Sequence
@@ -22,7 +22,7 @@ from leaf.shard.write_set import WriteSet
 
 
 class StoreWriter:
-    """Writes what one shard applies. Its user holds the replica's lock."""
+    """Writes one shard's applied changes to its store. The caller holds the replica's lock."""
 
     def __init__(
         self,
@@ -31,7 +31,7 @@ class StoreWriter:
         keyed: bool,
         clock: Callable[[], float],
     ) -> None:
-        """``records`` are those of the streams in the order of their numbers."""
+        """``records`` are the shard's stream records, ordered by stream number."""
         self.records: Final = list(records)
         self.numbers: Final[dict[PartitionKey, int]] = {
             (record.source, record.partition): n for n, record in enumerate(records)
@@ -57,7 +57,7 @@ class StoreWriter:
         return stream, replace(record, next_offset=push.to_offset)
 
     def set_record(self, stream: int, record: StreamRecord) -> None:
-        """Remembers the record of a stream, which may be the next new one."""
+        """Updates the record of a stream, or appends it if the stream is new."""
         if stream == len(self.records):
             self.records.append(record)
             self.numbers[record.source, record.partition] = stream
@@ -65,11 +65,11 @@ class StoreWriter:
             self.records[stream] = record
 
     def note_moved(self, stream: int) -> None:
-        """The position of a stream has moved without rows, and is to be written some time."""
+        """Records that a stream's position moved without rows and must be written later."""
         self._moved.add(stream)
 
     def write(self, write_set: WriteSet) -> None:
-        """Writes a push, or defers it. Raises AlderError(UNAVAILABLE); it is not applied then."""
+        """Writes a push, or defers it. Raises UNAVAILABLE, in which case it is not applied."""
         before = self._replica.view
         write = write_set.write(before)
         # Where rows can be deleted, a deletion must not reach the store before the deleted row.
@@ -85,9 +85,9 @@ class StoreWriter:
         self._moved.clear()
 
     def write_all(self) -> None:
-        """Writes what is in memory only. Where the last write failed, it writes in any case.
+        """Writes everything that is only in memory. Raises AlderError(UNAVAILABLE).
 
-        So it is found out whether writing is possible again. Raises AlderError(UNAVAILABLE).
+        After a failed write it always writes, to find out whether writing works again.
         """
         self._write_deferred()
         if self._moved or self._replica.failing:
@@ -97,7 +97,7 @@ class StoreWriter:
             self._moved.clear()
 
     def _write_deferred(self) -> None:
-        """One push after the other, since a write keeps other threads from running."""
+        """Writes deferred pushes in one batch each, since a write blocks other threads."""
         while self.deferred:
             batch = self._replica.store.batch()
             self.deferred.put_first(batch)
@@ -105,9 +105,9 @@ class StoreWriter:
             self.deferred.drop_first()
 
     def _put_moved(self, batch: Batch) -> None:
-        """Positions that moved without rows, with the counters that say what came before them.
+        """Adds the positions that moved without rows to a batch, together with the counters.
 
-        Without the counters a position could outlive the rows before it unnoticed.
+        Without the counters, recovery could not detect that the rows before a position were lost.
         """
         for stream in self._moved:
             record = keyspace.encode_stream(self.records[stream])

@@ -1,7 +1,7 @@
-"""The write set of a push: all that it changes in a shard, computed before anything is written.
+"""The write set of a push: all its changes to a shard, computed before anything is written.
 
-It is complete before its batch is committed, and the view that it makes is installed only
-afterwards, so a failed commit leaves nothing half done.
+The write set is complete before its batch is committed, and its view is installed only afterwards,
+so a failed commit leaves nothing half done.
 """
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
@@ -33,10 +33,10 @@ Lookup = Callable[[Sequence[bytes]], list[bytes | None]]
 
 @dataclass(frozen=True, slots=True)
 class PushWrite:
-    """What every push adds to the store: all but key map, tombstones and patched documents.
+    """The part of a write set that every push has.
 
-    These are the block ``number`` of the live tail, the stream's record and the counters
-    afterwards, the schema if it changed, and quarantined records.
+    This is the live tail block ``number``, the new stream record and counters, the schema if it
+    changed, and quarantined records. It excludes the key map, tombstones and patched documents.
     """
 
     number: int
@@ -65,11 +65,11 @@ class PushWrite:
 
 @dataclass(frozen=True, slots=True)
 class WriteSet:
-    """What a push to one stream changes.
+    """All changes that a push to one stream makes.
 
-    ``record`` is the stream's afterwards, ``view`` the shard's but for the live tail, to which
-    ``block`` is added. ``keys`` are new entries of the key map, ``living`` new documents that
-    patches have made.
+    ``record`` is the stream's new record. ``view`` is the shard's new view, except that ``block``
+    is not yet in its live tail. ``keys`` are new key map entries, and ``living`` are the new
+    current documents that patches produced.
     """
 
     stream: int
@@ -82,13 +82,13 @@ class WriteSet:
     living: Mapping[bytes, bytes] = field(default_factory=dict)
 
     def write(self, before: ShardView) -> PushWrite:
-        """The part that every push has."""
+        """The part of the write set that every push has, relative to the view ``before``."""
         number, counters = before.counters.block_next, self.view.counters
         schema = None if self.view.schema is before.schema else self.view.schema
         return PushWrite(number, self.block, self.record, counters, schema, self.quarantined)
 
     def put(self, batch: Batch, before: ShardView) -> None:
-        """Writes everything, but the records of other streams, into a batch."""
+        """Adds all changes to a batch. The records of other streams are not included."""
         self.write(before).put(batch)
         batch.put_all(keyspace.KEYS, self.keys)
         batch.put_all(keyspace.LIVING, self.living)
@@ -111,10 +111,10 @@ def write_set_of(
     lookup: Lookup | None,
     patches: Patches | UnsentValues | None = None,
 ) -> WriteSet:
-    """The change that an accepted push makes. ``lookup`` reads the key map of a keyed collection.
+    """Computes the changes of an accepted push. ``lookup`` reads a keyed collection's key map.
 
-    ``record`` is the stream's after the push but for its log time; ``view.streams`` includes it.
-    With ``patches`` documents depend on earlier ones.
+    ``record`` is the stream's record after the push, except for its log time; ``view.streams`` must
+    include the stream. ``patches`` is given if documents depend on earlier ones.
     """
     stream = view.streams.index(push.key)
     if push.first_seen:
@@ -186,7 +186,8 @@ def counted(
 ) -> Counters:
     """The counters after a block of pushed rows, of which ``rows`` are stored.
 
-    ``deletes``: a block of tombstones comes with it. ``late`` rows were too old when they came.
+    ``deletes`` is True if the push adds a block of tombstones. ``late`` counts the rows that had
+    already expired on arrival.
     """
     documents = parsed.table.column("_doc")
     digest = digest_rows(push.source, push.partition, parsed.places, documents)
@@ -204,7 +205,7 @@ _NO_ROWS = pa.table({"_birth": pa.array([], pa.int64())})
 
 
 def _passed(before: LogTime, stream: int, parsed: PushedRows) -> tuple[LogTime, int]:
-    """The log time after the push, and how many of its documents were too old when they came."""
+    """The log time after the push, and how many of its documents had expired on arrival."""
     if not before.step_us:
         return before, 0
     times, log_times = (
@@ -231,7 +232,7 @@ def _resolved(
 
 
 def put_quarantined(batch: Batch, stream: int, records: Iterable[Mapping[str, Any]]) -> None:
-    """Has a batch put records, with the fields of a push's, into quarantine."""
+    """Adds quarantined records, given as rows of QUARANTINE_SCHEMA, to a batch."""
     for entry in records:
         value = keyspace.encode_quarantined(entry["reason"], entry["value"], entry["size_bytes"])
         batch.put(keyspace.QUARANTINE, keyspace.quarantine_key(stream, entry["offset"]), value)

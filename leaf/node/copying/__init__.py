@@ -1,1 +1,1 @@
-"""Replicas that are made of other replicas: for moves, splits and merges, and as a repair."""
+"""Builds replicas from other replicas, for moves, splits, merges and repairs."""

@@ -1,7 +1,8 @@
-"""Builds one replica in the staging folder, from the best source that there is.
+"""Builds one replica in the staging folder, from the best available source.
 
-These are, in this order: a peer, the newest stored checkpoint, and nothing, to be filled from the
-log. A shard that no leaf has yet is made of the serving shards that have its slots.
+The sources are, in this order: a peer, the newest stored checkpoint, and an empty replica that is
+filled from the log. A shard that no leaf has yet is built from the serving shards that have its
+slots.
 """
 
 import asyncio
@@ -34,15 +35,15 @@ from leaf.settings import LeafSettings
 
 logger = logging.getLogger(__name__)
 TRANSFERS_MAX: Final = 3
-"""Copies that a leaf fetches and checks at once; more would only take from its queries."""
+"""How many copies a leaf fetches and checks at once. More would only slow its queries."""
 ASK_SOURCES_S: Final = 0.5
-"""Sources that take longer to say how far back they reach are not waited for; a scrub is safe."""
+"""How long to wait for sources to report their oldest offsets. After that, the copy is scrubbed."""
 STORED: Final = ("the newest stored checkpoint", "the stored checkpoint before the newest")
 
 
 @dataclass(frozen=True, slots=True)
 class BuildTools:
-    """What all builds of a leaf share."""
+    """The resources that all replica builds of a leaf share."""
 
     node_id: str
     shards: Shards
@@ -59,11 +60,12 @@ class BuildTools:
 
 @dataclass(slots=True)
 class Build:
-    """One attempt. Each way gives a directory, which lasts as long as ``stack``, or None.
+    """One attempt to build a replica.
 
-    ``damaged``: sources, with their shard, that are not tried; those found damaged are added.
-    ``replaces``: it is for a replica that may have answered. ``beyond``: that one is sound, and
-    stands there; only a source that is further is of use.
+    Each ``from_`` method returns a directory that exists as long as ``stack``, or None. ``damaged``
+    has the (source, shard) pairs to skip; sources that are found damaged are added. ``replaces`` is
+    set if the old replica may have served queries. ``beyond`` has the old replica's positions if it
+    is intact; then only a source that is further ahead is useful.
     """
 
     tools: BuildTools
@@ -75,22 +77,22 @@ class Build:
     replaces: bool = False
     beyond: PositionVector | None = None
     troubles: list[str] = field(default_factory=list)
-    """Why each source that was tried gave nothing."""
+    """Why each attempted source failed."""
     fragments: list[leaf_pb2.Fragment] = field(default_factory=list)
-    """What the source was asked of late."""
+    """The fragments that recently ran on the source, for warming up the caches."""
     unscrubbed: bool = False
-    """True if the directory that was given has yet to be scrubbed."""
+    """True if the returned directory has not been scrubbed yet."""
     _fetched_bytes: int = 0
 
     async def from_peers(self, shard: int, leaves: Sequence[str]) -> Path | None:
-        """A copy of a shard from one of these leaves, from this one if it is among them."""
+        """Copies a shard from one of the given leaves, preferring this leaf itself."""
         for leaf in sorted(leaves, key=lambda one: (one != self.tools.node_id, random.random())):
             if path := await self._tried(leaf, shard, partial(self._fetch, leaf, shard)):
                 return path
         return None
 
     async def from_store(self) -> Path | None:
-        """A copy of the newest stored checkpoint that is not damaged."""
+        """Downloads the newest stored checkpoint that is not damaged."""
         if (store := self.tools.store) is not None:
             for place, source in enumerate(STORED):
                 path = await self._tried(source, self.key[1], partial(self._download, store, place))
@@ -99,14 +101,14 @@ class Build:
         return None
 
     async def from_log(self) -> Path | None:
-        """An empty replica, if the sources have all that it needs."""
+        """Creates an empty replica, if the sources still have all records that it needs."""
         return await self._tried("the sources", self.key[1], self._begin_empty)
 
     async def from_parents(self) -> Path | None:
-        """The new shard of a split or merge. Raises Impossible, and AlderError."""
+        """Builds the new shard of a split or merge. Raises Impossible or AlderError."""
         tools, child = self.tools, self.tools.shards.placement.replicas[self.key]
         parents = list(filter(child.overlaps, self.collection.shards))
-        # At the same time, since the checkpoints of a merge must stand close together.
+        # Fetch concurrently, because the checkpoints for a merge must be at similar positions.
         fetches = (self.from_peers(one.shard, one.leaves) for one in parents)
         slots = {}
         for one, path in zip(
@@ -121,7 +123,7 @@ class Build:
         target = await self.stack.enter_async_context(tools.staging.directory())
         own = range(child.slot_begin, child.slot_end)
         arguments = target, self.collection, own, slots, tools.settings, tools.documents
-        self.tell(f"is being made of shard {' and '.join(str(one.shard) for one in parents)}")
+        self.tell(f"is being built from shard {' and '.join(str(one.shard) for one in parents)}")
         try:
             with tools.staging.room(self._fetched_bytes):
                 await tools.workers.run_aside(partial(build_shard, *arguments), tools.threads)
@@ -133,10 +135,10 @@ class Build:
         return target
 
     def check_hope(self, shard: int, leaves: Sequence[str]) -> None:
-        """Raises Impossible if the shard is damaged on all these leaves; a dead one may return."""
+        """Raises Impossible if all these leaves have a damaged copy. A down leaf may return."""
         if all((leaf, shard) in self.damaged for leaf in leaves):
             raise Impossible(
-                f"no sound copy of shard {shard} is left ({'; '.join(self.troubles)}); see alder "
+                f"no intact copy of shard {shard} is left ({'; '.join(self.troubles)}); see alder "
                 "status, and try again once it is repaired"
             )
 
@@ -170,7 +172,7 @@ class Build:
         self._check_further(reported)
         here = tools.shards.get(self.key)
         if self.replaces and not (here and reported.reaches(here.view.positions)):
-            # Or rows that only the replica here has would be lost.
+            # Otherwise, rows that only the local replica has could be lost.
             await self._check_history(reported)
         try:
             async with tools.transfers:
@@ -184,7 +186,7 @@ class Build:
                 scrub = not (later or sound)
                 positions = await self._adopt(target, behind=self.replaces, scrub=scrub)
             if not positions.reaches(reported):
-                raise AlderError(Reason.UNAVAILABLE, "it has lost rows meanwhile")
+                raise AlderError(Reason.UNAVAILABLE, "it has lost rows in the meantime")
         except AlderError as error:
             if error.reason is Reason.CORRUPT:
                 await peer.have_checked(self.collection, report.disk_bytes)
@@ -193,10 +195,10 @@ class Build:
         self.unscrubbed = later
 
     async def _scrub_can_wait(self, shard: int) -> bool:
-        """True if a replica of the shard is down, and the sources could undo any damage.
+        """True if a replica of the shard is down and the sources could repair any damage.
 
-        Queries check what they read, so the scrub is not for them. It keeps a damaged copy from
-        taking the place of the last sound one, and there is no last one while the sources have all.
+        Queries verify what they read, so they do not need the scrub. The scrub keeps a damaged copy
+        from replacing the last intact one, which is no risk while the sources have all records.
         """
         placement = self.tools.shards.placement
         if not self.replaces and shard == self.key[1] and placement.misses_a_peer(self.key):
@@ -237,15 +239,15 @@ class Build:
     def _check_further(self, offered: PositionVector) -> None:
         beyond = self.beyond
         if beyond is not None and (beyond.reaches(offered) or not offered.reaches(beyond)):
-            raise AlderError(Reason.UNAVAILABLE, "its copy is no further than the one here")
+            raise AlderError(Reason.UNAVAILABLE, "its copy is not ahead of the local one")
 
     def _progress(self, source: str) -> Callable[[str], None]:
-        return lambda progress: self.tell(f"comes from {source}: {progress}")
+        return lambda progress: self.tell(f"is being copied from {source}: {progress}")
 
     async def _adopt(self, path: Path, *, behind: bool, scrub: bool = True) -> PositionVector:
         shards, stop = self.tools.shards, Cancellation()
         origin = shards.placement.snapshot.origins.of(self.key[0])
-        # The copy may have read a file that was found after this attempt began.
+        # The copy may have read a source file that was discovered after this attempt began.
         collection = shards.collection(self.key) or self.collection
         arguments = path, collection, origin, shards.generation, behind, scrub, stop.check
         return await interruptible(self.tools.threads, partial(adopt, *arguments), stop, None)

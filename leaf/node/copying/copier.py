@@ -1,7 +1,7 @@
-"""Runs builds in the background: of joining replicas, and of replacements for lost ones.
+"""Runs replica builds in the background: for joining replicas, and to replace lost ones.
 
-Each replica has one task at most, which ends when the catalog takes the replica away. Everything
-here runs on the event loop.
+Each replica has at most one task, which ends when the catalog removes the replica. Everything here
+runs on the event loop.
 """
 
 import asyncio
@@ -31,11 +31,11 @@ logger = logging.getLogger(__name__)
 FIRST_RETRY_S: Final = 0.05
 WARM_UP_S: Final = 1.0
 REPLACED_AT_ONCE: Final = 2
-"""An emptied disk has lost all its replicas at once, and each asks its peers."""
+"""Limits concurrent replacements, since a wiped disk loses all its replicas at once."""
 
 
 class Copier:
-    """The builds of one leaf."""
+    """Starts, retries and cancels the replica builds of one leaf."""
 
     def __init__(
         self,
@@ -55,14 +55,14 @@ class Copier:
         self._rest_until_s: dict[ShardKey, float] = {}
         self._closed = False
         self.progress: dict[ShardKey, str] = {}
-        """Of each replica that is being built, as a part of a sentence."""
+        """The progress of each replica that is being built, as the end of a sentence."""
         self.failures: dict[ShardKey, str] = {}
         """Why joining replicas can't be built."""
         self.unscrubbed: asyncio.Queue[ShardKey] = asyncio.Queue()
         """New replicas that were opened without a scrub, and are due for one."""
 
     def follow(self) -> None:
-        """Begins and cancels builds, after the shards have followed the catalog."""
+        """Starts and cancels builds to match the placement. Call it after a catalog change."""
         owned = self._shards.owned()
         self.failures = {key: why for key, why in self.failures.items() if key in owned}
         for key in self._tasks.keys() - owned.keys():
@@ -78,7 +78,10 @@ class Copier:
         return self._tools.store is not None or any(map(placement.is_live, placement.peers(key)))
 
     async def replace(self, key: ShardKey, beyond: PositionVector | None = None) -> bool:
-        """Tries once to put a copy in the place of a replica; a sound one stands at ``beyond``."""
+        """Tries once to replace a replica with a copy; True on success.
+
+        ``beyond`` has the replica's positions if it is intact; the copy must be further ahead.
+        """
         rests = time.monotonic() < self._rest_until_s.get(key, 0.0)
         if self._closed or rests or key in self._tasks or not self.has_sources(key):
             return False
@@ -99,7 +102,7 @@ class Copier:
         return task
 
     def _cancel(self, key: ShardKey) -> None:
-        """Once only: a second time would break off the cleaning up."""
+        """Cancels a build at most once, since a second cancellation would abort its cleanup."""
         if not self._tasks[key].cancelling():
             self._tasks[key].cancel()
 
@@ -134,7 +137,10 @@ class Copier:
         return True
 
     async def _joining(self, build: Build, patient: bool) -> Path | None:
-        """While ``patient``, a live peer that fails is asked again, since all else is slower."""
+        """Builds a joining replica from the best source; None if no source works now.
+
+        While ``patient``, a failing live peer is retried, because all other sources are slower.
+        """
         placement, number = self._shards.placement, build.key[1]
         peers = placement.peers(build.key)
         if not peers:
@@ -170,12 +176,13 @@ class Copier:
         try:
             await asyncio.shield(installing)
         finally:
-            # A store that a thread is opening must reach the shards, or nobody would close it.
+            # Wait until the opened store is registered with the shards, or it would never be
+            # closed.
             await asyncio.wait([installing])
         if refusal := self._shards.refusal([build.key]):
             raise refusal
         logger.info(
-            "a new replica of shard %d of %s is here",
+            "installed a new replica of shard %d of %s",
             build.key[1],
             build.collection.name,
             extra=ALWAYS,
@@ -185,9 +192,10 @@ class Copier:
             self.unscrubbed.put_nowait(build.key)
 
     async def _warm_up(self, key: ShardKey, fragments: Sequence[leaf_pb2.Fragment]) -> None:
-        """Runs what the source was asked of late, so that the first queries find full caches.
+        """Replays the source's recent fragments, so that the first queries find warm caches.
 
-        Not while a replica of the shard is down: making up for that one comes first.
+        This is skipped while a replica of the shard is down, since restoring redundancy comes
+        first.
         """
         if self._shards.placement.misses_a_peer(key):
             return

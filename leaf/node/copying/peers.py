@@ -1,4 +1,4 @@
-"""Calls to the leaves from which replicas are copied. No wait for one of them is unbounded."""
+"""Requests to the leaves from which replicas are copied. Every request has a timeout."""
 
 import asyncio
 from collections.abc import Awaitable
@@ -19,20 +19,20 @@ from leaf.shard.scrub import FORMATS
 
 T = TypeVar("T")
 READ_BYTES_PER_S_MIN: Final = 20 << 20
-"""A peer is silent while it flushes or checks a replica, and gets more time for a larger one."""
+"""Extends the timeout by replica size, since a peer sends nothing while it flushes or checks."""
 
 
 class Peers(NodeDirectory, Protocol):
-    """Finds other leaves."""
+    """Provides clients for other leaves."""
 
     def checkpoints(self, node_id: str) -> CheckpointClient:
-        """Raises AlderError(UNAVAILABLE) if the catalog knows no such leaf."""
+        """A leaf's checkpoint client. Raises UNAVAILABLE if the leaf is not in the catalog."""
         ...
 
 
 @dataclass(frozen=True, slots=True)
 class PeerReplica:
-    """A replica on some leaf. Methods raise AlderError."""
+    """A client for a replica on a peer leaf. Methods raise AlderError."""
 
     peers: Peers
     leaf: str
@@ -40,7 +40,7 @@ class PeerReplica:
     timeout_s: float
 
     async def report(self, revision: int) -> tuple[leaf_pb2.ReplicaReport, list[leaf_pb2.Fragment]]:
-        """Its state, and what its leaf was asked of late. Raises unless it is complete."""
+        """The replica's state and its leaf's recent fragments. Raises if it is incomplete."""
         request = leaf_pb2.ReplicasRequest(
             revision=revision, collection_id=self.key[0], with_fragments=True
         )
@@ -52,14 +52,14 @@ class PeerReplica:
             if report is None or request.wait_ms:
                 why = "is not there" if report is None else report.incomplete
                 raise AlderError(Reason.UNAVAILABLE, f"shard {self.key[1]} {why}")
-            # If it is being built, its leaf answers the moment that it is done.
+            # If the replica is being built, the peer responds as soon as it is done.
             request.wait_ms = round(self.timeout_s * 1_000 / 4)
 
     async def fetch(self, target: Path, size_bytes: int, tell: Tell, scrub: bool) -> bool:
-        """Has a checkpoint taken, and makes the new directory ``target`` of it.
+        """Downloads a fresh checkpoint of the replica into the new directory ``target``.
 
-        ``scrub`` asks its leaf to scrub it meanwhile; True if it did so as this one would, and
-        found it sound.
+        With ``scrub``, the peer is asked to scrub the checkpoint during the transfer. Returns True
+        if it did, with the same format versions as this leaf, and found no damage.
         """
         client = self.peers.checkpoints(self.leaf)
         request = backup_pb2.HoldCheckpointRequest(node_id=self.leaf, with_data=True, scrub=scrub)
@@ -70,18 +70,18 @@ class PeerReplica:
             async def next_piece() -> backup_pb2.FilePiece:
                 response = await self._in_time(anext(held, None))
                 if response is None or not response.HasField("piece"):
-                    raise AlderError(Reason.UNAVAILABLE, "it gave up the checkpoint")
+                    raise AlderError(Reason.UNAVAILABLE, "it ended the checkpoint transfer early")
                 return response.piece
 
             await receive(next_piece, target, tell)
-            # All files are here, so a peer that fails now only leaves the scrub to this leaf.
+            # All files have arrived, so if the peer fails now, this leaf just scrubs them itself.
             with suppress(AlderError):
                 last = await self._in_time(anext(held, None), size_bytes)
                 return last is not None and last.sound_in == FORMATS
         return False
 
     async def have_checked(self, collection: Collection, size_bytes: int) -> None:
-        """Has its leaf look for damage, and repair what it finds. Never raises."""
+        """Requests that the peer check its replica and repair any damage. Never raises."""
         request = proof_pb2.CheckStoredRequest(
             collection=collection.name, collection_id=self.key[0], shard=self.key[1]
         )
@@ -94,4 +94,4 @@ class PeerReplica:
             async with asyncio.timeout(timeout_s):
                 return await call
         except TimeoutError as error:
-            raise AlderError(Reason.DEADLINE, f"no answer within {timeout_s:.0f} s") from error
+            raise AlderError(Reason.DEADLINE, f"no response within {timeout_s:.0f} s") from error

@@ -1,4 +1,4 @@
-"""Scrubs a checkpoint while it is sent to another leaf, which would else do so afterwards."""
+"""Scrubs a checkpoint while it is sent to another leaf, which can then skip its own scrub."""
 
 from collections.abc import Callable
 from concurrent.futures import Executor
@@ -18,13 +18,13 @@ from leaf.shard.scrub import FORMATS, Scrub
 
 @dataclass(slots=True)
 class SourceScrub:
-    """Takes one checkpoint at a time, since a leaf that many copy from has no time to spare."""
+    """Scrubs one checkpoint at a time, since a leaf that many peers copy from is already busy."""
 
     threads: Executor
     _busy: bool = False
 
     async def sound_in(self, checkpoint: Path) -> str:
-        """The formats in which all its shards are sound; if empty, the receiver has to find out."""
+        """The format versions in which all shards are intact; empty if that is not verified."""
         if self._busy:
             return ""
         self._busy, stop = True, Cancellation()
@@ -39,7 +39,7 @@ class SourceScrub:
 
 def _is_sound(checkpoint: Path, check: Callable[[], None]) -> bool:
     for shard in sorted(checkpoint.glob("*/*")):
-        # Opening a store writes a file, which must not get among those that are being sent.
+        # Opening a store writes a file, which must not end up among the files being sent.
         (links := shard / "scrubbed").mkdir()
         link_files(shard, links)
         store = Store(links, keyspace.FAMILIES, read_only=True)

@@ -1,7 +1,7 @@
-"""The folder in which replicas are built, and the check that they pass before they leave it.
+"""The staging folder in which replicas are built, and their check before they leave it.
 
-Nothing in it counts: a replica is moved to its place when it is whole, and what a killed leaf left
-is removed at the next start.
+Everything in the folder is temporary: a finished replica is moved to its final location, and
+leftovers of a killed leaf are removed at the next start.
 """
 
 import asyncio
@@ -29,26 +29,26 @@ STAGING: Final = "staging"
 
 
 class Impossible(Exception):
-    """A replica can't be built, however often that is tried."""
+    """A replica can't be built, and retrying will not help."""
 
 
 class Staging:
-    """Gives out directories, and room on the disk. Belongs to the event loop."""
+    """Allocates staging directories and reserves disk space. Use it on the event loop only."""
 
     def __init__(self, leaf: Path, spare_bytes: Callable[[], int], threads: Executor) -> None:
-        """``spare_bytes`` tells how much of the disk may be used up."""
+        """``spare_bytes`` returns how much disk space may be used."""
         self._folder = leaf / STAGING
         self._spare_bytes = spare_bytes
         self._threads = threads
         self._reserved_bytes = 0
 
     async def remove_leftovers(self) -> None:
-        """Removes all that is in the folder."""
+        """Removes everything in the staging folder."""
         await asyncio.to_thread(shutil.rmtree, self._folder, ignore_errors=True)
 
     @asynccontextmanager
     async def directory(self) -> AsyncIterator[Path]:
-        """A path that is free, and removed afterwards. An OSError becomes an AlderError."""
+        """Yields an unused path and removes it afterwards. Converts OSError to AlderError."""
         path = self._folder / secrets.token_hex(8)
         try:
             yield path
@@ -59,14 +59,16 @@ class Staging:
 
     @contextmanager
     def room(self, size_bytes: int) -> Iterator[None]:
-        """Reserves room. Raises Impossible, or AlderError(OVERLOADED) if other copies take it."""
+        """Reserves disk space. Raises Impossible, or OVERLOADED if other copies hold it."""
         spare = self._spare_bytes()
         if size_bytes + self._reserved_bytes > spare:
             if self._reserved_bytes:
-                raise AlderError(Reason.OVERLOADED, "other copies take the room on the disk")
+                raise AlderError(
+                    Reason.OVERLOADED, "other copies have reserved the free disk space"
+                )
             raise Impossible(
-                f"it takes {size_bytes / 1e6:,.1f} MB, and the leaf's disk has "
-                f"{max(spare, 0) / 1e6:,.1f} MB to spare; make room, or choose another leaf"
+                f"it needs {size_bytes / 1e6:,.1f} MB, and the leaf's disk has "
+                f"{max(spare, 0) / 1e6:,.1f} MB to spare; free up space, or choose another leaf"
             )
         self._reserved_bytes += size_bytes
         try:
@@ -84,13 +86,14 @@ def adopt(
     scrub: bool,
     check: Callable[[], None],
 ) -> PositionVector:
-    """Makes a copy one of this leaf, and returns its positions. Blocks.
+    """Validates a copied replica, marks it as this leaf's, and returns its positions. Blocks.
 
-    Where ``path`` does not exist, it is an empty replica. One that may be ``behind`` what was
-    answered will wait for the ends of its sources (I8). With ``scrub`` all of it is read first;
-    ``check`` raises to end that.
+    If ``path`` does not exist, an empty replica is created. A replica that may be ``behind`` what
+    was already served must first catch up with its sources (invariant I8). With ``scrub``, all its
+    data is verified first; ``check`` raises an exception to stop that.
 
-    Raises AlderError: CORRUPT if it is damaged; others if it is not ours, or can't be read now.
+    Raises AlderError: CORRUPT if it is damaged; other reasons if it belongs to another catalog or
+    can't be read now.
     """
     replica_directory.check_origin(path, origin)
     with closing(Store(path, keyspace.FAMILIES)) as store:

@@ -1,4 +1,4 @@
-"""A replica that is filled and asked step by step, and ways to count what a question costs."""
+"""A replica that tests fill and query step by step, and helpers that count a query's cost."""
 
 from collections.abc import Iterator, Sequence
 from contextlib import closing, contextmanager
@@ -27,7 +27,10 @@ from leaf.shard.shard import Shard
 
 
 class AskedShard:
-    """``rows`` are all documents by their offsets, ``scan`` is how the last question was read."""
+    """A shard for tests to query.
+
+    ``rows`` has all documents by offset; ``scan`` is the last scan.
+    """
 
     def __init__(self, shard: Shard, tools: FragmentTools) -> None:
         self.shard = shard
@@ -44,7 +47,7 @@ class AskedShard:
     def ask(
         self, asked: str | leaf_pb2.Fragment, at: int | None = None, **mode: Any
     ) -> list[tuple]:
-        """The rows that the leaf sends, of the documents before an offset."""
+        """The rows that the leaf returns at the cut before an offset."""
         fragment = fragment_of(asked) if isinstance(asked, str) else asked
         cut = None if at is None else PositionVector({("log", 0): at})
         views, how = {0: self.shard.view}, FragmentMode(**mode)
@@ -74,7 +77,7 @@ def _planning() -> tuple[Parser, Planner]:
 
 
 def calls_of(monkeypatch: pytest.MonkeyPatch, owner: object, name: str) -> list[tuple]:
-    """The arguments of each call of a function or method from now on."""
+    """Records the arguments of every later call of a function or method."""
     calls, original = [], getattr(owner, name)
 
     def counted(*arguments: object) -> object:

@@ -1,4 +1,4 @@
-"""Indexes over blocks in memory, opened and asked as segments do."""
+"""Indexes over in-memory blocks, opened and queried the way segments do it."""
 
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass

@@ -1,4 +1,4 @@
-"""What the tests of kernels and partials share: a leaf with rows, asked in every mode."""
+"""Helpers for the tests of kernels and partials: a leaf with rows, queried in every mode."""
 
 import asyncio
 import random
@@ -68,7 +68,7 @@ def documents(count: int, seed: int = 1) -> list[Document]:
 
 @dataclass(frozen=True)
 class Answer:
-    """Finished rows, and how the leaf went about it."""
+    """The final rows of a query, and how the leaf computed them."""
 
     rows: list[tuple[object, ...]]
     scans: Sequence[leaf_pb2.ShardScan]
@@ -88,7 +88,7 @@ class Answer:
 
 
 class Asker:
-    """Plans statements over the collection ``c`` and asks a leaf."""
+    """Plans statements over the collection ``c`` and runs them on a leaf."""
 
     def __init__(self, leaf: Leaf, shards: Sequence[int]) -> None:
         self._leaf = leaf
@@ -117,7 +117,7 @@ class Asker:
         sole: bool = True,
         at: PositionVector | None = None,
     ) -> Answer:
-        """The answer at a cut; None for the newest."""
+        """The result at a cut, or at the newest cut if it is None."""
         plan = self.plan(sql, sole)
         request = leaf_pb2.FragmentRequest(
             collection="c",
@@ -167,7 +167,7 @@ def with_rows(
     shards: int = 1,
     keyed: bool = False,
 ) -> None:
-    """A leaf to which batches were pushed, dealt to its shards in turn.
+    """A leaf with the batches pushed to its shards round-robin.
 
     In a keyed collection the key of a row is its offset.
     """
@@ -198,7 +198,7 @@ async def append(
     shards: int = 1,
     keys_from: int | None = None,
 ) -> int:
-    """Pushes documents, in a keyed collection with ascending keys; the next offset."""
+    """Pushes documents, with ascending keys if the collection is keyed. Returns the next offset."""
     end = offset + len(batch)
     parts = {
         shard: rows_bytes(
@@ -215,7 +215,7 @@ async def append(
 
 
 async def sealed(leaf: Leaf, segments: int) -> None:
-    """Waits until every shard has that many segments at least."""
+    """Waits until every shard has at least ``segments`` segments."""
 
     async def has_them() -> bool:
         described = await leaf.describe(leaf_pb2.DescribeLeafRequest())

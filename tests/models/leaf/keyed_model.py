@@ -1,6 +1,7 @@
-"""Keyed collections by a plain model over the raw log, and replicas that the real code makes of it.
+"""A simple model of keyed collections over the raw log, and real replicas to compare with it.
 
-The model goes record by record: what a partition makes of a key, then the last one at a cut.
+The model works record by record: it computes each partition's document for a key, and then takes
+the latest one at a cut.
 """
 
 import json
@@ -45,7 +46,7 @@ EPOCH_US = 1_700_000_000_000_000
 
 @dataclass(frozen=True, slots=True)
 class Record:
-    """A record of the log; no value: a tombstone, else a document."""
+    """A log record: a document, or a deletion if it has no value."""
 
     time_us: int
     key: str
@@ -101,7 +102,7 @@ class _Made:
 
 @dataclass(slots=True)
 class Model:
-    """What the definition says of a log."""
+    """The expected state of a keyed collection, computed from the log by the definition."""
 
     settings: CollectionSettings
     log: Log
@@ -144,7 +145,7 @@ class Model:
         self.rows.append((record.key, (number, time_us, stream, offset), stream, offset, document))
 
     def at(self, cut: PositionVector) -> dict[str, tuple[PartitionKey, int, Document]]:
-        """Where the document of each key was born, and what it is."""
+        """For each key at a cut, the log position and content of its document."""
         last: dict[str, tuple[tuple[Any, ...], PartitionKey, int, Document | None]] = {}
         for key, order, stream, offset, document in self.rows:
             if offset < cut[stream] and (key not in last or last[key][0] < order):
@@ -153,7 +154,7 @@ class Model:
 
 
 def patched(target: object, patch: object) -> Any:
-    """RFC 7396, as it is written there, on copies."""
+    """A literal implementation of RFC 7396 that does not modify its arguments."""
     if not isinstance(patch, dict):
         return patch
     result = dict(target) if isinstance(target, dict) else {}
@@ -175,7 +176,7 @@ def completed(earlier: Document, document: Document) -> Document:
 
 
 class Fed:
-    """A replica that is fed a log through the tailer's code, in any pieces."""
+    """A replica that is fed a log through the tailer's code, in arbitrary batches."""
 
     def __init__(self, path: Path, settings: CollectionSettings, log: Log) -> None:
         self._path = path
@@ -188,7 +189,7 @@ class Fed:
         return {stream: self.shard.view.positions[stream] for stream in self._log}
 
     def push(self, stream: PartitionKey, count: int) -> bool:
-        """The next records of a partition; False if there are none."""
+        """Pushes the next records of a partition; False if there are none."""
         begin = self.shard.view.positions[stream]
         records = self._log[stream][begin : begin + count]
         if not records:
@@ -211,7 +212,7 @@ class Fed:
         return True
 
     def shake(self, chance: random.Random) -> None:
-        """Seals, merges or opens anew, or does nothing."""
+        """Randomly seals, merges, reopens, or does nothing."""
         what = chance.randrange(12)
         if what == 0:
             seal_now(self.shard)
@@ -238,7 +239,7 @@ class Fed:
 
     def _builder(self, stream: PartitionKey) -> RowBuilder:
         kept = self._settings
-        # The rows of a database come without their envelope here: it is the tailer's matter.
+        # Database change events have no envelope here, because the tailer removes it.
         spec = RowSpec(*stream, "id", "", "", kept.version_path, kept.deleted_path, kept.merge)
         return RowBuilder(spec, TailerSettings(decode=LIMITS), JsonDecoder(LIMITS))
 

@@ -1,4 +1,4 @@
-"""A replica that is fed a keyed log until it is killed; says how far it came."""
+"""A program that feeds a keyed log to a replica and prints its progress until it is killed."""
 
 import random
 import sys

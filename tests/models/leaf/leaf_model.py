@@ -1,4 +1,4 @@
-"""What the leaf's tests share: pushes made of plain rows, and a catalog that stands still."""
+"""Helpers for the leaf's tests: pushes built from plain rows, and a manually updated catalog."""
 
 import asyncio
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
@@ -30,7 +30,7 @@ Document = dict[str, Any]
 
 @dataclass
 class StillCatalog:
-    """A follower whose snapshot changes when a test says so."""
+    """A catalog follower whose snapshot changes only when a test sets it."""
 
     snapshot: Snapshot
     event: asyncio.Event = field(default_factory=asyncio.Event)
@@ -74,7 +74,7 @@ def rows_bytes(
     times: Mapping[int, int] | None = None,
     event_times: Mapping[int, int] | None = None,
 ) -> bytes:
-    """Flat documents by offset as a push's rows; times of log and events are microseconds."""
+    """Encodes flat documents by offset as the rows of a push. Times are in microseconds."""
     if not documents:
         return b""
     offsets = sorted(documents)
@@ -192,7 +192,7 @@ async def ask(
 
 
 def content(view: ShardView, cut: PositionVector | None = None) -> list[tuple[int, int, str]]:
-    """Partition, offset and document of the rows alive."""
+    """The partition, offset and document of every live row."""
     needs = ColumnNeeds(("_doc",), partition=True, offset=True)
     found = []
     for part in parts_of(view):

@@ -1,6 +1,6 @@
-"""A leaf that can't open its replica while a resource is used up; fails unless it keeps all rows.
+"""Checks that a leaf keeps all rows if a used-up resource keeps it from opening its replica.
 
-It has a process of its own, since limits hold for all of one.
+It runs in its own process, because resource limits apply to a whole process.
 """
 
 import asyncio
@@ -82,7 +82,7 @@ async def refusal(leaf: Leaf) -> AlderError:
 
 
 def contents(directory: Path) -> dict[str, bytes]:
-    """All but the file that the binding writes anew for each attempt, and can do without."""
+    """The contents of all files, except one that the RocksDB binding rewrites on every attempt."""
     files = [path for path in directory.rglob("*") if path.is_file()]
     return {str(path): path.read_bytes() for path in files if path.suffix != ".json"}
 

@@ -1,4 +1,4 @@
-"""A leaf that takes rows, seals, merges and purges until it is killed; says how far it came."""
+"""A program that ingests, seals, merges and purges, and prints its progress until it is killed."""
 
 import asyncio
 import sys

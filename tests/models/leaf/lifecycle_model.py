@@ -1,4 +1,4 @@
-"""A plain model of rows that go with the time, and replicas that take them in their own time."""
+"""A simple model of rows that expire, and replicas that ingest them at their own pace."""
 
 import random
 from collections.abc import Sequence
@@ -43,7 +43,7 @@ class Row:
 
 @dataclass
 class Model:
-    """All rows of all streams, and what follows from the settings."""
+    """All rows of all streams, and the results that the retention settings imply."""
 
     streams: list[list[Row]]
     kept: CollectionSettings
@@ -112,7 +112,7 @@ def rows_of(chance: random.Random, streams: int, count: int, keyed: bool) -> lis
 
 
 class Replica:
-    """A shard that takes the rows of the model in its own time."""
+    """A shard that ingests the model's rows at its own pace."""
 
     def __init__(self, path: Path, model: Model, chance: random.Random) -> None:
         self.path, self.model, self.chance = path, model, chance
@@ -132,7 +132,7 @@ class Replica:
         self._push(stream, begin + self.chance.randrange(rows_max))
 
     def push_up_to(self, ends: Sequence[int]) -> None:
-        """Some rows of a stream, none from its end on."""
+        """Pushes some rows of one stream, staying before that stream's entry in ``ends``."""
         stream = self.chance.randrange(len(self.positions))
         self._push(stream, min(ends[stream], self.positions[stream] + self.chance.randrange(60)))
 
@@ -164,7 +164,7 @@ class Replica:
             self.shard = self.opened()
 
     def ask(self, cut: Vector) -> list[tuple[int, int]] | None:
-        """The rows as of a vector; None where it is refused."""
+        """The rows as of a position vector; None if the shard rejects that cut."""
         vector = PositionVector({("log", number): end for number, end in enumerate(cut)})
         try:
             return content(self.shard.view, vector)

@@ -1,4 +1,4 @@
-"""Plans as the aggregator makes them, asked of a leaf with and without looking rows up directly."""
+"""Runs the aggregator's plans on a leaf with and without point lookup."""
 
 import pyarrow as pa
 from kernels_model import FIELDS
@@ -18,7 +18,7 @@ from leaf.service import Leaf
 
 
 class Asker:
-    """Plans as the aggregator does, and asks a leaf in both ways."""
+    """Plans like the aggregator, and runs the plan on a leaf with or without point lookup."""
 
     def __init__(self, leaf: Leaf, shards: int) -> None:
         self._leaf = leaf

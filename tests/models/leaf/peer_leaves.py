@@ -1,4 +1,7 @@
-"""Leaves in one process that find each other. The test is their controller and their tailer."""
+"""Several leaves in one process that can reach each other.
+
+The test acts as controller and tailer.
+"""
 
 import asyncio
 import random
@@ -39,7 +42,7 @@ def text(number: int) -> str:
 
 
 def flip_a_byte(replica: Path, files: str = "*.blob") -> None:
-    """In the middle of the largest file of values."""
+    """Flips a byte in the middle of the largest matching file."""
     with max(replica.glob(files), key=lambda one: one.stat().st_size).open("r+b") as file:
         data = file.read()
         file.seek(len(data) // 2)
@@ -48,7 +51,7 @@ def flip_a_byte(replica: Path, files: str = "*.blob") -> None:
 
 @dataclass
 class Leaves:
-    """The log has the numbers from ``begin`` to ``end``, each at its own offset."""
+    """A set of leaves whose log has the numbers ``begin`` to ``end``, each at that offset."""
 
     directory: Path
     settings: LeafSettings
@@ -113,7 +116,7 @@ class Leaves:
                     return next((one for one in reports if one.shard == shard), None)
 
     async def wait(self, name: str, holds: Callable[[Any], object], shard: int = 0) -> Any:
-        """The first report of which something holds."""
+        """Waits for the first replica report that satisfies ``holds``."""
         seen = []
 
         async def check() -> object:
@@ -127,7 +130,7 @@ class Leaves:
         return await self.wait(name, lambda one: one.open and not one.incomplete, shard)
 
     async def feed(self, names: str, count: int = 0) -> None:
-        """Appends so many numbers, and pushes to these leaves what they lack."""
+        """Appends ``count`` numbers to the log, and pushes the missing rows to the named leaves."""
         self.end += count
         for name in names:
             report = await self.wait(name, lambda one: one.open)
@@ -159,7 +162,7 @@ class Leaves:
 
 
 def with_leaves(serving: str = "a", **settings: Any) -> Callable[..., Callable[[Path], None]]:
-    """Makes a test of a coroutine function. Leaves a and b run; those that serve have 300 rows."""
+    """Turns a coroutine function into a test. Leaves a and b run; serving ones have 300 rows."""
 
     def decorate(body: Callable[[Leaves], Awaitable[None]]) -> Callable[[Path], None]:
         async def main(leaves: Leaves) -> None:

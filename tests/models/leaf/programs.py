@@ -1,4 +1,4 @@
-"""Programs of this folder, which tests run in processes of their own."""
+"""Helpers for the programs in this folder, which tests run as separate processes."""
 
 import os
 import sys
@@ -10,5 +10,5 @@ def command(program: str, *arguments: object) -> list[str]:
 
 
 def environment() -> dict[str, str]:
-    """With it a program finds the modules that the test finds."""
+    """The environment in which a program can import the same modules as the test."""
     return {**os.environ, "PYTHONPATH": os.pathsep.join(sys.path)}

@@ -33,9 +33,9 @@ ALL, LOW, HIGH = range(4096), range(2048), range(2048, 4096)
 LIMITS = DecodeLimits(document_size_bytes_max=400)
 DOCUMENTS = merged_documents(LIMITS)
 STRIDE = 1500
-"""Between the offsets of two records, so that few records have many slots."""
+"""The distance between the offsets of two records, so that few records cover many slots."""
 Record = tuple[int, str, str]
-"""Log time in seconds, key and value. One with a key and no value is a deletion."""
+"""Log time in seconds, key and value. A record with a key and no value is a deletion."""
 
 
 @dataclass
@@ -104,7 +104,7 @@ class World(ExitStack):
 
     @asynccontextmanager
     async def prover(self, *shards: Fed) -> AsyncIterator[ProofCalls]:
-        """A leaf with copies of these as its shards 0, 1 and so on."""
+        """Starts a leaf that has copies of the given shards as its shards 0, 1 and so on."""
         path = next(self._paths)
         for number, one in enumerate(shards):
             one.shard.checkpoint(path / "1-c" / str(number))

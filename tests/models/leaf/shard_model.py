@@ -1,4 +1,4 @@
-"""A replica without a leaf around it: opened, written to, sealed and merged step by step."""
+"""A replica without a leaf, which tests open, write, seal and merge step by step."""
 
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import closing, contextmanager
@@ -29,7 +29,7 @@ def shard_at(
     documents: Callable[[Iterable[str]], DocumentColumns] | None = None,
     **settings: Any,
 ) -> Shard:
-    """The replica below a folder, made where there is none; ``settings`` are those of the leaf."""
+    """Opens or creates a replica in a folder; ``settings`` are leaf settings."""
     return Shard(
         path / "1-c" / "0",
         1,
@@ -70,7 +70,7 @@ def put(
     identity: str = "t",
     first_seen: Mapping[str, FirstSeen] = MappingProxyType({}),
 ) -> tuple[int, int]:
-    """Pushes documents; what the shard decided, and the next offset that it takes."""
+    """Pushes documents. Returns the shard's status and its next offset."""
     header = PushHeader(1, epoch, "log", partition, identity, begin, end, first_seen=first_seen)
     decision = shard.apply(header, 1, rows_bytes(documents, keys), quarantine, False)
     return decision.status, decision.next_offset
@@ -79,7 +79,7 @@ def put(
 def add(
     shard: Shard, documents: dict[int, Document | None], begin: int, keyed: bool = False
 ) -> int:
-    """Pushes documents that follow each other, of few keys if any; the next offset."""
+    """Pushes consecutive documents, with few distinct keys if keyed. Returns the next offset."""
     end = begin + len(documents)
     keys = {offset: f"k{offset % 17}" for offset in documents} if keyed else None
     header = PushHeader(1, 1, "log", 0, "t", begin, end)
@@ -88,7 +88,7 @@ def add(
 
 
 def seal_now(shard: Shard) -> bool:
-    """Makes a segment of the live tail, in this process; False where there is none."""
+    """Seals the live tail in this process; False if it is empty."""
     plan = shard.begin_seal()
     if plan is None:
         return False
@@ -99,13 +99,13 @@ def seal_now(shard: Shard) -> bool:
 
 
 def fragment_tools() -> FragmentTools:
-    """What running fragments takes; the engine in it has to be closed."""
+    """The tools for running fragments. The caller must close their engine."""
     engine, partials = Engine(1 << 28), PartialCache(1 << 20)
     return FragmentTools(engine, Kernels(engine, partials, 1 << 20, 1 << 20), partials, 1 << 28)
 
 
 def merge_now(shard: Shard) -> bool:
-    """Makes the merge that is next, in this process; False where there is none."""
+    """Runs the next merge in this process; False if none is due."""
     plan = shard.compaction.begin()
     if plan is None:
         return False

@@ -37,7 +37,7 @@ def test_a_copy_has_the_rows_from_before_the_checkpoint(tmp_path: Path) -> None:
     with_leaf(tmp_path / "copy", check)
 
 
-def test_a_checkpoint_tells_of_a_redrive(tmp_path: Path) -> None:
+def test_a_checkpoint_reports_a_recent_redrive(tmp_path: Path) -> None:
     async def body(leaf: Leaf, catalog: StillCatalog) -> None:
         async def since_redrive_s() -> float:
             async with aclosing(leaf.checkpoints.hold(REQUEST)) as responses:

@@ -1,4 +1,4 @@
-"""What a leaf keeps in memory stays within its settings, whatever it is asked."""
+"""A leaf's memory use stays within its settings, whatever the queries."""
 
 import asyncio
 import random
@@ -32,7 +32,7 @@ async def usage(leaf: Leaf) -> dict[str, leaf_pb2.CacheDescription]:
     return {cache.name: cache for cache in described.caches if cache.name != "stored partials"}
 
 
-def test_caches_keep_to_their_budgets_over_a_random_workload(tmp_path: Path) -> None:
+def test_caches_stay_within_their_budgets_over_a_random_workload(tmp_path: Path) -> None:
     chance = random.Random(11)
     rows = documents(1_200)
     truth = reference(rows)

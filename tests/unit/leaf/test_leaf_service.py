@@ -35,7 +35,7 @@ def statuses(response: leaf_pb2.ApplyResponse) -> list[tuple[int, int, int]]:
     return [(part.shard, part.status, part.next_offset) for part in response.shards]
 
 
-def test_rows_come_back_and_survive_a_restart(tmp_path: Path) -> None:
+def test_rows_are_returned_and_survive_a_restart(tmp_path: Path) -> None:
     async def first(leaf: Leaf, catalog: StillCatalog) -> None:
         await leaf.apply(push({0: rows_bytes({0: {"a": 1}, 1: {"a": 2, "s": "x"}})}, 0, 3))
         await leaf.apply(push({0: b""}, 3, 7))
@@ -181,7 +181,7 @@ def test_a_deadline_stops_the_engine(tmp_path: Path) -> None:
     with_leaf(tmp_path, body, replace(QUICK, query_threads=1))
 
 
-def test_a_small_fragment_passes_those_that_hold_all_threads(tmp_path: Path) -> None:
+def test_a_small_fragment_overtakes_those_that_hold_all_threads(tmp_path: Path) -> None:
     async def body(leaf: Leaf, catalog: StillCatalog) -> None:
         endless = "SELECT count(*) FROM range(1000000000) a, range(1000000000) b WHERE a > b"
         running = [asyncio.create_task(ask(leaf, endless)) for _ in range(2)]
@@ -195,7 +195,7 @@ def test_a_small_fragment_passes_those_that_hold_all_threads(tmp_path: Path) -> 
 
 
 @pytest.mark.usefixtures("no_trials")
-def test_who_waits_for_a_thread_leaves_in_time(tmp_path: Path) -> None:
+def test_a_fragment_waiting_for_a_thread_ends_at_its_deadline(tmp_path: Path) -> None:
     async def body(leaf: Leaf, catalog: StillCatalog) -> None:
         endless = "SELECT count(*) FROM range(1000000000) a, range(1000000000) b WHERE a > b"
         running = asyncio.create_task(ask(leaf, endless))
@@ -216,7 +216,7 @@ def test_who_waits_for_a_thread_leaves_in_time(tmp_path: Path) -> None:
     with_leaf(tmp_path, body, replace(QUICK, query_threads=1))
 
 
-def test_bombs_of_a_fragment_are_limits(tmp_path: Path) -> None:
+def test_fragments_that_exhaust_resources_fail_with_limit_errors(tmp_path: Path) -> None:
     async def body(leaf: Leaf, catalog: StillCatalog) -> None:
         counting = "WITH RECURSIVE t(n) AS (SELECT 1 UNION ALL SELECT n + 1 FROM t)"
         for sql, reason, timeout_s in (
@@ -245,7 +245,7 @@ def test_queries_at_the_same_time_see_their_own_rows(tmp_path: Path) -> None:
     with_leaf(tmp_path, body)
 
 
-def test_named_shards_are_answered_in_any_epoch(tmp_path: Path) -> None:
+def test_named_shards_are_served_in_any_epoch(tmp_path: Path) -> None:
     async def body(leaf: Leaf, catalog: StillCatalog) -> None:
         await leaf.apply(push({0: rows_bytes({0: {"a": 1}})}, 0, 1))
         for epoch in (0, 2):
@@ -274,7 +274,7 @@ def test_shards_come_and_go_with_the_catalog(tmp_path: Path) -> None:
     assert sorted(path.name for path in tmp_path.iterdir()) == ["2-d"]
 
 
-def test_a_large_tail_is_sealed_by_itself_and_described(tmp_path: Path) -> None:
+def test_a_large_tail_is_sealed_automatically_and_described(tmp_path: Path) -> None:
     async def body(leaf: Leaf, catalog: StillCatalog) -> None:
         for n in range(10):
             rows = {offset: {"a": offset} for offset in range(n * 10, n * 10 + 10)}
@@ -322,7 +322,7 @@ def test_a_keyed_collection_shows_the_last_write(tmp_path: Path) -> None:
     with_leaf(tmp_path, body, key_path="k")
 
 
-def test_nothing_is_answered_after_closing(tmp_path: Path) -> None:
+def test_nothing_is_served_after_closing(tmp_path: Path) -> None:
     async def main() -> None:
         leaf = Leaf(NODE, tmp_path, StillCatalog(snapshot_of(collection_of())), QUICK)
         await leaf.start()
@@ -335,7 +335,7 @@ def test_nothing_is_answered_after_closing(tmp_path: Path) -> None:
     asyncio.run(main())
 
 
-def test_a_shard_tells_what_it_stores_and_which_rows_meet_conditions(tmp_path: Path) -> None:
+def test_a_shard_reports_its_digests_and_which_rows_meet_conditions(tmp_path: Path) -> None:
     async def body(leaf: Leaf, catalog: StillCatalog) -> None:
         await leaf.apply(push({0: rows_bytes({n: {"a": n % 3} for n in range(9)})}, 0, 9))
         everything = proof_pb2.OffsetRange(source="log", begin_offset=0, end_offset=9)

@@ -1,4 +1,4 @@
-"""What a leaf tells of a shard that another thread changes meanwhile."""
+"""What a leaf reports about a shard that another thread is changing."""
 
 from types import SimpleNamespace
 
@@ -9,7 +9,7 @@ from leaf.calls.responses import positions_response
 
 
 class CatchingUp:
-    """Gets its last rows right after its view was taken."""
+    """A shard that receives its last rows right after its view is taken."""
 
     opening = 1
     missing = "is being built again"
@@ -23,6 +23,6 @@ class CatchingUp:
         )
 
 
-def test_positions_from_before_the_end_of_a_refill_do_not_pass_for_complete() -> None:
+def test_positions_from_before_the_end_of_a_refill_are_not_reported_as_complete() -> None:
     told = positions_response({(1, 0): CatchingUp()}, leaf_pb2.PositionsRequest(), reached=True)
     assert told.shards[0].incomplete == "is being built again"

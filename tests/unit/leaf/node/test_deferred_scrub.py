@@ -1,4 +1,4 @@
-"""The successor of a lost replica serves before its scrub, if the sources could undo any damage."""
+"""A lost replica's replacement serves before its scrub if the sources could repair any damage."""
 
 import asyncio
 import threading
@@ -13,7 +13,7 @@ from leaf.shard.scrub import Scrub
 
 
 async def scrubbed_folders(leaves: Leaves, lost: bool = True) -> list[str]:
-    """Has c join a and b, and tells where the scrub took place."""
+    """Makes leaf c join a and b, and returns the folders that were scrubbed."""
     folders = []
 
     def note(scrub: Scrub):
@@ -38,7 +38,7 @@ async def lose_b(leaves: Leaves) -> None:
 
 
 @with_leaves("ab", scrub_every_s=0)
-async def test_it_answers_while_it_is_scrubbed(leaves: Leaves) -> None:
+async def test_a_replacement_serves_while_it_is_scrubbed(leaves: Leaves) -> None:
     begun, answered = threading.Event(), threading.Event()
 
     def held_up(_):
@@ -57,7 +57,7 @@ async def test_it_answers_while_it_is_scrubbed(leaves: Leaves) -> None:
 
 
 @with_leaves("ab")
-async def test_it_is_scrubbed_once_and_in_its_place(leaves: Leaves) -> None:
+async def test_a_replacement_is_scrubbed_once_in_its_final_location(leaves: Leaves) -> None:
     assert await scrubbed_folders(leaves) == ["1-c"]
 
 
@@ -93,7 +93,7 @@ async def test_with_a_short_log_damage_is_not_copied_and_the_lost_leaf_can_help(
 
 
 @with_leaves("ab")
-async def test_damage_that_was_copied_is_found_with_no_query_and_undone(leaves: Leaves) -> None:
+async def test_copied_damage_is_found_without_a_query_and_repaired(leaves: Leaves) -> None:
     flip_a_byte(leaves.path("a"))
     await lose_b(leaves)
     for name in "ac":
@@ -107,7 +107,7 @@ async def test_damage_that_was_copied_is_found_with_no_query_and_undone(leaves: 
 
 
 @with_leaves("ab")
-async def test_a_copy_with_a_damaged_live_tail_is_built_again(leaves: Leaves) -> None:
+async def test_a_copy_with_a_damaged_live_tail_is_rebuilt(leaves: Leaves) -> None:
     await leaves.feed("ab", 90)
     before = set(leaves.path("a").glob("*.blob"))
     leaves.leaf("a").open_shards()[1, 0].checkpoint(leaves.directory / "flushed")

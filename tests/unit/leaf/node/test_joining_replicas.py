@@ -1,4 +1,4 @@
-"""A leaf builds what the catalog calls joining, and deletes only what it calls dropped."""
+"""A leaf builds the replicas that the catalog marks as joining, and deletes only dropped ones."""
 
 import asyncio
 from contextlib import aclosing, contextmanager
@@ -57,7 +57,7 @@ async def test_a_move_needs_no_log_and_leaves_nothing_behind(leaves: Leaves) -> 
 
 
 @with_leaves()
-async def test_a_new_replica_has_run_what_its_peer_was_asked(leaves: Leaves) -> None:
+async def test_a_new_replica_replays_the_recent_fragments_of_its_peer(leaves: Leaves) -> None:
     async def pages_read() -> int:
         return (await leaves.leaf("b").describe(leaf_pb2.DescribeLeafRequest())).caches[0].misses
 
@@ -111,7 +111,7 @@ async def test_a_copy_does_not_keep_the_generation_of_its_peer(leaves: Leaves) -
 
 
 @with_leaves(follow_wait_s=3600.0, copy_timeout_s=3600.0)
-async def test_a_build_holds_up_no_push_and_ends_when_it_is_dropped(leaves: Leaves) -> None:
+async def test_a_build_delays_no_push_and_ends_when_it_is_dropped(leaves: Leaves) -> None:
     with hanging(leaves, "a") as read:
         leaves.place("a", on("b"))
         await until(lambda: read.called)
@@ -125,7 +125,7 @@ async def test_a_build_holds_up_no_push_and_ends_when_it_is_dropped(leaves: Leav
 
 
 @with_leaves(copy_timeout_s=0.2)
-async def test_after_a_hanging_peer_it_is_read_from_the_log_to_the_end(leaves: Leaves) -> None:
+async def test_if_the_peer_hangs_the_replica_is_built_from_the_log(leaves: Leaves) -> None:
     with hanging(leaves, "a"):
         leaves.place("a", on("b"))
         await leaves.wait("b", lambda report: "offset 0 of 300" in report.incomplete)
@@ -148,20 +148,20 @@ async def test_a_dead_peer_is_waited_for_if_the_log_is_too_short(leaves: Leaves)
 
 
 @with_leaves()
-async def test_a_leaf_without_room_refuses(leaves: Leaves) -> None:
+async def test_a_leaf_without_disk_space_fails_the_build(leaves: Leaves) -> None:
     await leaves.start("c", disk_free_bytes=lambda: leaves.settings.disk_free_bytes_min + 1000)
     leaves.place("a", on("c"))
-    assert "make room" in (await leaves.wait("c", lambda report: report.failure)).failure
+    assert "free up space" in (await leaves.wait("c", lambda report: report.failure)).failure
     assert not leaves.staged("c")
 
 
 @with_leaves()
-async def test_damage_is_not_copied_and_its_leaf_is_told(leaves: Leaves) -> None:
+async def test_damage_is_not_copied_and_is_reported_to_its_leaf(leaves: Leaves) -> None:
     leaves.begin = 1
     flip_a_byte(leaves.path("a"))
     leaves.place("a", on("b"))
     report = await leaves.wait("b", lambda report: report.failure or report.open)
-    assert "no sound copy of shard 0" in report.failure
+    assert "no intact copy of shard 0" in report.failure
     await until(lambda: [one.state for one in leaves.leaf("a").problems()] == ["damaged"])
 
 
@@ -191,7 +191,7 @@ async def test_a_new_shard_is_made_once_and_then_copied(leaves: Leaves) -> None:
 
 
 @with_leaves("ab")
-async def test_a_job_neither_takes_nor_deletes_a_replica_that_is_kept(leaves: Leaves) -> None:
+async def test_a_job_neither_reuses_nor_deletes_an_unlisted_replica(leaves: Leaves) -> None:
     await leaves.feed("b", 7)
     leaves.place("a")
     assert await leaves.report("b") is None

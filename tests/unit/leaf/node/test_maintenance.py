@@ -1,4 +1,4 @@
-"""What a leaf does by itself: merges, stops for want of room, repairs what is damaged."""
+"""A leaf's background work: merging, pausing on a full disk, and repairing damage."""
 
 import asyncio
 import threading
@@ -51,7 +51,7 @@ ROWS = 40
 
 @dataclass
 class Bounds:
-    """A history, and the free space of a disk, that a test sets."""
+    """A source history and an amount of free disk space, both set by the test."""
 
     gone: str = ""
     free_bytes: int = 1 << 40
@@ -155,12 +155,14 @@ def test_all_live_tails_together_have_one_limit(tmp_path: Path) -> None:
         try:
             await leaf.apply(push({0: rows(0, ROWS)}, 0, ROWS))
             assert tail_bytes(leaf)[0] >= limited.tail_bytes_max
-            with pytest.raises(AlderError, match="seals more slowly") as raised:
+            with pytest.raises(
+                AlderError, match="can't seal rows as fast as they arrive"
+            ) as raised:
                 await leaf.apply(push({0: rows(ROWS, 2 * ROWS)}, ROWS, 2 * ROWS))
             assert raised.value.reason is Reason.UNAVAILABLE
             # A shard that uses less than its share does not wait for another one.
             await leaf.apply(push({1: rows(0, ROWS)}, 0, ROWS))
-            with pytest.raises(AlderError, match="seals more slowly"):
+            with pytest.raises(AlderError, match="can't seal rows as fast as they arrive"):
                 await leaf.apply(push({1: rows(ROWS, 2 * ROWS)}, ROWS, 2 * ROWS))
         finally:
             may_seal.set()
@@ -177,7 +179,7 @@ def test_all_live_tails_together_have_one_limit(tmp_path: Path) -> None:
     with_leaf(tmp_path, body, limited, shards=2)
 
 
-def test_many_small_live_tails_are_sealed_as_one_large_one_is(tmp_path: Path) -> None:
+def test_many_small_live_tails_are_sealed_like_one_large_one(tmp_path: Path) -> None:
     async def body(leaf: Leaf, bounds: Bounds) -> None:
         for shard in range(8):
             await leaf.apply(push({shard: rows(0, ROWS)}, 0, ROWS))
@@ -192,7 +194,7 @@ def test_many_small_live_tails_are_sealed_as_one_large_one_is(tmp_path: Path) ->
     with_leaf(tmp_path, body, patient, shards=8)
 
 
-def test_without_room_rows_are_refused_and_queries_answered(tmp_path: Path) -> None:
+def test_on_a_full_disk_pushes_are_rejected_and_queries_served(tmp_path: Path) -> None:
     async def body(leaf: Leaf, bounds: Bounds) -> None:
         await leaf.apply(push({0: rows(0, 5)}, 0, 5))
         bounds.free_bytes = QUICK.disk_free_bytes_min - 1
@@ -229,7 +231,7 @@ async def position_of(leaf: Leaf) -> int:
     return PositionVector.from_proto(response.shards[0].positions)["log", 0]
 
 
-def test_a_store_that_refuses_to_write_is_opened_again(
+def test_a_store_that_rejects_writes_is_reopened(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     write = Store.write
@@ -263,7 +265,7 @@ def test_a_store_that_refuses_to_write_is_opened_again(
     with_leaf(tmp_path, body)
 
 
-def test_a_damaged_shard_is_built_again_while_others_answer(tmp_path: Path) -> None:
+def test_a_damaged_shard_is_rebuilt_while_others_serve(tmp_path: Path) -> None:
     async def body(leaf: Leaf, bounds: Bounds) -> None:
         await fill_and_seal(leaf, shards=2)
         damage_pages(leaf)
@@ -288,7 +290,7 @@ def test_a_damaged_shard_is_built_again_while_others_answer(tmp_path: Path) -> N
 
 
 @pytest.mark.parametrize("by", ["check", "apply", "describe"])
-def test_damage_is_repaired_whoever_meets_it(
+def test_damage_is_repaired_whichever_operation_finds_it(
     tmp_path: Path, by: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async def check(leaf: Leaf) -> None:
@@ -336,7 +338,7 @@ def keyed_rows(begin: int, end: int) -> bytes:
     return rows_bytes(documents, {n: f"k{n % 7}" for n in documents})
 
 
-def test_a_damaged_shard_is_kept_where_the_log_begins_later(tmp_path: Path) -> None:
+def test_a_damaged_shard_is_kept_if_the_log_lacks_its_first_records(tmp_path: Path) -> None:
     async def body(leaf: Leaf, bounds: Bounds) -> None:
         await fill_and_seal(leaf)
         bounds.gone = "the log begins at offset 7"
@@ -362,7 +364,7 @@ def test_a_damaged_shard_is_kept_where_the_log_begins_later(tmp_path: Path) -> N
     with_leaf(tmp_path, body)
 
 
-def test_a_wrong_alarm_throws_nothing_away(tmp_path: Path) -> None:
+def test_a_false_alarm_discards_nothing(tmp_path: Path) -> None:
     async def body(leaf: Leaf, bounds: Bounds) -> None:
         await fill_and_seal(leaf)
         shard = leaf._shards.get((1, 0))
@@ -375,7 +377,7 @@ def test_a_wrong_alarm_throws_nothing_away(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("gone", ["", "the log begins at offset 7"])
-def test_a_shard_that_lost_its_middle_starts_again_if_it_may(tmp_path: Path, gone: str) -> None:
+def test_a_shard_with_a_gap_is_rebuilt_if_the_log_allows_it(tmp_path: Path, gone: str) -> None:
     async def first(leaf: Leaf, bounds: Bounds) -> None:
         for n in range(3):
             await leaf.apply(push({0: rows(n, n + 1)}, n, n + 1))
@@ -433,7 +435,7 @@ class Log:
 
 
 class Sources:
-    """What a tailer tells about topics and files."""
+    """A fake of the tailer's reports about topics and files."""
 
     def __init__(self, told: str) -> None:
         self.told = told
@@ -442,12 +444,12 @@ class Sources:
         return self.told
 
 
-def test_a_history_is_whole_if_every_source_reaches_back() -> None:
+def test_a_history_is_complete_if_every_source_has_its_first_records() -> None:
     async def missing(log: LogClient, *sources: Source, told: str = "a file is gone") -> str:
         return await SourceHistory(log, Sources(told)).missing(collection_of(sources=sources))
 
     log = Source("log", "log", "t")
-    assert asyncio.run(missing(Log("t", [0, 0]), log)) == "", "nobody is asked without need"
+    assert asyncio.run(missing(Log("t", [0, 0]), log)) == "", "no unnecessary request is sent"
     assert "offset 7 in partition 1" in asyncio.run(missing(Log("t", [0, 7]), log))
     assert "another one" in asyncio.run(missing(Log("new", [0]), log))
     for other in (Source("file1", "file:///x"), Source("kafka1", "kafka://a:1/t")):

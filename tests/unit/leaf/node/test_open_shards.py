@@ -1,4 +1,4 @@
-"""A replica that can't be opened for now is kept; one that is damaged on disk is built again."""
+"""A replica that temporarily can't be opened is kept; one that is damaged on disk is rebuilt."""
 
 import asyncio
 import os
@@ -38,9 +38,7 @@ def can_mount(path: Path) -> bool:
 
 
 @pytest.mark.parametrize("used_up", ["files", "disk"])
-def test_a_replica_that_can_not_be_opened_is_kept_and_tried_again(
-    tmp_path: Path, used_up: str
-) -> None:
+def test_a_replica_that_can_not_be_opened_is_kept_and_retried(tmp_path: Path, used_up: str) -> None:
     if used_up == "disk" and not can_mount(tmp_path):
         pytest.skip("a small disk can't be mounted here")
     run = command("leaf_out_of_reach.py", used_up, tmp_path)
@@ -62,7 +60,7 @@ async def position(leaf: Leaf) -> int:
 
 
 @pytest.mark.parametrize("pattern", ["*.sst", "*.blob"])
-def test_a_replica_with_flipped_bytes_is_built_again(tmp_path: Path, pattern: str) -> None:
+def test_a_replica_with_flipped_bytes_is_rebuilt(tmp_path: Path, pattern: str) -> None:
     async def filled() -> None:
         leaf = await started(tmp_path)
         await leaf.apply(push({0: rows()}, 0, ROWS))
@@ -97,7 +95,7 @@ def test_a_replica_with_flipped_bytes_is_built_again(tmp_path: Path, pattern: st
     asyncio.run(repaired())
 
 
-def test_a_block_that_can_not_be_read_for_now_is_not_called_damaged(tmp_path: Path) -> None:
+def test_a_temporarily_unreadable_block_is_not_reported_as_damaged(tmp_path: Path) -> None:
     store = Store(tmp_path, keyspace.FAMILIES)
     batch = store.batch()
     batch.put(keyspace.COLUMNS, keyspace.number_key(0) + b"page", os.urandom(10_000))
@@ -118,7 +116,7 @@ def test_a_block_that_can_not_be_read_for_now_is_not_called_damaged(tmp_path: Pa
     store.close()
 
 
-def test_damage_that_only_writes_meet_is_damage(
+def test_damage_that_only_writes_find_is_reported(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def failing(*_: object) -> None:
@@ -129,14 +127,16 @@ def test_damage_that_only_writes_meet_is_damage(
     assert shard.damage() == ""
     with monkeypatch.context() as patched:
         patched.setattr(Store, "write", failing)
-        with pytest.raises(AlderError, match="builds it again") as raised:
+        with pytest.raises(AlderError, match="will rebuild it") as raised:
             shard.apply(header, 1, rows(), b"", False)
     assert raised.value.reason is Reason.CORRUPT
     assert "a block that is merged" in shard.damage()
     shard.close()
 
 
-def test_only_what_is_called_damage_is(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_only_corrupt_errors_count_as_damage(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     store, _ = open_replica(tmp_path, "c/0", PageCache(0), None)
     with pytest.raises(AlderError) as raised:
         past_of(tmp_path)

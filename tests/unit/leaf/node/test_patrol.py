@@ -1,4 +1,4 @@
-"""A replica that is damaged, lost or too far behind is replaced by a copy, unasked."""
+"""A replica that is damaged, lost or too far behind is automatically replaced with a copy."""
 
 import shutil
 
@@ -29,7 +29,9 @@ async def test_a_flipped_byte_is_found_without_a_query(leaves: Leaves) -> None:
 
 
 @with_leaves("ab", scrub_every_s=0.05)
-async def test_a_copy_answers_only_from_where_the_damaged_replica_stood(leaves: Leaves) -> None:
+async def test_a_copy_serves_only_once_it_reaches_the_positions_of_the_damaged_replica(
+    leaves: Leaves,
+) -> None:
     await leaves.feed("b", 1)
     flip_a_byte(leaves.path("b"))
     await leaves.wait("b", lambda report: report.rows == 300)

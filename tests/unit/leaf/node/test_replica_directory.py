@@ -1,4 +1,4 @@
-"""Only the catalog that placed a replica on a leaf can have it deleted, or answer from it."""
+"""Only the catalog that placed a replica on a leaf can delete it or use it for queries."""
 
 import asyncio
 from collections.abc import Awaitable, Callable
@@ -21,9 +21,9 @@ C, D = collection_of(), collection_of("d", collection_id=2)
 FIRST = Origins({1: 5})
 OTHER = Origins({1: 6})
 OLDER_COPY = Origins({1: 5, 2: 8})
-"""The first catalog as it was before it had a second collection, and what it gives ids from now."""
+"""The first catalog before it had a second collection, with a new origin for later ids."""
 UNKNOWN = Origins()
-"""What an earlier controller tells."""
+"""The origins from a controller of an earlier release."""
 
 
 def catalog_of(origins: Origins, *collections: Collection, revision: int = 1) -> Snapshot:
@@ -85,14 +85,14 @@ def test_a_catalog_that_never_knew_a_replica_leaves_it_alone(
     life(tmp_path, catalog_of(FIRST, C, D), both_are_whole)
 
 
-def test_a_catalog_that_dropped_a_replica_has_it_deleted(tmp_path: Path) -> None:
+def test_a_replica_that_its_catalog_dropped_is_deleted(tmp_path: Path) -> None:
     life(tmp_path, catalog_of(FIRST, C, D), fill)
     life(tmp_path, catalog_of(Origins({1: 5, 3: 9}), C), idle)
     assert replicas(tmp_path) == ["1-c/0"]
 
 
-def test_a_replica_is_not_taken_for_one_of_another_catalog(tmp_path: Path) -> None:
-    """Ids and names may be equal, and keys or transformations differ."""
+def test_a_replica_is_not_mistaken_for_one_of_another_catalog(tmp_path: Path) -> None:
+    """Ids and names may be equal while keys or transformations differ."""
     life(tmp_path, catalog_of(FIRST, C, D), fill)
 
     async def refused(leaf: Leaf, _: StillCatalog) -> None:
@@ -104,7 +104,7 @@ def test_a_replica_is_not_taken_for_one_of_another_catalog(tmp_path: Path) -> No
     life(tmp_path, catalog_of(FIRST, C, D), both_are_whole)
 
 
-def test_a_leaf_that_runs_notices_another_catalog(tmp_path: Path) -> None:
+def test_a_running_leaf_notices_another_catalog(tmp_path: Path) -> None:
     life(tmp_path, catalog_of(FIRST, C, D), fill)
 
     async def body(leaf: Leaf, catalog: StillCatalog) -> None:
@@ -124,7 +124,7 @@ def test_a_leaf_that_runs_notices_another_catalog(tmp_path: Path) -> None:
     life(tmp_path, catalog_of(FIRST, C, D), both_are_whole)
 
 
-def test_replicas_of_an_earlier_release_take_the_first_catalog_that_places_them(
+def test_replicas_of_an_earlier_release_adopt_the_first_catalog_that_places_them(
     tmp_path: Path,
 ) -> None:
     life(tmp_path, catalog_of(UNKNOWN, C, D), fill)
@@ -136,7 +136,7 @@ def test_replicas_of_an_earlier_release_take_the_first_catalog_that_places_them(
     assert replicas(tmp_path) == []
 
 
-def test_a_deletion_that_did_not_end_is_ended(
+def test_an_interrupted_deletion_is_finished(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     life(tmp_path, catalog_of(FIRST, C, D), fill)

@@ -1,4 +1,4 @@
-"""A scrub that can't wait is done once: by the source while it sends, or else by the receiver."""
+"""A scrub that can't be deferred runs once: on the source during the copy, or on the receiver."""
 
 import asyncio
 import threading
@@ -32,7 +32,7 @@ async def sound_in(leaves: Leaves, scrub: bool = True) -> str:
 
 
 @with_leaves()
-async def test_only_a_sound_checkpoint_is_called_sound(leaves: Leaves) -> None:
+async def test_only_an_intact_checkpoint_is_reported_as_intact(leaves: Leaves) -> None:
     assert await sound_in(leaves) == FORMATS
     assert await sound_in(leaves, scrub=False) == ""
     flip_a_byte(leaves.path("a"))
@@ -49,7 +49,7 @@ async def test_a_copy_that_its_source_has_scrubbed_is_not_read_again(leaves: Lea
 
 
 @with_leaves()
-async def test_the_word_of_a_source_with_other_formats_does_not_count(leaves: Leaves) -> None:
+async def test_a_scrub_by_a_source_with_other_formats_is_not_trusted(leaves: Leaves) -> None:
     with receiver_scrubs() as did, patch("leaf.node.copying.source_scrub.FORMATS", "leaf 99"):
         leaves.place("a", on("b"))
         await leaves.complete("b")

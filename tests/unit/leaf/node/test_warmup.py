@@ -1,4 +1,4 @@
-"""What runs at the start so that first queries are fast takes the same code as queries do."""
+"""The warm-up at startup runs the same code as real queries."""
 
 import asyncio
 
@@ -15,7 +15,7 @@ from leaf.query.model import FragmentTools
 from leaf.snapshot.partial_cache import PartialCache
 
 
-def test_a_leaf_rehearses_both_of_its_engines() -> None:
+def test_a_leaf_warms_up_both_of_its_engines() -> None:
     engine, partials = Engine(1 << 28), PartialCache(1 << 20)
     kernels = Kernels(engine, partials, 1 << 20, 1 << 20)
     by_kernels, by_engine = warm_up(FragmentTools(engine, kernels, partials, 1 << 20))
@@ -26,7 +26,7 @@ def test_a_leaf_rehearses_both_of_its_engines() -> None:
     assert by_kernels.table.to_pylist() == by_engine.table.to_pylist()
 
 
-def test_an_aggregator_rehearses_plans_and_the_finish() -> None:
+def test_an_aggregator_warms_up_planning_and_the_final_step() -> None:
     async def run() -> set[str]:
         plans, engine = PlanCache(lambda: 0), Finisher(EngineSettings())
         finishing = Workers(1, "finish")

@@ -1,4 +1,4 @@
-"""Workers give what sealing in place gives."""
+"""Worker processes produce the same segments as sealing in-process."""
 
 import asyncio
 import multiprocessing
@@ -31,7 +31,7 @@ def pushed(stream: int, first: int, rows: int) -> pa.Table:
     )
 
 
-def test_rows_of_partitions_that_took_turns_are_sealed_by_births(tmp_path: Path) -> None:
+def test_rows_of_interleaved_partitions_are_sealed_in_row_id_order(tmp_path: Path) -> None:
     turns = [(2, 0), (0, 40), (1, 7), (0, 140), (2, 100), (1, 107)]
     tables = [pushed(stream, first, 100) for stream, first in turns]
     with ThreadPoolExecutor(2) as threads:
@@ -41,7 +41,7 @@ def test_rows_of_partitions_that_took_turns_are_sealed_by_births(tmp_path: Path)
     assert not list(tmp_path.iterdir())
 
 
-def test_work_aside_ends_with_its_caller(tmp_path: Path) -> None:
+def test_a_background_process_is_killed_when_its_caller_is_cancelled(tmp_path: Path) -> None:
     begun, others = tmp_path / "begun", set(multiprocessing.active_children())
     endless = partial(exec, f"import time; open({str(begun)!r}, 'w').close(); time.sleep(3600)")
 

@@ -1,4 +1,4 @@
-"""Digests: the same for the same rows in any batches, another for any other row."""
+"""Digests are equal for the same rows in any batches, and differ for any other row."""
 
 from random import Random
 
@@ -34,7 +34,7 @@ def test_order_and_batches_do_not_matter(rows: Rows, chance: Random) -> None:
 
 
 @pytest.mark.parametrize("length", [0, 1, 7, 8, 9, 200, 1_000])
-def test_every_byte_counts(length: int) -> None:
+def test_every_byte_affects_the_digest(length: int) -> None:
     text = "x" * length
     others = [text[:at] + "y" + text[at + 1 :] for at in range(length)]
     others += [text + "x", text + "\0", text[:-1] if text else None, None]
@@ -43,7 +43,7 @@ def test_every_byte_counts(length: int) -> None:
     assert digest([(5, text)]) not in found
 
 
-def test_where_a_row_comes_from_counts() -> None:
+def test_the_log_position_of_a_row_affects_the_digest() -> None:
     rows: Rows = [(5, "x")]
     found = {
         digest(rows),

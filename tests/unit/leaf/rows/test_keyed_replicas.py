@@ -1,4 +1,4 @@
-"""Replicas of keyed collections beside a plain model, in any batches and interleavings."""
+"""Replicas of keyed collections against a simple model, in any batches and interleavings."""
 
 import random
 import subprocess
@@ -35,7 +35,7 @@ def check(replica: Fed, model: Model, chance: random.Random) -> None:
 
 @pytest.mark.parametrize("kind", KINDS)
 @pytest.mark.parametrize("seed", range(2))
-def test_replicas_are_what_the_model_says_and_alike(tmp_path: Path, kind: str, seed: int) -> None:
+def test_replicas_match_the_model_and_each_other(tmp_path: Path, kind: str, seed: int) -> None:
     chance = random.Random(f"{kind} {seed}")
     log = random_log(chance, RECORDS, KINDS[kind])
     model = Model(KINDS[kind], log)
@@ -52,7 +52,7 @@ def test_replicas_are_what_the_model_says_and_alike(tmp_path: Path, kind: str, s
 
 
 @pytest.mark.parametrize("kind", ["versions", "patches with versions"])
-def test_a_killed_replica_goes_on_as_if_it_had_not_been(tmp_path: Path, kind: str) -> None:
+def test_a_killed_replica_resumes_with_the_same_result(tmp_path: Path, kind: str) -> None:
     chance = random.Random(kind)
     log = random_log(random.Random(7), 4 * RECORDS, KINDS[kind])
     path = tmp_path / "killed" / "0"

@@ -1,4 +1,4 @@
-"""Which push a shard accepts, and what it answers to any other."""
+"""Which pushes a shard accepts, and how it responds to the others."""
 
 from dataclasses import replace
 
@@ -39,7 +39,7 @@ def test_an_identity_is_remembered_per_partition() -> None:
     assert decide(after, changed).status == leaf_pb2.APPLY_STATUS_IDENTITY_CHANGED
 
 
-def test_a_push_by_an_older_assignment_is_refused_wherever_it_begins() -> None:
+def test_a_push_with_an_older_assignment_is_rejected_at_any_offset() -> None:
     by_catalog = STATE.informed(3, 5, replace(PUSH, assignment=4))
     by_push = STATE.informed(3, 4, replace(PUSH, assignment=5))
     for state in (by_catalog, by_push, by_push.informed(3, 0, PUSH)):

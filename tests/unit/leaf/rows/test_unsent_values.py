@@ -1,4 +1,4 @@
-"""Changes of a database without the large values that did not change."""
+"""Database change events that omit large unchanged values."""
 
 import json
 
@@ -21,7 +21,7 @@ COLLECTION = Collection(
 
 
 class Shard:
-    """Keeps what is stored of keys between pushes."""
+    """A fake shard that keeps the stored documents of keys between pushes."""
 
     def __init__(self, versioned: bool = False) -> None:
         made = merged_documents(DecodeLimits())(COLLECTION, ())
@@ -81,13 +81,13 @@ def test_the_earlier_value_stays(unsent: object) -> None:
     assert documents(made) == [{"id": 1, "big": big, "v": 2}, {"big": big, "v": 3}]
 
 
-def test_a_text_that_only_speaks_of_the_placeholder_is_a_value() -> None:
+def test_a_string_that_only_mentions_the_placeholder_is_a_value() -> None:
     shard = Shard()
     sent = {"a": f"what is {TEXT}?", "b": [TEXT, "x"], "c": {"d": TEXT}}
     assert documents(shard.push(("k", {"a": 1, "b": 2, "c": 3}), ("k", sent)))[1] == sent
 
 
-def test_what_is_unknown_or_deleted_has_no_value() -> None:
+def test_a_placeholder_of_an_unknown_or_deleted_key_is_omitted() -> None:
     shard = Shard()
     made = shard.push(
         ("new", {"a": 1, "big": TEXT}),
@@ -106,7 +106,7 @@ def test_a_lower_version_neither_gives_nor_gets_a_value() -> None:
     assert documents(made) == [{"big": "old"}, {"v": 3}, {"v": 6, "big": "new"}]
 
 
-def test_columns_and_event_time_are_those_of_the_whole_document() -> None:
+def test_columns_and_event_time_come_from_the_completed_document() -> None:
     shard = Shard()
     at = 19_863
     shard.push(("k", {"big": "x", "at": at}))

@@ -50,7 +50,7 @@ class Replica:
         self.rows.extend(zip(numbers.tolist(), rows, strict=True))
 
     def insert(self, row: Row) -> bool:
-        """A row that comes after those that follow it; False if it is refused."""
+        """Inserts a redriven row that arrives after its successors; False if it is refused."""
         stream = self.streams.index(row[0])
         number = pack_row_ids(stream, np.asarray([row[1]]))
         versions = np.asarray([[int(number[0]), row[4], row[3]]])
@@ -140,14 +140,14 @@ def test_every_interleaving_gives_the_same_state_at_every_cut(seed: int, numbers
             assert replica.alive_at(cut) == expected
 
 
-def test_a_death_is_recorded_once_per_partition() -> None:
+def test_a_tombstone_is_recorded_once_per_partition() -> None:
     rows: list[Row] = [(("log", 0), n, "k", n, 0) for n in range(100)]
     replica = pushed(rows, random.Random(0))
     assert len(replica.tombstones) == 99
     assert replica.alive_at(PositionVector({("log", 0): 50})) == {rows[49]}
 
 
-def test_a_lower_version_loses_whenever_it_comes_and_a_tie_goes_by_the_log() -> None:
+def test_a_lower_version_always_loses_and_log_order_breaks_ties() -> None:
     rows: list[Row] = [
         (("log", 0), offset, "k", offset, number) for offset, number in enumerate([5, 3, 7, 7, 6])
     ]
@@ -169,7 +169,7 @@ def test_a_deletion_without_a_version_deletes_what_its_partition_has() -> None:
 
 @pytest.mark.parametrize("numbers_max", [0, 2, 20])
 @pytest.mark.parametrize("seed", range(40))
-def test_rows_that_come_late_leave_no_trace_of_it(seed: int, numbers_max: int) -> None:
+def test_late_rows_give_the_same_state_as_rows_in_order(seed: int, numbers_max: int) -> None:
     chance = random.Random(seed)
     rows: list[Row] = []
     for partition in PARTITIONS:
@@ -184,7 +184,7 @@ def test_rows_that_come_late_leave_no_trace_of_it(seed: int, numbers_max: int) -
     replica = pushed([row for row in rows if row not in late], chance)
     chance.shuffle(late)
     refused = [row for row in late if not replica.insert(row)]
-    # Only deletions without a number leave a doubt about what they would have been.
+    # Only deletions without a version number can make a late row ambiguous.
     assert numbers_max or not refused
     whole = pushed([row for row in rows if row not in refused], chance)
     assert replica.deaths() == whole.deaths()

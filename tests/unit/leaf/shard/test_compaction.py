@@ -1,4 +1,4 @@
-"""Merging segments changes how rows are kept, and no answer."""
+"""Merging segments changes how rows are stored, but not query results."""
 
 import os
 import random
@@ -93,7 +93,7 @@ def test_merging_ends_with_few_segments_of_each_tier(
 
 
 @given(ENTRIES, POLICIES)
-def test_at_rest_no_segment_is_written_often(
+def test_in_an_idle_shard_no_segment_is_rewritten_often(
     entries: list[SegmentEntry], policy: MergePolicy
 ) -> None:
     number = len(entries)
@@ -111,7 +111,7 @@ def test_at_rest_no_segment_is_written_often(
         ]
 
 
-def test_at_rest_segments_of_all_tiers_become_one() -> None:
+def test_in_an_idle_shard_segments_of_all_tiers_become_one() -> None:
     policy = MergePolicy(8, 1 << 20, 1 << 30)
     entries = [SegmentEntry(0, 574_916, 1)]
     entries += [SegmentEntry(n, 72_000, 1) for n in range(1, 7)]
@@ -122,7 +122,7 @@ def test_at_rest_segments_of_all_tiers_become_one() -> None:
     assert choose_merges(entries, replace(policy, factor=0), {}, at_rest=True) == []
 
 
-def test_nothing_is_merged_where_it_is_turned_off_or_too_few() -> None:
+def test_nothing_is_merged_if_merging_is_off_or_segments_are_too_few() -> None:
     entries = [SegmentEntry(n, 10, 10) for n in range(7)]
     policy = MergePolicy(8, 1_000, 1_000)
     assert choose_merges(entries, policy, {}) == []
@@ -187,7 +187,7 @@ def store_of(path: Path) -> Iterator[Store]:
 
 
 class MemoryStore:
-    """What segments need of a store."""
+    """An in-memory store with the methods that segments use."""
 
     def __init__(self) -> None:
         self.blocks: dict[tuple[str, bytes], bytes] = {}
@@ -220,7 +220,7 @@ class MemoryBatch:
 
 
 def same_segment(merged: Segment, whole: Segment, table: pa.Table) -> None:
-    """Both give the same columns, and find the same rows by every value."""
+    """Checks that both segments have the same columns and find the same rows for every value."""
     assert merged.rows == whole.rows
     assert merged.row_ids().tolist() == whole.row_ids().tolist()
     assert merged.last_row_ids.tolist() == whole.last_row_ids.tolist()
@@ -285,7 +285,7 @@ def test_merged_segments_equal_one_that_was_sealed_whole(
 
 
 @pytest.mark.parametrize("keyed", [False, True])
-def test_merging_changes_no_answer_at_any_cut(tmp_path: Path, keyed: bool) -> None:
+def test_merging_changes_no_result_at_any_cut(tmp_path: Path, keyed: bool) -> None:
     chance = random.Random(4)
     with (
         opened(tmp_path / "a", keyed, merge_factor=3) as merged,
@@ -359,7 +359,7 @@ def test_a_view_in_use_survives_a_merge(tmp_path: Path) -> None:
         assert content(shard.view) == before
 
 
-def test_the_disk_space_of_merged_segments_comes_back(tmp_path: Path) -> None:
+def test_the_disk_space_of_merged_segments_is_freed(tmp_path: Path) -> None:
     chance = random.Random(2)
     with opened(tmp_path, merge_factor=3) as shard:
         for n in range(3):
@@ -379,7 +379,7 @@ def blobs_bytes(path: Path) -> int:
     return sum(entry.stat().st_size for entry in (path / "1-c" / "0").glob("*.blob"))
 
 
-def test_pushes_and_seals_go_on_during_a_merge(tmp_path: Path) -> None:
+def test_pushes_and_seals_continue_during_a_merge(tmp_path: Path) -> None:
     with opened(tmp_path, merge_factor=3) as shard:
         end = fill(shard, 3)
         plan = shard.compaction.begin()
@@ -428,7 +428,7 @@ def test_a_merge_that_fails_changes_nothing(tmp_path: Path) -> None:
         assert content(shard.view) == expected
 
 
-def test_what_a_crash_leaves_of_a_merge_is_removed(
+def test_leftovers_of_a_crashed_merge_are_removed(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(leaf.segment.files, "BATCH_BYTES_MAX", 1)

@@ -1,4 +1,4 @@
-"""A replica that lost rows, whoever emptied its disk or put it back, knows it and says so (I8)."""
+"""A replica that lost rows through a wiped or restored disk detects and reports it (I8)."""
 
 import asyncio
 import shutil
@@ -33,7 +33,7 @@ BEGINNING = PositionVector()
 
 @dataclass
 class Sources:
-    """A log that a test fills, and cuts off."""
+    """A log that a test fills and truncates."""
 
     end: int = 0
     gone: str = ""
@@ -52,7 +52,7 @@ def life(
     body: Callable[[Leaf, StillCatalog], Awaitable[None]],
     *collections: Collection,
 ) -> None:
-    """One start of a leaf, whose newest generation in the catalog is ``last``."""
+    """Runs a leaf once; ``last`` is its newest generation in the catalog."""
 
     async def main() -> None:
         node = Node(NODE, catalog_pb2.NODE_ROLE_LEAF, "", generation=last)
@@ -83,7 +83,7 @@ async def count(leaf: Leaf) -> int:
 
 
 async def refusal(leaf: Leaf) -> str:
-    """Why a query fails, which is what the shard tells with its positions."""
+    """A query's error, which must match the reason that the shard reports with its positions."""
     with pytest.raises(AlderError) as error:
         await count(leaf)
     assert error.value.reason is Reason.UNAVAILABLE
@@ -100,7 +100,7 @@ async def until_refused(leaf: Leaf, why: str) -> None:
 
 
 def filled(directory: Path, copy: Path) -> Sources:
-    """A leaf that has answered at 10 in its second life; the copy is of the first, at 4."""
+    """A leaf that served offset 10 in its second run; ``copy`` is from its first run, at 4."""
     sources = Sources(4)
 
     async def first(leaf: Leaf, _: StillCatalog) -> None:
@@ -122,7 +122,9 @@ def filled(directory: Path, copy: Path) -> Sources:
 
 
 @pytest.mark.parametrize("begin", [0, 4])
-def test_another_disk_answers_when_it_is_where_the_last_one_was(tmp_path: Path, begin: int) -> None:
+def test_a_replaced_disk_serves_once_it_reaches_the_previous_positions(
+    tmp_path: Path, begin: int
+) -> None:
     directory, copy = tmp_path / "leaf", tmp_path / "copy"
     sources = filled(directory, copy)
     shutil.rmtree(directory)
@@ -144,7 +146,7 @@ def test_another_disk_answers_when_it_is_where_the_last_one_was(tmp_path: Path, 
     life(directory, 3, sources, again)
 
 
-def test_what_the_sources_have_lost_is_told_and_not_left_out(tmp_path: Path) -> None:
+def test_records_that_the_sources_lost_are_reported_and_not_skipped(tmp_path: Path) -> None:
     directory = tmp_path / "leaf"
     sources = filled(directory, tmp_path / "copy")
     shutil.rmtree(directory)
@@ -158,7 +160,7 @@ def test_what_the_sources_have_lost_is_told_and_not_left_out(tmp_path: Path) -> 
     life(directory, 2, sources, hopeless)
 
 
-def test_a_collection_that_was_just_created_answers_on_a_leaf_with_a_past(tmp_path: Path) -> None:
+def test_a_new_collection_serves_at_once_on_a_restarted_leaf(tmp_path: Path) -> None:
     async def body(leaf: Leaf, catalog: StillCatalog) -> None:
         new = collection_of("d", collection_id=2, sources=(LOG,))
         catalog.publish(
@@ -193,7 +195,7 @@ class Log:
 
 
 class Topics:
-    """What tailers tell."""
+    """A fake of the tailers' reports about topics."""
 
     async def missing(self, *_: object) -> str:
         return ""
@@ -202,7 +204,7 @@ class Topics:
         return PositionVector({("kafka1", 0): 3})
 
 
-def test_a_history_tells_what_a_replica_can_read_from_where_it_stands() -> None:
+def test_a_history_reports_what_a_replica_can_read_from_its_positions() -> None:
     history = SourceHistory(Log(), Topics())
     with_topic = collection_of(sources=(LOG, Source("kafka1", "kafka://a:1/t")))
 
@@ -217,7 +219,7 @@ def test_a_history_tells_what_a_replica_can_read_from_where_it_stands() -> None:
 
 
 def damage(directory: Path) -> None:
-    """Makes a replica one that is refused when it is opened, and still tells where it stood."""
+    """Damages a replica so that it fails to open, but its positions can still be read."""
     store = Store(directory / "1-c" / "0", keyspace.FAMILIES)
     batch = store.batch()
     batch.delete(keyspace.META, keyspace.MANIFEST_KEY)
@@ -236,10 +238,10 @@ STEPS = {
 
 @pytest.mark.parametrize("step", STEPS)
 @pytest.mark.parametrize("ends", ["before", "after"])
-def test_a_replica_that_is_emptied_knows_its_past_wherever_that_stops(
+def test_an_emptied_replica_keeps_its_target_wherever_emptying_is_interrupted(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, step: str, ends: str
 ) -> None:
-    """No generation tells it here: the catalog knows of no earlier start of the leaf."""
+    """The generation does not help here: the catalog knows of no earlier start of the leaf."""
     sources = Sources(10)
 
     async def filled(leaf: Leaf, _: StillCatalog) -> None:
@@ -282,7 +284,7 @@ def test_a_replica_that_is_emptied_knows_its_past_wherever_that_stops(
     life(tmp_path, 0, sources, again)
 
 
-def test_damage_that_hides_how_far_a_replica_was_has_the_sources_asked(tmp_path: Path) -> None:
+def test_if_damage_hides_the_positions_the_sources_give_the_target(tmp_path: Path) -> None:
     sources = Sources(10)
 
     async def filled(leaf: Leaf, _: StillCatalog) -> None:

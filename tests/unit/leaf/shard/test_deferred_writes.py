@@ -1,4 +1,4 @@
-"""Pushes held back until their seal: after a crash the store is a prefix of what was applied."""
+"""Pushes deferred until their seal: after a crash, the store has a prefix of the pushes."""
 
 import random
 import shutil
@@ -25,7 +25,7 @@ def _hold_everything(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 class Clock:
-    """Stands still until a test moves it."""
+    """A clock that only the test advances."""
 
     def __init__(self) -> None:
         self.now_s = 0.0
@@ -40,14 +40,14 @@ def shard_at(path: Path, clock: Clock | None = None) -> Shard:
 
 
 def after_crash(path: Path) -> Shard:
-    """What comes back of a store whose process ends here."""
+    """Opens the shard as it would be recovered if its process crashed now."""
     copy = path.with_name("crashed")
     shutil.rmtree(copy, ignore_errors=True)
     shutil.copytree(path, copy)
     return shard_at(copy)
 
 
-def test_held_rows_are_visible_and_reach_the_store_with_their_seal(tmp_path: Path) -> None:
+def test_deferred_rows_are_visible_and_reach_the_store_with_their_seal(tmp_path: Path) -> None:
     shard = shard_at(tmp_path / "live")
     put(shard, documents(0, 5), 0, 6, quarantine=quarantine_bytes([(5, "broken", b"x")]))
     assert len(content(shard.view)) == 5
@@ -70,7 +70,7 @@ def test_held_rows_are_visible_and_reach_the_store_with_their_seal(tmp_path: Pat
     reopened.close()
 
 
-def test_what_no_seal_takes_is_written_after_a_while(tmp_path: Path) -> None:
+def test_deferred_rows_that_are_not_sealed_are_written_after_a_while(tmp_path: Path) -> None:
     clock = Clock()
     shard = shard_at(tmp_path / "live", clock)
     put(shard, documents(0, 5), 0, 5)
@@ -144,7 +144,7 @@ def test_small_pushes_are_written_at_once(tmp_path: Path, monkeypatch: pytest.Mo
     shard.close()
 
 
-def test_a_seal_takes_what_makes_a_segment(tmp_path: Path) -> None:
+def test_a_seal_takes_one_segments_worth_of_rows(tmp_path: Path) -> None:
     settings = LeafSettings(seal_rows=5)
     shard = Shard(tmp_path / "live", 1, False, settings, PageCache(1 << 20))
     put(shard, documents(0, 9), 0, 9)

@@ -1,4 +1,4 @@
-"""Replicas are compared at positions that both have passed, wherever each stands by now."""
+"""Replicas are compared at positions that both have passed, even if they have moved on."""
 
 import random
 from collections.abc import Iterator
@@ -57,7 +57,7 @@ def test_the_verdict_holds_for_any_order_and_size_of_pushes(pair: Pair, seed: in
         assert verdict(pair) is (not differs)
 
 
-def test_there_is_none_while_one_is_far_behind(pair: Pair) -> None:
+def test_there_is_no_verdict_while_one_replica_is_far_behind(pair: Pair) -> None:
     for _ in range(41):
         feed(pair[0], 1)
     assert verdict(pair) is None
@@ -65,7 +65,9 @@ def test_there_is_none_while_one_is_far_behind(pair: Pair) -> None:
     assert verdict(pair) is True
 
 
-def test_a_redrive_counts_once_the_other_had_time_for_it(pair: Pair, monkeypatch) -> None:
+def test_a_redrive_is_compared_only_after_the_other_replica_had_time_for_it(
+    pair: Pair, monkeypatch
+) -> None:
     def redrive(shard: Shard) -> None:
         header = PushHeader(1, 1, "log", 0, "t", 3, 4)
         assert not shard.redrive(header, 1, rows_bytes({3: {"n": 3}}), [], b"", False)
@@ -81,7 +83,7 @@ def test_a_redrive_counts_once_the_other_had_time_for_it(pair: Pair, monkeypatch
     assert verdict(pair) is True
 
 
-def test_query_processes_change_to_another_replica_without_going_back(pair: Pair) -> None:
+def test_query_processes_switch_replicas_without_going_back(pair: Pair) -> None:
     key, (one, other) = (1, 0), pair
     feed(one, 5)
     edition = chosen([(key, one)], {})

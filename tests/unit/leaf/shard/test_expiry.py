@@ -1,7 +1,8 @@
-"""Rows are dropped once no permitted query can ask for them, and no answer shows when.
+"""Rows are dropped once no permitted query can see them, and no result reveals when.
 
-A plain model says which rows an answer as of a vector has, and which vectors are refused. Replicas
-that are fed, sealed, merged, purged and restarted at different times agree with it and each other.
+A simple model defines the rows at each position vector, and which vectors are rejected. Replicas
+that are fed, sealed, merged, purged and restarted at different times must match the model and each
+other.
 """
 
 import random
@@ -34,7 +35,7 @@ def rows_stored(shard: Shard) -> int:
     ("kept", "keyed"),
     [(SETTINGS[0], True), (SETTINGS[1], False), (SETTINGS[1], True), (SETTINGS[2], True)],
 )
-def test_replicas_agree_with_the_model_whenever_rows_go(
+def test_replicas_match_the_model_whenever_rows_are_removed(
     tmp_path: Path, kept: CollectionSettings, keyed: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(expiry, "TOMBSTONES_PER_BLOCK", 7)

@@ -22,7 +22,7 @@ ROUNDS = 4
 
 
 def run_until_killed(directory: Path, pushes: int) -> int:
-    """Lets a leaf acknowledge that many pushes, kills it, returns the last position it said."""
+    """Kills a leaf after it has acknowledged ``pushes`` pushes. Returns its last position."""
     run = command("leaf_victim.py", directory)
     with subprocess.Popen(run, stdout=subprocess.PIPE, env=environment(), text=True) as victim:
         assert victim.stdout is not None
@@ -33,7 +33,7 @@ def run_until_killed(directory: Path, pushes: int) -> int:
 
 
 async def check(directory: Path, acknowledged: int) -> tuple[int, int]:
-    """Everything that was acknowledged is there once; the segments, and how many rows are gone."""
+    """Checks that each acknowledged row exists once. Returns the segment and purged row counts."""
     catalog = StillCatalog(snapshot_of(collection_of(key_path="k", settings=KEPT)))
     leaf = Leaf(NODE, directory, catalog, LeafSettings(seal_rows=200), ThreadPoolExecutor(1))
     await leaf.start()

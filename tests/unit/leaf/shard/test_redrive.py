@@ -1,4 +1,4 @@
-"""Records that leave quarantine late: the shard is then as if they had never been in it."""
+"""After a redrive, a shard is the same as if the records had never been quarantined."""
 
 import random
 from collections.abc import Sequence
@@ -22,7 +22,7 @@ from tailer.rows.patched_documents import merged_documents
 OFFSETS = 40
 PARTITIONS = 2
 STEP_US = 2_000_000
-"""Between two records, so that log time has steps."""
+"""The time between two records, so that the log time advances by steps."""
 ALL = Page(1_000, 100)
 
 
@@ -144,7 +144,7 @@ def test_an_older_value_does_not_replace_a_newer_one(tmp_path: Path) -> None:
         assert content(shard.view, PositionVector({("log", 0): 1})) == [(0, 0, '{"n":0}')]
 
 
-def test_a_change_of_a_database_is_taken_if_its_key_has_no_later_one(tmp_path: Path) -> None:
+def test_a_database_change_is_redriven_if_its_key_has_no_later_change(tmp_path: Path) -> None:
     unsent = "__debezium_unavailable_value"
     kept = CollectionSettings(envelope=DEBEZIUM)
     collection = Collection("c", 1, "id", settings=kept, rules=RULES_NEWEST)
@@ -169,7 +169,7 @@ def test_a_change_of_a_database_is_taken_if_its_key_has_no_later_one(tmp_path: P
         assert content(shard.view) == [(0, 3, '{"n":3}'), (0, 4, '{"big":"x","n":4}')]
 
 
-def test_a_row_whose_time_others_depend_on_waits_on(tmp_path: Path) -> None:
+def test_a_row_whose_time_affects_later_rows_stays_in_quarantine(tmp_path: Path) -> None:
     with opened(tmp_path, True) as shard:
         header = PushHeader(1, 1, "log", 0, "t", 0, 3)
         rows = rows_bytes({0: {"n": 0}, 2: {"n": 2}}, {0: "k", 2: "l"}, {0: 10, 2: 12})
@@ -183,7 +183,7 @@ def test_a_row_whose_time_others_depend_on_waits_on(tmp_path: Path) -> None:
         assert len(content(shard.view)) == 2
 
 
-def test_records_that_wait_on_have_their_reason_of_today(tmp_path: Path) -> None:
+def test_records_that_stay_in_quarantine_get_their_current_reason(tmp_path: Path) -> None:
     with opened(tmp_path, False) as shard:
         header = PushHeader(1, 1, "log", 0, "t", 0, 2)
         shard.apply(header, 1, b"", quarantine_bytes([(0, "old", b"{"), (1, "old", b"[")]), False)
@@ -206,7 +206,7 @@ def test_records_that_wait_on_have_their_reason_of_today(tmp_path: Path) -> None
         (PushHeader(1, 1, "log", 0, "t", 0, 1, assignment=6), Reason.STALE_ASSIGNMENT),
     ],
 )
-def test_what_does_not_fit_the_shard_changes_nothing(
+def test_a_redrive_that_does_not_match_the_shard_changes_nothing(
     tmp_path: Path, header: PushHeader, reason: Reason
 ) -> None:
     with opened(tmp_path, False) as shard:
@@ -243,7 +243,7 @@ def test_dropped_records_are_marked_and_stay_comparable(tmp_path: Path) -> None:
         assert shard.view.counters.quarantined == 4
 
 
-def test_pages_go_on_where_the_one_before_ended(tmp_path: Path) -> None:
+def test_each_page_continues_where_the_previous_one_ended(tmp_path: Path) -> None:
     with opened(tmp_path, False) as shard:
         for partition in (1, 0):
             header = PushHeader(1, 1, "log", partition, "t", 0, 3)

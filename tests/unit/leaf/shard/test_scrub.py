@@ -1,4 +1,4 @@
-"""No stored block is trusted unseen: damage, absence and unknown formats of each are found."""
+"""A scrub checks every stored block, and finds damaged, missing and unknown-format ones."""
 
 import random
 from collections.abc import Iterator
@@ -93,7 +93,7 @@ def test_damage_and_absence_of_every_block_are_found(shard: Shard) -> None:
 
 
 @pytest.mark.parametrize("read_bytes", [0, 300, 1 << 20])
-def test_a_sound_block_is_read_once_and_a_damaged_one_found(
+def test_an_intact_block_is_read_once_and_a_damaged_one_found(
     shard: Shard, monkeypatch: pytest.MonkeyPatch, read_bytes: int
 ) -> None:
     monkeypatch.setattr(scrub, "_READ_BYTES", read_bytes)
@@ -107,7 +107,7 @@ def test_a_sound_block_is_read_once_and_a_damaged_one_found(
         put(shard, family, key, value)
 
 
-def test_damage_of_the_stored_live_tail_is_told_and_no_reason_to_build_again(shard: Shard) -> None:
+def test_damage_to_the_stored_live_tail_is_reported_but_causes_no_rebuild(shard: Shard) -> None:
     assert list(shard.scrub().damages_everywhere()) == []
     store = shard._replica.store
     ((key, value),) = store.scan(keyspace.TAIL, keyspace.number_key(1))
@@ -119,7 +119,7 @@ def test_damage_of_the_stored_live_tail_is_told_and_no_reason_to_build_again(sha
     put(shard, keyspace.TAIL, key, value)
 
 
-def test_another_version_of_every_block_is_refused_by_its_number(shard: Shard) -> None:
+def test_an_unknown_version_of_any_block_is_rejected_and_named(shard: Shard) -> None:
     for family, key, value in blocks_of(shard):
         put(shard, family, key, bytes([99]) + value[1:])
         with pytest.raises(AlderError, match="format 99") as raised:
@@ -129,8 +129,8 @@ def test_another_version_of_every_block_is_refused_by_its_number(shard: Shard) -
     assert shard.damage() == ""
 
 
-def test_a_segment_with_a_new_part_is_not_damaged_whatever_it_lacks(shard: Shard) -> None:
-    """What this program misses may be in the part that it does not know."""
+def test_a_segment_with_an_unknown_block_kind_is_not_reported_as_damaged(shard: Shard) -> None:
+    """Blocks that seem to be missing may be in the block kind that this version does not know."""
     family, key, value = next(
         one for one in blocks_of(shard) if one[0] == keyspace.COLUMNS and one[1][8:] != META_SUFFIX
     )
@@ -142,7 +142,7 @@ def test_a_segment_with_a_new_part_is_not_damaged_whatever_it_lacks(shard: Shard
     assert raised.value.reason is Reason.UNSUPPORTED
 
 
-def test_a_shard_with_a_new_kind_of_index_does_not_open_and_stays(tmp_path: Path) -> None:
+def test_a_shard_with_a_new_kind_of_index_fails_to_open_and_is_kept(tmp_path: Path) -> None:
     shard = filled(tmp_path / "0")
     key = keyspace.number_key(0) + META_SUFFIX
     description = unframed(shard._replica.store.get(keyspace.COLUMNS, key), "it")
@@ -159,7 +159,7 @@ def test_a_shard_with_a_new_kind_of_index_does_not_open_and_stays(tmp_path: Path
 
 
 @pytest.mark.parametrize("what", ["description", "tail", "store"])
-def test_a_shard_of_another_version_does_not_open_and_stays(tmp_path: Path, what: str) -> None:
+def test_a_shard_of_another_version_fails_to_open_and_is_kept(tmp_path: Path, what: str) -> None:
     shard = filled(tmp_path / "0")
     family, key = {
         "description": (keyspace.COLUMNS, keyspace.number_key(0) + META_SUFFIX),

@@ -43,7 +43,7 @@ def test_a_push_is_applied_once_and_in_order(tmp_path: Path) -> None:
         assert [row[1] for row in content(shard.view)] == [0, 1, 2, 3, 4]
 
 
-def test_rows_that_break_the_contract_are_refused_whole(tmp_path: Path) -> None:
+def test_a_push_with_invalid_rows_is_rejected_entirely(tmp_path: Path) -> None:
     with opened(tmp_path) as shard:
         for broken, begin, end in [
             (rows_bytes(documents(0, 5)), 0, 3),
@@ -86,7 +86,7 @@ def test_fields_are_in_the_order_first_seen(tmp_path: Path) -> None:
     def seen(log_time: int, offset: int, place: int, partition: int = 0) -> FirstSeen:
         return FirstSeen(log_time, "log", partition, offset, place)
 
-    # The tailer does not tell of a, u and b: they are first seen where they have values.
+    # The tailer does not report a, u and b, so they are first seen where they have values.
     with opened(tmp_path) as shard:
         told = {"s": seen(-4, 0, 0), "null": seen(-4, 0, 1)}
         put(shard, documents(0, 2), 0, 2, first_seen=told)
@@ -103,7 +103,7 @@ def test_fields_are_in_the_order_first_seen(tmp_path: Path) -> None:
         assert shard.view.schema == schema
 
 
-def test_sealing_changes_no_answer(tmp_path: Path) -> None:
+def test_sealing_changes_no_result(tmp_path: Path) -> None:
     chance = random.Random(3)
     with opened(tmp_path / "a") as sealed, opened(tmp_path / "b") as plain:
         position = {0: 0, 1: 0}
@@ -129,7 +129,7 @@ def test_sealing_changes_no_answer(tmp_path: Path) -> None:
             assert content(sealed.view, cut) == expected
 
 
-def test_pushes_go_on_during_a_seal(tmp_path: Path) -> None:
+def test_pushes_continue_during_a_seal(tmp_path: Path) -> None:
     with opened(tmp_path) as shard:
         put(shard, documents(0, 5), 0, 5)
         plan = shard.begin_seal()
@@ -172,7 +172,7 @@ def damage(path: Path, change: Callable[[Store, Batch], None]) -> None:
 
 
 class Damage:
-    """Changes a closed store."""
+    """Damages a closed store."""
 
     def __init__(self, family: str, number: int, value: bytes | None) -> None:
         self.family, self.number, self.value = family, number, value
@@ -187,7 +187,7 @@ class Damage:
 
 
 @pytest.mark.parametrize(("block", "value"), [(1, None), (2, None), (0, None), (1, b"short")])
-def test_a_shard_with_a_hole_in_its_log_is_refused(
+def test_a_shard_with_a_gap_in_its_blocks_is_rejected(
     tmp_path: Path, block: int, value: bytes | None
 ) -> None:
     with opened(tmp_path) as shard:
@@ -249,7 +249,7 @@ def test_blocks_of_an_unfinished_seal_are_removed(tmp_path: Path) -> None:
     assert_no_leftover(tmp_path)
 
 
-def test_a_failed_seal_leaves_nothing_to_the_next(
+def test_a_failed_seal_does_not_affect_the_next(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     with opened(tmp_path) as shard:
@@ -280,7 +280,7 @@ def assert_no_leftover(path: Path) -> None:
     store.close()
 
 
-def test_a_store_that_cannot_write_keeps_answering(
+def test_a_store_that_cannot_write_keeps_serving_queries(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     with opened(tmp_path) as shard:
@@ -320,7 +320,7 @@ def test_keys_and_deletions_survive_seals_and_restarts(tmp_path: Path) -> None:
         assert [row[1] for row in content(shard.view)] == [2, 5]
 
 
-def test_an_old_live_tail_is_sealed_if_it_is_worth_it(tmp_path: Path) -> None:
+def test_an_old_live_tail_is_sealed_if_it_has_enough_rows(tmp_path: Path) -> None:
     now_s = 0.0
     settings = LeafSettings(seal_age_s=60.0, seal_rows_min=5)
     path = tmp_path / "1-c" / "0"
@@ -372,7 +372,7 @@ def test_a_write_that_failed_is_remembered_until_one_succeeds(
         assert not shard.failing
 
 
-def test_a_replica_that_is_built_again_says_so_until_it_is_complete(tmp_path: Path) -> None:
+def test_a_replica_that_is_being_rebuilt_reports_it_until_it_is_complete(tmp_path: Path) -> None:
     with opened(tmp_path) as shard:
         assert shard.completeness.complete
         shard.completeness.rebuild_to(PositionVector({("log", 0): 4}))
