@@ -223,11 +223,11 @@ class PlanCache:
             for name, one in collections.items()
         )
         distributions = {name: _distribution(name, one) for name, one in collections.items()}
-        asked = _PlanRequest(
+        spec = _PlanRequest(
             parsed, request.plan_class, collections, states, texts, distributions, values, others
         )
         if sum(value.ByteSize() for value in request.parameters) > VALUES_BYTES_MAX:
-            plan, _ = await self._in_thread(lambda: self._uncached_plan(asked))
+            plan, _ = await self._in_thread(lambda: self._uncached_plan(spec))
             return plan
         left = json.dumps(others) if others else ""
         rest = (
@@ -246,20 +246,20 @@ class PlanCache:
             key = parsed.shape.text, kinds, rest
             found = self._plans.get(key)
             if found is None:
-                found = await self._in_thread(lambda: self._template(asked, free))
+                found = await self._in_thread(lambda: self._template(spec, free))
                 self._plans.put(key, found)
             if isinstance(found, Template):
                 return found.filled(free)
             if isinstance(found, tuple):
                 return found
-        return await self._plan_for_values(asked, (parsed.shape.text, json.dumps(values), rest))
+        return await self._plan_for_values(spec, (parsed.shape.text, json.dumps(values), rest))
 
-    async def _plan_for_values(self, asked: _PlanRequest, key: object) -> Plan | MissingStatistics:
+    async def _plan_for_values(self, spec: _PlanRequest, key: object) -> Plan | MissingStatistics:
         """Returns the plan for exactly these values, which are part of its cache key."""
         found = self._plans.get(key)
         if isinstance(found, (Plan, tuple)):
             return found
-        plan, timeless = await self._in_thread(lambda: self._uncached_plan(asked))
+        plan, timeless = await self._in_thread(lambda: self._uncached_plan(spec))
         if timeless:
             self._plans.put(key, plan)
         return plan
@@ -301,7 +301,7 @@ class PlanCache:
             raise too_deep() from error
 
     def _template(
-        self, asked: _PlanRequest, values: Sequence[statement_shapes.Literal]
+        self, spec: _PlanRequest, values: Sequence[statement_shapes.Literal]
     ) -> Template | MissingStatistics | str:
         """Builds a plan template for any values of these kinds.
 
@@ -309,38 +309,36 @@ class PlanCache:
         depends on the values or the clock.
         """
         try:
-            bound = self._bound(
-                asked, statement_shapes.with_placeholders(asked.parsed.shape, values)
-            )
+            bound = self._bound(spec, statement_shapes.with_placeholders(spec.parsed.shape, values))
         except RecursionError as error:
             raise too_deep() from error
         if bound.bindings.missing_statistics:
             return _missing_statistics(bound)
         if security.reads_clock(bound.node) or not statement_shapes.fits_any_value(bound):
             return _NO_TEMPLATE
-        return Template(self._planned(asked, bound))
+        return Template(self._planned(spec, bound))
 
-    def _uncached_plan(self, asked: _PlanRequest) -> tuple[Plan | MissingStatistics, bool]:
+    def _uncached_plan(self, spec: _PlanRequest) -> tuple[Plan | MissingStatistics, bool]:
         """Builds a plan. Also returns whether it is cacheable: it is not if it reads the clock."""
         try:
-            bound = self._bound(asked, statement_shapes.whole(asked.parsed.shape, asked.values))
+            bound = self._bound(spec, statement_shapes.whole(spec.parsed.shape, spec.values))
         except RecursionError as error:
             raise too_deep() from error
         if bound.bindings.missing_statistics:
             return _missing_statistics(bound), True
-        return self._planned(asked, bound), not security.reads_clock(bound.node)
+        return self._planned(spec, bound), not security.reads_clock(bound.node)
 
-    def _bound(self, asked: _PlanRequest, node: tree.Node) -> Bound:
-        node = parameters.bound(node, asked.nodes)
-        sql = asked.parsed.statement.sql
+    def _bound(self, spec: _PlanRequest, node: tree.Node) -> Bound:
+        node = parameters.bound(node, spec.nodes)
+        sql = spec.parsed.statement.sql
         names = {
-            name: self._names_of(asked.states[one.collection_id].schema, _reads_changes(name))
-            for name, one in asked.collections.items()
+            name: self._names_of(spec.states[one.collection_id].schema, _reads_changes(name))
+            for name, one in spec.collections.items()
         }
-        bound = self._reader.read(bind(node, sql, names, self._parser, asked.texts))
-        if asked.plan_class == PlanClass.GATHER:
+        bound = self._reader.read(bind(node, sql, names, self._parser, spec.texts))
+        if spec.plan_class == PlanClass.GATHER:
             return bound
-        below_groups = not asked.parsed.accelerated
+        below_groups = not spec.parsed.accelerated
         return Inliner(self._parser, self._functions.aggregates, below_groups).inlined(bound)
 
     def _names_of(self, schema: Schema, changes: bool) -> Names:
@@ -355,12 +353,12 @@ class PlanCache:
             self._names.put(key, found)
         return found[1]
 
-    def _planned(self, asked: _PlanRequest, bound: Bound) -> Plan:
+    def _planned(self, spec: _PlanRequest, bound: Bound) -> Plan:
         try:
             fixed = security.with_fixed_clock(bound.node, self._wall_clock_us())
             fixed = with_bounds(fixed, self._parser)
             return self._planner.plan(
-                replace(bound, node=fixed), asked.plan_class, asked.distributions
+                replace(bound, node=fixed), spec.plan_class, spec.distributions
             )
         except RecursionError as error:
             raise too_deep() from error

@@ -131,7 +131,7 @@ class Connections:
     def _add(self, client: socket.socket) -> None:
         async def run() -> None:
             with suppress(OSError):
-                await self._converse(client, Connection(self, task))
+                await self._serve_connection(client, Connection(self, task))
 
         def ended(_: object) -> None:
             self._open.remove(task)
@@ -143,7 +143,7 @@ class Connections:
         self._open.add(task)
         self._begin_idle(task)
 
-    async def _converse(self, client: socket.socket, connection: "Connection") -> None:
+    async def _serve_connection(self, client: socket.socket, connection: "Connection") -> None:
         client.setblocking(False)
         client.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         client.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)

@@ -10,7 +10,7 @@ from starlette.responses import Response
 from alder.errors import AlderError, Reason
 
 JSON: Final = "application/json"
-_AGAIN: Final = 503, "Send the request again in a moment."
+_RETRY: Final = 503, "Send the request again in a moment."
 OUTCOMES: Final[Mapping[Reason, tuple[int, str]]] = {
     Reason.SYNTAX: (400, "Correct the statement."),
     Reason.UNSUPPORTED: (400, "Write the request in a way that Alder supports."),
@@ -23,11 +23,11 @@ OUTCOMES: Final[Mapping[Reason, tuple[int, str]]] = {
     Reason.ALREADY_EXISTS: (409, "Choose another name."),
     Reason.OUT_OF_RANGE: (400, "Choose a value within the range."),
     Reason.CONFLICT: (409, "Check the current state before you send the request again."),
-    Reason.NOT_OWNER: _AGAIN,
-    Reason.STALE_ASSIGNMENT: _AGAIN,
-    Reason.SCHEMA_CHANGED: _AGAIN,
+    Reason.NOT_OWNER: _RETRY,
+    Reason.STALE_ASSIGNMENT: _RETRY,
+    Reason.SCHEMA_CHANGED: _RETRY,
     Reason.IDENTITY_CHANGED: (409, "`alder status` says what to do."),
-    Reason.UNAVAILABLE: _AGAIN,
+    Reason.UNAVAILABLE: _RETRY,
     Reason.DEADLINE: (504, "Allow more time with timeout_s, or query less data."),
     Reason.CANCELLED: (409, "Run the query again if you still need it."),
     Reason.LIMIT: (413, "Send or query less data at once."),
@@ -45,8 +45,8 @@ def invalid(message: str) -> AlderError:
 
 def error_response(error: AlderError) -> Response:
     """Builds the HTTP response for a failed request."""
-    status, cure = OUTCOMES[error.reason]
-    body = {"reason": error.reason, "message": error.message, "cure": cure}
+    status, remedy = OUTCOMES[error.reason]
+    body = {"reason": error.reason, "message": error.message, "cure": remedy}
     response = json_response({"error": {**body, "details": error.metadata}}, status)
     if error.retry_s is not None:
         response.headers["retry-after"] = str(math.ceil(error.retry_s))

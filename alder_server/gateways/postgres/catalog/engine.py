@@ -22,7 +22,10 @@ from alder_server.gateways.postgres.types import OID_KEY
 
 MEMORY_BYTES_MAX: Final = 128 << 20
 RESULT_BYTES_MAX: Final = 32 << 20
-_STAND_INS: Final = (Column("_id", TYPE_OIDS["text"]), Column("_time", TYPE_OIDS["timestamp"]))
+_PLACEHOLDERS: Final = (
+    Column("_id", TYPE_OIDS["text"]),
+    Column("_time", TYPE_OIDS["timestamp"]),
+)
 _REASONS: Final[dict[type[Exception], Reason]] = {
     duckdb.OutOfMemoryException: Reason.LIMIT,
     MemoryError: Reason.LIMIT,
@@ -120,7 +123,8 @@ class Engine:
         def rows(count: int) -> list[str]:
             names = set(unknown[:count])
             filled = [
-                replace(one, columns=_STAND_INS) if one.name in names else one for one in relations
+                replace(one, columns=_PLACEHOLDERS) if one.name in names else one
+                for one in relations
             ]
             columns = self.run(sql, parameters, session, filled).columns
             return sorted(map(repr, zip(*(one.to_pylist() for one in columns), strict=True)))

@@ -23,13 +23,13 @@ parameters.
 class Prepared:
     """A prepared statement; ``statement`` is None if it is empty.
 
-    ``told`` has the result columns that were described to the client.
+    ``described`` has the result columns that were described to the client.
     """
 
     statement: Statement | None
     oids: Sequence[int] = ()
     size_bytes: int = 0
-    told: pa.Schema | None = None
+    described: pa.Schema | None = None
 
 
 @dataclass(slots=True)

@@ -186,7 +186,7 @@ class Session:
                 _, columns = await self._queries.describe(prepared.statement, portal.values)
             else:
                 columns = await self._executor.start(portal)
-        prepared.told = columns
+        prepared.described = columns
         self._wire.send(messages.NoData() if columns is None else description(columns, formats))
 
     async def _infer(self, prepared: Prepared) -> pa.Schema | None:
@@ -204,11 +204,11 @@ class Session:
     async def _execute(self, payload: bytes) -> None:
         message = decoded(messages.Execute, payload)
         portal = self._executor.portals.get(message.portal)
-        begun, told = portal.result is not None, portal.prepared.told
+        begun, described = portal.result is not None, portal.prepared.described
         await self._executor.start(portal)
-        if not begun and told is not None and portal.result is not None:
+        if not begun and described is not None and portal.result is not None:
             try:
-                portal.result.conform(told, may_cast=bool(portal.values))
+                portal.result.conform(described, may_cast=bool(portal.values))
             except ColumnsChanged:
                 await self._executor.close_portals([message.portal])
                 raise

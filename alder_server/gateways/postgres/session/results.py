@@ -18,18 +18,20 @@ class Result:
         self._rest = rest
         self._cast = False
 
-    def conform(self, told: pa.Schema, may_cast: bool) -> None:
+    def conform(self, described: pa.Schema, may_cast: bool) -> None:
         """Adapts the result to the columns that were described to the client earlier.
 
         Raises ColumnsChanged if it can't. ``may_cast`` is true if the statement has parameters,
         whose values may affect column names and types.
         """
-        if told.equals(self.schema, check_metadata=True):
+        if described.equals(self.schema, check_metadata=True):
             return
-        if len(told) != len(self.schema) or (told.names != self.schema.names and not may_cast):
+        if len(described) != len(self.schema) or (
+            described.names != self.schema.names and not may_cast
+        ):
             raise ColumnsChanged
         fields = []
-        for old, new in zip(told, self.schema, strict=True):
+        for old, new in zip(described, self.schema, strict=True):
             oids = {oid_of_field(old), oid_of_field(new)}
             if len(oids) > 1 and (not may_cast or Oid.JSON in oids):
                 raise ColumnsChanged

@@ -71,7 +71,7 @@ def _without_zeros(times: pa.Array) -> pa.Array:
 def _dates(column: pa.Array) -> pa.Array:
     days = arrays.numbers(column, "i4")
     far = (days < _FIRST_DAY) | (days >= _DAY_AFTER_LAST)
-    return arrays.with_nulls(_with_far(column.cast(pa.string()), days, far, ""), column)
+    return arrays.with_nulls(_with_outliers(column.cast(pa.string()), days, far, ""), column)
 
 
 def _timestamps(column: pa.Array) -> pa.Array:
@@ -83,19 +83,21 @@ def _timestamps(column: pa.Array) -> pa.Array:
     far = (us < _FIRST_DAY * _DAY_US) | (us >= _DAY_AFTER_LAST * _DAY_US)
     if column.null_count:
         far &= column.is_valid().to_numpy(zero_copy_only=False)
-    return arrays.with_nulls(_with_far(written, us, far, zone), column)
+    return arrays.with_nulls(_with_outliers(written, us, far, zone), column)
 
 
-def _with_far(written: pa.Array, values: NDArray[Any], far: NDArray[Any], zone: str) -> pa.Array:
+def _with_outliers(
+    written: pa.Array, values: NDArray[Any], far: NDArray[Any], zone: str
+) -> pa.Array:
     """Reformats the rare dates or timestamps outside the years 1 to 9999, once per value."""
     if not far.any():
         return written
     distinct, places = np.unique(values[far], return_inverse=True)
-    others = pa.array([_far(value, zone) for value in distinct])
+    others = pa.array([_outlier(value, zone) for value in distinct])
     return pc.replace_with_mask(written, pa.array(far), others.take(places))
 
 
-def _far(value: np.int32 | np.int64, zone: str) -> str:
+def _outlier(value: np.int32 | np.int64, zone: str) -> str:
     if abs(int(value)) >= np.iinfo(value.dtype.name).max:
         return "infinity" if value > 0 else "-infinity"
     text = str(value.astype("M8[D]" if value.itemsize == 4 else "M8[us]")).replace("T", " ")
