@@ -27,6 +27,7 @@ def snapshot(message: catalog_pb2.CatalogSnapshot, caller: Identity) -> None:
                 if not all(caller.may(Right.QUERY, unpinned(one)[0]) for one in names):
                     version.ClearField("sql")
                     version.ClearField("reads")
+                    version.ClearField("tables")
 
 
 def status(message: query_pb2.StatusResponse, caller: Identity) -> None:
