@@ -69,6 +69,12 @@ LIVE_COUNTS: Final = (
 LIVE_JOIN: Final = """
     SELECT a.name, round(avg(f.dep_delay), 1) AS delay FROM flights f
     JOIN airlines a ON f.carrier = a.carrier GROUP BY 1 ORDER BY 2 DESC NULLS LAST LIMIT 1"""
+_LABELS: Final = {
+    "events": "Flights appended",
+    "events_per_s": "Events/s at full speed, until visible to queries",
+    "appended_per_s": "Events/s at full speed, until durable in the log",
+    "live_queries": "Queries run during ingest",
+}
 
 
 @dataclass
@@ -295,7 +301,7 @@ def compare(target: str, truth: duckdb.DuckDBPyConnection, console: Console) -> 
 
 
 def visibility(name: str, samples_s: Sequence[float]) -> dict[str, float]:
-    """Median and 99th percentile of some samples, in milliseconds, and their number."""
+    """The p50 and p99 of the samples in milliseconds, and the sample count."""
     if len(samples_s) < 2:
         return {f"{name}, samples": len(samples_s)}
     quantiles = statistics.quantiles(samples_s, n=100)
@@ -307,7 +313,7 @@ def visibility(name: str, samples_s: Sequence[float]) -> dict[str, float]:
 
 
 def report(measured: Measured, console: Console) -> None:
-    """Prints the figures, and as one line of JSON for scripts."""
+    """Prints the measurements as a table, and as one line of JSON for scripts."""
     fast_events = measured.events - PACED_EVENTS
     figures = {
         "events": measured.events,
@@ -317,10 +323,11 @@ def report(measured: Measured, console: Console) -> None:
         **visibility("append_to_visible_ms at full speed", measured.visible_s),
         "live_queries": measured.live_queries,
     }
-    console.print("[bold]Closing report[/]")
+    console.print("[bold]Summary[/]")
     table = Table(show_header=False)
     for name, value in figures.items():
-        table.add_row(name, f"{value:,}")
+        label = _LABELS.get(name, name.replace("append_to_visible_ms", "Append to visible (ms)"))
+        table.add_row(label, f"{value:,}")
     console.print(table)
     console.print(json.dumps(figures), highlight=False, soft_wrap=True)
 

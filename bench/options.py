@@ -14,10 +14,8 @@ ROWS: Final = (
     *(f"B{number}" for number in range(1, 12)),
     *(f"A{number}" for number in range(1, 8)),
     *(f"T{number}" for number in range(1, 6)),
-    *(f"L{number}" for number in range(1, 11)),
+    *(f"L{number}" for number in (*range(1, 7), 9, 10)),
 )
-NEEDS: Final = {"L7": ("B3", "B4", "B5", "B7", "B8"), "L8": ("B6",)}
-"""Rows that are made of the figures of others."""
 
 
 def _size(default: T, meaning: str) -> T:
@@ -153,7 +151,6 @@ def parse(arguments: Sequence[str] | None = None) -> Arguments:
     sizes = {size.name: getattr(given, size.name) for size in fields(Options)}
     changes = {name: value for name, value in sizes.items() if value is not None}
     options = replace(SHORT if given.short else Options(), **changes)
-    chosen += tuple(needed for name in chosen for needed in NEEDS.get(name, ()))
     rows = tuple(name for name in ROWS if name in chosen)
-    results = given.results or (None if given.short else RESULTS)
+    results = given.results or (None if given.short or given.beside else RESULTS)
     return Arguments(options, rows, peers, given.beside, given.scratch, results)

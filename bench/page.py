@@ -19,8 +19,8 @@ _HEAD: Final = """\
 
 Written by `make bench`, as are the JSON files beside it, one per row of the table: figures, ratios
 against the targets, machine, versions and command. All figures of a row come from one run; ours are
-measured through gRPC, from a client in a process of its own. [Notes](notes.md) say what the missed
-targets are made of, [docs/performance.md](../../docs/performance.md) how to measure.
+measured through gRPC, from a client in a process of its own. See
+[docs/performance.md](../../docs/performance.md) for how to measure.
 """
 _COLUMNS: Final = ("measure", "ours", "beside", "target", "ratio", "")
 

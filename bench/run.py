@@ -17,7 +17,7 @@ from typing import Final
 from rich.console import Console
 
 from bench import options, page, report
-from bench.live import collections, derived, newest, producers, restart, small_appends
+from bench.live import collections, newest, producers, restart, small_appends
 from bench.report import Row
 from bench.rows import (
     analytics,
@@ -68,9 +68,7 @@ ORDER: Final[dict[str, Callable[[World], Row]]] = {
     "L2": small_appends.cost_of_an_append,
     "L3": producers.producers,
     "L4": small_appends.visible_beside_questions,
-    "L6": clients.beside_other_version,
-    "L7": lambda world: derived.single_questions(world.done),
-    "L8": lambda world: derived.selective_terms(world.done),
+    "L6": clients.shared_memory,
     "L9": collections.collections,
     "L10": restart.restart,
 }
@@ -110,7 +108,6 @@ def run(world: World, name: str, about: Mapping[str, object], results: Path | No
         row = Row(name, "failed", errors=[f"{type(error).__name__}: {error!s:.500}"])
     else:
         row = work.result()
-    world.done[name] = row
     seconds = time.monotonic() - begun
     if results is not None:
         report.save(results, row, about, seconds)

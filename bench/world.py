@@ -18,7 +18,6 @@ from bench.harness.alder import Alder, Load
 from bench.options import Options
 from bench.peers.base import MissingError, Peer
 from bench.peers.kinds import KINDS
-from bench.report import Row
 
 COLLECTION: Final = "bluesky"
 T = TypeVar("T")
@@ -51,8 +50,6 @@ class World:
         self.peer_load_s: dict[str, list[float]] = {}
         self.log_rate: float | None = None
         """Events per second that we took through the log, until visible."""
-        self.done: dict[str, Row] = {}
-        """The rows that have run."""
         self.files = files
         self._begun = time.monotonic()
         self._alder: Alder | None = None

@@ -21,7 +21,10 @@ def forget(files: Iterable[Path]) -> None:
     """Drops the pages of the files from the page cache, after writing them."""
     os.sync()
     for path in files:
-        descriptor = os.open(path, os.O_RDONLY)
+        try:
+            descriptor = os.open(path, os.O_RDONLY)
+        except FileNotFoundError:  # A running server removes files and hard links.
+            continue
         try:
             os.posix_fadvise(descriptor, 0, 0, os.POSIX_FADV_DONTNEED)
         finally:

@@ -12,6 +12,11 @@ OURS: Final = "alder"
 OTHER: Final = "other version"
 
 
+def labelled(version: str, what: str) -> str:
+    """The name of a line. Only lines about the ``--beside`` checkout name their version."""
+    return what if version == OURS else f"{version}: {what}"
+
+
 @contextmanager
 def versions(world: World) -> Iterator[Mapping[str, Alder]]:
     """Fresh servers: this version, and the one beside it if there is one."""

@@ -4,7 +4,7 @@ from typing import Final
 
 from bench import figures
 from bench.harness.alder import MERGED_S, SEAL_ROWS, Alder, await_settled
-from bench.harness.versions import OURS, versions
+from bench.harness.versions import OURS, labelled, versions
 from bench.queries.questions import NAMES, same
 from bench.report import Row, at_most
 from bench.world import COLLECTION, World
@@ -27,7 +27,8 @@ def restart(world: World) -> Row:
         for name, alder in servers.items():
             first, later = _first_and_later_ms(row, alder)
             verdicts = [at_most("<= 5 x later", first, later, 5)] if name == OURS else []
-            row.compare(f"{name}: first questions", "ms", first, {"later": later}, verdicts)
+            what = labelled(name, "first queries after the restart")
+            row.compare(what, "ms", first, {"later": later}, verdicts)
     row.notes.append("geometric mean of JSONBench's five questions, memoised partials off")
     return row
 

@@ -11,7 +11,7 @@ from typing import Final
 from bench import figures
 from bench.generators import rockbench
 from bench.harness.alder import SEAL_ROWS, Alder, await_rows, await_settled
-from bench.harness.versions import OTHER, OURS, versions
+from bench.harness.versions import OTHER, OURS, labelled, versions
 from bench.harness.writer import Writer
 from bench.queries.questions import NAMES
 from bench.report import Row, Verdict, at_most
@@ -30,7 +30,8 @@ def questions_beside_events(world: World) -> Row:
     options = world.options
     row = Row("L1", "five JSONBench questions, the newest 20, one by _id, while events arrive")
     half = round(measured_log_rate(world) / 2_000) * 1_000
-    row.notes.append(f"{half:,} events/s are half of what this version takes through the log")
+    row.notes.append(f"{half:,} events/s is half of the maximum append throughput")
+    row.notes.append("latencies are geometric means; targets apply to the query that slows most")
     with versions(world) as servers:
         for alder in servers.values():
             alder.load_file(world.file, options.events, COLLECTION)
@@ -69,10 +70,10 @@ def _compare(
         mean, mean_idle = (
             figures.geometric_mean(list(one.values())) * 1e3 for one in (ours, still)
         )
-        what = f"{name}: p{share * 100:g} at {rate:,} events/s"
+        what = labelled(name, f"p{share * 100:g} at {rate:,} events/s")
         row.compare(what, "ms", mean, {"idle": mean_idle}, [verdict] if name == OURS else [])
     verdict = Verdict(">= 0.95", kept, kept >= 0.95)
-    what = f"{name}: share of {rate:,} events/s that the writer kept"
+    what = labelled(name, f"share of {rate:,} events/s that the producer achieved")
     row.compare(what, "", kept, {}, [verdict] if name == OURS else [])
 
 

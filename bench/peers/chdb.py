@@ -5,7 +5,7 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import ClassVar
 
-from bench.peers.base import NO_LIMIT_S, MissingError, Rows, Terms, tree_bytes
+from bench.peers.base import NO_LIMIT_S, MissingError, Rows, Terms
 from bench.queries import questions
 
 _SORTED = (
@@ -97,10 +97,6 @@ class ChDb:
     def close(self) -> None:
         """Closes the session."""
         self._session.close()
-
-    def files_bytes(self) -> int:
-        """All files, merged parts included."""
-        return tree_bytes(self._folder)
 
     def _insert(self, table: str, documents: Sequence[bytes]) -> None:
         text = b"\n".join(documents).decode()

@@ -12,7 +12,7 @@ from bench import figures
 from bench.harness import clients, echo
 from bench.harness.alder import AUTH, MERGED_S, SEAL_ROWS, Alder, await_settled
 from bench.harness.clients import Outcome
-from bench.harness.memory import Peak
+from bench.harness.memory import Peak, tree_rss_bytes
 from bench.harness.versions import OTHER, OURS, versions
 from bench.queries import dashboards, questions
 from bench.report import Row, Verdict, at_least, at_most
@@ -57,7 +57,7 @@ def panels(world: World) -> Row:
     path = _statements(world)
     seconds = world.options.clients_s
     pid = world.alder.pid
-    before = psutil.Process(pid).memory_info().rss / (1 << 30)
+    before = tree_rss_bytes(psutil.Process(pid), proportional=False) / (1 << 30)
     with Peak(pid) as peak:
         outcome = clients.closed(world.alder.target, path, seconds, CLIENTS, seconds)
     _errors(row, outcome)
@@ -67,7 +67,8 @@ def panels(world: World) -> Row:
     row.compare("p99", "ms", p99, {"p50": p50}, [at_most("<= 5 x p50", p99, p50, 5)])
     used = peak.rss_bytes / (1 << 30)
     verdict = Verdict(f"<= {RSS_GIB_MAX} GiB", used / RSS_GIB_MAX, used <= RSS_GIB_MAX)
-    row.compare("peak memory", "GiB", used, {"server before": before}, [verdict])
+    row.compare("peak memory", "GiB", used, {"before the queries": before}, [verdict])
+    row.notes.append("memory is the RSS of all server processes; shared pages count in each one")
     return row
 
 
@@ -111,43 +112,48 @@ def overload(world: World) -> Row:
     return row
 
 
-def beside_other_version(world: World) -> Row:
-    """L6: the work of A4 and A5 in turns with another version, and the memory of all processes."""
-    row = Row("L6", f"dashboards by {CLIENTS} clients, overload, and memory")
+def shared_memory(world: World) -> Row:
+    """L6: the server's peak memory, counting pages that its processes share only once.
+
+    With ``--beside``, it also compares the throughput of both versions on the workloads of A4
+    and A5.
+    """
+    events = world.options.events
+    row = Row("L6", f"peak memory: load {events:,} events, then dashboards from {CLIENTS} clients")
     path, seconds = _statements(world), world.options.clients_s / 3
     with versions(world) as servers:
-        memory, rates = {}, dict.fromkeys(servers, 0.0)
+        memory = {}
         for name, alder in servers.items():
             with Peak(alder.pid, proportional=True) as peak:
-                alder.load_file(world.file, world.options.events, COLLECTION)
-                clients.closed(alder.target, path, seconds, CLIENTS, _PATIENT_S)
+                alder.load_file(world.file, events, COLLECTION)
+                _errors(row, clients.closed(alder.target, path, seconds, CLIENTS, _PATIENT_S))
             memory[name] = peak.rss_bytes / 1e9
-        for name, alder in [*servers.items()] * 3:
-            outcome = clients.closed(alder.target, path, seconds, CLIENTS, _PATIENT_S)
-            _errors(row, outcome)
-            rates[name] += outcome.rate / 3
-        for factor, least in ((2, 0.9), (4, 0.8)):
-            shares = {}
-            for name, alder in servers.items():
-                rate = rates[name] * factor
-                shares[name] = (
-                    clients.paced(alder.target, path, seconds, rate, ANSWER_S_MAX).rate
-                    / rates[name]
-                )
-            ours = shares.pop(OURS)
-            verdict = Verdict(f">= {least:g}", ours, ours >= least)
-            row.compare(
-                f"share of the most that is answered at {factor} x", "", ours, shares, [verdict]
-            )
-    for what, unit, found, judge, target, limit in (
-        ("answers per second", "1/s", rates, at_least, ">= 1.5 x", 1.5),
-        ("peak memory of load and dashboards (PSS)", "GB", memory, at_most, "<= 1.3 x", 1.3),
-    ):
-        ours = found.pop(OURS)
-        row.compare(
-            what, unit, ours, found, [judge(target, ours, found[OTHER], limit)] if found else []
-        )
+        ours = memory.pop(OURS)
+        verdicts = [at_most("<= 1.3 x", ours, memory[OTHER], 1.3)] if memory else []
+        row.compare("all server processes (PSS)", "GB", ours, memory, verdicts)
+        if OTHER in servers:
+            _compare_throughput(row, servers, path, seconds)
+    row.notes.append("PSS counts shared pages once; B11 and A4 count them in each process")
     return row
+
+
+def _compare_throughput(row: Row, servers: Mapping[str, Alder], path: Path, seconds: float) -> None:
+    rates = dict.fromkeys(servers, 0.0)
+    for name, alder in [*servers.items()] * 3:
+        outcome = clients.closed(alder.target, path, seconds, CLIENTS, _PATIENT_S)
+        _errors(row, outcome)
+        rates[name] += outcome.rate / 3
+    for factor, least in ((2, 0.9), (4, 0.8)):
+        shares = {}
+        for name, alder in servers.items():
+            outcome = clients.paced(alder.target, path, seconds, rates[name] * factor, ANSWER_S_MAX)
+            shares[name] = outcome.rate / rates[name]
+        ours = shares.pop(OURS)
+        verdict = Verdict(f">= {least:g}", ours, ours >= least)
+        row.compare(f"share of peak throughput at {factor} x load", "", ours, shares, [verdict])
+    ours = rates.pop(OURS)
+    verdicts = [at_least(">= 1.5 x", ours, rates[OTHER], 1.5)]
+    row.compare("throughput", "queries/s", ours, rates, verdicts)
 
 
 def authenticated(world: World) -> Row:

@@ -10,11 +10,10 @@ import orjson
 import pyarrow.parquet as pq
 import pytest
 
-from bench import figures, options, page, report
+from bench import figures, options, page, report, run
 from bench.generators import evolving, files, jsonbench, rockbench, ssb, strings, typed
 from bench.harness import clients, pace
 from bench.harness.server import server
-from bench.live import derived
 from bench.queries import dashboards, questions
 
 EVENTS = 40_000
@@ -128,11 +127,11 @@ def test_interleaving_rotates_systems_and_samples_each_equally() -> None:
 
     names = {"a": system("a"), "b": system("b"), "c": system("c")}
     runs = figures.interleaved(names, list(range(6)), budget_s=1e9, warm_up=False)
-    assert [len(run.samples_s) for run in runs.values()] == [6, 6, 6]
+    assert [len(one.samples_s) for one in runs.values()] == [6, 6, 6]
     assert order[:6] == ["a", "b", "c", "b", "c", "a"]
     assert [answer[:2] for answer in runs["b"].answers] == [("b", task) for task in range(6)]
     runs = figures.interleaved(names, list(range(6)), budget_s=0.0, warm_up=True)
-    assert [len(run.samples_s) for run in runs.values()] == [figures.RUNS_MIN] * 3
+    assert [len(one.samples_s) for one in runs.values()] == [figures.RUNS_MIN] * 3
 
 
 def test_a_target_without_its_peer_is_an_error_in_the_table() -> None:
@@ -162,14 +161,16 @@ def test_flags_override_the_short_run() -> None:
     assert given.options.runs == options.SHORT.runs
 
 
-def test_a_derived_row_runs_its_source_row_and_judges_its_figures() -> None:
-    assert options.parse(["--only", "L8"]).rows == ("B6", "L8")
-    search = report.Row("B6", "terms")
-    search.compare("count, 1 terms, p50", "ms", 4.0, {"gRPC echo": 1, "chdb": 8, "opensearch": 5})
-    row = derived.selective_terms({"B6": search})
-    (line,) = row.lines
-    assert [(one.value, one.met) for one in line.verdicts] == [(4, False), (0.5, True), (0.8, True)]
-    assert len(row.errors) == 4
+def test_only_a_full_run_of_this_checkout_saves_results_by_default() -> None:
+    assert options.parse([]).results == options.RESULTS
+    assert options.parse(["--short"]).results is None
+    assert options.parse(["--beside", "other"]).results is None
+    assert options.parse(["--beside", "other", "--results", "here"]).results == Path("here")
+
+
+def test_every_row_has_a_function_and_one_result_file() -> None:
+    assert sorted(run.ORDER) == sorted(options.ROWS)
+    assert sorted(path.stem.upper() for path in options.RESULTS.glob("*.json")) == sorted(run.ORDER)
 
 
 def test_events_continue_where_the_file_ends(tmp_path: Path) -> None:
