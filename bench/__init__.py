@@ -1,1 +1,1 @@
-"""Benchmarks and the demonstration; run through `make bench` and `make demo`."""
+"""Benchmarks and the demo. Run them with `make bench` and `make demo`."""

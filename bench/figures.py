@@ -1,4 +1,4 @@
-"""Statistics of the bench: percentiles over all samples, means of ratios, systems run in turns."""
+"""Benchmark statistics: percentiles, geometric means, and interleaved timing of systems."""
 
 import math
 import time
@@ -12,7 +12,7 @@ T = TypeVar("T")
 
 
 def percentile(samples: Sequence[float], share: float) -> float:
-    """The smallest sample that at least ``share`` (0..1) of all are not above: nearest rank.
+    """The nearest-rank percentile, for ``share`` between 0 and 1.
 
     Raises ValueError without samples.
     """
@@ -33,7 +33,7 @@ def geometric_mean(values: Sequence[float]) -> float:
 
 
 def timed_s(run: Callable[[], T]) -> tuple[float, T]:
-    """Wall time of one call in seconds, and what it returned."""
+    """Calls ``run`` and returns the elapsed seconds and its result."""
     begun = time.perf_counter()
     result = run()
     return time.perf_counter() - begun, result
@@ -41,7 +41,7 @@ def timed_s(run: Callable[[], T]) -> tuple[float, T]:
 
 @dataclass(slots=True)
 class Run(Generic[T]):
-    """One system's samples of one piece of work: seconds, and the answers in the same order."""
+    """One system's timings in seconds, and the results of the same calls."""
 
     samples_s: list[float]
     answers: list[T]
@@ -55,7 +55,7 @@ class Run(Generic[T]):
 def repeated(
     over: Callable[[], bool], tasks: Sequence[K], work: Callable[[K], T]
 ) -> dict[K, Run[T]]:
-    """Does the tasks in turns, every one equally often and at least once, until it is over."""
+    """Cycles through all tasks until ``over()`` is true, completing at least one round."""
     runs: dict[K, Run[T]] = {task: Run([], []) for task in tasks}
     while not over() or not all(run.samples_s for run in runs.values()):
         for task, run in runs.items():
@@ -68,11 +68,11 @@ def repeated(
 def interleaved(
     systems: Mapping[str, Callable[[K], T]], tasks: Sequence[K], budget_s: float, warm_up: bool
 ) -> dict[str, Run[T]]:
-    """Every system does every task, in turns, so that what disturbs one disturbs all.
+    """Runs every task on every system in turn, so that machine noise affects all equally.
 
-    A system whose samples took ``budget_s`` together does no further task after its first
-    ``RUNS_MIN``: the slow ones give fewer samples, never the fast ones. With ``warm_up`` each does
-    the first task once before, unmeasured. The order of the systems changes with every task.
+    A system stops once it has ``RUNS_MIN`` samples and has used ``budget_s``, so only slow systems
+    get fewer samples. With ``warm_up``, each system first runs the first task once, untimed. The
+    order of the systems rotates with every task.
     """
     runs: dict[str, Run[T]] = {name: Run([], []) for name in systems}
     if warm_up:

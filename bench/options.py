@@ -1,4 +1,4 @@
-"""The command line of `python -m bench.run`: which rows run, with which peers, and how large."""
+"""Options of `python -m bench.run`: the rows to run, the peers, and the data sizes."""
 
 import argparse
 from collections.abc import Sequence
@@ -19,50 +19,50 @@ ROWS: Final = (
 
 
 def _size(default: T, meaning: str) -> T:
-    """A field of :class:`Options`, with the help of its flag."""
+    """Defines a field of :class:`Options` with the help text of its flag."""
     made: T = field(default=default, metadata={"help": meaning})
     return made
 
 
 @dataclass(frozen=True, slots=True)
 class Options:
-    """How large a run is: each field is a flag, and its default that of a full run."""
+    """The sizes and durations of a run. Each field is a flag; the defaults give a full run."""
 
-    events: int = _size(1_000_000, "events of JSONBench for most rows, and for what T5 appends")
-    search_events: int = _size(10_000_000, "events of JSONBench for B6 and L5")
-    start_events: int = _size(5_000_000, "events of JSONBench for L10")
+    events: int = _size(1_000_000, "JSONBench events in most rows, and rows appended in T5")
+    search_events: int = _size(10_000_000, "JSONBench events for B6 and L5")
+    start_events: int = _size(5_000_000, "JSONBench events for L10")
     query_processes: int = _size(
-        -1, "query processes of our servers; -1 for as many as `alder serve` takes by itself"
+        -1, "query processes of each Alder server; -1 uses the default of `alder serve`"
     )
     load_rounds: int = _size(
-        2, "loads of ours and of chdb in B1; other peers load once; and rounds of T1 and T5"
+        2, "loads by Alder and chdb in B1 (other peers load once), and rounds of T1 and T5"
     )
     peer_load_s: float = _size(
         180.0,
-        "time for the load of a peer that indexes every field in B6; then it has the first events",
+        "seconds after which a peer that indexes every field stops loading in B6",
     )
     runs: int = _size(11, "runs of each query of B3, B8 and A3")
-    cold_runs: int = _size(3, "restarts per query and system in B5, and starts in L10")
+    cold_runs: int = _size(3, "restarts per query and system in B5, and restarts in L10")
     budget_s: float = _size(
-        5.0, "time that one system may spend on one query before it gets fewer runs"
+        5.0, "seconds that a system may spend on one query before its remaining runs are skipped"
     )
-    slot_s: float = _size(10.0, "one uninterrupted stretch of ingest in B4 and B10; three each")
-    stream_s: float = _size(60.0, "ingest at 2,000 documents/s in B2")
-    peer_stream_s: float = _size(10.0, "the same for each peer")
-    step_s: float = _size(8.0, "one step of the search for the highest rate in B2")
-    searches: int = _size(40, "conditions per number of terms in B6")
-    lookups: int = _size(1000, "documents asked one at a time in B7")
+    slot_s: float = _size(10.0, "seconds of each of the three ingest periods in B4 and B10")
+    stream_s: float = _size(60.0, "seconds of ingest into Alder at 2,000 documents/s in B2")
+    peer_stream_s: float = _size(10.0, "seconds of ingest into each peer in B2")
+    step_s: float = _size(8.0, "seconds per step of the search for the highest rate in B2")
+    searches: int = _size(40, "different filters for each number of terms in B6")
+    lookups: int = _size(1000, "single-document lookups in B7")
     cluster_by: str = _size(
-        "", "paths, as in kind,did, that our segments are ordered by in all rows but B6 and B8"
+        "", "paths to sort the shared JSONBench collection by, such as kind,did"
     )
     ssb_scale: float = _size(1.0, "scale factor of B8: 6 million rows at 1")
-    tpch_scale: float = _size(0.1, "scale factor of A3: 600,000 lines of orders at 0.1")
+    tpch_scale: float = _size(0.1, "scale factor of A3: 600,000 line items at 0.1")
     groups: int = _size(1_000_000, "distinct values in A2, which has four times as many rows")
-    upsert_keys: int = _size(1_000_000, "keys in T3, and as many upserts")
-    parquet_events: int = _size(10_000_000, "events of JSONBench in the Parquet file of T5")
-    live_s: float = _size(60.0, "questions at each rate of L1, and beside L4")
+    upsert_keys: int = _size(1_000_000, "number of keys, and of upserts, in T3")
+    parquet_events: int = _size(10_000_000, "JSONBench events in the Parquet file of T5")
+    live_s: float = _size(60.0, "seconds per rate in L1; also sets the duration of L3, L4 and L9")
     collections: int = _size(1_000, "collections in L9")
-    clients_s: float = _size(60.0, "time that the clients of A4 ask; A5 and A7 take about as long")
+    clients_s: float = _size(60.0, "seconds of queries in A4; also scales A5, A7 and L6")
 
 
 SHORT: Final = Options(
@@ -89,12 +89,12 @@ SHORT: Final = Options(
     collections=40,
     clients_s=3.0,
 )
-"""A few minutes, to see that everything works; its figures mean nothing."""
+"""Sizes for a smoke test that takes a few minutes. Its figures are meaningless."""
 
 
 @dataclass(frozen=True, slots=True)
 class Arguments:
-    """The command line."""
+    """The parsed command line."""
 
     options: Options
     rows: tuple[str, ...]
@@ -105,28 +105,28 @@ class Arguments:
 
 
 def parse(arguments: Sequence[str] | None = None) -> Arguments:
-    """Reads the command line; a flag wins over --short."""
+    """Parses the command line. Explicit flags override --short."""
     parser = argparse.ArgumentParser(
         prog="python -m bench.run",
-        description="Measures Alder beside other systems, row by row of one table.",
+        description="Benchmarks Alder against other systems (peers). Each benchmark is one row.",
         epilog="bench/results/README.md says what each row measures.",
     )
     parser.add_argument(
-        "--only", default=",".join(ROWS), metavar="ROWS", help="rows to run, as in B3,B6"
+        "--only", default=",".join(ROWS), metavar="ROWS", help="rows to run, such as B3,B6"
     )
     parser.add_argument(
         "--short",
         action="store_true",
-        help="small sizes, to see in a few minutes that everything works; figures mean nothing",
+        help="run a smoke test with small sizes; its figures are meaningless",
     )
     parser.add_argument(
-        "--peers", default=",".join(KINDS), help=f"systems to compare with, of {', '.join(KINDS)}"
+        "--peers", default=",".join(KINDS), help=f"systems to compare with: {', '.join(KINDS)}"
     )
     parser.add_argument(
         "--beside",
         type=Path,
         metavar="CHECKOUT",
-        help="another version to compare with in the rows L, with an environment in its .venv",
+        help="another checkout, with its own .venv, to compare with in the L rows except L5, L9",
     )
     parser.add_argument("--scratch", type=Path, help="keep generated files in this directory")
     for size in fields(Options):
@@ -139,15 +139,15 @@ def parse(arguments: Sequence[str] | None = None) -> Arguments:
     parser.add_argument(
         "--results",
         type=Path,
-        help="folder for each row's JSON (bench/results; nowhere with --short)",
+        help="directory for the results (bench/results; not saved with --short or --beside)",
     )
     given = parser.parse_args(arguments)
     chosen = tuple(name.strip().upper() for name in given.only.split(","))
     if unknown := sorted(set(chosen) - set(ROWS)):
-        parser.error(f"there is no row {', '.join(unknown)}; there are {', '.join(ROWS)}")
+        parser.error(f"unknown row {', '.join(unknown)}; choose from {', '.join(ROWS)}")
     peers = tuple(name.strip() for name in given.peers.split(","))
     if unknown := sorted(set(peers) - set(KINDS)):
-        parser.error(f"there is no peer {', '.join(unknown)}; there are {', '.join(KINDS)}")
+        parser.error(f"unknown peer {', '.join(unknown)}; choose from {', '.join(KINDS)}")
     sizes = {size.name: getattr(given, size.name) for size in fields(Options)}
     changes = {name: value for name, value in sizes.items() if value is not None}
     options = replace(SHORT if given.short else Options(), **changes)

@@ -1,7 +1,7 @@
-"""Writes the saved results as one page, `bench/results/README.md`.
+"""Renders the saved results as `bench/results/README.md`.
 
-The page holds nothing that the JSON files beside it don't hold, so it is never edited by hand; a
-test compares the two.
+The page is generated from the JSON files in that directory. Don't edit it by hand: a test checks
+that it matches them.
 """
 
 import json
@@ -15,19 +15,19 @@ from bench.report import Line, Row, Verdict, cells
 
 NAME: Final = "README.md"
 _HEAD: Final = """\
-# Results of the bench
+# Benchmark results
 
-Written by `make bench`, as are the JSON files beside it, one per row of the table: figures, ratios
-against the targets, machine, versions and command. All figures of a row come from one run; ours are
-measured through gRPC, from a client in a process of its own. See
-[docs/performance.md](../../docs/performance.md) for how to measure.
+`make bench` writes this page, and one JSON file for each benchmark (a *row*) with its figures,
+machine, versions and command. All figures of a row come from one run. Alder is measured through
+gRPC, from a client in another process. *Partials* are the cached partial results of sealed
+segments. [Performance](../../docs/performance.md) explains where the time goes and how to measure.
 """
-_COLUMNS: Final = ("measure", "ours", "beside", "target", "ratio", "")
+_COLUMNS: Final = ("measure", "Alder", "compared with", "target", "ratio", "")
 
 
 @dataclass(frozen=True, slots=True)
 class Saved:
-    """A row as it was saved, and the run that it is of."""
+    """A saved row, with details of the run that produced it."""
 
     row: Row
     finished: str
@@ -37,18 +37,18 @@ class Saved:
 
 
 def saved(folder: Path) -> list[Saved]:
-    """The rows whose files are there, in the order of the table."""
+    """Loads the rows that have a result file, in page order."""
     paths = [folder / f"{name.lower()}.json" for name in ROWS]
     return [_read(path) for path in paths if path.exists()]
 
 
 def page(rows: Sequence[Saved]) -> str:
-    """The page, in Markdown."""
+    """Renders the rows as Markdown."""
     return "\n".join([_HEAD, *(_section(one) for one in rows)])
 
 
 def write(folder: Path) -> None:
-    """Writes the page of a folder's results into it."""
+    """Writes the results page into the folder that holds the result files."""
     (folder / NAME).write_text(page(saved(folder)))
 
 

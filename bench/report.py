@@ -1,7 +1,7 @@
-"""The result of a row of the bench: its figures, printed as a table and saved as JSON.
+"""The results of a benchmark row, printed as a table and saved as JSON.
 
-Every comparison is a ratio of two figures of one run. A row that failed, a peer that could not run
-and an answer that differed are part of the report, never left out.
+Every comparison is a ratio of two figures from the same run. The report always includes failed
+rows, peers that could not run, and wrong results.
 """
 
 import json
@@ -27,12 +27,12 @@ _PACKAGES: Final = (
 
 _WORDS: Final[Mapping[bool | None, str]] = {True: "met", False: "missed", None: "reported"}
 _COLOURED: Final = {**_WORDS, True: "[green]met", False: "[red]missed"}
-_UNCOMPARED: Final = "targets are missing whose peer did not take part"
+_UNCOMPARED: Final = "some targets were not checked because their peer did not run"
 
 
 @dataclass(frozen=True, slots=True)
 class Verdict:
-    """A figure against its target; ``met`` is None where the target only asks for a report."""
+    """A figure compared with its target. ``met`` is None if the figure is only reported."""
 
     target: str
     value: float
@@ -41,7 +41,7 @@ class Verdict:
 
 @dataclass(frozen=True, slots=True)
 class Line:
-    """One measure: ours, each peer's, and what the targets say of it."""
+    """One measurement: Alder's value, each peer's value, and the verdicts on its targets."""
 
     what: str
     unit: str
@@ -52,7 +52,11 @@ class Line:
 
 @dataclass(slots=True)
 class Row:
-    """A row of the table: B1 and on of the leaf, A1 of the aggregator, T1 of the tailer."""
+    """The results of one benchmark.
+
+    The name gives the area: B for the leaf, A for the aggregator, T for the tailer and L for live
+    load.
+    """
 
     name: str
     work: str
@@ -68,29 +72,29 @@ class Row:
         peers: Mapping[str, float] | None = None,
         verdicts: Sequence[Verdict | None] = (),
     ) -> None:
-        """Adds a line; a verdict that could not be formed is an error, told once per row."""
+        """Adds a line. A verdict of None means that a peer is missing, which is an error."""
         found = [verdict for verdict in verdicts if verdict is not None]
         if len(found) < len(verdicts) and _UNCOMPARED not in self.errors:
             self.errors.append(_UNCOMPARED)
         self.lines.append(Line(what, unit, ours, dict(peers or {}), found))
 
     def differ(self, name: str, what: str, got: object, expected: object) -> None:
-        """Notes an answer that is not the expected one."""
-        self.errors.append(f"{name} answers {what} with {got!s:.200}, not {expected!s:.200}")
+        """Records an error for a system that returned a wrong result."""
+        self.errors.append(f"{name}: {what} returned {got!s:.200}, expected {expected!s:.200}")
 
 
 def at_most(target: str, ours: float, theirs: float | None, limit: float) -> Verdict | None:
-    """A verdict on ours / theirs, for figures of which less is better."""
+    """Checks that ours / theirs is at most ``limit``. Returns None if the peer has no figure."""
     return None if theirs is None else Verdict(target, ours / theirs, ours / theirs <= limit)
 
 
 def at_least(target: str, ours: float, theirs: float | None, limit: float) -> Verdict | None:
-    """A verdict on ours / theirs, for figures of which more is better."""
+    """Checks that ours / theirs is at least ``limit``. Returns None if the peer has no figure."""
     return None if theirs is None else Verdict(target, ours / theirs, ours / theirs >= limit)
 
 
 def machine() -> dict[str, object]:
-    """The machine, and the versions of what ran on it."""
+    """Describes the machine and the versions of the software on it."""
     versions = {"python": platform.python_version()}
     for name in _PACKAGES:
         try:
@@ -113,7 +117,7 @@ def machine() -> dict[str, object]:
 
 
 def save(folder: Path, row: Row, about: Mapping[str, object], seconds: float) -> None:
-    """Writes the row's file, as ``b1.json``."""
+    """Writes the row's result file, such as ``b1.json``."""
     folder.mkdir(parents=True, exist_ok=True)
     record = {
         **asdict(row),
@@ -127,15 +131,15 @@ def save(folder: Path, row: Row, about: Mapping[str, object], seconds: float) ->
 
 
 def show(rows: Sequence[Row], missing: Mapping[str, str], console: Console) -> None:
-    """Prints the table, then what is to be said about it."""
-    table = Table("", "measure", "ours", "peers", "target", "ratio", "", show_lines=True)
+    """Prints the results table, followed by missing peers, errors and notes."""
+    table = Table("", "measure", "Alder", "compared with", "target", "ratio", "", show_lines=True)
     for row in rows:
         table.add_row(row.name, f"[bold]{escape(row.work)}", "", "", "", "", "")
         for line in row.lines:
             table.add_row("", *cells(line, _COLOURED))
     console.print(table)
     for name, why in missing.items():
-        console.print(f"[bold yellow]{name} did not take part:[/] {escape(why)}")
+        console.print(f"[bold yellow]{name} did not run:[/] {escape(why)}")
     for row in rows:
         for error in row.errors:
             console.print(f"[bold red]{row.name}:[/] {escape(error)}")
@@ -144,9 +148,9 @@ def show(rows: Sequence[Row], missing: Mapping[str, str], console: Console) -> N
 
 
 def cells(line: Line, words: Mapping[bool | None, str] = _WORDS) -> list[str]:
-    """A line as texts: measure, ours, peers, targets, ratios, verdicts; a line for each of them.
+    """Formats a line as table cells: measure, Alder, peers, targets, ratios and verdicts.
 
-    ``words`` say whether a target is met.
+    ``words`` maps ``Verdict.met`` to its label.
     """
     ours = "" if line.ours is None else f"{_figure(line.ours)} {line.unit}".strip()
     peers = "\n".join(f"{name} {_figure(value)}" for name, value in line.peers.items())

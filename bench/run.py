@@ -1,8 +1,8 @@
-"""The bench: a table of what Alder does beside its peers, in one run on one machine.
+"""Runs the benchmarks that compare Alder with its peers on one machine.
 
-``python -m bench.run`` runs every row, ``--only B3,A1`` some, ``--short`` all with sizes that only
-show that they work. A full run's figures are written to `bench/results/` row by row; a row that
-fails is reported, and the others run.
+``python -m bench.run`` runs every row, ``--only B3,A1`` selects rows, and ``--short`` is a smoke
+test. A full run saves each row to `bench/results/` as it finishes. If a row fails, the failure is
+reported and the other rows still run.
 """
 
 import os
@@ -72,7 +72,7 @@ ORDER: Final[dict[str, Callable[[World], Row]]] = {
     "L9": collections.collections,
     "L10": restart.restart,
 }
-"""In the order in which they run: rows that change the collections come after those that don't."""
+"""The rows in run order. Rows that modify the shared collections follow those that only read."""
 
 
 def main() -> None:
@@ -98,8 +98,8 @@ def main() -> None:
 
 
 def run(world: World, name: str, about: Mapping[str, object], results: Path | None) -> Row:
-    """Runs a row and writes what it found; its failure becomes part of the row."""
-    world.say(f"[bold]{name} begins")
+    """Runs a row and saves its results. An exception is recorded as the row's error."""
+    world.say(f"[bold]{name} started")
     begun = time.monotonic()
     with ThreadPoolExecutor(1) as alone:
         work = alone.submit(ORDER[name], world)
@@ -111,7 +111,7 @@ def run(world: World, name: str, about: Mapping[str, object], results: Path | No
     seconds = time.monotonic() - begun
     if results is not None:
         report.save(results, row, about, seconds)
-    world.say(f"[bold]{name} ended after {seconds:.0f} s")
+    world.say(f"[bold]{name} finished after {seconds:.0f} s")
     return row
 
 

@@ -1,7 +1,7 @@
-"""What the rows of one run share: the scratch folder, files, our server and the peers, loaded once.
+"""State that the rows of a run share: directories, data files, the Alder server and the peers.
 
-Nothing is loaded before a row asks for it, so a run of one row costs that row alone. Whatever
-loads is timed, and B1, B9 and B11 report those loads.
+Data is loaded when a row first needs it, so running one row loads only that row's data. Every load
+is measured, and B1, B9 and B11 report on these loads.
 """
 
 import shutil
@@ -24,7 +24,7 @@ T = TypeVar("T")
 
 
 class World:
-    """One run of the bench."""
+    """The shared state of one benchmark run."""
 
     def __init__(
         self,
@@ -35,32 +35,32 @@ class World:
         invited: Collection[str],
         beside: Path | None = None,
     ) -> None:
-        """``files`` keeps what is generated, ``invited`` names the peers that take part.
+        """``files`` is the directory for generated data, and ``invited`` names the peers to run.
 
-        ``beside``: the checkout of another version that takes part in the rows of live load.
+        ``beside`` is another checkout of Alder to compare with in the live-load rows.
         """
         self.beside = None if beside is None else beside.resolve()
         self.options = options
         self.scratch = scratch
         self.console = console
         self.missing = {name: "left out by --peers" for name in KINDS if name not in invited}
-        """Peers that don't take part, with the reason."""
+        """The peers that don't run, each with the reason."""
         self.loads: list[Load] = []
-        """Our loads of the events from the file."""
+        """The measurements of each load of the events file into Alder."""
         self.peer_load_s: dict[str, list[float]] = {}
         self.log_rate: float | None = None
-        """Events per second that we took through the log, until visible."""
+        """Alder's maximum append throughput in events per second, until they are visible."""
         self.files = files
         self._begun = time.monotonic()
         self._alder: Alder | None = None
         self._peers: dict[str, Peer] = {}
 
     def say(self, text: str) -> None:
-        """Progress, with the time since the beginning."""
+        """Prints a progress message with the elapsed time."""
         self.console.print(f"[dim]{time.monotonic() - self._begun:7.1f} s[/]  {text}")
 
     def events(self, count: int) -> Path:
-        """The file of that many events of JSONBench."""
+        """Returns a file of ``count`` JSONBench events, generating it if needed."""
         path = self.files / f"jsonbench-{count}.jsonl"
         if not path.exists():
             self.say(f"writing {count:,} events")
@@ -74,18 +74,18 @@ class World:
 
     @property
     def alder(self) -> Alder:
-        """Our server with the events loaded from the file."""
+        """The shared Alder server. The events file is loaded on first use."""
         return self._alder or self.load_alder()
 
     def new_alder(self, folder: Path, *arguments: str) -> Alder:
-        """An empty server of this version."""
+        """Starts an empty server from this checkout."""
         processes = self.options.query_processes
         if processes >= 0:
             arguments += (f"--query-processes={processes}",)
         return Alder(folder, arguments=arguments)
 
     def load_alder(self) -> Alder:
-        """A fresh server in place of the one before, with the events."""
+        """Replaces the shared server with a new one, and loads the events."""
         if self._alder is not None:
             self._alder.stop()
             shutil.rmtree(self.scratch / "alder")
@@ -103,7 +103,7 @@ class World:
         return self._peers.get(name)
 
     def load_peer(self, name: str) -> None:
-        """A fresh peer in place of the one before, with the events."""
+        """Replaces a peer with a new instance, and loads the events."""
         folder = self.scratch / name.replace(" ", "-")
         if name in self._peers:
             self._peers.pop(name).close()
@@ -115,13 +115,13 @@ class World:
         loaded = peer.load(self.file)
         taken_s = time.perf_counter() - begun
         if loaded != self.options.events:
-            raise RuntimeError(f"{name} has {loaded} of {self.options.events} events")
+            raise RuntimeError(f"{name} loaded {loaded} of {self.options.events} events")
         self.peer_load_s.setdefault(name, []).append(taken_s)
         self._peers[name] = peer
         self.say(f"{name}: {loaded / taken_s:,.0f} events/s")
 
     def fresh_peer(self, name: str, folder: Path) -> Peer | None:
-        """An empty peer over a folder; None, with the reason kept, if it can't run here."""
+        """Starts an empty peer in a folder. If it can't run, records why and returns None."""
         if name in self.missing:
             return None
         folder.mkdir(parents=True)
@@ -133,7 +133,7 @@ class World:
             return None
 
     def reopened(self, name: str, work: Callable[[Path], T]) -> T:
-        """Closes a peer, does the work over its folder, and opens it again."""
+        """Closes a peer, calls ``work`` with its folder, and reopens the peer."""
         folder = self.scratch / name.replace(" ", "-")
         self._peers.pop(name).close()
         try:
@@ -142,21 +142,21 @@ class World:
             self._peers[name] = KINDS[name](folder)
 
     def more_parts(self, parts: int, events: int) -> list[Path]:
-        """Files of the events that follow those of :attr:`file`, each of so many."""
+        """Returns ``parts`` files of ``events`` events each, which continue :attr:`file`."""
         return [self.more_events(number * events, events) for number in range(parts)]
 
     def more_events(self, skipped: int, events: int) -> Path:
-        """A file of events that follow those of :attr:`file`, after so many others."""
+        """Returns a file of events that start ``skipped`` events after the end of :attr:`file`."""
         path = self.files / f"jsonbench-{self.options.events}-after-{skipped}-{events}.jsonl"
         return jsonbench.write_more(path, self.options.events, skipped, events)
 
     def peers(self, *names: str) -> Mapping[str, Peer]:
-        """Those of the named peers that can run here, loaded; all if none is named."""
+        """Loads and returns the named peers (by default all) that can run on this machine."""
         found = {name: self.peer(name) for name in names or KINDS}
         return {name: peer for name, peer in found.items() if peer is not None}
 
     def release_all(self) -> None:
-        """Ends ours and the peers, and frees their memory and files; who asks loads again."""
+        """Stops the shared server and peers and deletes their data. The next use reloads them."""
         for name in list(self._peers):
             self._peers.pop(name).close()
             shutil.rmtree(self.scratch / name.replace(" ", "-"))

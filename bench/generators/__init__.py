@@ -1,1 +1,1 @@
-"""The documents of the benchmarks: made here, to published shapes and counts, from one seed."""
+"""Deterministic generators of benchmark data, following published shapes and counts."""

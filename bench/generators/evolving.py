@@ -1,19 +1,20 @@
-"""Events whose fields and types change on the way, as those of a feed do that people work on."""
+"""Adds schema changes to a stream of events: new fields, and values of changing types."""
 
 from collections.abc import Sequence
 from typing import Final
 
 FIELD_ROWS: Final = 10_000
-"""After so many events comes a field that was never there; one event in a hundred has it."""
+"""A new field appears after every ``FIELD_ROWS`` events. One event in a hundred has it."""
 _NEW_EVERY: Final = 100
 _OTHER_TYPE_EVERY: Final = 1_000
 _VALUES: Final = (b"17", b"1.5", b'"text"', b"true", b'["a","b"]', b'{"deep":1,"er":{"x":"y"}}')
 
 
 def evolved(documents: Sequence[bytes], first: int = 0) -> list[bytes]:
-    """Events of JSONBench that begin with the one of number ``first``, as they become.
+    """Applies the schema changes to JSONBench events that are numbered from ``first``.
 
-    A new field has values of six types in turns; ``time_us`` is a string in one of a thousand.
+    The values of a new field cycle through six types. ``time_us`` becomes a string in one event out
+    of a thousand.
     """
     return [_evolved(document, first + place) for place, document in enumerate(documents)]
 

@@ -1,4 +1,4 @@
-"""Files of generated documents: made once per directory, in chunks, by several processes."""
+"""Writes generated documents to files in parallel chunks. Existing files are reused."""
 
 import multiprocessing
 import os
@@ -14,7 +14,7 @@ CHUNK_ROWS: Final = 100_000
 
 
 def lines(documents: pa.StringArray) -> bytes:
-    """The documents as JSON lines: each must end with its line feed already."""
+    """Concatenates the documents into JSON lines. Each must already end with a newline."""
     whole = pa.concat_arrays([documents])
     _, offsets, data = whole.buffers()
     first = int.from_bytes(memoryview(offsets)[:4], "little")
@@ -23,10 +23,10 @@ def lines(documents: pa.StringArray) -> bytes:
 
 
 def write(path: Path, rows: int, chunk: Callable[[int, int], bytes]) -> Path:
-    """Writes ``chunk(first row, rows)`` for every chunk, in order, unless the file is there.
+    """Writes ``chunk(first row, rows)`` for every chunk in order, unless the file exists.
 
-    ``chunk`` runs in processes of its own; its result may depend on its arguments alone, so the
-    number of processes can't change the file.
+    ``chunk`` runs in worker processes. Its result must depend only on its arguments, so that the
+    file is the same for any number of workers.
     """
     if path.exists():
         return path

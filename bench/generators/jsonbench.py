@@ -1,10 +1,9 @@
-"""Events in the shape of JSONBench: a social network's firehose, about 480 bytes each.
+"""Generates events like JSONBench's: a social network's event stream, about 480 bytes each.
 
-Shares of collections and operations, distinct people per collection, and the shape of records are
-those that JSONBench publishes of its data (github.com/ClickHouse/JSONBench, its query results): a
-`subject` is a string in some events and an object in others, deletions have no record, and events
-without a commit exist. Events come in the order of their time, and no two have the same time, so
-``time_us`` names an event.
+The shares of collections and operations, the distinct users per collection, and the record shapes
+follow JSONBench's published query results (github.com/ClickHouse/JSONBench). `subject` is a string
+in some events and an object in others, deletions have no record, and some events have no commit.
+Events are in time order with unique times, so ``time_us`` identifies an event.
 """
 
 from dataclasses import dataclass
@@ -21,7 +20,7 @@ from bench.generators.strings import Numbers, joined
 FIRST_EVENT_US: Final = 1_732_206_349_000_000
 INTERVAL_US: Final = 813
 _ACTIVITY_EXPONENT: Final = 2.5
-"""People are drawn as pool * u ** exponent: the larger, the more the most active ones do."""
+"""Users are drawn as pool * u ** exponent. A larger exponent gives more skew."""
 _SALT_PERSON: Final = 100
 _SALT_POST: Final = 200
 _SALT_CID: Final = 300
@@ -29,7 +28,7 @@ _SALT_CID: Final = 300
 
 @dataclass(frozen=True, slots=True)
 class Kind:
-    """A collection: events per million, share of creations, and people at 1M and 10M events."""
+    """Statistics of an event type: events per million, share of creates, users at 1M and 10M."""
 
     events: int
     create_share: float
@@ -58,12 +57,12 @@ _LANGUAGES: Final = {"en": 60, "ja": 14, "pt": 11, "de": 5, "es": 4, "ko": 2, "f
 
 
 def write(path: Path, events: int, seed: int = 1) -> Path:
-    """The file of that many events as JSON lines, made unless it is there."""
+    """Writes ``events`` events as JSON lines, unless the file exists."""
     return files.write(path, events, partial(chunk, events, seed))
 
 
 def write_more(path: Path, events: int, skipped: int, more: int, seed: int = 1) -> Path:
-    """A file of ``more`` events that follow those of :func:`write`, after ``skipped`` others."""
+    """Writes ``more`` events, starting ``skipped`` events after the end of :func:`write`'s file."""
     return files.write(path, more, partial(_later_chunk, events, seed, events + skipped))
 
 
@@ -93,7 +92,7 @@ def chunk(events: int, seed: int, first: int, rows: int) -> bytes:
 
 
 def people_pool(events: int, collection: str) -> int:
-    """How many people to draw from, for the published number of distinct ones to appear."""
+    """The size of the user pool that yields the published number of distinct users."""
     kind = KINDS[collection]
     one, ten = kind.people or (int(kind.events * 0.6) + 1, int(kind.events * 4.5) + 1)
     wanted = one * (events / 1e6) ** np.log10(ten / one)
@@ -103,7 +102,7 @@ def people_pool(events: int, collection: str) -> int:
 
 @cache
 def _pool_for(draws: float, distinct: float) -> int:
-    """The pool of which ``draws`` draws are expected to hit ``distinct`` members; by bisection."""
+    """Bisects for the pool size at which ``draws`` draws hit ``distinct`` members on average."""
     low, high = max(distinct, 2.0), max(distinct, 2.0) * 1e4
     grid = np.linspace(0, 1, 20_001)[1:] ** 4
     widths = np.diff(grid, prepend=0.0)
@@ -138,7 +137,7 @@ class _Events:
         return self._commits("create", joined('","record":', self._record(), ',"cid":"', cid))
 
     def others(self) -> pa.StringArray:
-        """Deletions, without a record; where there is no collection, events without a commit."""
+        """Deletes and updates without a record, or account events if there is no collection."""
         if self._collection:
             updated = self._collection == "app.bsky.actor.profile"
             return self._commits("update" if updated else "delete", "")
@@ -204,7 +203,7 @@ class _Events:
         return joined(head, ',"subject":"', self._people("app.bsky.feed.like"), '"}')
 
     def _post(self) -> pa.StringArray:
-        """The address of a post; some posts are liked again and again."""
+        """Generates references to posts, skewed so that popular posts recur."""
         pool = max(self._events // 3, 100)
         posts = (pool * self._rng.random(self._rows) ** 3).astype(np.int64)
         authors = (strings.mixed(posts, 5) % np.uint64(max(self._events // 10, 10))).astype(

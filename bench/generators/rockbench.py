@@ -1,9 +1,8 @@
-"""Documents in the shape of RockBench: about 1.2 kB with 46 values, nested, high in cardinality.
+"""Generates documents like RockBench's: about 1.2 kB, nested, with 46 high-cardinality values.
 
-The shape is that of github.com/rockset/rockbench, `generator/document.go`. Two differences: the
-identity is in ``id``, since ``_id`` is a name of its own in some systems, and what is sent is made
-from a pool of bodies, each sent under identities and times of its own, so that the generator never
-is what limits a rate.
+The shape follows `generator/document.go` in github.com/rockset/rockbench, with two differences. The
+key is ``id``, because some systems reserve ``_id``. Document bodies come from a pool and are reused
+with new ids and times, so that the generator is never the bottleneck.
 """
 
 import random
@@ -36,13 +35,13 @@ _BEGINNING: Final = datetime(2020, 1, 1, tzinfo=UTC)
 
 
 def bodies(count: int, seed: int = 1) -> list[bytes]:
-    """That many documents without their identity and times, open at the front."""
+    """Generates document bodies without the opening brace, the id and the timestamps."""
     rng = random.Random(seed)
     return [orjson.dumps(_document(rng))[1:] for _ in range(count)]
 
 
 def stamped(bodies: Sequence[bytes], first: int, count: int, time_us: int) -> list[bytes]:
-    """Documents number ``first`` and following, as of a time."""
+    """Completes ``count`` bodies with ids starting at ``first`` and the given timestamp."""
     head = b'{"id":"%%024d","_event_time":%d,"_ts":%d,' % (time_us, time_us)
     size = len(bodies)
     return [head % number + bodies[number % size] for number in range(first, first + count)]

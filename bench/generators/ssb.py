@@ -1,9 +1,9 @@
-"""The Star Schema Benchmark, flat: every line of an order with its customer, supplier and part.
+"""Generates the denormalized Star Schema Benchmark table, with one row per order line.
 
-Sizes and distributions are those of O'Neil, O'Neil, Chen, "Star Schema Benchmark" (2009): uniform
-draws, 6,000,000 lines, 30,000 customers, 2,000 suppliers and 200,000 parts at scale 1, orders from
-1992-01-01 to 1998-08-02. Columns are those of the flat table that ClickHouse's documentation asks
-the thirteen queries of, without the ones that no query reads and that are unique per line.
+Sizes and distributions follow O'Neil, O'Neil, Chen, "Star Schema Benchmark" (2009): uniform draws,
+6,000,000 lines, 30,000 customers, 2,000 suppliers and 200,000 parts at scale 1, and orders from
+1992-01-01 to 1998-08-02. The columns are those of the flat table in ClickHouse's documentation,
+except for columns that are unique per line and that no query reads.
 """
 
 from pathlib import Path
@@ -32,12 +32,12 @@ _COLORS: Final = ("almond", "azure", "beige", "black", "blue", "brown", "coral",
 
 
 def lines(scale: float) -> int:
-    """Rows at a scale."""
+    """The number of rows at a scale factor."""
     return round(LINES * scale)
 
 
 def write(path: Path, scale: float, seed: int = 1) -> Path:
-    """The Parquet file at a scale, made unless it is there."""
+    """Writes the Parquet file for a scale factor, unless it exists."""
     if path.exists():
         return path
     rng = np.random.default_rng(seed)
@@ -76,7 +76,7 @@ class _Dimensions:
         self._prices = rng.integers(90_000, 210_000, parts)
 
     def flat(self, rng: np.random.Generator, first: int, count: int) -> pa.Table:
-        """Lines ``first`` and following; an order has four."""
+        """Generates ``count`` order lines starting at ``first``. Each order has four lines."""
         numbers = np.arange(first, first + count)
         orders = numbers // 4
         orders_from = orders[0]
@@ -109,7 +109,7 @@ class _Dimensions:
 
 
 def _places(rng: np.random.Generator, count: int) -> dict[str, pa.StringArray]:
-    """City, nation and region of each customer or supplier: ten cities a nation."""
+    """Generates a city, nation and region per customer or supplier, with ten cities per nation."""
     pairs = [(nation, region) for region, nations in _NATIONS.items() for nation in nations]
     codes = rng.integers(0, len(pairs), count)
     digits = rng.integers(0, 10, count)

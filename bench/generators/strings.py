@@ -1,7 +1,7 @@
-"""Columns of text, made without a loop over rows.
+"""Vectorized generators of string columns.
 
-Everything here takes and gives whole columns (numpy in, Arrow strings out), so that ten million
-documents are a matter of a minute.
+The functions work on whole columns (numpy in, Arrow strings out), so generating ten million
+documents takes about a minute.
 """
 
 from typing import Final
@@ -19,7 +19,7 @@ _POOL_WORDS: Final = 400_000
 
 
 def fixed(codes: npt.NDArray[np.integer]) -> pa.StringArray:
-    """Strings of equal length; ``codes`` of shape (rows, length), each below 32."""
+    """Converts a (rows, length) array of letter codes below 32 to fixed-length strings."""
     rows, length = codes.shape
     data = pa.py_buffer(LETTERS[codes].tobytes())
     offsets = pa.py_buffer(np.arange(0, (rows + 1) * length, length, dtype=np.int32))
@@ -32,7 +32,7 @@ def random_words(rng: np.random.Generator, rows: int, length: int) -> pa.StringA
 
 
 def hashed_words(numbers: Numbers, length: int, salt: int) -> pa.StringArray:
-    """The identifier of each number: equal numbers give equal words, for ever."""
+    """Hashes each number to an identifier. The same number always gives the same identifier."""
     codes = np.empty((len(numbers), length), dtype=np.uint8)
     for start in range(0, length, 12):
         bits = mixed(numbers, salt + start)
@@ -68,24 +68,24 @@ def iso_times(times_us: Numbers) -> pa.StringArray:
 
 
 def decimals(numbers: Numbers) -> pa.StringArray:
-    """Numbers as their digits."""
+    """Formats numbers as decimal strings."""
     return pc.cast(pa.array(numbers), pa.string())
 
 
 def joined(*parts: pa.StringArray | str) -> pa.StringArray:
-    """The parts of each row one after the other; a plain string is the same in every row."""
+    """Concatenates the parts row by row. A plain string is repeated in every row."""
     return pc.binary_join_element_wise(*parts, "")
 
 
 def picked(rng: np.random.Generator, rows: int, choices: dict[str, float]) -> pa.StringArray:
-    """Each row one of the choices, by weight."""
+    """Picks a weighted random choice for each row."""
     weights = np.array(list(choices.values()))
     codes = rng.choice(len(choices), rows, p=weights / weights.sum())
     return pa.array(list(choices)).take(pa.array(codes))
 
 
 class Prose:
-    """Running text of made-up words, common ones common: word frequencies follow Zipf's law."""
+    """Generates text of invented words, whose frequencies follow Zipf's law."""
 
     def __init__(self, seed: int) -> None:
         rng = np.random.default_rng(seed)
@@ -103,7 +103,7 @@ class Prose:
     def texts(
         self, rng: np.random.Generator, rows: int, words_min: int, words_max: int
     ) -> pa.StringArray:
-        """A text per row, of so many words."""
+        """Generates one text per row, of ``words_min`` to ``words_max`` words."""
         words = rng.integers(words_min, words_max + 1, rows)
         first = rng.integers(0, len(self._ends) - words_max - 1, rows)
         starts, ends = self._ends[first] + 1, self._ends[first + words]

@@ -1,4 +1,4 @@
-"""TPC-H's tables as Parquet files, made by `tpchgen-cli`: dates and decimals typed."""
+"""Generates the TPC-H tables with `tpchgen-cli`, as Parquet with date and decimal types."""
 
 import shutil
 import subprocess
@@ -12,14 +12,14 @@ TABLES: Final = (
 
 
 def generator() -> str | None:
-    """The program that makes the tables; None where it isn't installed."""
+    """The path of `tpchgen-cli`, or None if it is not installed."""
     return shutil.which("tpchgen-cli", path=sysconfig.get_path("scripts")) or shutil.which(
         "tpchgen-cli"
     )
 
 
 def write(folder: Path, scale: float) -> dict[str, Path]:
-    """The files of all tables at a scale by their names, made unless the folder is there."""
+    """Returns each table's file by table name, generating them unless the folder exists."""
     if not folder.exists():
         program = generator()
         if program is None:

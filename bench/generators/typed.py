@@ -13,7 +13,7 @@ _BATCH_ROWS: Final = 50_000
 
 
 def write(events: Path, path: Path) -> Path:
-    """The Parquet file of a file of events with the types that DuckDB finds, unless it is there."""
+    """Converts an events file to Parquet with the types that DuckDB infers, unless it exists."""
     if not path.exists():
         unfinished = path.with_suffix(".unfinished")
         with duckdb.connect() as connection:
@@ -29,9 +29,9 @@ def write(events: Path, path: Path) -> Path:
 
 
 def write_lines(typed: Path, path: Path, rows: int) -> Path:
-    """The first rows of the Parquet file as JSON lines, unless the file is there.
+    """Writes the first ``rows`` rows of the Parquet file as JSON lines, unless that file exists.
 
-    Each is the document that the row becomes when it is read from Parquet.
+    Each line is the document that Alder creates when it reads the row from Parquet.
     """
     if not path.exists():
         unfinished = path.with_suffix(".unfinished")

@@ -1,1 +1,1 @@
-"""Starts, feeds and watches what is measured."""
+"""Starts the systems under test, generates load, and measures their resource usage."""

@@ -1,4 +1,4 @@
-"""Starts `alder serve` in a process of its own, loads it and asks it through gRPC."""
+"""Runs `alder serve` as a subprocess, loads data into it, and queries it through gRPC."""
 
 import time
 from collections.abc import Sequence
@@ -24,7 +24,7 @@ CATCH_UP_S_MAX: Final = 1800
 SETTLE_STEP_S: Final = 0.5
 SETTLED_S: Final = 2.5
 MERGED_S: Final = 15.0
-"""Longer than a leaf rests before it merges what else it would keep apart."""
+"""Longer than the idle time after which a leaf merges its remaining segments."""
 VISIBLE_STEP_S: Final = 0.05
 SEAL_ROWS: Final = 65_536
 SEAL_ROWS_MIN: Final = 1024
@@ -32,7 +32,7 @@ SEAL_ROWS_MIN: Final = 1024
 
 @dataclass(frozen=True, slots=True)
 class Load:
-    """How long a load took until all of it was visible, and until nothing was left to seal."""
+    """The time until a load was visible and until it was sealed, and its peak memory."""
 
     visible_s: float
     sealed_s: float
@@ -40,12 +40,12 @@ class Load:
 
 
 class Alder:
-    """One server with the collections that the rows load."""
+    """An Alder server under test. ``pid`` is the root of its process tree."""
 
     def __init__(
         self, folder: Path, checkout: Path | None = None, arguments: Sequence[str] = ()
     ) -> None:
-        """``checkout``: of another version, which runs instead of this one."""
+        """Starts the server, from ``checkout`` if that is given and else from this checkout."""
         self.data = folder / "alder"
         folder.mkdir(parents=True, exist_ok=True)
         self._server = Server(self.data, arguments, checkout)
@@ -56,25 +56,25 @@ class Alder:
         self.memoising = self.connection(memoised=True)
 
     def connection(self, *, memoised: bool) -> Connection:
-        """A connection of its own."""
+        """Opens a new connection, with the cache of partials on or off."""
         made = connect(self.target, timeout_s=CATCH_UP_S_MAX, token=self.token)
         if not memoised:
             made.execute("SET memoise_partials = false")
         return made
 
     def _new_token(self) -> str:
-        """That of a user, whose rights are checked as those of a node are not."""
+        """Creates a user's access token. Unlike the node secret, it incurs privilege checks."""
         with connect(self.target, token=read_secrets(self.data / SECRET_FILE)[0]) as node:
             return node.access.create_token("bench", roles=["admin"]).secret
 
     def restart(self) -> float:
-        """Stops and starts the server, which forgets all in memory. Seconds of the start."""
+        """Restarts all server processes, which empties their caches. Returns startup seconds."""
         self._server.stop()
         taken_s, self.pid = timed_s(self._server.start)
         return taken_s
 
     def processor_s(self) -> float:
-        """Processor time of all its processes so far, those that have ended included."""
+        """The CPU seconds used by all server processes, including those that have exited."""
         root, total = psutil.Process(self.pid), 0.0
         for process in (root, *root.children(recursive=True)):
             with suppress(psutil.NoSuchProcess):
@@ -85,7 +85,7 @@ class Alder:
     def load_file(
         self, path: Path, rows: int, collection: str, cluster_by: tuple[str, ...] = ()
     ) -> Load:
-        """Reads the file as a source, without a copy in the log; segments ordered by the paths."""
+        """Loads a file as a source, bypassing the log. ``cluster_by`` sorts the segments."""
         settings = CollectionSettings(cluster_by_paths=cluster_by)
         with Peak(self.pid) as peak:
             begun = time.perf_counter()
@@ -113,15 +113,15 @@ class Alder:
         return Load(visible_s, sealed_s, peak.rss_bytes)
 
     def ask(self, question: str) -> Rows:
-        """A question of JSONBench, every partial computed."""
+        """Runs a JSONBench query with the cache of partials off."""
         return questions.plain(self.plain.execute(questions.DUCKDB[question]).fetchall())
 
     def ask_memoised(self, question: str) -> Rows:
-        """The same, with partials of sealed segments from memory."""
+        """Runs a JSONBench query with the cache of partials on."""
         return questions.plain(self.memoising.execute(questions.DUCKDB[question]).fetchall())
 
     def count(self, collection: str, terms: Terms) -> int:
-        """How many documents match."""
+        """Counts the documents that match the terms."""
         sql = f"SELECT count(*) FROM {collection} WHERE {condition(terms)}"
         return self.plain.execute(sql, [value for _, value in terms]).fetchall()[0][0]
 
@@ -133,47 +133,47 @@ class Alder:
         return [row[0] for row in rows]
 
     def server_ms(self, collection: str, terms: Terms) -> float:
-        """What the trailer of a count says of planning, gathering and finishing."""
+        """Runs a count and returns the server-side milliseconds reported in its trailer."""
         sql = f"SELECT count(*) FROM {collection} WHERE {condition(terms)}"
         cursor = self.plain.execute(sql, [value for _, value in terms])
         cursor.fetchall()
         trailer = cursor.trailer
         if trailer is None:
-            raise RuntimeError("a result without its trailer")
+            raise RuntimeError("the query result has no trailer")
         return (trailer.plan_s + trailer.scatter_s + trailer.finish_s) * 1e3
 
     def leaf_bytes(self, collection: str) -> int:
-        """Bytes on disk of a collection in the leaves; the log is not counted."""
+        """The disk usage of a collection on the leaves, excluding the log."""
         return sum(tree_bytes(shards) for shards in self.data.glob(f"leaf-*/*-{collection}"))
 
     def files(self) -> list[Path]:
-        """Every file of the server."""
+        """Lists all files in the server's data directory."""
         return [path for path in self.data.rglob("*") if path.is_file()]
 
     def stop(self) -> None:
-        """Ends it."""
+        """Closes the connections and stops the server."""
         self.plain.close()
         self.memoising.close()
         self._server.stop()
 
 
 def await_rows(connection: Connection, collection: str, rows: int) -> None:
-    """Waits until a query counts so many rows."""
+    """Waits until the collection has exactly ``rows`` visible rows."""
     deadline = time.monotonic() + CATCH_UP_S_MAX
     sql = f"SELECT count(*) FROM {quote(collection)}"
     while time.monotonic() < deadline:
         if connection.execute(sql).fetchall() == [(rows,)]:
             return
         time.sleep(VISIBLE_STEP_S)
-    raise RuntimeError(f"{collection} does not reach {rows} rows")
+    raise RuntimeError(f"{collection} did not reach {rows} rows in {CATCH_UP_S_MAX} s")
 
 
 def await_settled(
     connection: Connection, collection: str, tail_rows_max: int, settled_s: float = SETTLED_S
 ) -> float:
-    """Waits until the live tail is below ``tail_rows_max`` and no change is seen any more.
+    """Waits until each live tail is below ``tail_rows_max`` and the shards stop changing.
 
-    Returns the seconds until the last change that it saw.
+    Returns the seconds until the last observed change.
     """
     begun = time.perf_counter()
     seen: list[object] = []
@@ -189,16 +189,16 @@ def await_settled(
         if stable and all(tail < tail_rows_max for _, tail, _ in state):
             return changed_s
         time.sleep(SETTLE_STEP_S)
-    raise RuntimeError(f"{collection} does not come to rest: {seen[-1]}")
+    raise RuntimeError(f"{collection} did not finish sealing and merging: {seen[-1]}")
 
 
 def condition(terms: Terms) -> str:
-    """The terms as SQL with a parameter each."""
+    """Formats the terms as a SQL condition with one parameter per term."""
     return " AND ".join(f"{'.'.join(map(quote, path.split('.')))} = ?" for path, _ in terms)
 
 
 def ids(collection: str, connection: Connection, rows: Sequence[int]) -> list[str]:
-    """The ``_id`` of rows of a collection that one file fed: a row's number is its offset."""
+    """Returns the ``_id`` of each row number, in a collection loaded from a single file."""
     sql = f"SELECT _source, _partition FROM {quote(collection)} LIMIT 1"
     [(source, partition)] = connection.execute(sql).fetchall()
     return [f"{source}/{partition}/{row}" for row in rows]

@@ -1,6 +1,7 @@
-"""A Kafka topic for a benchmark, at the cluster that ``KAFKA_BOOTSTRAP`` names or one of its own.
+"""Provides a Kafka topic for a benchmark.
 
-The broker is the script of `deploy/dev`, in a process beside the ones that are measured.
+It uses the cluster in ``KAFKA_BOOTSTRAP`` if that is set. Otherwise it starts a local broker with
+the script in `deploy/dev`.
 """
 
 import os
@@ -21,7 +22,7 @@ from bench.peers.base import MissingError
 BOOTSTRAP_VARIABLE: Final = "KAFKA_BOOTSTRAP"
 SCRIPT: Final = Path(__file__).parents[2] / "deploy" / "dev" / "kafka_broker.py"
 READY_S_MAX: Final = 400
-"""The first start fetches the broker."""
+"""The startup timeout is long because the first start downloads the broker."""
 STOP_S_MAX: Final = 30
 ANSWER_S_MAX: Final = 30
 FLUSH_S_MAX: Final = 300
@@ -30,7 +31,7 @@ _READY: Final = "kafka ready on "
 
 @contextmanager
 def broker(folder: Path) -> Iterator[str]:
-    """host:port of a cluster. Raises MissingError where there is none."""
+    """Yields the host:port of a Kafka cluster. Raises MissingError if none can be started."""
     named = os.environ.get(BOOTSTRAP_VARIABLE)
     if named:
         yield named
@@ -52,19 +53,19 @@ def broker(folder: Path) -> Iterator[str]:
 
 def _ready(process: "subprocess.Popen[str]", log: Path) -> str:
     if process.stdout is None:
-        raise AssertionError("its output is a pipe")
+        raise AssertionError("the broker's stdout must be a pipe")
     watchdog = threading.Timer(READY_S_MAX, process.kill)
     watchdog.start()
     line = process.stdout.readline()
     watchdog.cancel()
     if not line.startswith(_READY):
-        raise MissingError(f"no Kafka broker: {log.read_text()[-2000:]}")
+        raise MissingError(f"the Kafka broker did not start: {log.read_text()[-2000:]}")
     return line.removeprefix(_READY).strip()
 
 
 @contextmanager
 def topic(bootstrap: str, path: Path, partitions: int) -> Iterator[str]:
-    """The URL of a topic with the lines of a file, dealt to its partitions in turns."""
+    """Fills a temporary topic with a file's lines, round-robin by partition, and yields its URL."""
     admin = AdminClient({"bootstrap.servers": bootstrap})
     name = f"bench-{uuid.uuid4().hex[:12]}"
     wanted = NewTopic(name, partitions, 1, config={"retention.ms": "-1"})
@@ -96,4 +97,4 @@ def _produce(bootstrap: str, name: str, path: Path, partitions: int) -> None:
                 except BufferError:
                     producer.poll(1.0)
     if left := producer.flush(FLUSH_S_MAX):
-        raise RuntimeError(f"{left} events were not taken by the broker")
+        raise RuntimeError(f"{left} events were not delivered to the broker")

@@ -1,9 +1,9 @@
-"""Many clients in a process of their own: each asks as soon as it was answered, or all at a rate.
+"""A query load generator that runs in its own process, as a closed or an open loop.
 
-Arguments: file of statements (one JSON text per line), server, seconds, deadline of a call in
-seconds, ``closed`` and the number of clients or ``open`` and queries per second. In an open loop a
-query is sent when it is due, whatever became of those before it (no coordinated omission). Prints
-one JSON object: milliseconds per call by outcome, and the messages of failures.
+Its arguments are a file of statements (one JSON string per line), the server address, the duration
+and the request deadline in seconds, and either ``closed`` with a number of clients or ``open`` with
+queries per second. The open loop sends each query on schedule, without waiting for earlier ones,
+which avoids coordinated omission. It prints an :class:`Outcome` as JSON.
 """
 
 import asyncio
@@ -37,10 +37,10 @@ _DROPPED: Final = grpc.StatusCode.CANCELLED
 
 @dataclass(slots=True)
 class Outcome:
-    """What became of the calls: milliseconds of each, by outcome.
+    """The latency of each request in milliseconds, grouped by outcome.
 
-    A dropped one got no answer of the server's own, because gRPC had too many that were not heard
-    yet. ``seconds`` is how long calls were begun.
+    A dropped request was cancelled by gRPC before it reached the server's handlers, because too
+    many were pending. ``seconds`` is the period during which requests were sent.
     """
 
     seconds: float
@@ -52,24 +52,24 @@ class Outcome:
 
     @property
     def rate(self) -> float:
-        """Answers per second."""
+        """Successful queries per second."""
         return len(self.answered_ms) / self.seconds
 
 
 def closed(
     target: str, statements: Path, seconds: float, clients: int, limit_s: float, token: str = ""
 ) -> Outcome:
-    """So many clients, each of which asks again as soon as it was answered."""
+    """Runs a closed loop: each client sends its next query when the previous one returns."""
     return _run(target, statements, seconds, limit_s, "closed", clients, token)
 
 
 def paced(target: str, statements: Path, seconds: float, rate: float, limit_s: float) -> Outcome:
-    """Queries at an even rate per second; an answer after ``limit_s`` is a failure."""
+    """Runs an open loop at ``rate`` queries per second. Queries fail after ``limit_s``."""
     return _run(target, statements, seconds, limit_s, "open", rate)
 
 
 def write(path: Path, statements: Sequence[str]) -> Path:
-    """The file of statements."""
+    """Writes the statements in the format that the load generator reads."""
     path.write_text("".join(json.dumps(one) + "\n" for one in statements))
     return path
 
@@ -94,13 +94,13 @@ def _run(
         timeout=seconds + STOP_S_MAX,
     )
     if done.returncode:
-        raise RuntimeError(f"the clients failed: {done.stderr[-2000:]}")
+        raise RuntimeError(f"the load generator failed: {done.stderr[-2000:]}")
     told: Mapping[str, object] = json.loads(done.stdout)
     return Outcome(**told)
 
 
 class _Caller:
-    """Asks, and keeps what became of it."""
+    """Sends queries on one channel and records their outcomes."""
 
     def __init__(self, channel: grpc.aio.Channel, limit_s: float, outcome: Outcome) -> None:
         service = query_pb2.DESCRIPTOR.services_by_name["Query"]

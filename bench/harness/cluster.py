@@ -1,4 +1,4 @@
-"""A cluster of processes for a benchmark: a controller, leaves, a tailer, an aggregator."""
+"""Runs a benchmark cluster as processes: a controller, leaves, a tailer and an aggregator."""
 
 import socket
 import subprocess
@@ -15,7 +15,7 @@ STOP_S_MAX: Final = 30
 
 @contextmanager
 def cluster(folder: Path, leaves: int) -> Iterator[str]:
-    """The target of an aggregator over so many leaf processes, all ended afterwards."""
+    """Starts a cluster and yields its aggregator's address. Stops all nodes on exit."""
     folder.mkdir(parents=True, exist_ok=True)
     controller, target = _address(), _address()
     roles = [("controller", controller), *(("leaf", _address()) for _ in range(leaves))]
@@ -36,13 +36,13 @@ def cluster(folder: Path, leaves: int) -> Iterator[str]:
 
 
 def _started(role: str, config: Path) -> subprocess.Popen[str]:
-    """A process that is ready; the benchmark ends where it does not start."""
+    """Starts a node and waits until it is ready. Raises RuntimeError if it fails to start."""
     command = [sys.executable, "-m", "alder.cli.main", role, "--config", str(config)]
     log = config.with_suffix(".log")
     with log.open("a") as errors:
         process = subprocess.Popen(command, stdout=subprocess.PIPE, stderr=errors, text=True)
     if process.stdout is None:
-        raise AssertionError("its output is a pipe")
+        raise AssertionError("the node's stdout must be a pipe")
     watchdog = threading.Timer(READY_S_MAX, process.kill)
     watchdog.start()
     if " ready on " not in process.stdout.readline():

@@ -1,8 +1,8 @@
-"""Asks one question after a restart, with nothing of the data in the page cache.
+"""Runs one query after a restart, with the data evicted from the page cache.
 
-Only the files of the data leave the cache, not the programs': then nobody pays for reading his own
-code from the disk, and the figure needs no privileges. Run as a module this is an embedded peer's
-restart: a process that opens the peer over its folder, asks once, and prints the seconds and rows.
+Only data files are evicted, so no system pays for reading its own code from disk, and no root
+privileges are needed. Running this module simulates the restart of an embedded peer: a new process
+opens the peer's folder, runs one query, and prints the seconds and the rows.
 """
 
 import json
@@ -18,7 +18,7 @@ from bench.peers.kinds import KINDS
 
 
 def forget(files: Iterable[Path]) -> None:
-    """Drops the pages of the files from the page cache, after writing them."""
+    """Flushes the files to disk and evicts them from the page cache."""
     os.sync()
     for path in files:
         try:
@@ -37,11 +37,11 @@ def files(folder: Path) -> list[Path]:
 
 
 def ask_restarted(name: str, folder: Path, question: str) -> tuple[float, Rows]:
-    """An embedded peer's answer in a process of its own, and the seconds it took."""
+    """Runs a query on an embedded peer in a new process. Returns the seconds and the rows."""
     command = [sys.executable, "-m", "bench.harness.cold", name, str(folder), question]
     done = subprocess.run(command, capture_output=True, text=True, check=False)
     if done.returncode:
-        raise RuntimeError(f"{name} could not be asked after a restart: {done.stderr[-500:]}")
+        raise RuntimeError(f"the query on {name} failed after a restart: {done.stderr[-500:]}")
     answer = json.loads(done.stdout)
     return answer["seconds"], [tuple(row) for row in answer["rows"]]
 
@@ -49,7 +49,7 @@ def ask_restarted(name: str, folder: Path, question: str) -> tuple[float, Rows]:
 def _main(name: str, folder: Path, question: str) -> None:
     peer = KINDS[name](folder)
     if not isinstance(peer, Questions):
-        raise SystemExit(f"{name} answers no questions")
+        raise SystemExit(f"{name} does not support the JSONBench queries")
     forget(files(folder))
     seconds, rows = timed_s(lambda: peer.ask(question))
     peer.close()

@@ -1,7 +1,7 @@
-"""A gRPC server that returns the request: the least that any call can cost.
+"""A gRPC echo server, which measures the minimum cost of a call.
 
-Server and client are made as ours are (asyncio on uvloop, a blocking channel with the same
-options), so that a multiple of its time says what the work itself costs.
+The server and client are set up like Alder's (asyncio on uvloop, and a blocking channel with the
+same options), so any extra latency of Alder is due to its own work.
 """
 
 import asyncio
@@ -18,7 +18,7 @@ from alder.rpc.methods import CHANNEL_OPTIONS
 
 METHOD: Final = "/bench.Echo/Call"
 REQUEST: Final = bytes(200)
-"""As long as a small query."""
+"""A request about the size of a small query."""
 
 
 class Call(Protocol):
@@ -31,7 +31,7 @@ class Call(Protocol):
 
 @contextmanager
 def echo() -> Iterator[Call]:
-    """A running echo server, as the call of it."""
+    """Starts an echo server and yields a function that calls it."""
     command = [sys.executable, "-m", "bench.harness.echo"]
     process = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)
     assert process.stdin is not None

@@ -11,10 +11,10 @@ INTERVAL_S: Final = 0.1
 
 
 class Peak:
-    """Samples, as a context, the resident memory of a process and its children.
+    """A context manager that samples the resident memory of a process and its descendants.
 
-    Pages that processes share count for each of them, so the figure is an upper bound.
-    ``proportional`` divides them among those processes, which takes longer to find out.
+    By default it sums RSS, which counts shared pages in each process and so is an upper bound. With
+    ``proportional`` it sums PSS, which counts them once but is slower to read.
     """
 
     def __init__(self, pid: int, proportional: bool = False) -> None:
@@ -44,9 +44,9 @@ class Peak:
 
 
 def tree_rss_bytes(root: psutil.Process, proportional: bool) -> int:
-    """Resident bytes of a process and its children at this moment.
+    """The current resident bytes of a process and its descendants.
 
-    A child that has not begun its own program runs in its parent's memory, which counts once.
+    A child between vfork and exec uses its parent's memory, so it is skipped.
     """
     total = 0
     for process in (root, *root.children(recursive=True)):

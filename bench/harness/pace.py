@@ -1,7 +1,7 @@
-"""Sends batches at an even pace: one each tick, whatever became of the one before.
+"""Sends one batch per tick, without waiting for earlier batches.
 
-A latency counts from the moment at which its batch was due, so a system that falls behind shows
-it, instead of slowing the pace down (coordinated omission).
+Latency is measured from a batch's scheduled time. A system that falls behind therefore shows high
+latency instead of lowering the rate, which avoids coordinated omission.
 """
 
 import time
@@ -21,12 +21,11 @@ def paced(
     seconds: float,
     tick_s: float = TICK_S,
 ) -> tuple[list[float], int]:
-    """Sends batches of ``rate * tick_s`` documents for so long, from several threads.
+    """Sends batches of ``rate * tick_s`` documents for ``seconds``, from several threads.
 
-    ``made(first, count)`` gives the documents of a batch, ``send`` returns when they are visible.
-    Returns the latencies in seconds and the documents sent; a batch that is not through
-    ``DRAIN_S_MAX`` after the end counts with what it had waited until then. Raises what ``send``
-    raised.
+    ``made(first, count)`` creates a batch, and ``send`` returns when the batch is visible. Returns
+    the latencies in seconds and the number of documents sent. A batch that is still pending
+    ``DRAIN_S_MAX`` after the end counts with its wait so far. Errors from ``send`` propagate.
     """
     count = max(round(rate * tick_s), 1)
     ticks = max(round(seconds / tick_s), 1)
@@ -54,7 +53,7 @@ def paced(
 
 
 def wait_until(future: Future[float], deadline: float) -> bool:
-    """True if the future was done by then."""
+    """Waits for the future, and returns whether it finished before the deadline."""
     try:
         future.exception(max(deadline - time.perf_counter(), 0))
     except TimeoutError:

@@ -1,4 +1,4 @@
-"""A server of its own for a benchmark: `alder serve` on a free port of loopback."""
+"""Runs `alder serve` for a benchmark, on a free loopback port."""
 
 import os
 import socket
@@ -15,16 +15,16 @@ STOP_S_MAX: Final = 300
 
 
 def free_port() -> int:
-    """A port of loopback on which nobody listens now."""
+    """Returns a loopback port that is currently unused."""
     with socket.socket() as probe:
         probe.bind(("127.0.0.1", 0))
         return probe.getsockname()[1]
 
 
 class Server:
-    """A server over the directory ``data``; the same address each time it is started.
+    """A server on the directory ``data``, which keeps its address across restarts.
 
-    ``checkout``: of the version that runs, with its own environment; None for this one.
+    ``checkout`` is another checkout to run, with its own .venv. None runs this checkout.
     """
 
     def __init__(
@@ -39,7 +39,7 @@ class Server:
         self._process: subprocess.Popen[str] | None = None
 
     def start(self) -> int:
-        """Returns its process id once it is ready; ends the benchmark where it does not start."""
+        """Starts the server, waits until it is ready, and returns its root process id."""
         with self._log.open("a") as log:
             self._process = subprocess.Popen(
                 self._command,
@@ -58,7 +58,7 @@ class Server:
         return self._process.pid
 
     def stop(self) -> None:
-        """Drains it."""
+        """Stops the server gracefully. Its supervisor exits after all other processes."""
         if self._process is not None:
             self._process.terminate()
             try:
@@ -70,7 +70,7 @@ class Server:
 
 @contextmanager
 def server(data: Path, arguments: Sequence[str] = ()) -> Iterator[str]:
-    """The target of a server over the directory ``data``, drained at the end."""
+    """Starts a server on the directory ``data`` and yields its address. Stops it on exit."""
     running = Server(data, arguments)
     try:
         running.start()

@@ -1,4 +1,4 @@
-"""Servers of this version and of another one, which do the same work in turns."""
+"""Starts the servers for the live-load rows, which can compare two checkouts."""
 
 import shutil
 from collections.abc import Iterator, Mapping
@@ -19,7 +19,7 @@ def labelled(version: str, what: str) -> str:
 
 @contextmanager
 def versions(world: World) -> Iterator[Mapping[str, Alder]]:
-    """Fresh servers: this version, and the one beside it if there is one."""
+    """Yields empty servers by name: this checkout's, and the ``--beside`` checkout's if given."""
     world.release_all()
     folder = world.scratch / "live"
     running: dict[str, Alder] = {}

@@ -1,8 +1,8 @@
-"""A client that appends events at an even pace, in a process of its own beside the one that asks.
+"""A producer that appends events at a fixed rate, in a process separate from the query client.
 
-Arguments: server, collection, file, events per second. It reads the file, prints a line when it is
-ready, begins when it is told to by a line, and prints how many seconds the last batch came too late
-once the server has acknowledged all.
+Its arguments are the server, the collection, the file, and events per second. It reads the file,
+prints "ready", and waits for a line on stdin. After the last batch is acknowledged, it prints how
+many seconds it finished behind schedule.
 """
 
 import subprocess
@@ -18,7 +18,7 @@ STOP_S_MAX: Final = 300
 
 
 class Writer:
-    """A writer's process; :meth:`begin` starts the pace."""
+    """A producer process, which waits until :meth:`begin` is called."""
 
     def __init__(self, target: str, collection: str, path: Path, rate: float) -> None:
         command = [
@@ -35,23 +35,23 @@ class Writer:
         )
         assert self._process.stdout is not None
         if self._process.stdout.readline() != "ready\n":
-            raise RuntimeError("the writer did not start")
+            raise RuntimeError("the producer process did not start")
 
     def begin(self) -> None:
-        """Lets it write."""
+        """Starts appending."""
         assert self._process.stdin is not None
         self._process.stdin.write("go\n")
         self._process.stdin.flush()
 
     def over(self) -> bool:
-        """True once it has written all."""
+        """True once the producer has exited."""
         return self._process.poll() is not None
 
     def late_s(self) -> float:
-        """Waits for its end; how late its last batch was. Raises RuntimeError if it failed."""
+        """Waits for the producer, and returns its seconds behind schedule. Raises if it failed."""
         output, _ = self._process.communicate(timeout=STOP_S_MAX)
         if self._process.returncode:
-            raise RuntimeError("the writer failed")
+            raise RuntimeError("the producer process failed")
         return float(output)
 
 

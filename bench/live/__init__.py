@@ -1,1 +1,1 @@
-"""The rows L1 to L10: Alder under live load."""
+"""The L rows, which measure Alder under live load."""

@@ -26,7 +26,7 @@ _QUESTION: Final = f"SELECT Company, count(*) FROM {_ASKED} GROUP BY ALL"
 
 
 def collections(world: World) -> Row:
-    """L9: what idle collections cost. Another version takes no part."""
+    """L9: the cost of idle collections. ``--beside`` has no effect on the figures."""
     count, seconds = world.options.collections, world.options.live_s
     row = Row("L9", f"{count:,} collections, {BUSY} of them busy")
     documents = rockbench.stamped(rockbench.bodies(500), 0, 500, time.time_ns() // 1_000)
@@ -41,12 +41,12 @@ def collections(world: World) -> Row:
         many_ms, files = _question_ms(alder, busy, documents[:10], seconds / 4), _files(alder)
     few = f"{BUSY + 1} collections"
     verdict = at_most(f"<= {IDLE_PERCENT_MAX:g} %", percent, IDLE_PERCENT_MAX, 1.0)
-    row.compare("processor time with nothing to do", "% of a core", percent, {}, [verdict])
+    row.compare("idle CPU usage", "% of a core", percent, {}, [verdict])
     first_ms, last_ms = map(statistics.median, (created_ms[:BUSY], created_ms[-BUSY:]))
     verdict = at_most(f"<= {CREATION_MS_MAX:g} ms", last_ms, CREATION_MS_MAX, 1.0)
-    row.compare("creating one more", "ms", last_ms, {few: first_ms}, [verdict])
+    row.compare("creating another collection", "ms", last_ms, {few: first_ms}, [verdict])
     verdict = at_most("<= 1.2 x", many_ms, few_ms, 1.2)
-    row.compare("a question, p50", "ms", many_ms, {few: few_ms}, [verdict])
+    row.compare("query latency, p50", "ms", many_ms, {few: few_ms}, [verdict])
     each = (files - few_files) / max(count - BUSY - 1, 1)
     verdict = Verdict("< 1 for each idle collection", each, each < 1)
     row.compare("open files", "", files, {few: few_files}, [verdict])
@@ -54,7 +54,7 @@ def collections(world: World) -> Row:
 
 
 def _create(alder: Alder, name: str, documents: Sequence[bytes]) -> float:
-    """Milliseconds of the creation; returns once the documents are visible."""
+    """Creates and fills a collection. Returns the milliseconds of the creation alone."""
     taken_ms = _taken_ms(partial(alder.plain.create_collection, name))
     token = alder.plain.append(name, documents)
     alder.plain.execute(f"SELECT count(*) FROM {name}", min_positions=token).fetchall()
@@ -71,7 +71,7 @@ def _idle_percent(alder: Alder, seconds: float) -> float:
 def _question_ms(
     alder: Alder, busy: Sequence[str], documents: Sequence[bytes], seconds: float
 ) -> float:
-    """The median, while the busy collections get the documents in turns."""
+    """The median query latency while the busy collections receive appends in rotation."""
 
     def write() -> None:
         names, end = cycle(busy), time.perf_counter() + seconds

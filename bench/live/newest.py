@@ -1,4 +1,4 @@
-"""L5: whole rows in an order, of which only the first are wanted."""
+"""L5: top-N queries that return whole rows."""
 
 from collections.abc import Callable
 from contextlib import ExitStack
@@ -16,18 +16,18 @@ ENDING: Final = "ORDER BY time_us DESC LIMIT 100"
 ONE_COLUMN: Final = f"SELECT time_us FROM {COLLECTION} {ENDING}"
 WHOLE_ROWS: Final = {
     "all columns": f"SELECT * FROM {COLLECTION} {ENDING}",
-    "all columns, one kind": f"SELECT * FROM {COLLECTION} WHERE kind = 'identity' {ENDING}",
+    "all columns, filtered by kind": f"SELECT * FROM {COLLECTION} WHERE kind = 'identity' {ENDING}",
     "documents": f"SELECT time_us, _doc FROM {COLLECTION} {ENDING}",
     "all columns, by _time": f"SELECT * FROM {COLLECTION} ORDER BY _time DESC LIMIT 100",
 }
 _UNKNOWN: Final = ("_doc", "_time")
-"""What a table of DuckDB lacks."""
+"""Alder's system columns, which the DuckDB table does not have."""
 
 
 def newest(world: World) -> Row:
-    """L5: the newest 100 events whole, beside their times alone, and beside DuckDB's table."""
+    """L5: fetches the newest 100 events, compared with fetching one column and with DuckDB."""
     events = world.options.search_events
-    row = Row("L5", f"the newest 100 of {events:,} events, whole")
+    row = Row("L5", f"top-N: the newest 100 of {events:,} events, as whole rows")
     file = world.events(events)
     world.release_all()
     with ExitStack() as stack:
@@ -53,5 +53,5 @@ def newest(world: World) -> Row:
             if "duckdb" in taken:
                 verdicts.append(at_most("<= 1 x duckdb", ours, taken["duckdb"], 1))
             row.compare(what, "ms", ours, taken, verdicts)
-    row.notes.append("duckdb: in process, over a table made of the same file")
+    row.notes.append("duckdb: in process, on a table loaded from the same file")
     return row

@@ -19,12 +19,12 @@ PRODUCERS: Final = 64
 RATE: Final = 2_000
 VISIBLE_MS_MAX: Final = 100.0
 _COLLECTION: Final = "produced"
-_ECHO: Final = "bare echo"
+_ECHO: Final = "gRPC echo"
 
 
 def producers(world: World) -> Row:
-    """L3: appends a second with a connection each and with a shared one; time until visible."""
-    row = Row("L3", f"{PRODUCERS} producers, one document an append")
+    """L3: append throughput with separate and shared connections, and time until visible."""
+    row = Row("L3", f"{PRODUCERS} producers, one document per append")
     seconds = world.options.live_s / 3
     documents = rockbench.stamped(rockbench.bodies(PRODUCERS), 0, PRODUCERS, time.time_ns() // 1000)
     apart: dict[str, float] = {}
@@ -42,14 +42,16 @@ def producers(world: World) -> Row:
             visible_ms[name] = figures.percentile(taken, 0.99) * 1e3
     ours = apart.pop(OURS)
     verdict = at_least(">= 0.5 x echo", ours, apart[_ECHO], 0.5)
-    row.compare("a connection each", "appends/s", ours, apart, [verdict])
+    row.compare("one connection per producer", "appends/s", ours, apart, [verdict])
     ours = shared.pop(OURS)
     verdict = Verdict(f">= {RATE:,}/s", ours / RATE, ours >= RATE)
-    row.compare("one connection, which joins them", "appends/s", ours, shared, [verdict])
+    row.compare(
+        "one shared connection, which batches appends", "appends/s", ours, shared, [verdict]
+    )
     ours = visible_ms.pop(OURS)
     verdict = Verdict(f"<= {VISIBLE_MS_MAX:g} ms", ours / VISIBLE_MS_MAX, ours <= VISIBLE_MS_MAX)
     row.compare(f"append to visible at {RATE:,}/s, p99", "ms", ours, visible_ms, [verdict])
-    row.notes.append("producers are threads of one process, with the client of this version")
+    row.notes.append("the producers are threads of one process")
     return row
 
 
@@ -66,7 +68,7 @@ def _rate_apart(alder: Alder, documents: Sequence[bytes], seconds: float) -> flo
 def _visible_s(
     alder: Alder, appends: Sequence[Callable[[], object]], document: bytes, seconds: float
 ) -> list[float]:
-    """Seconds from an append until a query has it, while the producers keep the rate."""
+    """Samples the seconds from append to visible while the producers run at ``RATE``."""
     sql = f"SELECT 1 FROM {_COLLECTION} LIMIT 1"
     alder.memoising.execute(sql, min_positions=alder.plain.log_end(_COLLECTION)).fetchall()
     taken: list[float] = []
@@ -84,7 +86,7 @@ def _visible_s(
 def _calls_per_s(
     calls: Sequence[Callable[[], object]], seconds: float, every_s: float = 0.0
 ) -> float:
-    """Repeats each call on a thread of its own, without a pause or once in ``every_s``."""
+    """Repeats each call in its own thread, at most once per ``every_s``. Returns calls/s."""
     begun = time.perf_counter()
 
     def repeat(number: int) -> int:

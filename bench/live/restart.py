@@ -1,4 +1,4 @@
-"""L10: what a start costs, with nothing stored and with many rows, and the first questions."""
+"""L10: startup time with and without data, and the latency of the first queries."""
 
 from typing import Final
 
@@ -13,12 +13,12 @@ LATER_RUNS: Final = 5
 
 
 def restart(world: World) -> Row:
-    """L10: medians of some starts, in turns."""
+    """L10: reports the median of several restarts."""
     events, runs = world.options.start_events, range(world.options.cold_runs)
-    row = Row("L10", f"a start with nothing stored, and with {events:,} events")
+    row = Row("L10", f"startup with no data, and with {events:,} events")
     with versions(world) as servers:
         empty = [{name: _start_s(one)[1] for name, one in servers.items()} for _ in runs]
-        _compare(row, "nothing stored: processor time until ready", empty, 1.5)
+        _compare(row, "no data: CPU time until ready", empty, 1.5)
         for alder in servers.values():
             alder.load_file(world.events(events), events, COLLECTION)
             await_settled(alder.plain, COLLECTION, SEAL_ROWS, MERGED_S)
@@ -29,12 +29,12 @@ def restart(world: World) -> Row:
             verdicts = [at_most("<= 5 x later", first, later, 5)] if name == OURS else []
             what = labelled(name, "first queries after the restart")
             row.compare(what, "ms", first, {"later": later}, verdicts)
-    row.notes.append("geometric mean of JSONBench's five questions, memoised partials off")
+    row.notes.append("query latency is the geometric mean of the JSONBench queries, partials off")
     return row
 
 
 def _start_s(alder: Alder) -> tuple[float, float]:
-    """Time and processor time of a start."""
+    """Restarts the server, and returns the elapsed and the CPU seconds of its startup."""
     return alder.restart(), alder.processor_s()
 
 

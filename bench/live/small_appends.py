@@ -1,6 +1,6 @@
-"""L1, L2 and L4: questions while events pour in by small appends, and what such an append costs.
+"""L1, L2 and L4: query latency during small appends, and the cost of such an append.
 
-With ``--beside`` a checkout of another version does the same work in turns.
+With ``--beside``, another checkout runs the same workloads, alternating with this one.
 """
 
 import time
@@ -26,9 +26,9 @@ _NEWEST: Final = f"SELECT did, kind, time_us FROM {COLLECTION} ORDER BY time_us 
 
 
 def questions_beside_events(world: World) -> Row:
-    """L1: the questions of a dashboard with nothing else to do, then at each rate."""
+    """L1: the latency of dashboard queries on an idle server, and then at each ingest rate."""
     options = world.options
-    row = Row("L1", "five JSONBench questions, the newest 20, one by _id, while events arrive")
+    row = Row("L1", "query latency during ingest: five JSONBench queries, top 20, _id lookup")
     half = round(measured_log_rate(world) / 2_000) * 1_000
     row.notes.append(f"{half:,} events/s is half of the maximum append throughput")
     row.notes.append("latencies are geometric means; targets apply to the query that slows most")
@@ -61,7 +61,7 @@ def _compare(
     kept: float,
     limits: tuple[float, float],
 ) -> None:
-    """Lines of one version at one rate; the targets hold for the question that suffers most."""
+    """Adds the lines for one server at one rate. Targets apply to the query that slows most."""
     for share, limit in zip((0.5, 0.95), limits, strict=True):
         ours = {one: figures.percentile(run, share) for one, run in taken.items()}
         still = {one: figures.percentile(run, share) for one, run in idle.items()}
@@ -78,8 +78,8 @@ def _compare(
 
 
 def cost_of_an_append(world: World) -> Row:
-    """L2: processor time of the server for an append of one document, until it is visible."""
-    row = Row("L2", "processor time of the server for an append of one document, until visible")
+    """L2: the server's CPU time for a single-document append, until it is visible."""
+    row = Row("L2", "server CPU time per single-document append, until visible")
     bodies = rockbench.bodies(SINGLES)
     with versions(world) as servers:
         for partitions, limit in ((4, 1 / 5), (1, 1 / 3)):
@@ -100,14 +100,14 @@ def cost_of_an_append(world: World) -> Row:
             ours = spent.pop(OURS)
             verdict = at_most(f"<= {limit:.2g} x", ours, spent.get(OTHER), limit)
             verdicts = [verdict] if spent else []
-            row.compare(f"{partitions} partitions of the log", "ms", ours, spent, verdicts)
+            row.compare(f"log partitions: {partitions}", "ms", ours, spent, verdicts)
     return row
 
 
 def visible_beside_questions(world: World) -> Row:
-    """L4: from append to visible at 2,000 documents/s, while the questions are asked."""
+    """L4: the time from append to visible at 2,000 documents/s, while queries run."""
     options, rate = world.options, 2_000
-    row = Row("L4", f"append to visible at {rate:,} documents/s, with the questions of L1 beside")
+    row = Row("L4", f"append to visible at {rate:,} documents/s, while the queries of L1 run")
     bodies = rockbench.bodies(freshness.BODIES)
     found: dict[str, list[float]] = {}
     with versions(world) as servers:
@@ -127,7 +127,7 @@ def visible_beside_questions(world: World) -> Row:
 
 
 def _asked(alder: Alder) -> dict[str, Callable[[], object]]:
-    """What a dashboard asks, by its name."""
+    """Returns a function for each dashboard query, by name."""
     connection = alder.memoising
     [(one,)] = connection.execute(f"SELECT min(_id) FROM {COLLECTION}").fetchall()
     by_id = f"SELECT * FROM {COLLECTION} WHERE _id = ?"
@@ -140,7 +140,7 @@ def _asked(alder: Alder) -> dict[str, Callable[[], object]]:
 
 
 def _ask_for(alder: Alder, seconds: float) -> dict[str, list[float]]:
-    """Seconds of each question with nothing else to do; the first round does not count."""
+    """Times each dashboard query on an idle server, after one warm-up round."""
     for ask in _asked(alder).values():
         ask()
     end = time.perf_counter() + seconds
@@ -148,7 +148,7 @@ def _ask_for(alder: Alder, seconds: float) -> dict[str, list[float]]:
 
 
 def _ask_until(alder: Alder, over: Callable[[], bool]) -> dict[str, list[float]]:
-    """Asks everything in turns; seconds of each."""
+    """Cycles through the dashboard queries until ``over()``, and returns their timings."""
     asked = _asked(alder)
     runs = figures.repeated(over, list(asked), lambda name: asked[name]())
     return {name: run.samples_s for name, run in runs.items()}

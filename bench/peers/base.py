@@ -1,7 +1,8 @@
-"""What a peer can do: a protocol per capability; a row asks the peers that have it.
+"""The interfaces of peers, with one protocol per capability.
 
-A peer is made over an empty folder, which starts it; it raises :class:`MissingError` with the
-reason where its package or program can't be had.
+Each row uses the peers that have the capability it needs. Constructing a peer with an empty folder
+starts it. The constructor raises :class:`MissingError` if the peer's package or program is not
+available.
 """
 
 from collections.abc import Sequence
@@ -10,53 +11,53 @@ from typing import ClassVar, Protocol, runtime_checkable
 
 Rows = list[tuple[object, ...]]
 Terms = Sequence[tuple[str, str]]
-"""Conditions that must all hold: a dotted path of a document, and the string that it must be."""
+"""ANDed equality conditions, each a dotted document path and the string that it must equal."""
 NO_LIMIT_S = 1e9
 
 
 class MissingError(Exception):
-    """A peer that can't run here; the text says why."""
+    """A peer can't run on this machine. The message gives the reason."""
 
 
 class Peer(Protocol):
-    """A system under comparison, over the events of JSONBench."""
+    """A system that Alder is compared with, on the JSONBench events."""
 
     name: ClassVar[str]
     indexes_every_field: ClassVar[bool]
     note: ClassVar[str]
-    """How it is set up, where there was a choice."""
+    """The configuration choices for this peer, shown with the results."""
 
     def load(self, path: Path, seconds_max: float = NO_LIMIT_S) -> int:
-        """Loads JSON lines from the beginning; all durable and queryable when it returns.
+        """Loads a file of JSON lines, and returns the number of durable, queryable events.
 
-        Takes no more of them once ``seconds_max`` is over; returns how many it has.
+        A peer may stop reading the file after ``seconds_max``.
         """
         ...
 
     def size_bytes(self) -> int:
-        """Bytes on disk."""
+        """The disk usage of the loaded events."""
         ...
 
     def close(self) -> None:
-        """Ends it; its files stay."""
+        """Stops the peer and keeps its files."""
         ...
 
 
 @runtime_checkable
 class Questions(Peer, Protocol):
-    """Answers JSONBench's questions exactly."""
+    """A peer that can run the JSONBench queries with exact results."""
 
     def ask(self, question: str) -> Rows:
-        """The answer to Q1 ... Q5, values in the form of :func:`bench.queries.questions.plain`."""
+        """Runs one of Q1 to Q5, and returns its rows normalized for comparison."""
         ...
 
 
 @runtime_checkable
 class Search(Peer, Protocol):
-    """Finds documents by ANDed terms."""
+    """A peer that can filter documents by ANDed terms."""
 
     def count(self, terms: Terms) -> int:
-        """How many documents match."""
+        """Counts the documents that match the terms."""
         ...
 
     def newest(self, terms: Terms, limit: int) -> list[int]:
@@ -66,36 +67,36 @@ class Search(Peer, Protocol):
 
 @runtime_checkable
 class TimedSearch(Search, Protocol):
-    """Tells how long its server took, without the way there."""
+    """A peer that reports its server-side time, excluding the round trip."""
 
     def server_ms(self, terms: Terms) -> float:
-        """Planning and execution of one count."""
+        """The milliseconds spent planning and executing one count."""
         ...
 
 
 @runtime_checkable
 class Lookup(Peer, Protocol):
-    """Gives documents back by their identity, the number of the row in the file, from 0."""
+    """A peer that can fetch documents by their zero-based line number in the file."""
 
     def one(self, row: int) -> str:
-        """The document as JSON text."""
+        """Fetches one document as JSON text."""
         ...
 
     def many(self, rows: Sequence[int]) -> list[str]:
-        """The documents, in any order."""
+        """Fetches several documents as JSON text, in any order."""
         ...
 
 
 @runtime_checkable
 class Stream(Peer, Protocol):
-    """Takes small batches of any documents, durably, while it is asked."""
+    """A peer that accepts small, durable batches of arbitrary documents while it is queried."""
 
     def append(self, documents: Sequence[bytes]) -> None:
-        """Returns when the documents are durable and a query sees them. Safe for threads."""
+        """Returns when the documents are durable and visible to queries. Thread-safe."""
         ...
 
     def appended(self) -> int:
-        """How many documents of :meth:`append` a query sees."""
+        """Counts the visible documents that :meth:`append` has written."""
         ...
 
 

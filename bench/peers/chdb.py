@@ -1,4 +1,4 @@
-"""ClickHouse, embedded: the JSON type, sorted for the questions, as JSONBench does it."""
+"""Embedded ClickHouse, using the JSON type and the sort key of JSONBench's own setup."""
 
 import json
 from collections.abc import Sequence
@@ -22,7 +22,7 @@ _STREAM = (
 
 
 class ChDb:
-    """chDB. A table that exists in the folder is used as it is."""
+    """The chDB peer. It reuses tables that already exist in its folder."""
 
     name: ClassVar[str] = "chdb"
     indexes_every_field: ClassVar[bool] = False
@@ -48,12 +48,12 @@ class ChDb:
         self.run(_STREAM)
 
     def run(self, sql: str) -> Rows:
-        """Runs a statement; its rows."""
+        """Runs a statement and returns its rows."""
         answer = self._session.query(sql, "JSONCompact").bytes()
         return [tuple(row) for row in json.loads(answer)["data"]] if answer else []
 
     def load(self, path: Path, seconds_max: float = NO_LIMIT_S) -> int:
-        """One insert from the file, whatever the time."""
+        """Loads the file with one INSERT, ignoring the time limit."""
         self.run(
             "INSERT INTO bench.bluesky SELECT json "
             f"FROM file('{path}', 'JSONAsObject', 'json JSON')"
@@ -61,15 +61,15 @@ class ChDb:
         return int(self.run("SELECT count() FROM bench.bluesky")[0][0])
 
     def ask(self, question: str) -> Rows:
-        """Runs the question."""
+        """Runs the named JSONBench query."""
         return questions.plain(self.run(self._QUESTIONS[question]))
 
     def count(self, terms: Terms) -> int:
-        """A count, with what the primary key can skip."""
+        """Counts the matches, using the primary key to skip data."""
         return int(self.run(f"SELECT count() FROM bench.bluesky WHERE {_condition(terms)}")[0][0])
 
     def newest(self, terms: Terms, limit: int) -> list[int]:
-        """Whole documents."""
+        """Fetches the newest matching documents whole, and returns their times."""
         rows = self.run(
             f"SELECT data.time_us, data FROM bench.bluesky WHERE {_condition(terms)} "
             f"ORDER BY data.time_us DESC LIMIT {limit}"
@@ -77,19 +77,19 @@ class ChDb:
         return [int(row[0]) for row in rows]
 
     def insert_events(self, documents: Sequence[bytes]) -> None:
-        """More events of JSONBench."""
+        """Inserts more events into the JSONBench table."""
         self._insert("bluesky", documents)
 
     def append(self, documents: Sequence[bytes]) -> None:
-        """One insert."""
+        """Appends the documents with one INSERT."""
         self._insert("stream", documents)
 
     def appended(self) -> int:
-        """Counts."""
+        """Counts the appended documents."""
         return int(self.run("SELECT count() FROM bench.stream")[0][0])
 
     def size_bytes(self) -> int:
-        """Size of the table's folder, once the parts it has merged away are gone."""
+        """The size of the table's active parts after a full merge."""
         self.run("OPTIMIZE TABLE bench.bluesky FINAL")
         active = "active AND database = 'bench' AND table = 'bluesky'"
         return int(self.run(f"SELECT sum(bytes_on_disk) FROM system.parts WHERE {active}")[0][0])

@@ -1,4 +1,4 @@
-"""DuckDB, embedded: a typed table as its JSON reader infers it, or one column of JSON text."""
+"""Embedded DuckDB, with either a table of inferred types or one column of JSON text."""
 
 from collections.abc import Sequence
 from pathlib import Path
@@ -11,11 +11,11 @@ from bench.queries import questions
 
 
 class DuckDbTyped:
-    """A table of structs."""
+    """DuckDB with a typed table, in which nested objects are structs."""
 
     name: ClassVar[str] = "duckdb typed"
     indexes_every_field: ClassVar[bool] = False
-    note: ClassVar[str] = "read_json with all of the file as sample, then CHECKPOINT"
+    note: ClassVar[str] = "read_json sampling the whole file, then CHECKPOINT"
     _QUESTIONS: ClassVar[dict[str, str]] = questions.DUCKDB
     _FILE: ClassVar[str] = "typed.duckdb"
 
@@ -25,7 +25,7 @@ class DuckDbTyped:
         self._connection.execute("SET TimeZone = 'UTC'")
 
     def load(self, path: Path, seconds_max: float = NO_LIMIT_S) -> int:
-        """One statement, whatever the time."""
+        """Loads the file with one statement, ignoring the time limit."""
         self._connection.execute(
             f"CREATE TABLE bluesky AS SELECT * FROM read_json('{path}', "
             "format='newline_delimited', sample_size=-1, maximum_depth=-1)"
@@ -33,16 +33,16 @@ class DuckDbTyped:
         return self._finished()
 
     def ask(self, question: str) -> Rows:
-        """Runs the question."""
+        """Runs the named JSONBench query."""
         return questions.plain(self._connection.execute(self._QUESTIONS[question]).fetchall())
 
     def count(self, terms: Terms) -> int:
-        """A count over a scan."""
+        """Counts the matches with a table scan."""
         sql = f"SELECT count(*) FROM bluesky WHERE {self._condition(terms)}"
         return self._connection.execute(sql, [value for _, value in terms]).fetchall()[0][0]
 
     def newest(self, terms: Terms, limit: int) -> list[int]:
-        """Whole rows."""
+        """Fetches the newest matching rows whole, and returns their times."""
         sql = f"SELECT * FROM bluesky WHERE {self._condition(terms)}"
         sql += f" ORDER BY {self._field('time_us', 'BIGINT')} DESC LIMIT {limit}"
         values = [value for _, value in terms]
@@ -72,7 +72,7 @@ class DuckDbTyped:
 
 
 class DuckDbJson(DuckDbTyped):
-    """A table with one column of JSON text."""
+    """DuckDB with a table that has one column of JSON text."""
 
     name: ClassVar[str] = "duckdb JSON"
     note: ClassVar[str] = "one JSON column, then CHECKPOINT"
@@ -86,7 +86,7 @@ class DuckDbJson(DuckDbTyped):
         self._connection.execute("CREATE TABLE IF NOT EXISTS stream (j JSON)")
 
     def load(self, path: Path, seconds_max: float = NO_LIMIT_S) -> int:
-        """One statement, whatever the time."""
+        """Loads the file with one statement, ignoring the time limit."""
         self._connection.execute(
             f"CREATE TABLE bluesky AS SELECT json AS j FROM read_json_objects('{path}', "
             "format='newline_delimited')"
@@ -94,14 +94,14 @@ class DuckDbJson(DuckDbTyped):
         return self._finished()
 
     def append(self, documents: Sequence[bytes]) -> None:
-        """One transaction."""
+        """Appends the documents in one transaction."""
         cursor = self._connection.cursor()
         cursor.execute(
             "INSERT INTO stream SELECT unnest(?::JSON[])", [[text.decode() for text in documents]]
         )
 
     def appended(self) -> int:
-        """Counts."""
+        """Counts the appended documents."""
         return self._connection.cursor().execute("SELECT count(*) FROM stream").fetchall()[0][0]
 
     def _field(self, path: str, type_name: str = "VARCHAR") -> str:

@@ -1,4 +1,4 @@
-"""OpenSearch over HTTP on loopback: a real server from Maven's registry, in a JVM of its own."""
+"""An OpenSearch server, downloaded with Maven and queried over HTTP on loopback."""
 
 import http.client
 import shutil
@@ -32,7 +32,7 @@ _EVENTS: Final = {
 
 
 class OpenSearch:
-    """One node, one shard per index, no replica; the translog is synced by every request."""
+    """One OpenSearch node with one shard per index and no replicas. Writes sync the translog."""
 
     name: ClassVar[str] = "opensearch"
     indexes_every_field: ClassVar[bool] = True
@@ -57,7 +57,7 @@ class OpenSearch:
             self._call("PUT", f"/{index}", {"settings": settings, "mappings": mappings})
 
     def load(self, path: Path, seconds_max: float = NO_LIMIT_S) -> int:
-        """Bulk requests, two at a time, without refreshes until the last."""
+        """Loads with two concurrent bulk requests, and refreshes only at the end."""
         with ThreadPoolExecutor(2) as pool:
             waiting = []
             for body in _bulks(path, seconds_max):
@@ -70,33 +70,33 @@ class OpenSearch:
         return self._call("GET", "/bluesky/_count")["count"]
 
     def count(self, terms: Terms) -> int:
-        """Filters, which are not scored."""
+        """Counts the matches with filter clauses, which skip scoring."""
         return self._call("POST", "/bluesky/_count", {"query": _filter(terms)})["count"]
 
     def newest(self, terms: Terms, limit: int) -> list[int]:
-        """With the documents."""
+        """Fetches the newest matching documents whole, and returns their times."""
         body = {"query": _filter(terms), "size": limit, "sort": [{"time_us": "desc"}]}
         body["track_total_hits"] = False
         hits = self._call("POST", "/bluesky/_search", body)["hits"]["hits"]
         return [hit["_source"]["time_us"] for hit in hits]
 
     def append(self, documents: Sequence[bytes]) -> None:
-        """One bulk request that refreshes, so that a search sees it."""
+        """Appends with one bulk request and a refresh, which makes the documents searchable."""
         body = b"".join(_ACTION + text + b"\n" for text in documents)
         self._bulk("stream", body, "?refresh=true")
 
     def appended(self) -> int:
-        """Counts."""
+        """Counts the appended documents."""
         return self._call("GET", "/stream/_count")["count"]
 
     def size_bytes(self) -> int:
-        """The store of the index, flushed."""
+        """The size of the index after a flush."""
         self._call("POST", "/bluesky/_flush")
         stats = self._call("GET", "/bluesky/_stats/store")
         return stats["_all"]["total"]["store"]["size_in_bytes"]
 
     def close(self) -> None:
-        """Ends the JVM."""
+        """Stops the server's JVM."""
         self._process.stdin.close()
         try:
             self._process.wait(_STOP_S_MAX)
@@ -108,7 +108,7 @@ class OpenSearch:
         answer = self._call("POST", f"/{index}/_bulk{query}", body)
         if answer["errors"]:
             failed = next(item for item in answer["items"] if "error" in item["index"])
-            raise RuntimeError(f"a document was refused: {failed!s:.300}")
+            raise RuntimeError(f"OpenSearch rejected a document: {failed!s:.300}")
 
     def _call(self, method: str, path: str, body: object = None) -> dict:
         data = body if isinstance(body, bytes) or body is None else orjson.dumps(body)
@@ -135,14 +135,14 @@ class OpenSearch:
             else:
                 return
         self._process.kill()
-        raise MissingError(f"it did not start:\n{(self._folder / 'output').read_text()[-500:]}")
+        raise MissingError(f"startup failed:\n{(self._folder / 'output').read_text()[-500:]}")
 
 
 def _fetched(folder: Path) -> Path:
-    """The server's libraries, fetched through Maven."""
+    """Downloads the server's jars with Maven, and returns their directory."""
     for program in ("mvn", "java"):
         if shutil.which(program) is None:
-            raise MissingError(f"there is no {program} here: apt-get install maven openjdk-17-jdk")
+            raise MissingError(f"{program} not found; run apt-get install maven openjdk-17-jdk")
     library = folder / "opensearch" / "lib"
     done = subprocess.run(
         ["mvn", "-B", "-q", "-f", _LAUNCHER / "pom.xml", "dependency:copy-dependencies",
@@ -155,7 +155,7 @@ def _fetched(folder: Path) -> Path:
 
 
 def _bulks(path: Path, seconds_max: float) -> Iterator[bytes]:
-    """Bodies of bulk requests, until the time is over."""
+    """Yields bulk request bodies until the file ends or ``seconds_max`` has passed."""
     begun = time.perf_counter()
     body: list[bytes] = []
     with path.open("rb") as lines:

@@ -1,4 +1,4 @@
-"""PostgreSQL: a cluster of its own in the scratch folder, documents as jsonb under a GIN index."""
+"""A temporary PostgreSQL server that stores documents as jsonb with a GIN index."""
 
 import os
 import pwd
@@ -29,7 +29,7 @@ _START_S_MAX: Final = 60
 
 
 class Postgres:
-    """One server; every commit is synced, as its defaults have it."""
+    """The PostgreSQL peer. It syncs every commit, which is PostgreSQL's default."""
 
     name: ClassVar[str] = "postgresql"
     indexes_every_field: ClassVar[bool] = True
@@ -45,7 +45,7 @@ class Postgres:
     )
 
     def __init__(self, folder: Path, port: int | None = None) -> None:
-        """``port``: of loopback, on which it listens too, for who has ``password``."""
+        """Starts the server. With ``port``, it also accepts password logins on loopback TCP."""
         try:
             import psycopg
         except ImportError as error:
@@ -78,7 +78,7 @@ class Postgres:
             cursor.execute("CREATE TABLE upserts (id bigint PRIMARY KEY, doc jsonb)")
 
     def load(self, path: Path, seconds_max: float = NO_LIMIT_S) -> int:
-        """COPY, then both indexes; the COPY ends once half of the time is over."""
+        """Loads with COPY, then builds both indexes. COPY stops at half of ``seconds_max``."""
         with self._cursor() as cursor:
             copy = "COPY bluesky (doc) FROM STDIN (FORMAT csv, QUOTE E'\\x01', DELIMITER E'\\x02')"
             with cursor.copy(copy) as target:
@@ -91,68 +91,68 @@ class Postgres:
             return cursor.execute("SELECT count(*) FROM bluesky").fetchall()[0][0]
 
     def ask(self, question: str) -> Rows:
-        """Runs the question."""
+        """Runs the named JSONBench query."""
         with self._cursor() as cursor:
             return questions.plain(cursor.execute(self._QUESTIONS[question]).fetchall())
 
     def count(self, terms: Terms) -> int:
-        """By containment, which the index knows."""
+        """Counts the matches with the containment operator, which can use the GIN index."""
         sql = "SELECT count(*) FROM bluesky WHERE doc @> %s"
         with self._cursor() as cursor:
             return cursor.execute(sql, [_pattern(terms)]).fetchall()[0][0]
 
     def newest(self, terms: Terms, limit: int) -> list[int]:
-        """Whole documents, as text."""
+        """Fetches the newest matching documents whole, and returns their times."""
         sql = "SELECT (doc ->> 'time_us')::bigint, doc::text FROM bluesky WHERE doc @> %s"
         sql += " ORDER BY 1 DESC LIMIT %s"
         with self._cursor() as cursor:
             return [row[0] for row in cursor.execute(sql, [_pattern(terms), limit])]
 
     def server_ms(self, terms: Terms) -> float:
-        """What EXPLAIN ANALYZE tells."""
+        """The planning and execution time of a count, according to EXPLAIN ANALYZE."""
         sql = "EXPLAIN (ANALYZE, TIMING OFF, FORMAT JSON) SELECT count(*) FROM bluesky"
         with self._cursor() as cursor:
             [[plan]] = cursor.execute(f"{sql} WHERE doc @> %s", [_pattern(terms)]).fetchall()
         return plan[0]["Planning Time"] + plan[0]["Execution Time"]
 
     def one(self, row: int) -> str:
-        """By primary key."""
+        """Fetches JSON text by primary key."""
         sql = "SELECT doc::text FROM bluesky WHERE row = %s"
         with self._cursor() as cursor:
             return cursor.execute(sql, [row + 1]).fetchall()[0][0]
 
     def many(self, rows: Sequence[int]) -> list[str]:
-        """By primary key."""
+        """Fetches JSON text by primary key."""
         sql = "SELECT doc::text FROM bluesky WHERE row = ANY(%s)"
         with self._cursor() as cursor:
             return [text for (text,) in cursor.execute(sql, [[row + 1 for row in rows]])]
 
     def append(self, documents: Sequence[bytes]) -> None:
-        """One statement, one commit."""
+        """Appends the documents with one statement and one commit."""
         sql = "INSERT INTO stream (doc) SELECT unnest(%s::jsonb[])"
         with self._cursor() as cursor:
             cursor.execute(sql, [[text.decode() for text in documents]])
 
     def appended(self) -> int:
-        """Counts."""
+        """Counts the appended documents."""
         with self._cursor() as cursor:
             return cursor.execute("SELECT count(*) FROM stream").fetchall()[0][0]
 
     def upsert(self, keys: Sequence[int], documents: Sequence[bytes]) -> None:
-        """One statement, one commit; each key once. The key alone has an index."""
+        """Upserts documents with distinct keys in one statement. Only the key is indexed."""
         sql = "INSERT INTO upserts SELECT * FROM unnest(%s::bigint[], %s::jsonb[])"
         sql += " ON CONFLICT (id) DO UPDATE SET doc = excluded.doc"
         with self._cursor() as cursor:
             cursor.execute(sql, [list(keys), [text.decode() for text in documents]])
 
     def upserted(self) -> tuple[object, ...]:
-        """How many there are, the sum of the keys, and that of ``n`` in the documents."""
+        """Checksums of the upserts table: the row count, the sum of keys, and the sum of ``n``."""
         sql = "SELECT count(*), sum(id)::bigint, sum((doc ->> 'n')::bigint)::bigint FROM upserts"
         with self._cursor() as cursor:
             return cursor.execute(sql).fetchall()[0]
 
     def size_bytes(self) -> int:
-        """The table with its indexes."""
+        """The size of the table and its indexes."""
         with self._cursor() as cursor:
             return cursor.execute("SELECT pg_total_relation_size('bluesky')").fetchall()[0][0]
 
@@ -193,25 +193,25 @@ class Postgres:
 
 
 def _programs() -> Path:
-    """Where Debian's package keeps the server's programs, the newest version."""
+    """Finds the directory of the server binaries that Debian's package installs."""
     found = sorted(Path("/usr/lib/postgresql").glob("*/bin/initdb"))
     if not found:
-        raise MissingError("no PostgreSQL server here: apt-get install postgresql")
+        raise MissingError("PostgreSQL is not installed; run apt-get install postgresql")
     return found[-1].parent
 
 
 def _unprivileged() -> pwd.struct_passwd | None:
-    """Whom the server runs as: it refuses root."""
+    """The user to run the server as if we are root, since PostgreSQL refuses to run as root."""
     if os.getuid():
         return None
     try:
         return pwd.getpwnam("postgres")
     except KeyError as error:
-        raise MissingError("there is no user postgres to run the server as") from error
+        raise MissingError("PostgreSQL can't run as root, and user postgres is missing") from error
 
 
 def _blocks(path: Path, seconds_max: float) -> Iterator[bytes]:
-    """The file, until the time is over, in blocks that end with a line."""
+    """Yields blocks of whole lines until the file ends or ``seconds_max`` has passed."""
     begun = perf_counter()
     with path.open("rb") as file:
         while perf_counter() - begun < seconds_max and (block := file.read(_BLOCK_BYTES)):
@@ -219,7 +219,7 @@ def _blocks(path: Path, seconds_max: float) -> Iterator[bytes]:
 
 
 def _pattern(terms: Terms) -> str:
-    """The document that contains just these."""
+    """Builds the JSON document that expresses the terms for the containment operator."""
     pattern: dict[str, object] = {}
     for path, value in terms:
         *outer, last = path.split(".")

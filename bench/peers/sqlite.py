@@ -1,4 +1,4 @@
-"""SQLite: the documents as text, durable, with no index but the row's number."""
+"""SQLite, storing documents as text with no index except the row id."""
 
 import sqlite3
 import threading
@@ -12,7 +12,7 @@ from bench.queries import questions
 
 
 class Sqlite:
-    """One table of text; WAL with a sync of every commit."""
+    """The SQLite peer. It uses WAL mode and syncs every commit."""
 
     name: ClassVar[str] = "sqlite"
     indexes_every_field: ClassVar[bool] = False
@@ -34,7 +34,7 @@ class Sqlite:
             self._connection.execute(f"CREATE TABLE {table} (row INTEGER PRIMARY KEY, j TEXT)")
 
     def load(self, path: Path, seconds_max: float = NO_LIMIT_S) -> int:
-        """One transaction, whatever the time."""
+        """Loads the file in one transaction, ignoring the time limit."""
         with path.open() as lines, self._connection:
             numbered = enumerate(line.rstrip("\n") for line in lines)
             self._connection.executemany("INSERT INTO bluesky VALUES (?, ?)", numbered)
@@ -42,7 +42,7 @@ class Sqlite:
         return self._connection.execute("SELECT count(*) FROM bluesky").fetchall()[0][0]
 
     def ask(self, question: str) -> Rows:
-        """Runs the question; times are numbers there, and become times here."""
+        """Runs the named JSONBench query, converting SQLite's integer times to datetimes."""
         rows = self._connection.execute(self._QUESTIONS[question]).fetchall()
         if question == "Q4":
             rows = [(person, datetime.fromtimestamp(us // 10**6, UTC).replace(
@@ -50,25 +50,25 @@ class Sqlite:
         return questions.plain(rows)
 
     def one(self, row: int) -> str:
-        """By primary key."""
+        """Fetches JSON text by primary key."""
         return self._connection.execute("SELECT j FROM bluesky WHERE row = ?", [row]).fetchall()[0][
             0
         ]
 
     def many(self, rows: Sequence[int]) -> list[str]:
-        """By primary key."""
+        """Fetches JSON text by primary key."""
         marks = ",".join("?" * len(rows))
         sql = f"SELECT j FROM bluesky WHERE row IN ({marks})"
         return [text for (text,) in self._connection.execute(sql, list(rows))]
 
     def append(self, documents: Sequence[bytes]) -> None:
-        """One transaction."""
+        """Appends the documents in one transaction."""
         rows = [(text.decode(),) for text in documents]
         with self._lock, self._connection:
             self._connection.executemany("INSERT INTO stream (j) VALUES (?)", rows)
 
     def appended(self) -> int:
-        """Counts."""
+        """Counts the appended documents."""
         with self._lock:
             return self._connection.execute("SELECT count(*) FROM stream").fetchall()[0][0]
 

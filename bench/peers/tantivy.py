@@ -1,4 +1,4 @@
-"""tantivy, embedded: every field in one indexed JSON field, the documents stored."""
+"""Embedded tantivy, with each document in one indexed and stored JSON field."""
 
 import threading
 from collections.abc import Sequence
@@ -14,7 +14,7 @@ _CLOCK_LINES: Final = 10_000
 
 
 class Tantivy:
-    """One index for the events, one for a stream of other documents."""
+    """The tantivy peer, with one index for the events and one for appended documents."""
 
     name: ClassVar[str] = "tantivy"
     indexes_every_field: ClassVar[bool] = True
@@ -37,7 +37,7 @@ class Tantivy:
         self._lock = threading.Lock()
 
     def load(self, path: Path, seconds_max: float = NO_LIMIT_S) -> int:
-        """One commit, merges awaited."""
+        """Loads the file with one commit, and waits for the merges to finish."""
         writer = self._index.writer(heap_size=_HEAP_BYTES, num_threads=2)
         begun = perf_counter()
         loaded = 0
@@ -56,11 +56,11 @@ class Tantivy:
         return self._index.searcher().num_docs
 
     def count(self, terms: Terms) -> int:
-        """The intersection of the postings."""
+        """Counts the matches by intersecting the postings."""
         return self._index.searcher().search(self._query(terms), limit=1).count
 
     def newest(self, terms: Terms, limit: int) -> list[int]:
-        """By the fast field; each document is read."""
+        """Fetches the newest matching documents by the fast field, and returns their times."""
         searcher = self._index.searcher()
         hits = searcher.search(
             self._query(terms), limit=limit, count=False, order_by_field="time_us"
@@ -68,13 +68,13 @@ class Tantivy:
         return [searcher.doc(address).to_dict()["doc"][0]["time_us"] for _, address in hits]
 
     def server_ms(self, terms: Terms) -> float:
-        """A count: there is no way there to leave out."""
+        """Times a count. tantivy is embedded, so there is no round trip to exclude."""
         begun = perf_counter()
         self.count(terms)
         return (perf_counter() - begun) * 1e3
 
     def append(self, documents: Sequence[bytes]) -> None:
-        """One commit, and a reload that shows it."""
+        """Appends with one commit, and reloads the index to make the documents visible."""
         with self._lock:
             if self._stream_writer is None:
                 self._stream_writer = self._stream.writer(heap_size=_HEAP_BYTES, num_threads=1)
@@ -86,7 +86,7 @@ class Tantivy:
             self._stream.reload()
 
     def appended(self) -> int:
-        """Counts."""
+        """Counts the appended documents."""
         return self._stream.searcher().num_docs
 
     def size_bytes(self) -> int:
@@ -94,7 +94,7 @@ class Tantivy:
         return tree_bytes(self._folder / "events")
 
     def close(self) -> None:
-        """Ends the stream's writer."""
+        """Releases the index writer for appended documents."""
         self._stream_writer = None
 
     def _made(self, name: str) -> object:

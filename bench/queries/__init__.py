@@ -1,1 +1,1 @@
-"""Texts of queries that benchmarks ask."""
+"""The SQL of the benchmark queries."""

@@ -1,4 +1,4 @@
-"""Statements of dashboards over the events of JSONBench: 200, each a panel with its own values."""
+"""200 dashboard queries on the JSONBench events: four panels with varying filter values."""
 
 from itertools import product
 from typing import Final
@@ -24,7 +24,7 @@ _PANELS: Final = (
 
 
 def statements(table: str, events: int) -> list[str]:
-    """Two hundred different statements over a table of so many events."""
+    """Returns 200 different statements for a table that has ``events`` events."""
     width = events * INTERVAL_US // _WINDOWS
     made = [
         panel.format(

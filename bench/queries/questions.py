@@ -1,7 +1,7 @@
-"""JSONBench's five questions, per dialect, and what an answer must look like to be compared.
+"""JSONBench's five queries in each SQL dialect, and helpers to compare their results.
 
-Source: github.com/ClickHouse/JSONBench, `queries_formatted.sql`. Only Q5's order has the person
-added, so that there is one right answer.
+Source: github.com/ClickHouse/JSONBench, `queries_formatted.sql`. The only change is that Q5 also
+orders by user, which makes its result deterministic.
 """
 
 from collections.abc import Callable, Sequence
@@ -23,10 +23,11 @@ def questions(
     time: str = "make_timestamp({})",
     span: str = "date_diff('milliseconds', {}, {})",
 ) -> dict[str, str]:
-    """The questions by name, in DuckDB's dialect unless told otherwise.
+    """Returns the queries by name, in DuckDB's dialect by default.
 
-    ``field`` gives the expression of a dotted path. The templates: the distinct values of an
-    expression, the hour and the time of microseconds, the milliseconds between two times.
+    ``field`` maps a dotted path to a SQL expression. The templates give the SQL for a distinct
+    count, for the hour and the timestamp of a microsecond value, and for the milliseconds between
+    two timestamps.
     """
     event, person, time_us = field("commit.collection"), field("did"), field("time_us")
     created = f"{field('kind')} = 'commit' AND {field('commit.operation')} = 'create'"
@@ -50,11 +51,11 @@ def questions(
 
 
 DUCKDB: Final = questions(lambda path: path)
-"""For a table with a column or struct per path; ours too."""
+"""The queries for Alder, and for a DuckDB table with a column or struct field per path."""
 
 
 def plain(rows: Sequence[Sequence[object]]) -> Rows:
-    """Rows to compare: times as text in UTC, whole numbers as integers, no text as NULL."""
+    """Normalizes rows for comparison: times to UTC text, whole numbers to int, '' to NULL."""
     return [tuple(map(_plain, row)) for row in rows]
 
 
@@ -70,5 +71,5 @@ def _plain(value: object) -> object:
 
 
 def same(left: Rows, right: Rows) -> bool:
-    """True if both hold the same rows, in any order."""
+    """True if both results have the same rows, in any order."""
     return sorted(map(repr, left)) == sorted(map(repr, right))

@@ -1,1 +1,1 @@
-"""The rows of the table, by theme; each takes the world and returns a row."""
+"""The benchmark rows, by topic. Each is a function that takes a World and returns a Row."""

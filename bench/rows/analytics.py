@@ -1,4 +1,4 @@
-"""B3, B4 and B5: JSONBench's questions hot, while events arrive, and cold."""
+"""B3, B4 and B5: the JSONBench queries with warm caches, during ingest, and after a restart."""
 
 import time
 from collections.abc import Callable, Mapping, Sequence
@@ -17,22 +17,22 @@ from bench.world import COLLECTION, World
 
 RATE: Final = 2_000
 SLOTS: Final = 3
-OURS: Final = frozenset({"alder", "alder memo"})
+OURS: Final = frozenset({"alder", "alder, partials on"})
 
 
 def hot(world: World) -> Row:
-    """B3: everything in memory, every partial computed."""
-    row = Row("B3", "JSONBench's five questions, hot, memoised partials off")
+    """B3: all data is in memory, and the cache of partials is off."""
+    row = Row("B3", "five JSONBench queries, warm, partials off")
     systems: dict[str, Callable[[str], Rows]] = {
         "alder": world.alder.ask,
-        "alder memo": world.alder.ask_memoised,
+        "alder, partials on": world.alder.ask_memoised,
     }
     systems |= {
         name: peer.ask for name, peer in world.peers().items() if isinstance(peer, Questions)
     }
     reference = next((name for name in systems if name not in OURS), None)
     if reference is None:
-        row.notes.append("no other system takes part, so no answer was checked")
+        row.notes.append("no peer ran, so the results were not checked")
     taken_ms: dict[str, dict[str, float]] = {name: {} for name in systems}
     for question in NAMES:
         tasks = [question] * world.options.runs
@@ -51,7 +51,7 @@ def hot(world: World) -> Row:
 def _compare(
     row: Row, taken_ms: Mapping[str, Mapping[str, float]], each: float | None, mean: float
 ) -> None:
-    """Lines per question and for the geometric mean, against chdb."""
+    """Adds a line for each query and for the geometric mean, with targets relative to chdb."""
     for question in NAMES:
         ours = taken_ms["alder"][question]
         peers = {name: run[question] for name, run in taken_ms.items() if name != "alder"}
@@ -66,9 +66,9 @@ def _compare(
 
 
 def fresh(world: World) -> Row:
-    """B4: the questions again and again while events arrive, partials remembered."""
+    """B4: repeats the queries during ingest, with the cache of partials on."""
     options = world.options
-    row = Row("B4", f"the same, partials on, while {RATE:,} events/s arrive")
+    row = Row("B4", f"five JSONBench queries, partials on, while {RATE:,} events/s arrive")
     chdb = world.peer("chdb")
     events = round(RATE * options.slot_s)
     parts = world.more_parts(SLOTS, events)
@@ -83,7 +83,7 @@ def fresh(world: World) -> Row:
         changed |= {name for name, run in runs.items() if len(set(map(repr, run.answers))) > 1}
         late_s = writer.late_s()
         if late_s > 1:
-            row.notes.append(f"our writer was {late_s:.1f} s late")
+            row.notes.append(f"the producer fell {late_s:.1f} s behind schedule")
         if isinstance(chdb, ChDb):
             with ThreadPoolExecutor(1) as pool:
                 inserting = pool.submit(_insert_evenly, chdb, part.read_bytes().splitlines())
@@ -96,7 +96,7 @@ def fresh(world: World) -> Row:
             if not same(ours, theirs):
                 row.differ("alder", f"{question} after all events", ours, theirs)
     if "Q1" not in changed:
-        row.errors.append("the answer to Q1 did not change while events arrived")
+        row.errors.append("the result of Q1 did not change while events arrived")
     taken = {"alder": alder_ms, "chdb": chdb_ms} if chdb is not None else {"alder": alder_ms}
     medians = {
         name: {question: figures.median(run) for question, run in runs.items()}
@@ -104,15 +104,15 @@ def fresh(world: World) -> Row:
     }
     _compare(row, medians, each=None, mean=0.1)
     row.notes.append(
-        f"{SLOTS} turns of {options.slot_s:g} s each; ours gets a batch each 25 ms from a process "
-        "of its own, chdb an insert each second from a thread, as its makers advise"
+        f"{SLOTS} periods of {options.slot_s:g} s; Alder gets a batch every 25 ms from a separate "
+        "process, and chdb one insert per second from a thread, as its developers advise"
     )
     return row
 
 
 def cold(world: World) -> Row:
-    """B5: each question is the first one after a restart, with the data not in the page cache."""
-    row = Row("B5", "JSONBench's five questions, first run after a restart, data not cached")
+    """B5: runs each query first after a restart, with the data evicted from the page cache."""
+    row = Row("B5", "five JSONBench queries, first run after a restart, data not cached")
     names = list(world.peers("chdb", "duckdb typed"))
     alder = world.alder
     taken_ms: dict[str, dict[str, float]] = {name: {} for name in ("alder", *names)}
@@ -153,7 +153,7 @@ def _add_ms(runs: Mapping[str, figures.Run[Rows]], taken_ms: Mapping[str, list[f
 
 
 def _insert_evenly(chdb: ChDb, documents: Sequence[bytes]) -> None:
-    """The rate's documents of a second in one insert, each second."""
+    """Inserts ``RATE`` documents once a second."""
     begun = time.perf_counter()
     for number, place in enumerate(range(0, len(documents), RATE)):
         time.sleep(max(begun + number - time.perf_counter(), 0))

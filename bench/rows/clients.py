@@ -1,4 +1,4 @@
-"""A1, A4, A5, A7, L6: what an answer costs besides its data, many clients, overload."""
+"""A1, A4, A5, A7 and L6: query overhead, many clients, overload, authentication and memory."""
 
 import shutil
 from collections.abc import Callable, Mapping
@@ -21,7 +21,7 @@ from bench.world import COLLECTION, World
 CLIENTS: Final = 16
 RSS_GIB_MAX: Final = 1.5
 ANSWER_S_MAX: Final = 1.0
-"""In A5 an answer that takes longer is none."""
+"""In A5, a query that takes longer than this counts as failed."""
 REFUSED_MS_MAX: Final = 50.0
 _PATIENT_S: Final = 60.0
 _CALLS: Final = 1000
@@ -30,7 +30,7 @@ _TURNS: Final = 4
 
 
 def overhead(world: World) -> Row:
-    """A1: a query that touches no data, its plan at hand, beside a bare call."""
+    """A1: a query with a cached plan that reads no data, compared with a gRPC echo."""
     row = Row("A1", "a query that touches no data, cached plan")
     plain = world.alder.plain
     with echo.echo() as call:
@@ -52,8 +52,8 @@ def overhead(world: World) -> Row:
 
 
 def panels(world: World) -> Row:
-    """A4: 200 statements by 16 clients, each of which asks again once it was answered."""
-    row = Row("A4", f"{dashboards.STATEMENTS} statements of dashboards by {CLIENTS} clients")
+    """A4: 16 clients run 200 different statements in a closed loop."""
+    row = Row("A4", f"{dashboards.STATEMENTS} dashboard queries from {CLIENTS} clients")
     path = _statements(world)
     seconds = world.options.clients_s
     pid = world.alder.pid
@@ -62,7 +62,7 @@ def panels(world: World) -> Row:
         outcome = clients.closed(world.alder.target, path, seconds, CLIENTS, seconds)
     _errors(row, outcome)
     p50, p99 = (figures.percentile(outcome.answered_ms, share) for share in (0.5, 0.99))
-    row.compare("answers per second", "1/s", outcome.rate)
+    row.compare("throughput", "queries/s", outcome.rate)
     row.compare("p50", "ms", p50)
     row.compare("p99", "ms", p99, {"p50": p50}, [at_most("<= 5 x p50", p99, p50, 5)])
     used = peak.rss_bytes / (1 << 30)
@@ -73,42 +73,42 @@ def panels(world: World) -> Row:
 
 
 def overload(world: World) -> Row:
-    """A5: answers per second when more is asked than can be answered."""
+    """A5: successful queries per second when the load exceeds the server's capacity."""
     row = Row("A5", "goodput beyond the sustainable rate, open loop")
     path = _statements(world)
     seconds = world.options.clients_s / 3
     target = world.alder.target
     peak = clients.closed(target, path, seconds, CLIENTS, seconds)
     _errors(row, peak)
-    row.compare(f"most answers per second, {CLIENTS} clients", "1/s", peak.rate)
+    row.compare(f"peak throughput, {CLIENTS} clients", "queries/s", peak.rate)
     for factor, share in ((1, None), (2, 0.9), (4, 0.8)):
         rate = peak.rate * factor
         outcome = clients.paced(target, path, seconds, rate, ANSWER_S_MAX)
         world.say(
-            f"{rate:,.0f}/s: {outcome.rate:,.0f} answered, {len(outcome.refused_ms)} refused, "
+            f"{rate:,.0f}/s: {outcome.rate:,.0f} completed, {len(outcome.refused_ms)} refused, "
             f"{len(outcome.dropped_ms)} dropped, {len(outcome.failed_ms)} failed"
         )
         reached = outcome.rate / peak.rate
         verdict = (
             Verdict("reported", reached, None)
             if share is None
-            else Verdict(f">= {share:.0%} of the most", reached, reached >= share)
+            else Verdict(f">= {share:.0%} of peak", reached, reached >= share)
         )
-        row.compare(f"answers within {ANSWER_S_MAX:g} s at {factor} x", "1/s", outcome.rate,
-                    {"most": peak.rate}, [verdict])  # fmt: skip
+        row.compare(f"done in {ANSWER_S_MAX:g} s at {factor} x load", "queries/s", outcome.rate,
+                    {"peak": peak.rate}, [verdict])  # fmt: skip
         if turned_away := [*outcome.refused_ms, *outcome.dropped_ms]:
             slowest = figures.percentile(turned_away, 0.99)
             quick = Verdict(
                 f"< {REFUSED_MS_MAX:g} ms", slowest / REFUSED_MS_MAX, slowest < REFUSED_MS_MAX
             )
-            row.compare(f"refused or dropped at {factor} x, p99", "ms", slowest, {}, [quick])
+            row.compare(f"refused or dropped at {factor} x load, p99", "ms", slowest, {}, [quick])
         others = {
             "refused": outcome.refused_ms,
-            "dropped unheard": outcome.dropped_ms,
-            "neither answered nor refused": outcome.failed_ms,
+            "dropped by gRPC": outcome.dropped_ms,
+            "timed out or failed": outcome.failed_ms,
         }
         for what, calls in others.items():
-            row.compare(f"{what} at {factor} x", "", len(calls))
+            row.compare(f"{what} at {factor} x load", "", len(calls))
     return row
 
 
@@ -157,8 +157,8 @@ def _compare_throughput(row: Row, servers: Mapping[str, Alder], path: Path, seco
 
 
 def authenticated(world: World) -> Row:
-    """A7: the work of B3 and A4 on a server that checks tokens, in turns with one that does not."""
-    row = Row("A7", "the work of B3 and A4 with authentication")
+    """A7: the workloads of B3 and A4, alternating between servers with and without auth."""
+    row = Row("A7", "the workloads of B3 and A4 with authentication")
     world.release_all()
     folder = world.scratch / "auth"
     with ExitStack() as stack:
@@ -168,7 +168,7 @@ def authenticated(world: World) -> Row:
             alder = servers[name] = world.new_alder(folder / str(len(servers)), *arguments)
             stack.callback(alder.stop)
             alder.load_file(world.file, world.options.events, COLLECTION)
-        # Else only the server that was loaded first would have merged its segments.
+        # Wait, or only the server that was loaded first would have merged its segments.
         await_settled(alder.plain, COLLECTION, SEAL_ROWS, MERGED_S)
         measures = _questions_in_turns(world, row, servers) | _panels_in_turns(world, row, servers)
     for what, found in measures.items():
@@ -200,7 +200,7 @@ def _panels_in_turns(
     path, seconds = _statements(world), world.options.clients_s / _TURNS / 2
     answered_ms: dict[str, list[float]] = {name: [] for name in servers}
     used_ms = dict.fromkeys(servers, 0.0)
-    for turn in range(_TURNS + 1):  # the first one warms up
+    for turn in range(_TURNS + 1):  # The first round is a warm-up.
         for name in sorted(servers, reverse=bool(turn % 2)):
             alder = servers[name]
             before_s = alder.processor_s()
@@ -212,9 +212,7 @@ def _panels_in_turns(
     answers = answered_ms.items()
     return {
         "A4, mean": {name: sum(found) / len(found) for name, found in answers},
-        "A4, processor time per answer": {
-            name: used_ms[name] / len(found) for name, found in answers
-        },
+        "A4, CPU time per query": {name: used_ms[name] / len(found) for name, found in answers},
     }
 
 
@@ -226,4 +224,4 @@ def _statements(world: World) -> Path:
 def _errors(row: Row, outcome: Outcome) -> None:
     failed = len(outcome.failed_ms) + len(outcome.refused_ms) + len(outcome.dropped_ms)
     if failed:
-        row.errors.append(f"{failed} queries were not answered: {outcome.messages[:1]}")
+        row.errors.append(f"{failed} queries did not complete: {outcome.messages[:1]}")

@@ -1,4 +1,4 @@
-"""T2: from the text of documents to typed columns, alone on one core."""
+"""T2: decoding JSON documents to typed columns, in isolation on one core."""
 
 import multiprocessing
 import os
@@ -21,12 +21,12 @@ from tailer.settings import TailerSettings
 
 RATE_MIN: Final = 200_000
 RUNS: Final = 3
-_WAYS: Final = {"as they are": False, "with fields and types that appear": True}
+_WAYS: Final = {"stable schema": False, "evolving schema (new fields and types)": True}
 
 
 @dataclass(frozen=True, slots=True)
 class _Found:
-    """What decoding gave: events, values, rejected events, bytes read, CPU seconds of each run."""
+    """The counts from decoding a file, and the CPU seconds of each run."""
 
     events: int
     values: int
@@ -36,8 +36,8 @@ class _Found:
 
 
 def decode(world: World) -> Row:
-    """T2: in a process of its own, bound to one core; seconds are those of CPU."""
-    row = Row("T2", "decode alone: JSON texts to typed columns, one core, nothing dropped")
+    """T2: measures CPU time in a separate process that is pinned to one core."""
+    row = Row("T2", "decoding only: JSON to typed columns on one core, keeping every value")
     spawn = multiprocessing.get_context("spawn")
     for way, changing in _WAYS.items():
         with ProcessPoolExecutor(1, mp_context=spawn) as alone:
@@ -47,7 +47,7 @@ def decode(world: World) -> Row:
             row.differ("alder", "events, values, rejected", found, expected)
         rate = found.events / figures.median(found.cpu_s)
         verdicts = [Verdict(f">= {RATE_MIN:,}", rate / RATE_MIN, rate >= RATE_MIN)]
-        row.compare(way, "events per second of CPU", rate, verdicts=verdicts if changing else ())
+        row.compare(way, "events per CPU second", rate, verdicts=verdicts if changing else ())
         row.notes.append(f"{way}: {found.size_bytes / found.events:.0f} bytes per event")
     return row
 
@@ -91,7 +91,7 @@ def _batches(path: Path, changing: bool) -> list[list[bytes]]:
 
 
 def _values_of(path: Path, changing: bool) -> int:
-    """The values of all documents, as another parser sees them: an array counts as one."""
+    """Counts the values in all documents with an independent parser. An array counts as one."""
     return sum(_values(orjson.loads(line)) for batch in _batches(path, changing) for line in batch)
 
 

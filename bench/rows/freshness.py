@@ -1,4 +1,4 @@
-"""B2: how soon a query sees what was appended, at an even pace, and how fast the pace may be."""
+"""B2: the latency from append to visible at a fixed rate, and the highest sustainable rate."""
 
 import shutil
 import time
@@ -26,7 +26,7 @@ _COLLECTION: Final = "rockbench"
 
 @dataclass(slots=True)
 class Target:
-    """A system that takes batches, and how many documents of them it should have."""
+    """A system that receives batches, and the number of documents sent to it."""
 
     append: Callable[[Sequence[bytes]], None]
     appended: Callable[[], int]
@@ -34,9 +34,9 @@ class Target:
 
 
 def freshness(world: World) -> Row:
-    """B2: p50 and p99 at 2,000 documents a second, ours and each peer's; then the highest rates."""
+    """B2: each system's p50 and p99 at 2,000 documents/s, and then its highest rate."""
     options = world.options
-    row = Row("B2", f"append to visible, RockBench documents, {RATE:,}/s evenly paced")
+    row = Row("B2", f"append to visible, RockBench documents, at a steady {RATE:,}/s")
     world.release_all()
     bodies = rockbench.bodies(BODIES)
     latencies: dict[str, list[float]] = {}
@@ -65,7 +65,7 @@ def _peer(
     bodies: Sequence[bytes],
     latencies: dict[str, list[float]],
 ) -> float | None:
-    """A peer's latencies; its highest rate too, if it indexes every field."""
+    """Records a peer's latencies. Returns its highest rate if it indexes every field."""
     folder = world.scratch / f"stream-{name.replace(' ', '-')}"
     peer = world.fresh_peer(name, folder)
     if not isinstance(peer, Stream):
@@ -87,13 +87,13 @@ def _peer(
 
 
 def target_of(alder: Alder) -> Target:
-    """Our server, with a new collection for the stream."""
+    """Creates a collection for the stream, and returns the server as a Target."""
     alder.plain.create_collection(_COLLECTION)
     return Target(lambda documents: _append(alder, documents), lambda: _appended(alder))
 
 
 def _append(alder: Alder, documents: Sequence[bytes]) -> None:
-    """An append, and a query that waits for its token."""
+    """Appends the documents, then runs a query that waits for their position token."""
     token = alder.memoising.append(_COLLECTION, documents)
     sql = f"SELECT 1 FROM {_COLLECTION} LIMIT 1"
     alder.memoising.execute(sql, min_positions=token).fetchall()
@@ -104,7 +104,7 @@ def _appended(alder: Alder) -> int:
 
 
 def run(target: Target, bodies: Sequence[bytes], rate: float, seconds: float) -> list[float]:
-    """Latencies in seconds at a rate, after a little of it that does not count."""
+    """Streams at ``rate`` after a short warm-up, and returns the latencies in seconds."""
 
     def made(first: int, count: int) -> Sequence[bytes]:
         return rockbench.stamped(bodies, begun + first, count, time.time_ns() // 1000)
@@ -117,9 +117,9 @@ def run(target: Target, bodies: Sequence[bytes], rate: float, seconds: float) ->
 
 
 def _highest(world: World, name: str, target: Target, bodies: Sequence[bytes]) -> float:
-    """The highest rate with a p99 below a second: doubled until it is not, then bisected.
+    """Finds the highest rate with a p99 below one second, by doubling and then bisecting.
 
-    Where it is not at the first rate, 0 stands for a rate below.
+    Returns 0 if even the first rate is too high.
     """
     good, bad, rate = 0.0, None, float(RATE)
     bisections = 0
@@ -154,7 +154,7 @@ def _compare(row: Row, latencies: dict[str, list[float]], rates: dict[str, float
         verdicts = [
             Verdict(f"<= {limit_ms:g} ms", ours / limit_ms, ours <= limit_ms),
             at_most("<= 0.5 x best peer", ours, best, 0.5),
-            at_most("<= 0.5 x best that indexes every field", ours, best_indexer, 0.5),
+            at_most("<= 0.5 x best peer that indexes every field", ours, best_indexer, 0.5),
         ]
         row.compare(f"p{share * 100:g}", "ms", ours, taken, verdicts)
     ours = rates.pop("alder")
@@ -162,8 +162,8 @@ def _compare(row: Row, latencies: dict[str, list[float]], rates: dict[str, float
     reported = [Verdict("reported", ours / best_rate, None)] if best_rate else []
     row.compare("highest rate with p99 < 1 s", "documents/s", ours, rates, reported)
     row.notes += [
-        f"a batch each {TICK_S * 1e3:g} ms; latency from when it was due until it is visible",
-        "ours: append, then a query with the append's token as min_positions; peers: their write "
+        f"one batch every {TICK_S * 1e3:g} ms; latency runs from its scheduled time until visible",
+        "Alder: an append, then a query that waits for its position token; peers: the write "
         "returns when a query sees it (opensearch with refresh=true)",
     ]
 

@@ -1,4 +1,4 @@
-"""A2: the first groups and distinct counts of many, over four shards on four leaf processes."""
+"""A2: top groups and distinct counts at high cardinality, on four leaf processes."""
 
 import time
 from collections.abc import Mapping
@@ -21,9 +21,9 @@ from bench.world import World
 LEAVES: Final = 4
 ROWS_PER_GROUP: Final = 4
 SKEW: Final = 3
-"""Group numbers are uniform numbers to this power: few groups have many rows."""
+"""Group numbers are uniform random numbers raised to this power, so a few groups are large."""
 SETTLED_S: Final = 12.0
-"""Longer than a leaf rests before it merges what else it would keep apart."""
+"""Longer than the idle time after which a leaf merges its remaining segments."""
 LOADED_S_MAX: Final = 900
 LEAF_SHARE_MAX: Final = 1.15
 LEAF_MORE_MS_MAX: Final = 10.0
@@ -36,7 +36,7 @@ _STATEMENTS: Final = {
 
 @dataclass(slots=True)
 class _Samples:
-    """Times of one statement, the slowest leaf's own in the same runs, and bytes that travelled."""
+    """A statement's samples: total latency, the slowest leaf's time, and bytes transferred."""
 
     whole_ms: list[float] = field(default_factory=list)
     leaf_ms: list[float] = field(default_factory=list)
@@ -44,10 +44,10 @@ class _Samples:
 
 
 def groups(world: World) -> Row:
-    """A2: both statements over both collections, partials kept and computed anew."""
+    """A2: runs both statements on both collections, with the cache of partials on and off."""
     count = world.options.groups
     rows = count * ROWS_PER_GROUP
-    row = Row("A2", f"top 10 and distinct of {count:,} groups, {rows:,} rows on {LEAVES} leaves")
+    row = Row("A2", f"top 10 and distinct count: {count:,} groups, {rows:,} rows, {LEAVES} leaves")
     path = world.files / f"groups-{count}.jsonl"
     world.say(f"writing {rows:,} rows of {count:,} groups")
     files.write(path, rows, partial(_chunk, count))
@@ -59,20 +59,20 @@ def groups(world: World) -> Row:
             _load(world, anew, table, path, rows)
         for how, table in _COLLECTIONS.items():
             for what, sql in _STATEMENTS.items():
-                for memory, connection in (("", kept), (", partials computed anew", anew)):
+                for memory, connection in (("", kept), (", partials off", anew)):
                     samples = _measured(world, row, connection, sql.format(table=table),
                                         expected[what])  # fmt: skip
                     _compare(row, f"{what}, {how}{memory}", samples)
         kept.close()
         anew.close()
-    row.notes.append("slowest leaf: its own time in the same run, over all rounds of questions")
+    row.notes.append("slowest leaf: its time within the same query, summed over all request rounds")
     return row
 
 
 def _chunk(count: int, first: int, rows: int) -> bytes:
     rng = np.random.default_rng(first)
     numbers = (rng.random(rows) ** SKEW * count).astype(np.int64)
-    # One row of each group, so that there are as many as the row says.
+    # Give every group at least one row, so that there are exactly ``count`` groups.
     own = np.arange(first, first + rows) // ROWS_PER_GROUP
     numbers = np.where(np.arange(first, first + rows) % ROWS_PER_GROUP == 0, own, numbers)
     users = hashed_words(numbers, 12, 7)
@@ -105,7 +105,7 @@ def _load(world: World, connection: Connection, table: str, path: Path, rows: in
             world.say(f"{table}: {rows:,} rows in {sum(s.segments for s in shards)} segments")
             return
         time.sleep(0.5)
-    raise RuntimeError(f"{table} does not come to rest: {seen[-1:]}")
+    raise RuntimeError(f"{table} did not finish loading and merging: {seen[-1:]}")
 
 
 def _measured(
@@ -134,4 +134,4 @@ def _compare(row: Row, what: str, samples: _Samples) -> None:
         f"<= {LEAF_SHARE_MAX} x slowest leaf + {LEAF_MORE_MS_MAX:g} ms", ours / limit, ours <= limit
     )
     row.compare(f"{what}, p50", "ms", ours, {"slowest leaf": leaf}, [verdict])
-    row.compare(f"{what}, from leaves", "kB", figures.median(samples.sent_bytes) / 1e3)
+    row.compare(f"{what}, sent by leaves", "kB", figures.median(samples.sent_bytes) / 1e3)

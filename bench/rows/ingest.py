@@ -1,4 +1,4 @@
-"""B1, B9 and B11: loading a file, what it costs on disk, and in memory."""
+"""B1, B9 and B11: the throughput, disk usage and memory usage of loading a file."""
 
 from bench import figures
 from bench.harness.alder import MERGED_S, SEAL_ROWS_MIN, await_settled
@@ -12,7 +12,7 @@ _SLOW = ("duckdb typed", "duckdb JSON", "sqlite", "tantivy", "postgresql", "open
 
 
 def load(world: World) -> Row:
-    """B1: a file of events, until all is durable and queryable."""
+    """B1: loads a file of events until all are durable and queryable."""
     options = world.options
     row = Row("B1", f"ingest {options.events:,} JSONBench events from a file, to fully queryable")
     for _ in range(options.load_rounds):
@@ -29,20 +29,20 @@ def load(world: World) -> Row:
     best = max(indexers, default=None)
     verdicts = [
         at_least(">= 2 x chdb", ours, peers.get("chdb"), 2),
-        at_least(">= 5 x best that indexes every field", ours, best, 5),
+        at_least(">= 5 x best peer that indexes every field", ours, best, 5),
     ]
     row.compare("visible", "events/s", ours, peers, verdicts)
     sealed = options.events / figures.median([load.sealed_s for load in world.loads])
-    row.compare("until nothing is left to seal or merge", "events/s", sealed)
+    row.compare("sealed and merged", "events/s", sealed)
     row.compare("appended to the log, visible", "events/s", log_rate)
     row.notes += [f"{name}: {KINDS[name].note}" for name in peers]
     order = f"ordered by {options.cluster_by}" if options.cluster_by else "in the file's order"
-    row.notes.append(f"ours: a file source, so the file is the log; segments {order}")
+    row.notes.append(f"Alder: reads the file as a source, bypassing the log; segments {order}")
     return row
 
 
 def measured_log_rate(world: World) -> float:
-    """Events per second from append to visible, as fast as they are taken; measured once."""
+    """The maximum append throughput in events/s, until visible. Measured once per run."""
     if world.log_rate is None:
         events = world.options.events
         taken = world.alder.load_log(world.file, events, "through_log")
@@ -54,7 +54,7 @@ def measured_log_rate(world: World) -> float:
 
 def size(world: World) -> Row:
     """B9: bytes on disk per byte of the file."""
-    row = Row("B9", "bytes on disk per raw byte, documents returnable whole")
+    row = Row("B9", "bytes on disk per raw byte, with whole documents retrievable")
     raw_bytes = world.file.stat().st_size
     await_settled(world.alder.plain, COLLECTION, SEAL_ROWS_MIN, MERGED_S)
     ours = world.alder.leaf_bytes(COLLECTION) / raw_bytes
@@ -62,16 +62,16 @@ def size(world: World) -> Row:
     indexers = [value for name, value in peers.items() if KINDS[name].indexes_every_field]
     verdicts = [
         Verdict("<= 0.4", ours, ours <= 0.4),
-        at_most("< best that indexes every field", ours, min(indexers, default=None), 1),
+        at_most("< best peer that indexes every field", ours, min(indexers, default=None), 1),
     ]
-    row.compare("leaf's directory", "", ours, peers, verdicts)
+    row.compare("data directory, excluding the log", "", ours, peers, verdicts)
     row.notes.append(f"the file has {raw_bytes / world.options.events:.0f} bytes per event")
     return row
 
 
 def memory(world: World) -> Row:
-    """B11: peak memory of the whole server while it loads and while it answers."""
-    row = Row("B11", "peak memory over B1 and B3: all processes of `alder serve`")
+    """B11: the peak memory of all server processes during a load and during queries."""
+    row = Row("B11", "peak memory during B1 and B3: all processes of `alder serve`")
     alder = world.alder
     load_gb = max(load.rss_bytes_max for load in world.loads) / 1e9
     with Peak(alder.pid) as peak:
@@ -84,5 +84,5 @@ def memory(world: World) -> Row:
     for what, value in (("load", load_gb), ("queries", queries_gb)):
         target = Verdict("<= 1.5 GB at 1M events", value / 1.5, value <= 1.5 if at_1m else None)
         row.compare(what, "GB", value, verdicts=[target])
-    row.notes.append("resident pages that several processes share count for each of them")
+    row.notes.append("this is RSS, so shared pages count in each process; L6 counts them once")
     return row

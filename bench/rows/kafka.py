@@ -1,4 +1,4 @@
-"""T1: events of a Kafka topic, until all are durable, indexed and can be asked for."""
+"""T1: ingest from a Kafka topic, until all events are durable, indexed and queryable."""
 
 import time
 from pathlib import Path
@@ -14,15 +14,15 @@ from bench.world import World
 
 PARTITIONS: Final = 2
 _PUBLISHED: Final = (
-    "published by others, on other machines: GlassFlow's pipeline from Kafka into ClickHouse takes "
+    "published by others, on other machines: GlassFlow's pipeline from Kafka into ClickHouse loads "
     "51,000 events/s of 1.5 KB with 11.6 cores (docs.glassflow.dev/architecture/performance); "
-    "a Pinot server with text indexes takes less than 2 MB/s per partition, on one thread each "
+    "a Pinot server with text indexes loads less than 2 MB/s per partition, on one thread each "
     "(github.com/apache/pinot/issues/13319)"
 )
 
 
 def stream(world: World) -> Row:
-    """T1: in turns with the same events from a file, as in B1."""
+    """T1: alternates between Kafka and loading the same events from a file, as in B1."""
     options = world.options
     row = Row("T1", f"{options.events:,} JSONBench events from Kafka, to fully queryable")
     rates: dict[str, list[float]] = {}
@@ -38,9 +38,11 @@ def stream(world: World) -> Row:
     median = {name: figures.median(found) for name, found in rates.items()}
     verdict = at_least(">= 0.6 x B1's file", median["kafka"], median["file"], 0.6)
     row.compare("visible", "events/s", median["kafka"], verdicts=[verdict])
-    row.compare("until nothing is left to seal or merge", "events/s", median["kafka, settled"])
-    row.compare("a file, `alder serve` as in B1", "events/s", median["file"])
-    row.compare("a file, the same processes as for Kafka", "events/s", median["file, processes"])
+    row.compare("sealed and merged", "events/s", median["kafka, settled"])
+    row.compare("from a file, with `alder serve` as in B1", "events/s", median["file"])
+    row.compare(
+        "from a file, with the same cluster as for Kafka", "events/s", median["file, processes"]
+    )
     row.notes.append(
         f"one process each for controller, tailer, leaf and aggregator; {PARTITIONS} partitions, "
         "compressed with lz4; broker and client on the same cores"
@@ -50,7 +52,7 @@ def stream(world: World) -> Row:
 
 
 def _round(world: World, folder: Path, url: str) -> dict[str, float]:
-    """Events per second of each way, one after the other."""
+    """Loads the events by each route in turn, and returns the events per second of each."""
     events = world.options.events
     rates: dict[str, float] = {}
     alder = world.new_alder(folder / "served")

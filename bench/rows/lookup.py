@@ -1,4 +1,4 @@
-"""B7: documents by their identity."""
+"""B7: document lookups by ``_id``."""
 
 from collections.abc import Callable, Mapping, Sequence
 from typing import Final
@@ -80,7 +80,7 @@ def _check(
     expected: Sequence[Sequence[bytes]],
     texts: Callable[[object], list[str]],
 ) -> None:
-    """Every document that came back must be the file's, whole."""
+    """Checks that every returned document equals the one in the file."""
     for name, run in runs.items():
         if name == "gRPC echo":
             continue

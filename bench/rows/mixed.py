@@ -1,4 +1,4 @@
-"""B10: what ingest costs the queries that run meanwhile."""
+"""B10: how much ingest slows down concurrent queries."""
 
 import time
 from collections.abc import Callable
@@ -15,10 +15,10 @@ SLOTS: Final = 3
 
 
 def mixed(world: World) -> Row:
-    """B10: idle and loaded slots in turns, idle first and last, so that growth weighs on both."""
+    """B10: alternates idle and ingest periods, so that data growth affects both equally."""
     options = world.options
     rate = measured_log_rate(world) / 2
-    row = Row("B10", f"query p95 while {rate:,.0f} events/s arrive, half of what we can take")
+    row = Row("B10", f"query p95 while {rate:,.0f} events/s arrive, half the maximum rate")
     parts = world.more_parts(SLOTS, round(rate * options.slot_s))
     for memoised in (True, False):
         ask = world.alder.ask_memoised if memoised else world.alder.ask
@@ -31,7 +31,7 @@ def mixed(world: World) -> Row:
             loaded += _taken_s(writer.over, ask)
             late_s = writer.late_s()
             if late_s > 1:
-                row.notes.append(f"the writer was {late_s:.1f} s late: the rate was not kept")
+                row.notes.append(f"the producer fell {late_s:.1f} s behind the target rate")
             idle += _taken_s(_after(options.slot_s / SLOTS), ask)
         p95 = {
             name: figures.percentile(run, 0.95) * 1e3
@@ -39,7 +39,7 @@ def mixed(world: World) -> Row:
         }
         ratio = p95["loaded"] / p95["idle"]
         verdict = Verdict("<= 1.5 x idle", ratio, ratio <= 1.5)
-        what = f"p95 of the five questions, partials {'on' if memoised else 'off'}"
+        what = f"p95 of the five queries, partials {'on' if memoised else 'off'}"
         row.compare(what, "ms", p95["loaded"], {"idle": p95["idle"]}, [verdict])
     return row
 
@@ -50,6 +50,6 @@ def _after(seconds: float) -> Callable[[], bool]:
 
 
 def _taken_s(over: Callable[[], bool], ask: Callable[[str], object]) -> list[float]:
-    """Seconds of all questions, asked until it is over."""
+    """Repeats the JSONBench queries until ``over()``, and returns all timings in seconds."""
     runs = figures.repeated(over, NAMES, ask).values()
     return [seconds for run in runs for seconds in run.samples_s]

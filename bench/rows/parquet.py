@@ -1,4 +1,4 @@
-"""T5: rows of a Parquet file, against the rate at which the same rows are appended."""
+"""T5: loading a Parquet file, compared with appending the same rows as JSON."""
 
 import shutil
 
@@ -9,7 +9,7 @@ from bench.world import World
 
 
 def files(world: World) -> Row:
-    """T5: both until all rows are durable and can be asked for, in turns, each in a new server."""
+    """T5: times both routes until all rows are durable and queryable, on a new server per round."""
     options = world.options
     rows = options.parquet_events
     row = Row("T5", f"{rows:,} rows from Parquet, to fully queryable")
@@ -42,9 +42,9 @@ def files(world: World) -> Row:
         "Parquet, visible", "rows/s", ours, verdicts=[at_least(">= 3 x live", ours, rate, 3)]
     )
     row.compare("live: the same rows appended as JSON, visible", "rows/s", rate)
-    row.compare("the events as they were, appended", "events/s", figures.median(original))
+    row.compare("the original events, appended", "events/s", figures.median(original))
     row.notes.append(
-        f"typed as DuckDB finds, all fields in every row: "
+        f"types are inferred by DuckDB, and every row has all fields: "
         f"{lines.stat().st_size / appended:.0f} bytes as JSON; {appended:,} rows are appended"
     )
     return row

@@ -1,4 +1,4 @@
-"""A6: PostgreSQL's protocol, beside a real PostgreSQL and beside our own client."""
+"""A6: Alder's PostgreSQL protocol, compared with PostgreSQL and with Alder's gRPC client."""
 
 import datetime
 import random
@@ -25,10 +25,10 @@ _SELECT: Final = f"SELECT {', '.join(_COLUMNS)} FROM orders"
 
 
 def postgres(world: World) -> Row:
-    """A6: psycopg asks both servers over loopback."""
+    """A6: queries both servers with psycopg over loopback."""
     import psycopg
 
-    row = Row("A6", "PostgreSQL's protocol, by psycopg")
+    row = Row("A6", "the PostgreSQL protocol, with psycopg")
     world.release_all()
     folder, rows = world.scratch / "protocol", _rows()
     connect = partial(psycopg.connect, "host=127.0.0.1 user=bench dbname=postgres", autocommit=True)
@@ -98,7 +98,7 @@ def _many_rows(
     p50 = {name: run.p50_ms for name, run in runs.items()}
     ours = p50.pop("alder")
     verdict = at_most("<= 1.5 x postgresql", ours, p50.get(Postgres.name), 1.5)
-    what = f"{ROWS:,} rows x {len(_COLUMNS)}, {'binary' if binary else 'text'}, p50"
+    what = f"{ROWS:,} rows x {len(_COLUMNS)} columns, {'binary' if binary else 'text'}, p50"
     row.compare(what, "ms", ours, p50, [verdict])
 
 

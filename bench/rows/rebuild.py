@@ -1,4 +1,4 @@
-"""T4: building a collection anew from its log, against the rate at which it was appended."""
+"""T4: rebuilding a collection from its log, compared with the original append throughput."""
 
 import time
 from typing import Final
@@ -11,9 +11,9 @@ COLLECTION: Final = "rebuilt"
 
 
 def rebuild(world: World) -> Row:
-    """T4: from the command until what was built serves, all queries included."""
+    """T4: times a rebuild from the command until the rebuilt collection serves queries."""
     events = world.options.events
-    row = Row("T4", f"rebuild of {events:,} JSONBench events from the log, beside what serves")
+    row = Row("T4", f"rebuild of {events:,} JSONBench events from the log, while online")
     taken = world.alder.load_log(world.file, events, COLLECTION)
     live = events / taken.visible_s
     begun = time.perf_counter()
@@ -23,7 +23,7 @@ def rebuild(world: World) -> Row:
     counted = world.alder.plain.execute(f"SELECT count(*) FROM {COLLECTION}").fetchall()
     world.alder.plain.drop_collection(COLLECTION)
     if counted != [(events,)]:
-        raise RuntimeError(f"{counted} of {events} events are there after the rebuild")
-    row.compare("built anew", "events/s", ours, verdicts=[at_least(">= 3 x live", ours, live, 3)])
+        raise RuntimeError(f"{counted} of {events} events are visible after the rebuild")
+    row.compare("rebuild", "events/s", ours, verdicts=[at_least(">= 3 x live", ours, live, 3)])
     row.compare("live: appended to the log, visible", "events/s", live)
     return row

@@ -1,4 +1,4 @@
-"""B6: documents by one to five ANDed terms, few of many."""
+"""B6: highly selective filters of one to five ANDed terms."""
 
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
@@ -34,16 +34,16 @@ _FREQUENT: Final = {
 
 @dataclass(frozen=True, slots=True)
 class Case:
-    """A condition and the times of all events that meet it, newest first."""
+    """A filter, and the times of all matching events, newest first."""
 
     terms: tuple[tuple[str, str], ...]
     times_us: tuple[int, ...]
 
 
 def search(world: World) -> Row:
-    """B6: everybody loads the events; then conditions, interleaved, in turns with a bare echo."""
+    """B6: loads the events into every system, then interleaves their queries with a gRPC echo."""
     events = world.options.search_events
-    row = Row("B6", f"1 to 5 ANDed terms that <= 0.01 % of {events:,} events meet")
+    row = Row("B6", f"1 to 5 ANDed terms that match <= 0.01 % of {events:,} events")
     file = world.events(events)
     world.release_all()
     peers, loaded = _load_peers(world, row, file)
@@ -58,14 +58,14 @@ def search(world: World) -> Row:
         by_terms = _cases(world, file)
         _first_counts(world, row, alder, peers, by_terms[len(PATHS)])
         for terms, cases in by_terms.items():
-            world.say(f"{len(cases)} conditions of {terms} terms")
+            world.say(f"{len(cases)} filters of {terms} terms")
             _measure(world, row, alder, peers, loaded, terms, cases)
     finally:
         alder.stop()
         for peer in peers.values():
             peer.close()
-    row.notes.append("p50 over different conditions; counts and documents compared with the file")
-    row.notes.append("duckdb, chdb and tantivy run in the client's process; ours behind gRPC")
+    row.notes.append("p50 is over different filters; all results are checked against the file")
+    row.notes.append("duckdb, chdb and tantivy run in the client's process; Alder is behind gRPC")
     return row
 
 
@@ -84,7 +84,7 @@ def _load_peers(world: World, row: Row, file: Path) -> tuple[dict[str, Search], 
         world.say(f"{name}: {loaded[name]:,} events, {loaded[name] / taken_s:,.0f} events/s")
         if loaded[name] < world.options.search_events:
             row.notes.append(
-                f"{name} has only the first {loaded[name]:,} events: its load was ended after "
+                f"{name} has only the first {loaded[name]:,} events: its load was stopped after "
                 f"{taken_s:.0f} s"
             )
     return peers, loaded
@@ -93,7 +93,7 @@ def _load_peers(world: World, row: Row, file: Path) -> tuple[dict[str, Search], 
 def _first_counts(
     world: World, row: Row, alder: Alder, peers: Mapping[str, Search], cases: Sequence[Case]
 ) -> None:
-    """Counts that fill everybody's caches; ours build the postings of the whole shard meanwhile."""
+    """Times the warm-up counts, during which Alder builds its shard-wide postings."""
     counts = {"alder": partial(alder.count, _COLLECTION)}
     counts |= {name: peer.count for name, peer in peers.items()}
     asked = [case.terms for case in cases]
@@ -125,7 +125,7 @@ def _measure(
     p50 = {name: run.p50_ms for name, run in runs.items()}
     ours = p50.pop("alder")
     verdicts = [at_most("<= 2.5 x echo", ours, p50["gRPC echo"], 2.5), *_verdicts(ours, p50)]
-    row.compare(f"count, {terms} terms, p50", "ms", ours, p50, verdicts)
+    row.compare(f"count, {terms}-term filter, p50", "ms", ours, p50, verdicts)
     newest: dict[str, Callable[[Case], list[int]]] = {
         "alder": lambda case: alder.newest(_COLLECTION, case.terms, LIMIT)
     }
@@ -136,7 +136,7 @@ def _measure(
     _check(row, f"documents of {terms} terms", runs, loaded, cases, lambda times: times[:LIMIT])
     p50 = {name: run.p50_ms for name, run in runs.items()}
     ours = p50.pop("alder")
-    row.compare(f"newest {LIMIT}, {terms} terms, p50", "ms", ours, p50, _verdicts(ours, p50))
+    row.compare(f"newest {LIMIT}, {terms}-term filter, p50", "ms", ours, p50, _verdicts(ours, p50))
     inside: dict[str, Callable[[Case], float]] = {
         "alder": lambda case: alder.server_ms(_COLLECTION, case.terms)
     }
@@ -147,7 +147,7 @@ def _measure(
     }
     runs = figures.interleaved(inside, cases, budget_s, warm_up=True)
     p50 = {name: figures.median(run.answers) for name, run in runs.items()}
-    row.compare(f"count, {terms} terms, time in the server", "ms", p50.pop("alder"), p50)
+    row.compare(f"count, {terms}-term filter, time in the server", "ms", p50.pop("alder"), p50)
 
 
 def _verdicts(ours: float, p50: Mapping[str, float]) -> list[Verdict | None]:
@@ -166,7 +166,7 @@ def _check(
     cases: Sequence[Case],
     answer: Callable[[list[int]], object],
 ) -> None:
-    """Every answer against the file, of which a peer may have only the first events."""
+    """Checks every result against the file. A peer may have loaded only the first events."""
     for name, run in runs.items():
         if name == "gRPC echo":
             continue
@@ -179,7 +179,7 @@ def _check(
 
 
 def _cases(world: World, file: Path) -> dict[int, list[Case]]:
-    """Conditions by number of terms, drawn from the file and answered by a scan of it."""
+    """Samples filters from the file, by number of terms, and finds their matches by a scan."""
     wanted = world.options.searches
     drawn = _sampled(file, 3 * wanted)
     people = list({event["did"] for event in drawn})
@@ -209,21 +209,21 @@ def _cases(world: World, file: Path) -> dict[int, list[Case]]:
 
 
 def _rare(found: Sequence[tuple], terms: int) -> set[Case]:
-    """Conditions of which no term alone is selective: deletions in each rare collection."""
+    """Filters in which no single term is selective: deletions in each rare collection."""
     rest = (("commit.operation", "delete"), ("kind", "commit"))[: terms - 1]
     kinds = {event[2] for event in found if event[3] == "delete"} - _FREQUENT
     return {_made((("commit.collection", kind), *rest), found) for kind in kinds}
 
 
 def _made(terms: Terms, found: Sequence[tuple]) -> Case:
-    """The case of some terms; ``found`` holds every event that meets them, newest first."""
+    """Builds the Case for some terms. ``found`` must include all matching events, newest first."""
     places = [(1 + PATHS.index(path), value) for path, value in terms]
     times = [event[0] for event in found if all(event[at] == value for at, value in places)]
     return Case(tuple(terms), tuple(times))
 
 
 def _terms_of(event: Mapping, count: int) -> tuple[tuple[str, str], ...]:
-    """The first ``count`` terms of a creation."""
+    """The first ``count`` filter terms that match a "create" event."""
     commit = event["commit"]
     values = (event["did"], commit["collection"], "create", "commit", commit["collection"])
     return tuple(zip(PATHS, values, strict=True))[:count]
@@ -234,7 +234,7 @@ def _quoted(path: str) -> str:
 
 
 def _sampled(file: Path, wanted: int) -> list[dict]:
-    """Creations at random places of the file."""
+    """Samples "create" events from random offsets in the file."""
     rng = np.random.default_rng(11)
     size = file.stat().st_size
     drawn: list[dict] = []

@@ -1,4 +1,4 @@
-"""B8: the thirteen queries of the Star Schema Benchmark, flat, hot."""
+"""B8: the thirteen Star Schema Benchmark queries on a denormalized table, with warm caches."""
 
 import shutil
 from collections.abc import Callable
@@ -24,7 +24,7 @@ _PROFIT: Final = "sum(lo_revenue - lo_supplycost) AS profit FROM lines WHERE"
 
 
 def _flow(place: str, condition: str) -> str:
-    """The queries of the third group: revenue between places, by year."""
+    """Builds a query of the third group: revenue by customer and supplier location and year."""
     return (
         f"SELECT c_{place}, s_{place}, {{year}} AS y, sum(lo_revenue) AS revenue FROM lines WHERE "
         f"{condition} GROUP BY c_{place}, s_{place}, y ORDER BY y, revenue DESC"
@@ -68,7 +68,7 @@ QUERIES: Final = {
     "AND {year} IN (1997, 1998) AND p_category = 'MFGR#14' "
     "GROUP BY y, s_city, p_brand ORDER BY y, s_city, p_brand",
 }
-"""After ClickHouse's documentation of the benchmark; the functions of a date are the dialect's."""
+"""The queries as in ClickHouse's documentation. Each dialect fills in its date functions."""
 _STANDARD: Final = {
     "year": "year(lo_orderdate)",
     "month": "(year(lo_orderdate) * 100 + month(lo_orderdate))",
@@ -87,10 +87,10 @@ _NARROW: Final = ("lo_linenumber", "lo_quantity", "lo_discount", "lo_tax", "p_si
 
 
 def ssb(world: World) -> Row:
-    """B8: loads the table into ours, DuckDB and chDB, then asks in turns."""
+    """B8: loads the table into Alder, DuckDB and chDB, then interleaves their queries."""
     scale = world.options.ssb_scale
     rows = generator.lines(scale)
-    row = Row("B8", f"SSB flat, {rows:,} rows, 13 queries, hot")
+    row = Row("B8", f"SSB flat, {rows:,} rows, 13 queries, warm")
     world.say(f"writing {rows:,} rows")
     file = generator.write(world.files / f"ssb-{scale:g}.parquet", scale)
     world.release_all()
@@ -123,7 +123,7 @@ def ssb(world: World) -> Row:
             close()
         shutil.rmtree(world.scratch / "ssb-alder", ignore_errors=True)
     row.notes.append(
-        "ours: --cluster-by lo_orderdate; duckdb: sorted by it; "
+        "Alder: --cluster-by lo_orderdate; duckdb: sorted by it; "
         "chdb: ORDER BY (lo_orderdate, lo_orderkey)"
     )
     return row
@@ -160,7 +160,7 @@ def _duckdb(scratch: Path, file: Path) -> duckdb.DuckDBPyConnection:
 
 
 def _fill(chdb: ChDb, file: Path) -> None:
-    """Sorted and typed as ClickHouse's documentation has it."""
+    """Loads the table with the sort key and types from ClickHouse's documentation."""
     chdb.run("CREATE DATABASE IF NOT EXISTS ssb")
     described = chdb.run(f"DESCRIBE TABLE file('{file}', 'Parquet')")
     columns = ", ".join(_column(str(name), str(kind)) for name, kind, *_ in described)
@@ -181,7 +181,7 @@ def _column(name: str, kind: str) -> str:
 
 
 def _in_clickhouse(sql: str) -> str:
-    """Sums of products in 64 bits, since columns are 32 bits wide there, and signed profits."""
+    """Adapts a query to ClickHouse's UInt32 columns: 64-bit products and signed profits."""
     return (
         sql.replace("FROM lines", "FROM ssb.lines")
         .replace("lo_extendedprice * lo_discount", "toUInt64(lo_extendedprice) * lo_discount")
@@ -190,7 +190,7 @@ def _in_clickhouse(sql: str) -> str:
 
 
 def _numbers(rows: Rows) -> Rows:
-    """64-bit numbers are text in ClickHouse's JSON."""
+    """Parses 64-bit integers, which ClickHouse's JSON format returns as strings."""
     return [
         tuple(int(v) if isinstance(v, str) and v.lstrip("-").isdigit() else v for v in row)
         for row in rows

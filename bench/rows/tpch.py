@@ -1,4 +1,4 @@
-"""A3: the 22 queries of TPC-H, hot, four shards: in one process, and on four leaf processes."""
+"""A3: the 22 TPC-H queries on four shards, with `alder serve` and with four leaf processes."""
 
 import shutil
 import time
@@ -28,14 +28,14 @@ _DIGITS: Final = 9
 
 @dataclass(slots=True)
 class _Asked:
-    """A connection, and the bytes that the leaves sent for each query, by its name."""
+    """Runs named queries on a connection, and records the bytes that the leaves sent for each."""
 
     connection: Connection
     sql: Mapping[str, str]
     sent_bytes: dict[str, int] = field(default_factory=dict)
 
     def ask(self, name: str) -> Rows:
-        """The answer of a query."""
+        """Runs the named query and returns its rows."""
         cursor = self.connection.execute(self.sql[name])
         rows = cursor.fetchall()
         self.sent_bytes[name] = sum(read.size_bytes for read in cursor.trailer.references)
@@ -43,10 +43,10 @@ class _Asked:
 
 
 def tpch(world: World) -> Row:
-    """A3: loads the tables into both deployments and DuckDB, then asks in turns."""
+    """A3: loads the tables into both deployments and DuckDB, then interleaves their queries."""
     scale = world.options.tpch_scale
     sql = queries(scale)
-    row = Row("A3", f"TPC-H, scale factor {scale:g}, 22 queries, {SHARDS} shards, hot")
+    row = Row("A3", f"TPC-H, scale factor {scale:g}, 22 queries, {SHARDS} shards, warm")
     files = generator.write(world.files / f"tpch-{scale:g}", scale)
     world.release_all()
     with duckdb.connect() as engine:
@@ -71,8 +71,10 @@ def tpch(world: World) -> Row:
                 _load(world, connection, files, engine)
                 _measure(world, row, f"{LEAVES} leaf processes", asked, theirs, target=False)
             for name, size_bytes in asked.sent_bytes.items():
-                row.compare(f"{name}, from {LEAVES} leaf processes", "kB", size_bytes / 1e3)
-    row.notes.append("duckdb: in process, over tables made of the same files; partials: none kept")
+                row.compare(f"{name}, sent by {LEAVES} leaf processes", "kB", size_bytes / 1e3)
+    row.notes.append(
+        "duckdb: in process, on tables loaded from the same files; Alder: partials off"
+    )
     return row
 
 
@@ -82,7 +84,7 @@ def _load(
     files: Mapping[str, Path],
     engine: duckdb.DuckDBPyConnection,
 ) -> None:
-    """Makes the collections and waits until all rows are there and nothing moves."""
+    """Creates the collections, and waits until all rows are visible and the shards are stable."""
     for table, file in files.items():
         connection.create_collection(table, shards=SHARDS, source_urls=[f"file://{file}"])
     deadline = time.monotonic() + LOADED_S_MAX
@@ -90,7 +92,7 @@ def _load(
         counted = engine.execute(f"SELECT count(*) FROM {table}").fetchall()
         while connection.execute(f"SELECT count(*) FROM {table}").fetchall() != counted:
             if time.monotonic() > deadline:
-                raise RuntimeError(f"{table} does not reach {counted} rows")
+                raise RuntimeError(f"{table} did not reach {counted} rows")
             time.sleep(0.1)
     seen: list[object] = []
     while len(seen) * 0.5 < SETTLED_S and time.monotonic() < deadline:
@@ -129,5 +131,5 @@ def _measure(
 
 
 def _plain(rows: Rows) -> list[tuple[object, ...]]:
-    """Rows to compare, in their order; floats, which depend on the order of addition, rounded."""
+    """Normalizes rows for comparison. Floats are rounded, as they depend on summation order."""
     return [tuple(f"{v:.{_DIGITS}g}" if isinstance(v, float) else v for v in one) for one in rows]

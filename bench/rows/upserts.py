@@ -1,4 +1,4 @@
-"""T3: a stream of which every other document replaces one that is there."""
+"""T3: a stream of upserts in which half of the documents replace existing ones."""
 
 import time
 from collections.abc import Sequence
@@ -15,16 +15,16 @@ from bench.world import World
 COLLECTION: Final = "upserts"
 BATCH: Final = 10_000
 ROUNDS: Final = 5
-"""Stretches of the stream, which ours and the peer take in turns."""
+"""The number of parts of the stream. Alder and the peer take turns on each part."""
 UPSERT_S_MAX: Final = 900
 Batch = tuple[list[int], list[bytes]]
-"""Keys and documents; no key is twice in a batch, which PostgreSQL refuses."""
+"""Keys and their documents. Keys are unique within a batch, as PostgreSQL requires."""
 
 
 def upserts(world: World) -> Row:
-    """T3: documents per second, until they are durable and can be asked for."""
+    """T3: upserted documents per second, until they are durable and queryable."""
     count = world.options.upsert_keys
-    row = Row("T3", f"upserts into {count:,} keys, every other one of a key that is there")
+    row = Row("T3", f"upserts into {count:,} keys, half of them to existing keys")
     with world.file.open("rb") as file:
         lines = [line for line, _ in zip(file, range(BATCH), strict=False)]
     stream = _stream(count, lines)
@@ -71,13 +71,13 @@ def _compare(row: Row, ours: Sequence[float], theirs: Sequence[float]) -> None:
     rate = figures.median(ours[1:])
     peers = {"postgresql": figures.median(theirs[1:])} if theirs else {}
     verdict = at_least(">= 1.2 x postgresql", rate, peers.get("postgresql"), 1.2)
-    row.compare("half new, half there", "documents/s", rate, peers, [verdict])
+    row.compare("half new keys, half existing", "documents/s", rate, peers, [verdict])
     row.notes.append(f"postgresql: INSERT .. ON CONFLICT of {BATCH:,} rows at a time, jsonb")
-    row.notes.append("ours: appended to the log, until all can be asked for, every field indexed")
+    row.notes.append("Alder: appended to the log, until all are queryable, every field indexed")
 
 
 def _stream(count: int, lines: Sequence[bytes]) -> list[Batch]:
-    """``count`` keys in order, then as many documents again: half new keys, half of the first."""
+    """Batches that insert ``count`` keys, then upsert ``count`` more, half of them existing."""
     chance = np.random.default_rng(1)
     batches = [range(begin, min(begin + BATCH, count)) for begin in range(0, count, BATCH)]
     keys = [np.asarray(batch) for batch in batches]
@@ -97,7 +97,7 @@ def _documents(ids: Sequence[int], number: int, lines: Sequence[bytes]) -> list[
 
 
 def _append(connection: Connection, batches: Sequence[Batch]) -> float:
-    """Documents per second from the first byte to the answer of a query that has all of them."""
+    """Appends the batches, and returns the documents per second until all are visible."""
     begun = time.perf_counter()
     documents = (document for _, batch in batches for document in batch)
     token = connection.append(COLLECTION, documents, timeout_s=UPSERT_S_MAX)

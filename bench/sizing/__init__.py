@@ -1,1 +1,1 @@
-"""Clusters of 4 to 1,000 leaves, by formulas and by simulation: ``python -m bench.sizing``."""
+"""Models clusters of 4 to 1,000 leaves with formulas and simulation."""

@@ -20,9 +20,9 @@ PAGE: Final = ROOT / "docs/cluster/sizing.md"
 def main() -> None:
     """Runs the command."""
     parser = argparse.ArgumentParser(prog="python -m bench.sizing", description=__doc__)
-    parser.add_argument("--saved", action="store_true", help="take the costs of the last run")
+    parser.add_argument("--saved", action="store_true", help="reuse the costs of the last run")
     if not parser.parse_args().saved:
-        print("measuring a cluster on this machine; a few minutes", flush=True)
+        print("measuring a cluster on this machine; this takes a few minutes", flush=True)
         about = machine()
         with tempfile.TemporaryDirectory() as scratch:
             costs = asdict(measured(Path(scratch), ROOT / "bench/results"))

@@ -1,4 +1,4 @@
-"""A cluster on paper, without chance. docs/cluster/sizing.md explains each formula."""
+"""A deterministic model of a cluster. docs/cluster/sizing.md explains each formula."""
 
 import math
 from dataclasses import dataclass
@@ -6,7 +6,7 @@ from dataclasses import dataclass
 
 @dataclass(frozen=True, slots=True)
 class Costs:
-    """What is measured: seconds of one core for one query, call, row, event or push."""
+    """Measured costs: CPU seconds per query, call, row, event or push, and bytes per event."""
 
     query_s: float
     aggregator_call_s: float
@@ -21,7 +21,7 @@ class Costs:
 
 @dataclass(frozen=True, slots=True)
 class Assumed:
-    """What is not measured. ``spread``: sigma of the log-normal factor of all work and sizes."""
+    """Assumed parameters. ``spread`` is the sigma of a log-normal factor on work and sizes."""
 
     round_trip_s: float = 0.0005
     rows_read: int = 1_000_000
@@ -39,12 +39,12 @@ class Assumed:
 
 
 def works_s(costs: Costs, assumed: Assumed) -> tuple[float, float]:
-    """What a leaf needs for the two rounds of a query: positions, then the fragment."""
+    """A leaf's time in the two rounds of a query: reporting positions, and running the fragment."""
     return costs.leaf_call_s, costs.leaf_call_s + assumed.rows_read * costs.row_s
 
 
 def fan_outs(leaves: int) -> tuple[int, int]:
-    """Of a tree with two levels: the leaves of each inner aggregator, and how many there are."""
+    """The fan-outs of a two-level tree: leaves per inner aggregator, and inner aggregators."""
     inner = round(math.sqrt(leaves))
     return math.ceil(leaves / inner), inner
 
@@ -61,17 +61,17 @@ def query_s(costs: Costs, assumed: Assumed, levels: tuple[int, ...]) -> float:
 
 
 def queries_per_s(costs: Costs, leaves: int) -> float:
-    """What one aggregator can take."""
+    """The maximum query throughput of one aggregator."""
     return 1 / (costs.query_s + 2 * leaves * costs.aggregator_call_s)
 
 
 def stalled_share(assumed: Assumed, leaves: int) -> float:
-    """The share of queries of which some call stalls."""
+    """The share of queries in which at least one call stalls."""
     return 1 - (1 - assumed.stall_share) ** (2 * leaves)
 
 
 def tree_pays_from(costs: Costs, assumed: Assumed, factor: float) -> int:
-    """The fewest leaves with which a tree is faster by this factor."""
+    """The smallest number of leaves at which a tree of aggregators is ``factor`` times faster."""
     leaves = 2
     while query_s(costs, assumed, (leaves,)) < factor * query_s(costs, assumed, fan_outs(leaves)):
         leaves += 1
@@ -79,7 +79,7 @@ def tree_pays_from(costs: Costs, assumed: Assumed, factor: float) -> int:
 
 
 def batch_s(costs: Costs, assumed: Assumed, leaves: int) -> tuple[float, float]:
-    """What one batch costs its tailer, and each leaf."""
+    """The CPU seconds that one batch costs its tailer, and that it costs each leaf."""
     events = assumed.batch_events
     return (
         events * costs.tailer_event_s + leaves * costs.tailer_push_s,
@@ -88,13 +88,13 @@ def batch_s(costs: Costs, assumed: Assumed, leaves: int) -> tuple[float, float]:
 
 
 def events_per_s(costs: Costs, assumed: Assumed, leaves: int) -> float:
-    """The rate at which either the tailers or the leaves are always busy."""
+    """The ingest rate that saturates either the tailers or the leaves."""
     tailer_s, leaf_s = batch_s(costs, assumed, leaves)
     return assumed.batch_events * min(leaves // assumed.leaves_per_tailer / tailer_s, 1 / leaf_s)
 
 
 def moves(assumed: Assumed, leaves: int, added: int) -> int:
-    """The replicas that new leaves take over."""
+    """The number of replicas that move to the added leaves."""
     return leaves * assumed.replicas_per_leaf * added // (leaves + added)
 
 
@@ -104,6 +104,6 @@ def copy_s(costs: Costs, assumed: Assumed) -> float:
 
 
 def rebalance_s(costs: Costs, assumed: Assumed, leaves: int, added: int, at_once: int) -> float:
-    """The time until new leaves have their share."""
+    """The time until the added leaves hold their share of the replicas."""
     waves = math.ceil(moves(assumed, leaves, added) / min(at_once, added))
     return waves * (copy_s(costs, assumed) + assumed.move_s)

@@ -1,6 +1,7 @@
-"""Measures the costs in a cluster on this machine, as processor time of each tier.
+"""Measures the model's costs as the CPU time of each tier in a local cluster.
 
-The cost of one call or push is the difference between a collection on few leaves and one on all.
+The cost of one call or push is derived from the difference between a collection on two leaves and a
+collection on all leaves.
 """
 
 import json
@@ -32,7 +33,7 @@ _DOCUMENTS: Final = [{"user": n, "kind": "abc"[n % 3]} for n in range(60)]
 
 
 class Meter:
-    """The processor time of the nodes that this process has started, less that of idling."""
+    """Measures the CPU time of the nodes that this process started, minus their idle usage."""
 
     def __init__(self) -> None:
         children = psutil.Process().children()
@@ -42,7 +43,7 @@ class Meter:
         self._idle = {role: spent_s / IDLE_S for role, spent_s in idle_s.items()}
 
     def cost_s(self, work: Callable[[], object], times: int = 1) -> dict[str, float]:
-        """By role: what doing the work once costs all of its nodes together."""
+        """Returns the CPU seconds per call of ``work`` by role, summed over the role's nodes."""
         before, begun_s = self._spent_s(), time.monotonic()
         for _ in range(times):
             work()
@@ -57,7 +58,7 @@ class Meter:
 
 
 def measured(scratch: Path, results: Path) -> Costs:
-    """Starts a cluster in ``scratch``. The cost of a row comes from the saved row B3."""
+    """Measures the costs on a cluster in ``scratch``. The per-row cost comes from B3's results."""
     file = jsonbench.write(scratch / "events.jsonl", EVENTS)
     with cluster(scratch, LEAVES) as target, connect(target, timeout_s=120) as connection:
         for name, shards in SHARDS.items():
@@ -83,7 +84,7 @@ def measured(scratch: Path, results: Path) -> Costs:
 
 
 def _by_leaves(meter: Meter, work: Callable[[str], None]) -> dict[str, tuple[float, float]]:
-    """By role: the fixed cost of the work, and the cost for each leaf."""
+    """Returns the fixed cost and the per-leaf cost of ``work``, by role."""
     turns = [[meter.cost_s(partial(work, name), REPEATS) for name in SHARDS] for _ in range(TURNS)]
     found = {}
     for role in _ROLES:
@@ -98,7 +99,7 @@ def _ask(connection: Connection, name: str) -> None:
 
 
 def _append(connection: Connection, name: str) -> None:
-    """One push to each leaf, and one call for positions that waits for it."""
+    """Causes one push to each leaf, and one request for positions that waits for the push."""
     token = connection.append(name, _DOCUMENTS)
     connection.execute(f"EXPLAIN SELECT count(*) FROM {name}", min_positions=token).fetchall()
 

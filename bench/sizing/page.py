@@ -1,4 +1,4 @@
-"""The tables of docs/cluster/sizing.md. Each follows a comment there that names it."""
+"""Generates the tables of docs/cluster/sizing.md, where an HTML comment names each table."""
 
 import re
 from collections.abc import Iterable, Sequence
@@ -19,7 +19,7 @@ Rows = Iterable[Sequence[str | float]]
 
 
 def rewritten(page: str, costs: Costs, machine: str) -> str:
-    """The page with new rows under the heads of its tables."""
+    """Returns the page with the body of each table regenerated."""
     assumed = Assumed()
     simulation = Simulation(costs, assumed, np.random.default_rng(SEED))
     tables: dict[str, Rows] = {
@@ -54,7 +54,7 @@ def _assumed(assumed: Assumed) -> Rows:
     return [
         ("d", "round trip in the network", f"{assumed.round_trip_s * 1e3:g} ms"),
         ("n", "rows that a query reads on each leaf", assumed.rows_read),
-        ("p", "share of calls that stall, each by its own chance", f"{assumed.stall_share:.1%}"),
+        ("p", "share of calls that stall, independently", f"{assumed.stall_share:.1%}"),
         ("", "length of a stall", f"{assumed.stall_s:g} s"),
         ("", "spread of all work and sizes, log-normal", f"{assumed.spread:.0%}"),
         ("R", "replicas of each shard", assumed.replicas),
@@ -96,7 +96,7 @@ def _line(row: Sequence[str | float]) -> str:
 
 
 def _cell(value: str | float) -> str:
-    """Two digits of an estimate."""
+    """Formats a table cell. Floats are estimates, so they are rounded to two digits."""
     if isinstance(value, float):
         return f"{float(f'{value:.2g}'):,.10g}"
     return value if isinstance(value, str) else f"{value:,}"

@@ -1,4 +1,4 @@
-"""The cluster of the formulas with chance and queues: every call, batch and move is drawn."""
+"""Simulates the modelled cluster with queues and random times for calls, batches and moves."""
 
 import heapq
 from dataclasses import dataclass
@@ -13,12 +13,12 @@ from bench.sizing.formulas import Assumed, Costs
 
 Times = NDArray[np.float64]
 BATCHES: Final = 100
-"""Of each partition."""
+"""The number of batches simulated per partition."""
 
 
 @dataclass(frozen=True, slots=True)
 class Simulation:
-    """The same seed gives the same figures."""
+    """A cluster simulation. The same seed gives the same results."""
 
     costs: Costs
     assumed: Assumed
@@ -37,7 +37,7 @@ class Simulation:
         return total_s
 
     def events_per_s(self, leaves: int) -> float:
-        """A partition reads its next batch when all leaves have taken the last one."""
+        """The ingest rate, if a partition reads a batch only after all leaves accepted the last."""
         assumed = self.assumed
         tailer_s, leaf_s = formulas.batch_s(self.costs, assumed, leaves)
         tailers = leaves // assumed.leaves_per_tailer
@@ -57,7 +57,7 @@ class Simulation:
         return float(batches * assumed.batch_events / leaf_free_s.max())
 
     def rebalance_s(self, leaves: int, added: int, at_once: int) -> float:
-        """A leaf sends or takes one replica at a time."""
+        """The time to rebalance, if each leaf sends or receives one replica at a time."""
         moves = formulas.moves(self.assumed, leaves, added)
         copies_s = formulas.copy_s(self.costs, self.assumed) * self._factors((moves,))
         free_s, places_s = [0.0] * (leaves + added), [0.0] * at_once
@@ -69,13 +69,13 @@ class Simulation:
         return float(max(free_s))
 
     def _round_s(self, works_s: Times, spares_s: Times | None) -> Times:
-        """One aggregator sends all calls of the last axis, then reads the answers as they come."""
+        """The time for an aggregator to send the last axis's calls and read their responses."""
         calls, half_s = works_s.shape[-1], self.costs.aggregator_call_s / 2
         sent_s = half_s * np.arange(1, calls + 1)
         latencies_s = works_s + self.assumed.round_trip_s
         hedges = 0
         if spares_s is not None:
-            # The aggregator sees an answer only when it has read those before it.
+            # The aggregator sees a response only after it has read the earlier ones.
             seen_s = np.maximum(latencies_s, calls * half_s)
             delay_s = max(np.quantile(seen_s, PERCENTILE), HedgeSettings().after_s_min)
             hedges = (latencies_s > delay_s).sum(-1)
@@ -90,5 +90,5 @@ class Simulation:
         return self.assumed.stall_s * (self.rng.random(shape) < self.assumed.stall_share)
 
     def _factors(self, shape: tuple[int, ...]) -> Times:
-        """Their mean is 1."""
+        """Draws log-normal factors with a mean of 1."""
         return self.rng.lognormal(-(self.assumed.spread**2) / 2, self.assumed.spread, shape)

@@ -1,6 +1,6 @@
-"""Real stores for the catalog of several controllers, for development and tests.
+"""Runs etcd or SeaweedFS as the shared catalog store of controllers, for development and tests.
 
-Needs micromamba. Run it as a script for a store that lasts until Ctrl-C:
+Needs micromamba. Run it as a script to start a store until Ctrl-C:
 
     python deploy/dev/catalog_stores.py etcd --port 2379
     python deploy/dev/catalog_stores.py seaweedfs --port 9000
@@ -25,17 +25,17 @@ BUCKET: Final = "alder"
 
 
 def etcd_program() -> Path:
-    """Installed once. Raises ServerError."""
+    """Returns the binary's path, installing it on first use. Raises ServerError."""
     return installed("etcd", "3.4.16") / "etcd"
 
 
 def seaweedfs_program() -> Path:
-    """Installed once. Raises ServerError."""
+    """Returns the binary's path, installing it on first use. Raises ServerError."""
     return installed("seaweedfs", "4.18") / "weed"
 
 
 class Etcd:
-    """Members of etcd on loopback, one for each port. ``tls``: etcd's options for it."""
+    """An etcd cluster on loopback, with one member per port. ``tls`` holds etcd's TLS flags."""
 
     def __init__(self, directory: Path, ports: Sequence[int], tls: Sequence[str] = ()) -> None:
         self.url = "etcd://" + ",".join(f"127.0.0.1:{port}" for port in ports)
@@ -46,7 +46,7 @@ class Etcd:
         self._tls = tls
 
     def start(self) -> None:
-        """Starts all members and waits until they take connections. Raises ServerError."""
+        """Starts all members and waits until they accept connections. Raises ServerError."""
         self._directory.mkdir(parents=True, exist_ok=True)
         for port, peer in self._peers.items():
             client = f"{'https' if self._tls else 'http'}://127.0.0.1:{port}"
@@ -64,7 +64,7 @@ class Etcd:
             self.members.append(start(line, port, self._directory / f"{port}.out"))
 
     def kill(self) -> None:
-        """kill -9, and waits until they are gone."""
+        """Kills all members with SIGKILL and waits for them to exit."""
         for member in self.members:
             member.kill()
             member.wait()
@@ -72,9 +72,9 @@ class Etcd:
 
 
 class SeaweedFS:
-    """An S3-compatible server that obeys conditional writes, with the bucket :data:`BUCKET`.
+    """An S3-compatible server that supports conditional writes, with the bucket :data:`BUCKET`.
 
-    It takes any keys. With a ``host``, it listens on all addresses.
+    It accepts any credentials. If ``host`` is given, it listens on all addresses.
     """
 
     def __init__(self, directory: Path, port: int = 0, host: str = "") -> None:
@@ -86,7 +86,7 @@ class SeaweedFS:
         self._process: subprocess.Popen[bytes] | None = None
 
     def start(self) -> None:
-        """Starts it and waits until it stores objects. Raises ServerError."""
+        """Starts the server and waits until it can store objects. Raises ServerError."""
         self._directory.mkdir(parents=True, exist_ok=True)
         options: dict[str, object] = {
             f"{part}.{port}": free_port()
@@ -106,18 +106,18 @@ class SeaweedFS:
             "s3.port.iceberg": 0,
             "s3.iam": "false",
         }
-        # It would take the AWS keys in the environment for the only valid ones.
+        # Clear the environment, or SeaweedFS would accept only the AWS keys that it finds there.
         line = ["env", "-i", str(seaweedfs_program()), "-logtostderr", "server", *_flags(options)]
         self._process = start(line, self._port, self._directory / "server.out")
         deadline = time.monotonic() + READY_S_MAX
         while not self._stores_objects():
             if self._process.poll() is not None or time.monotonic() > deadline:
                 self.kill()
-                raise ServerError(f"SeaweedFS stores nothing; see {self._directory}/server.out")
+                raise ServerError(f"SeaweedFS is not writable; see {self._directory}/server.out")
             time.sleep(0.1)
 
     def kill(self) -> None:
-        """kill -9, and waits until it is gone."""
+        """Kills the server with SIGKILL and waits for it to exit."""
         if self._process is not None:
             self._process.kill()
             self._process.wait()
@@ -137,7 +137,7 @@ def _flags(options: dict[str, object]) -> list[str]:
 
 def main() -> None:
     """Runs a store until SIGINT or SIGTERM."""
-    parser = argparse.ArgumentParser(description="A store for the catalog, on loopback.")
+    parser = argparse.ArgumentParser(description="Run a catalog store on loopback.")
     parser.add_argument("kind", choices=["etcd", "seaweedfs"])
     parser.add_argument("--port", type=int, required=True)
     options = parser.parse_args()
@@ -152,7 +152,7 @@ def main() -> None:
             print(f'# catalog = "{store.url}/catalog"', flush=True)
             signal.pause()
         except ServerError as error:
-            raise SystemExit(f"no store: {error}") from error
+            raise SystemExit(f"the store did not start: {error}") from error
         except KeyboardInterrupt:
             pass
         finally:

@@ -1,4 +1,4 @@
-"""Programs from conda-forge, installed by micromamba once per version into the user's cache."""
+"""Installs conda-forge programs with micromamba, once per version, in the user's cache."""
 
 import shutil
 from pathlib import Path
@@ -7,7 +7,7 @@ from jvm import ToolsMissing, cached, run
 
 
 def installed(package: str, version: str) -> Path:
-    """The directory with the programs of a package. Raises ToolsMissing and ServerError."""
+    """Returns a package's bin directory, installing it if needed. Raises ServerError."""
 
     def install(home: Path) -> None:
         if shutil.which("micromamba") is None:

@@ -1,7 +1,7 @@
-"""Servers that run in a JVM of their own on loopback, with jars that come through Maven.
+"""Downloads Java servers with Maven and runs them on loopback.
 
-The jars are fetched as Maven is configured on this machine, once per version, and kept in the
-user's cache directory.
+The jars are downloaded once per version with this machine's Maven configuration, and are kept in
+the user's cache directory.
 """
 
 import fcntl
@@ -20,28 +20,29 @@ from typing import Final
 FETCH_S_MAX: Final = 1_800.0
 READY_S_MAX: Final = 300.0
 _PORTS: Final = range(20_000, 32_000)
-"""Below those that the system gives to whoever connects, or listens on port 0."""
+"""Ports below the ephemeral range, which the system uses for clients and for port 0."""
 _CLAIMS: Final[list[ExitStack]] = []
-"""The UDP ports of the numbers given out last, held so that no other caller gets these."""
+"""UDP sockets bound to the most recently allocated ports, so that other callers skip them."""
 _CLAIMS_MAX: Final = 100
 _PLUGIN: Final = "org.apache.maven.plugins:maven-dependency-plugin:3.8.1:copy-dependencies"
 
 
 class ServerError(Exception):
-    """Why there is no server, and what to do."""
+    """A server could not be installed or started. The message gives the reason."""
 
 
 class ToolsMissing(ServerError):
-    """This machine has nothing to fetch or run a server with."""
+    """A tool that is needed to download or run a server is not installed."""
 
 
 def prepared(
     name: str, artifacts: Sequence[str], further: Callable[[Path], None] = lambda home: None
 ) -> Path:
-    """The directory ``name`` of the cache: jars in ``lib``, and what ``further`` made beside it.
+    """Returns the cache directory ``name``, downloading jars into its ``lib`` on first use.
 
-    ``artifacts`` are ``group:artifact:version``; what they depend on comes along. Made once.
-    Raises ToolsMissing where there is no Java or no Maven, and ServerError.
+    ``artifacts`` are ``group:artifact:version``, and their dependencies are included. ``further``
+    can add files to the new directory. Raises ToolsMissing without Java or Maven, and ServerError
+    for other failures.
     """
     missing = [tool for tool in ("java", "mvn") if shutil.which(tool) is None]
     if missing:
@@ -55,7 +56,7 @@ def prepared(
 
 
 def cached(name: str, make: Callable[[Path], None]) -> Path:
-    """The directory ``name`` of the cache, which ``make`` creates once, under another name."""
+    """Returns the cache directory ``name``. ``make`` builds it once, at a temporary path."""
     home = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache") / "alder" / name
     home.parent.mkdir(parents=True, exist_ok=True)
     with home.with_suffix(".lock").open("w") as lock:
@@ -71,13 +72,13 @@ def cached(name: str, make: Callable[[Path], None]) -> Path:
 
 
 def command(home: Path, options: Sequence[str], main: str, *arguments: str) -> list[str]:
-    """How to run a class of the jars: soon ready, small."""
+    """The command line that runs a main class, tuned for fast startup and little memory."""
     quick = ["-Xmx256m", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-Xshare:auto"]
     return ["java", *quick, *options, "-cp", f"{home}/lib/*", main, *arguments]
 
 
 def run(line: Sequence[str], directory: Path, what: str) -> None:
-    """Runs a command to its end. Raises ServerError with ``what`` went wrong."""
+    """Runs a command to completion. On failure, raises ServerError prefixed with ``what``."""
     try:
         done = subprocess.run(
             line, cwd=directory, capture_output=True, text=True, timeout=FETCH_S_MAX, check=False
@@ -89,7 +90,7 @@ def run(line: Sequence[str], directory: Path, what: str) -> None:
 
 
 def start(line: Sequence[str], port: int, output: Path) -> subprocess.Popen[bytes]:
-    """Starts a server and waits until it takes connections. Raises ServerError."""
+    """Starts a server and waits until it accepts connections. Raises ServerError."""
     with output.open("ab") as written:
         process = subprocess.Popen(
             line,
@@ -105,13 +106,13 @@ def start(line: Sequence[str], port: int, output: Path) -> subprocess.Popen[byte
             process.kill()
             process.wait()
             said = output.read_text(errors="replace")[-2000:]
-            raise ServerError(f"the server took no connection (exit code {code}): {said}")
+            raise ServerError(f"the server did not start (exit code {code}): {said}")
         time.sleep(0.05)
     return process
 
 
 def free_port() -> int:
-    """A port that stays free until its server has started, and while that is started again."""
+    """Reserves a free port, which other callers won't get while its server starts or restarts."""
     for port in random.SystemRandom().sample(_PORTS, 100):
         with suppress(OSError), ExitStack() as unless_free, socket.socket() as probe:
             claim = unless_free.enter_context(socket.socket(type=socket.SOCK_DGRAM))

@@ -1,7 +1,7 @@
 """A real Apache Kafka broker on loopback, for development and tests: KRaft, one node, small heap.
 
 Needs Java 17 and Maven. The jars and a formatted, empty storage are kept in the user's cache
-directory, so a broker starts in a few seconds. Run it as a script for a broker until Ctrl-C:
+directory, so a broker starts in a few seconds. As a script, it runs a broker until Ctrl-C:
 
     python deploy/dev/kafka_broker.py --port 9092
 """
@@ -37,12 +37,12 @@ _ARTIFACTS: Final = (
 
 
 class Broker:
-    """One broker with its storage in ``directory``, which outlives kills and restarts.
+    """A broker that stores its data in ``directory``, where it survives kills and restarts.
 
-    With a ``password`` it also listens where SASL (PLAIN) lets :data:`USER` in, and
-    :data:`GUEST`, who may do only what ACLs allow. With a ``key_store``, a PEM file with a key
-    (PKCS #8) and its certificates, it also listens with TLS, and where there is a password too,
-    with both. With a ``host``, another address of this machine, :attr:`bootstrap` is there.
+    ``password`` adds a SASL PLAIN listener for :data:`USER` and for :data:`GUEST`, who is
+    restricted by ACLs. ``key_store``, a PEM file with a PKCS #8 key and its certificates, adds a
+    TLS listener. Both together also add a listener for SASL over TLS. ``host`` puts
+    :attr:`bootstrap` on another address of this machine.
     """
 
     def __init__(
@@ -87,16 +87,16 @@ class Broker:
 
     @property
     def log_directory(self) -> Path:
-        """Where the segments of topics lie, one directory per partition."""
+        """The directory of the topics' segment files, with one subdirectory per partition."""
         return self._directory / "data"
 
     @property
     def output(self) -> Path:
-        """What the broker prints."""
+        """The file that receives the broker's stdout and stderr."""
         return self._directory / "broker.out"
 
     def start(self) -> None:
-        """Starts the broker and waits until it takes connections. Raises ServerError."""
+        """Starts the broker and waits until it accepts connections. Raises ServerError."""
         home = prepared_kafka()
         self._directory.mkdir(parents=True, exist_ok=True)
         if not self.log_directory.exists():
@@ -110,25 +110,25 @@ class Broker:
         self._process = start(line, self._local_port, self.output)
 
     def kill(self) -> None:
-        """kill -9, and waits until it is gone."""
+        """Kills the broker with SIGKILL and waits for it to exit."""
         self._end(signal.SIGKILL)
 
     def stop(self) -> None:
-        """An orderly stop; a broker that does not end in time is killed."""
+        """Stops the broker gracefully, and kills it if that takes too long."""
         self._end(signal.SIGTERM)
 
     def pause(self) -> None:
-        """The broker answers nothing until :meth:`resume`; its connections stay."""
+        """Suspends the broker until :meth:`resume`. Its connections stay open."""
         assert self._process is not None
         self._process.send_signal(signal.SIGSTOP)
 
     def resume(self) -> None:
-        """Ends :meth:`pause`."""
+        """Resumes the broker after :meth:`pause`."""
         assert self._process is not None
         self._process.send_signal(signal.SIGCONT)
 
     def cut_log(self, topic: str, keep_batches: int, partition: int = 0) -> None:
-        """Loses all but the first batches of a log, as an unclean election does; needs a stop."""
+        """Truncates a stopped broker's partition, as an unclean leader election would."""
         directory = self.log_directory / f"{topic}-{partition}"
         (segment,) = directory.glob("*.log")
         data = segment.read_bytes()
@@ -140,12 +140,12 @@ class Broker:
             derived.unlink()
 
     def wait(self) -> int:
-        """Until the broker ends; its exit code."""
+        """Waits for the broker to exit, and returns its exit code."""
         assert self._process is not None
         return self._process.wait()
 
     def _further_listeners(self) -> dict[str, str]:
-        """What is to be added for listeners with a host, a login or TLS; nothing without them."""
+        """The extra broker settings for the optional host, SASL and TLS listeners."""
         wanted: dict[str, tuple[str, str]] = {}
         if self._host != LOOPBACK:
             wanted["HOST"] = self.bootstrap, "PLAINTEXT"
@@ -196,7 +196,7 @@ class Broker:
 
 
 def prepared_kafka() -> Path:
-    """The jars in ``lib``, beside them a ``formatted`` storage; made once. Raises ServerError."""
+    """Returns the cached directory with Kafka's jars and formatted storage. Raises ServerError."""
     return prepared(f"kafka_{SCALA_VERSION}-{VERSION}", _ARTIFACTS, _format)
 
 
@@ -205,7 +205,7 @@ def _format(home: Path) -> None:
     config.write_text(_properties(9092, 9093, home / "formatted", {}))
     arguments = ["format", "-t", CLUSTER_ID, "-c", str(config)]
     line = command(home, _OPTIONS, "kafka.tools.StorageTool", *arguments)
-    run(line, home, "the storage can't be formatted")
+    run(line, home, "could not format the broker's storage")
 
 
 def _properties(port: int, controller_port: int, logs: Path, settings: dict[str, str]) -> str:
@@ -239,10 +239,10 @@ def main() -> None:
     """Runs a broker until SIGINT or SIGTERM."""
     parser = argparse.ArgumentParser(description="A Kafka broker on loopback, for development.")
     parser.add_argument("--port", type=int, default=9092, help="Port for clients.")
-    parser.add_argument("--host", default=LOOPBACK, help="Address for clients; it has no login.")
-    parser.add_argument("--data", type=Path, help="Keeps topics here (default: for this run only).")
+    parser.add_argument("--host", default=LOOPBACK, help="Address for clients (unauthenticated).")
+    parser.add_argument("--data", type=Path, help="Data directory (default: a temporary one).")
     options = parser.parse_args()
-    # From within a wait for the process nobody can wait for its end.
+    # The handler interrupts broker.wait() and can't wait again, so `finally` stops the broker.
     for number in (signal.SIGINT, signal.SIGTERM):
         signal.signal(number, lambda *_: sys.exit())
     with tempfile.TemporaryDirectory() as scratch:
@@ -252,7 +252,7 @@ def main() -> None:
             print(f"kafka ready on {broker.bootstrap}", flush=True)
             broker.wait()
         except ServerError as error:
-            raise SystemExit(f"no broker: {error}") from error
+            raise SystemExit(f"the broker did not start: {error}") from error
         finally:
             broker.stop()
 

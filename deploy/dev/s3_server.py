@@ -1,6 +1,6 @@
 """A real S3-compatible server on loopback, for development and tests: S3Proxy over a directory.
 
-Needs Java 17 and Maven. Run it as a script for a server until Ctrl-C; buckets are directories in
+Needs Java 17 and Maven. As a script, it runs a server until Ctrl-C. Buckets are directories in
 DIR/buckets:
 
     python deploy/dev/s3_server.py --port 9000 --data DIR
@@ -26,11 +26,11 @@ _LOGGING: Final = """<configuration>
 </appender>
 <root level="warn"><appender-ref ref="out"/></root>
 </configuration>"""
-"""Without it, the server logs every buffer that it moves."""
+"""A logging configuration that stops the server from logging every buffer it transfers."""
 
 
 def environment_for(address: str) -> dict[str, str]:
-    """What a client of the server at ``host:port`` needs in its environment."""
+    """The environment variables for a client of the server at ``host:port``."""
     return {
         "AWS_ENDPOINT_URL": f"http://{address}",
         "AWS_ALLOW_HTTP": "true",
@@ -41,7 +41,7 @@ def environment_for(address: str) -> dict[str, str]:
 
 
 class S3Server:
-    """One server whose buckets lie in ``directory``, which outlives kills and restarts."""
+    """An S3 server that keeps its buckets in ``directory``, across kills and restarts."""
 
     def __init__(self, directory: Path, port: int = 0) -> None:
         self.port = port or free_port()
@@ -50,17 +50,17 @@ class S3Server:
 
     @property
     def environment(self) -> dict[str, str]:
-        """What a client needs in its environment."""
+        """The environment variables for a client of this server."""
         return environment_for(f"127.0.0.1:{self.port}")
 
     def bucket(self, name: str) -> Path:
-        """Makes a bucket; returns the directory of its objects."""
+        """Creates a bucket, and returns the directory that holds its objects."""
         path = self._directory / "buckets" / name
         path.mkdir(parents=True, exist_ok=True)
         return path
 
     def start(self) -> None:
-        """Starts it and waits until it takes connections. Raises ServerError."""
+        """Starts the server and waits until it accepts connections. Raises ServerError."""
         home = prepared(f"s3proxy-{VERSION}", [f"org.gaul:s3proxy:{VERSION}"])
         (self._directory / "buckets").mkdir(parents=True, exist_ok=True)
         config = self._directory / "s3proxy.conf"
@@ -72,7 +72,7 @@ class S3Server:
         self._process = start(line, self.port, self._directory / "server.out")
 
     def kill(self) -> None:
-        """kill -9, and waits until it is gone."""
+        """Kills the server with SIGKILL and waits for it to exit."""
         if self._process is not None:
             self._process.kill()
             self._process.wait(STOP_S_MAX)
@@ -96,9 +96,7 @@ def main() -> None:
     """Runs a server until SIGINT or SIGTERM."""
     parser = argparse.ArgumentParser(description="An S3-compatible server on loopback.")
     parser.add_argument("--port", type=int, default=9000)
-    parser.add_argument(
-        "--data", type=Path, help="Keeps buckets here (default: for this run only)."
-    )
+    parser.add_argument("--data", type=Path, help="Data directory (default: a temporary one).")
     options = parser.parse_args()
     signal.signal(signal.SIGTERM, signal.default_int_handler)
     with tempfile.TemporaryDirectory() as scratch:
@@ -110,7 +108,7 @@ def main() -> None:
             )
             signal.pause()
         except ServerError as error:
-            raise SystemExit(f"no server: {error}") from error
+            raise SystemExit(f"the server did not start: {error}") from error
         except KeyboardInterrupt:
             pass
         finally:
