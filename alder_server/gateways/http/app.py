@@ -105,7 +105,7 @@ class _Guarded:
             known = ", ".join(self._endpoint.parameters) or "no parameters"
             raise invalid(
                 f"unknown URL parameter: this URL takes {known}; an access token belongs in the "
-                "Authorization header"
+                "header Authorization"
             )
         call = Call(self._backend, identity, request, Body(), send)
         with connection.owner.working(connection.task):
