@@ -201,16 +201,16 @@ def stream(target: str, events: Iterator[list[str]], console: Console) -> Measur
     measured, done = Measured(), threading.Event()
     live, probe = LiveQueries(target, console, measured), VisibilityProbe(target)
     with ThreadPoolExecutor(2) as threads:
-        asking = [threads.submit(probe.run, done)]
+        querying = [threads.submit(probe.run, done)]
 
         def begin(first: Token) -> None:
-            asking.append(threads.submit(live.run, first, done))
+            querying.append(threads.submit(live.run, first, done))
 
         try:
             visible = append(target, events, console, measured, probe, begin)
         finally:
             done.set()
-    for error in filter(None, (one.exception() for one in asking)):
+    for error in filter(None, (one.exception() for one in querying)):
         sys.exit(f"a query failed during ingest: {error}")
     if not measured.live_queries:
         sys.exit("no query completed during ingest")

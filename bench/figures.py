@@ -44,7 +44,7 @@ class Run(Generic[T]):
     """One system's timings in seconds, and the results of the same calls."""
 
     samples_s: list[float]
-    answers: list[T]
+    results: list[T]
 
     @property
     def p50_ms(self) -> float:
@@ -59,9 +59,9 @@ def repeated(
     runs: dict[K, Run[T]] = {task: Run([], []) for task in tasks}
     while not over() or not all(run.samples_s for run in runs.values()):
         for task, run in runs.items():
-            taken_s, answer = timed_s(lambda task=task: work(task))
+            taken_s, result = timed_s(lambda task=task: work(task))
             run.samples_s.append(taken_s)
-            run.answers.append(answer)
+            run.results.append(result)
     return runs
 
 
@@ -85,7 +85,7 @@ def interleaved(
             run = runs[name]
             if len(run.samples_s) >= RUNS_MIN and sum(run.samples_s) >= budget_s:
                 continue
-            taken_s, answer = timed_s(lambda name=name, task=task: systems[name](task))
+            taken_s, result = timed_s(lambda name=name, task=task: systems[name](task))
             run.samples_s.append(taken_s)
-            run.answers.append(answer)
+            run.results.append(result)
     return runs

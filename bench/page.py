@@ -53,13 +53,13 @@ def write(folder: Path) -> None:
 
 
 def _read(path: Path) -> Saved:
-    told = json.loads(path.read_text())
+    record = json.loads(path.read_text())
     lines = [
         Line(**{**line, "verdicts": [Verdict(**verdict) for verdict in line["verdicts"]]})
-        for line in told["lines"]
+        for line in record["lines"]
     ]
-    row = Row(told["name"], told["work"], lines, told["notes"], told["errors"])
-    return Saved(row, told["finished"], told["seconds"], told["command"], told["machine"])
+    row = Row(record["name"], record["work"], lines, record["notes"], record["errors"])
+    return Saved(row, record["finished"], record["seconds"], record["command"], record["machine"])
 
 
 def _section(one: Saved) -> str:
@@ -77,5 +77,5 @@ def _section(one: Saved) -> str:
 
 
 def _table_row(texts: Sequence[str]) -> str:
-    told = (text.replace("\n", "<br>").replace("|", "\\|") for text in texts)
-    return f"| {' | '.join(told)} |"
+    escaped = (text.replace("\n", "<br>").replace("|", "\\|") for text in texts)
+    return f"| {' | '.join(escaped)} |"

@@ -84,12 +84,12 @@ class Row:
 
 
 def at_most(target: str, ours: float, theirs: float | None, limit: float) -> Verdict | None:
-    """Checks that ours / theirs is at most ``limit``. Returns None if the peer has no figure."""
+    """Checks that Alder's figure is at most ``limit`` times the peer's. None without a peer."""
     return None if theirs is None else Verdict(target, ours / theirs, ours / theirs <= limit)
 
 
 def at_least(target: str, ours: float, theirs: float | None, limit: float) -> Verdict | None:
-    """Checks that ours / theirs is at least ``limit``. Returns None if the peer has no figure."""
+    """Checks that Alder's figure is at least ``limit`` times the peer's. None without a peer."""
     return None if theirs is None else Verdict(target, ours / theirs, ours / theirs >= limit)
 
 

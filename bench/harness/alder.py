@@ -17,7 +17,7 @@ from bench.figures import timed_s
 from bench.harness.memory import Peak
 from bench.harness.server import Server
 from bench.peers.base import Rows, Terms, tree_bytes
-from bench.queries import questions
+from bench.queries import aggregations
 
 AUTH: Final = "--auth=required"
 CATCH_UP_S_MAX: Final = 1800
@@ -112,13 +112,13 @@ class Alder:
             sealed_s = visible_s + await_settled(self.plain, collection, SEAL_ROWS)
         return Load(visible_s, sealed_s, peak.rss_bytes)
 
-    def ask(self, question: str) -> Rows:
+    def run_query(self, query: str) -> Rows:
         """Runs a JSONBench query with the cache of partials off."""
-        return questions.plain(self.plain.execute(questions.DUCKDB[question]).fetchall())
+        return aggregations.plain(self.plain.execute(aggregations.DUCKDB[query]).fetchall())
 
-    def ask_memoised(self, question: str) -> Rows:
+    def run_memoised(self, query: str) -> Rows:
         """Runs a JSONBench query with the cache of partials on."""
-        return questions.plain(self.memoising.execute(questions.DUCKDB[question]).fetchall())
+        return aggregations.plain(self.memoising.execute(aggregations.DUCKDB[query]).fetchall())
 
     def count(self, collection: str, terms: Terms) -> int:
         """Counts the documents that match the terms."""

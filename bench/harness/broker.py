@@ -24,7 +24,7 @@ SCRIPT: Final = Path(__file__).parents[2] / "deploy" / "dev" / "kafka_broker.py"
 READY_S_MAX: Final = 400
 """The startup timeout is long because the first start downloads the broker."""
 STOP_S_MAX: Final = 30
-ANSWER_S_MAX: Final = 30
+RESPONSE_S_MAX: Final = 30
 FLUSH_S_MAX: Final = 300
 _READY: Final = "kafka ready on "
 
@@ -69,12 +69,12 @@ def topic(bootstrap: str, path: Path, partitions: int) -> Iterator[str]:
     admin = AdminClient({"bootstrap.servers": bootstrap})
     name = f"bench-{uuid.uuid4().hex[:12]}"
     wanted = NewTopic(name, partitions, 1, config={"retention.ms": "-1"})
-    admin.create_topics([wanted])[name].result(ANSWER_S_MAX)
+    admin.create_topics([wanted])[name].result(RESPONSE_S_MAX)
     try:
         _produce(bootstrap, name, path, partitions)
         yield f"kafka://{bootstrap}/{name}"
     finally:
-        admin.delete_topics([name])[name].result(ANSWER_S_MAX)
+        admin.delete_topics([name])[name].result(RESPONSE_S_MAX)
 
 
 def _produce(bootstrap: str, name: str, path: Path, partitions: int) -> None:

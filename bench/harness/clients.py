@@ -44,7 +44,7 @@ class Outcome:
     """
 
     seconds: float
-    answered_ms: list[float] = field(default_factory=list)
+    completed_ms: list[float] = field(default_factory=list)
     refused_ms: list[float] = field(default_factory=list)
     dropped_ms: list[float] = field(default_factory=list)
     failed_ms: list[float] = field(default_factory=list)
@@ -53,7 +53,7 @@ class Outcome:
     @property
     def rate(self) -> float:
         """Successful queries per second."""
-        return len(self.answered_ms) / self.seconds
+        return len(self.completed_ms) / self.seconds
 
 
 def closed(
@@ -95,8 +95,8 @@ def _run(
     )
     if done.returncode:
         raise RuntimeError(f"the load generator failed: {done.stderr[-2000:]}")
-    told: Mapping[str, object] = json.loads(done.stdout)
-    return Outcome(**told)
+    fields: Mapping[str, object] = json.loads(done.stdout)
+    return Outcome(**fields)
 
 
 class _Caller:
@@ -111,7 +111,7 @@ class _Caller:
         self._limit_s = limit_s
         self._outcome = outcome
 
-    async def ask(self, sql: str, due: float) -> None:
+    async def run_query(self, sql: str, due: float) -> None:
         outcome = self._outcome
         try:
             request = query_pb2.ExecuteRequest(sql=sql)
@@ -124,7 +124,7 @@ class _Caller:
             if kept is outcome.failed_ms and len(outcome.messages) < MESSAGES_MAX:
                 outcome.messages.append(f"{error.code().name}: {error.details()} ({sql:.200})")
         else:
-            kept = outcome.answered_ms
+            kept = outcome.completed_ms
         kept.append((time.perf_counter() - due) * 1e3)
 
 
@@ -134,7 +134,7 @@ async def _closed(callers: Sequence[_Caller], statements: Sequence[str], seconds
     async def client(number: int) -> None:
         rng = random.Random(number)
         while time.perf_counter() < end:
-            await callers[number].ask(rng.choice(statements), time.perf_counter())
+            await callers[number].run_query(rng.choice(statements), time.perf_counter())
 
     await asyncio.gather(*map(client, range(len(callers))))
 
@@ -144,13 +144,13 @@ async def _open(
 ) -> None:
     rng = random.Random(1)
     begun = time.perf_counter()
-    asked = []
+    pending = []
     for number in range(round(seconds * rate)):
         due = begun + number / rate
         await asyncio.sleep(max(due - time.perf_counter(), 0))
         caller = callers[number % len(callers)]
-        asked.append(asyncio.ensure_future(caller.ask(rng.choice(statements), due)))
-    await asyncio.gather(*asked)
+        pending.append(asyncio.ensure_future(caller.run_query(rng.choice(statements), due)))
+    await asyncio.gather(*pending)
 
 
 async def _main(statements: Sequence[str], arguments: Sequence[str]) -> None:
@@ -162,8 +162,8 @@ async def _main(statements: Sequence[str], arguments: Sequence[str]) -> None:
             channel = await stack.enter_async_context(open_channel(target))
             callers.append(_Caller(channel, float(limit_s), outcome))
             await channel.channel_ready()
-        await callers[0].ask("SELECT 1", time.perf_counter())
-        outcome.answered_ms.clear()
+        await callers[0].run_query("SELECT 1", time.perf_counter())
+        outcome.completed_ms.clear()
         if kind == "closed":
             await _closed(callers, statements, float(seconds))
         else:

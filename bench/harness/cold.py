@@ -13,11 +13,11 @@ from collections.abc import Iterable
 from pathlib import Path
 
 from bench.figures import timed_s
-from bench.peers.base import Questions, Rows
+from bench.peers.base import Aggregations, Rows
 from bench.peers.kinds import KINDS
 
 
-def forget(files: Iterable[Path]) -> None:
+def evict(files: Iterable[Path]) -> None:
     """Flushes the files to disk and evicts them from the page cache."""
     os.sync()
     for path in files:
@@ -36,22 +36,22 @@ def files(folder: Path) -> list[Path]:
     return [path for path in folder.rglob("*") if path.is_file()]
 
 
-def ask_restarted(name: str, folder: Path, question: str) -> tuple[float, Rows]:
+def query_after_restart(name: str, folder: Path, query: str) -> tuple[float, Rows]:
     """Runs a query on an embedded peer in a new process. Returns the seconds and the rows."""
-    command = [sys.executable, "-m", "bench.harness.cold", name, str(folder), question]
+    command = [sys.executable, "-m", "bench.harness.cold", name, str(folder), query]
     done = subprocess.run(command, capture_output=True, text=True, check=False)
     if done.returncode:
         raise RuntimeError(f"the query on {name} failed after a restart: {done.stderr[-500:]}")
-    answer = json.loads(done.stdout)
-    return answer["seconds"], [tuple(row) for row in answer["rows"]]
+    result = json.loads(done.stdout)
+    return result["seconds"], [tuple(row) for row in result["rows"]]
 
 
-def _main(name: str, folder: Path, question: str) -> None:
+def _main(name: str, folder: Path, query: str) -> None:
     peer = KINDS[name](folder)
-    if not isinstance(peer, Questions):
+    if not isinstance(peer, Aggregations):
         raise SystemExit(f"{name} does not support the JSONBench queries")
-    forget(files(folder))
-    seconds, rows = timed_s(lambda: peer.ask(question))
+    evict(files(folder))
+    seconds, rows = timed_s(lambda: peer.run_query(query))
     peer.close()
     print(json.dumps({"seconds": seconds, "rows": rows}))
 

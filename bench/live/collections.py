@@ -21,8 +21,8 @@ APPEND_EVERY_S: Final = 0.025
 IDLE_PERCENT_MAX: Final = 5.0
 CREATION_MS_MAX: Final = 50.0
 _SETTLE_S: Final = 2.0
-_ASKED: Final = "asked"
-_QUESTION: Final = f"SELECT Company, count(*) FROM {_ASKED} GROUP BY ALL"
+_QUERIED: Final = "queried"
+_QUERY: Final = f"SELECT Company, count(*) FROM {_QUERIED} GROUP BY ALL"
 
 
 def collections(world: World) -> Row:
@@ -32,13 +32,13 @@ def collections(world: World) -> Row:
     documents = rockbench.stamped(rockbench.bodies(500), 0, 500, time.time_ns() // 1_000)
     with versions(world) as servers:
         alder = servers[OURS]
-        _create(alder, _ASKED, documents)
+        _create(alder, _QUERIED, documents)
         busy = [f"busy{number}" for number in range(BUSY)]
         created_ms = [_create(alder, name, documents[:1]) for name in busy]
-        few_ms, few_files = _question_ms(alder, busy, documents[:10], seconds / 4), _files(alder)
+        few_ms, few_files = _query_ms(alder, busy, documents[:10], seconds / 4), _files(alder)
         created_ms += [_create(alder, f"idle{n}", documents[:1]) for n in range(BUSY + 1, count)]
         percent = _idle_percent(alder, seconds)
-        many_ms, files = _question_ms(alder, busy, documents[:10], seconds / 4), _files(alder)
+        many_ms, files = _query_ms(alder, busy, documents[:10], seconds / 4), _files(alder)
     few = f"{BUSY + 1} collections"
     verdict = at_most(f"<= {IDLE_PERCENT_MAX:g} %", percent, IDLE_PERCENT_MAX, 1.0)
     row.compare("idle CPU usage", "% of a core", percent, {}, [verdict])
@@ -68,7 +68,7 @@ def _idle_percent(alder: Alder, seconds: float) -> float:
     return (alder.processor_s() - before_s) / seconds * 100
 
 
-def _question_ms(
+def _query_ms(
     alder: Alder, busy: Sequence[str], documents: Sequence[bytes], seconds: float
 ) -> float:
     """The median query latency while the busy collections receive appends in rotation."""
@@ -83,7 +83,7 @@ def _question_ms(
     with ThreadPoolExecutor(1) as pool:
         writing = pool.submit(write)
         while not (taken and writing.done()):
-            taken.append(_taken_ms(lambda: alder.memoising.execute(_QUESTION).fetchall()))
+            taken.append(_taken_ms(lambda: alder.memoising.execute(_QUERY).fetchall()))
         writing.result()
     return statistics.median(taken)
 

@@ -37,11 +37,11 @@ def newest(world: World) -> Row:
         engine = stack.enter_context(duckdb.connect(world.scratch / "newest" / "events.duckdb"))
         engine.read_json(str(file), format="newline_delimited").create(COLLECTION)
         await_settled(alder.plain, COLLECTION, SEAL_ROWS, MERGED_S)
-        ask = alder.plain.execute
+        run_query = alder.plain.execute
         for what, sql in WHOLE_ROWS.items():
             systems: dict[str, Callable[[str], Rows]] = {
-                "alder": lambda _, sql=sql: ask(sql).fetchall(),
-                "one column": lambda _: ask(ONE_COLUMN).fetchall(),
+                "alder": lambda _, sql=sql: run_query(sql).fetchall(),
+                "one column": lambda _: run_query(ONE_COLUMN).fetchall(),
             }
             if not any(name in sql for name in _UNKNOWN):
                 systems["duckdb"] = lambda _, sql=sql: engine.execute(sql).fetchall()

@@ -5,7 +5,7 @@ from typing import Final
 from bench import figures
 from bench.harness.alder import MERGED_S, SEAL_ROWS, Alder, await_settled
 from bench.harness.versions import OURS, labelled, versions
-from bench.queries.questions import NAMES, same
+from bench.queries.aggregations import NAMES, same
 from bench.report import Row, at_most
 from bench.world import COLLECTION, World
 
@@ -47,11 +47,11 @@ def _compare(row: Row, what: str, runs: list[dict[str, float]], limit_s: float) 
 def _first_and_later_ms(row: Row, alder: Alder) -> tuple[float, float]:
     alder.plain.execute("SELECT 1").fetchall()
     first, later = [], []
-    for question in NAMES:
-        runs = [figures.timed_s(lambda q=question: alder.ask(q)) for _ in range(1 + LATER_RUNS)]
-        seconds, answers = zip(*runs, strict=True)
-        if not same(answers[0], answers[-1]):
-            row.differ("alder", question, answers[0], answers[-1])
+    for query in NAMES:
+        runs = [figures.timed_s(lambda q=query: alder.run_query(q)) for _ in range(1 + LATER_RUNS)]
+        seconds, results = zip(*runs, strict=True)
+        if not same(results[0], results[-1]):
+            row.differ("alder", query, results[0], results[-1])
         first.append(seconds[0] * 1e3)
         later.append(figures.median(seconds[1:]) * 1e3)
     return figures.geometric_mean(first), figures.geometric_mean(later)

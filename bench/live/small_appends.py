@@ -13,7 +13,7 @@ from bench.generators import rockbench
 from bench.harness.alder import SEAL_ROWS, Alder, await_rows, await_settled
 from bench.harness.versions import OTHER, OURS, labelled, versions
 from bench.harness.writer import Writer
-from bench.queries.questions import NAMES
+from bench.queries.aggregations import NAMES
 from bench.report import Row, Verdict, at_most
 from bench.rows import freshness
 from bench.rows.ingest import measured_log_rate
@@ -25,7 +25,7 @@ _STREAM: Final = "rockbench"
 _NEWEST: Final = f"SELECT did, kind, time_us FROM {COLLECTION} ORDER BY time_us DESC LIMIT 20"
 
 
-def questions_beside_events(world: World) -> Row:
+def queries_during_ingest(world: World) -> Row:
     """L1: the latency of dashboard queries on an idle server, and then at each ingest rate."""
     options = world.options
     row = Row("L1", "query latency during ingest: five JSONBench queries, top 20, _id lookup")
@@ -35,7 +35,7 @@ def questions_beside_events(world: World) -> Row:
     with versions(world) as servers:
         for alder in servers.values():
             alder.load_file(world.file, options.events, COLLECTION)
-        idle = {name: _ask_for(alder, options.live_s) for name, alder in servers.items()}
+        idle = {name: _time_idle_queries(alder, options.live_s) for name, alder in servers.items()}
         sent = 0
         for rate, limits in (*((rate, (1.5, 3.0)) for rate in RATES), (half, (2.5, 6.0))):
             events = round(rate * options.live_s)
@@ -44,7 +44,7 @@ def questions_beside_events(world: World) -> Row:
             for name, alder in servers.items():
                 writer = Writer(alder.target, COLLECTION, path, rate)
                 writer.begin()
-                taken = _ask_until(alder, writer.over)
+                taken = _time_queries_until(alder, writer.over)
                 kept = options.live_s / (options.live_s + max(writer.late_s(), 0.0))
                 _compare(row, name, rate, taken, idle[name], kept, limits)
                 await_rows(alder.plain, COLLECTION, options.events + sent)
@@ -104,7 +104,7 @@ def cost_of_an_append(world: World) -> Row:
     return row
 
 
-def visible_beside_questions(world: World) -> Row:
+def visibility_during_queries(world: World) -> Row:
     """L4: the time from append to visible at 2,000 documents/s, while queries run."""
     options, rate = world.options, 2_000
     row = Row("L4", f"append to visible at {rate:,} documents/s, while the queries of L1 run")
@@ -116,7 +116,7 @@ def visible_beside_questions(world: World) -> Row:
             target = freshness.target_of(alder)
             with ThreadPoolExecutor(1) as pool:
                 streaming = pool.submit(freshness.run, target, bodies, rate, options.live_s)
-                _ask_until(alder, streaming.done)
+                _time_queries_until(alder, streaming.done)
                 found[name] = streaming.result()
     for share, limit_ms in ((0.5, 30.0), (0.99, 100.0)):
         taken = {name: figures.percentile(run, share) * 1e3 for name, run in found.items()}
@@ -126,29 +126,29 @@ def visible_beside_questions(world: World) -> Row:
     return row
 
 
-def _asked(alder: Alder) -> dict[str, Callable[[], object]]:
+def _dashboard_queries(alder: Alder) -> dict[str, Callable[[], object]]:
     """Returns a function for each dashboard query, by name."""
     connection = alder.memoising
     [(one,)] = connection.execute(f"SELECT min(_id) FROM {COLLECTION}").fetchall()
     by_id = f"SELECT * FROM {COLLECTION} WHERE _id = ?"
-    asked: dict[str, Callable[[], object]] = {
-        question: lambda question=question: alder.ask_memoised(question) for question in NAMES
+    queries: dict[str, Callable[[], object]] = {
+        query: lambda query=query: alder.run_memoised(query) for query in NAMES
     }
-    asked["newest"] = lambda: connection.execute(_NEWEST).fetchall()
-    asked["by _id"] = lambda: connection.execute(by_id, [one]).fetchall()
-    return asked
+    queries["newest"] = lambda: connection.execute(_NEWEST).fetchall()
+    queries["by _id"] = lambda: connection.execute(by_id, [one]).fetchall()
+    return queries
 
 
-def _ask_for(alder: Alder, seconds: float) -> dict[str, list[float]]:
+def _time_idle_queries(alder: Alder, seconds: float) -> dict[str, list[float]]:
     """Times each dashboard query on an idle server, after one warm-up round."""
-    for ask in _asked(alder).values():
-        ask()
+    for run_query in _dashboard_queries(alder).values():
+        run_query()
     end = time.perf_counter() + seconds
-    return _ask_until(alder, lambda: time.perf_counter() >= end)
+    return _time_queries_until(alder, lambda: time.perf_counter() >= end)
 
 
-def _ask_until(alder: Alder, over: Callable[[], bool]) -> dict[str, list[float]]:
+def _time_queries_until(alder: Alder, over: Callable[[], bool]) -> dict[str, list[float]]:
     """Cycles through the dashboard queries until ``over()``, and returns their timings."""
-    asked = _asked(alder)
-    runs = figures.repeated(over, list(asked), lambda name: asked[name]())
+    queries = _dashboard_queries(alder)
+    runs = figures.repeated(over, list(queries), lambda name: queries[name]())
     return {name: run.samples_s for name, run in runs.items()}

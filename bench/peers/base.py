@@ -44,10 +44,10 @@ class Peer(Protocol):
 
 
 @runtime_checkable
-class Questions(Peer, Protocol):
+class Aggregations(Peer, Protocol):
     """A peer that can run the JSONBench queries with exact results."""
 
-    def ask(self, question: str) -> Rows:
+    def run_query(self, query: str) -> Rows:
         """Runs one of Q1 to Q5, and returns its rows normalized for comparison."""
         ...
 

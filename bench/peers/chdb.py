@@ -6,7 +6,7 @@ from pathlib import Path
 from typing import ClassVar
 
 from bench.peers.base import NO_LIMIT_S, MissingError, Rows, Terms
-from bench.queries import questions
+from bench.queries import aggregations
 
 _SORTED = (
     "CREATE TABLE IF NOT EXISTS bench.bluesky (data JSON(kind LowCardinality(String), "
@@ -27,7 +27,7 @@ class ChDb:
     name: ClassVar[str] = "chdb"
     indexes_every_field: ClassVar[bool] = False
     note: ClassVar[str] = "JSON type with five typed paths, ORDER BY those, fsync_after_insert"
-    _QUESTIONS: ClassVar[dict[str, str]] = questions.questions(
+    _QUERIES: ClassVar[dict[str, str]] = aggregations.statements(
         lambda path: f"data.{path}",
         "bench.bluesky",
         distinct="uniqExact({})",
@@ -60,9 +60,9 @@ class ChDb:
         )
         return int(self.run("SELECT count() FROM bench.bluesky")[0][0])
 
-    def ask(self, question: str) -> Rows:
+    def run_query(self, query: str) -> Rows:
         """Runs the named JSONBench query."""
-        return questions.plain(self.run(self._QUESTIONS[question]))
+        return aggregations.plain(self.run(self._QUERIES[query]))
 
     def count(self, terms: Terms) -> int:
         """Counts the matches, using the primary key to skip data."""

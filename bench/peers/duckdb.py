@@ -7,7 +7,7 @@ from typing import ClassVar, Final
 import duckdb
 
 from bench.peers.base import NO_LIMIT_S, Rows, Terms
-from bench.queries import questions
+from bench.queries import aggregations
 
 
 class DuckDbTyped:
@@ -16,7 +16,7 @@ class DuckDbTyped:
     name: ClassVar[str] = "duckdb typed"
     indexes_every_field: ClassVar[bool] = False
     note: ClassVar[str] = "read_json sampling the whole file, then CHECKPOINT"
-    _QUESTIONS: ClassVar[dict[str, str]] = questions.DUCKDB
+    _QUERIES: ClassVar[dict[str, str]] = aggregations.DUCKDB
     _FILE: ClassVar[str] = "typed.duckdb"
 
     def __init__(self, folder: Path) -> None:
@@ -32,9 +32,9 @@ class DuckDbTyped:
         )
         return self._finished()
 
-    def ask(self, question: str) -> Rows:
+    def run_query(self, query: str) -> Rows:
         """Runs the named JSONBench query."""
-        return questions.plain(self._connection.execute(self._QUESTIONS[question]).fetchall())
+        return aggregations.plain(self._connection.execute(self._QUERIES[query]).fetchall())
 
     def count(self, terms: Terms) -> int:
         """Counts the matches with a table scan."""
@@ -76,7 +76,7 @@ class DuckDbJson(DuckDbTyped):
 
     name: ClassVar[str] = "duckdb JSON"
     note: ClassVar[str] = "one JSON column, then CHECKPOINT"
-    _QUESTIONS: ClassVar[dict[str, str]] = questions.questions(
+    _QUERIES: ClassVar[dict[str, str]] = aggregations.statements(
         lambda path: f"(j ->> '$.{path}')" + ("::BIGINT" if path == "time_us" else "")
     )
     _FILE: ClassVar[str] = "json.duckdb"

@@ -13,7 +13,7 @@ from typing import ClassVar, Final
 import orjson
 
 from bench.peers.base import NO_LIMIT_S, MissingError, Rows, Terms
-from bench.queries import questions
+from bench.queries import aggregations
 
 _SETTINGS: Final = {
     "listen_addresses": "",
@@ -34,7 +34,7 @@ class Postgres:
     name: ClassVar[str] = "postgresql"
     indexes_every_field: ClassVar[bool] = True
     note: ClassVar[str] = "jsonb, GIN jsonb_path_ops built after the COPY, defaults for durability"
-    _QUESTIONS: ClassVar[dict[str, str]] = questions.questions(
+    _QUERIES: ClassVar[dict[str, str]] = aggregations.statements(
         lambda path: (
             f"(doc #>> '{{{path.replace('.', ',')}}}')" + ("::bigint" if path == "time_us" else "")
         ),
@@ -90,10 +90,10 @@ class Postgres:
             cursor.execute("CHECKPOINT")
             return cursor.execute("SELECT count(*) FROM bluesky").fetchall()[0][0]
 
-    def ask(self, question: str) -> Rows:
+    def run_query(self, query: str) -> Rows:
         """Runs the named JSONBench query."""
         with self._cursor() as cursor:
-            return questions.plain(cursor.execute(self._QUESTIONS[question]).fetchall())
+            return aggregations.plain(cursor.execute(self._QUERIES[query]).fetchall())
 
     def count(self, terms: Terms) -> int:
         """Counts the matches with the containment operator, which can use the GIN index."""

@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import ClassVar
 
 from bench.peers.base import NO_LIMIT_S, Rows
-from bench.queries import questions
+from bench.queries import aggregations
 
 
 class Sqlite:
@@ -17,7 +17,7 @@ class Sqlite:
     name: ClassVar[str] = "sqlite"
     indexes_every_field: ClassVar[bool] = False
     note: ClassVar[str] = "documents as text, journal_mode WAL, synchronous FULL"
-    _QUESTIONS: ClassVar[dict[str, str]] = questions.questions(
+    _QUERIES: ClassVar[dict[str, str]] = aggregations.statements(
         lambda path: f"json_extract(j, '$.{path}')",
         hour="({} / 3600000000) % 24",
         time="{}",
@@ -41,13 +41,13 @@ class Sqlite:
         self._connection.execute("PRAGMA wal_checkpoint(TRUNCATE)").fetchall()
         return self._connection.execute("SELECT count(*) FROM bluesky").fetchall()[0][0]
 
-    def ask(self, question: str) -> Rows:
+    def run_query(self, query: str) -> Rows:
         """Runs the named JSONBench query, converting SQLite's integer times to datetimes."""
-        rows = self._connection.execute(self._QUESTIONS[question]).fetchall()
-        if question == "Q4":
+        rows = self._connection.execute(self._QUERIES[query]).fetchall()
+        if query == "Q4":
             rows = [(person, datetime.fromtimestamp(us // 10**6, UTC).replace(
                 microsecond=us % 10**6)) for person, us in rows]  # fmt: skip
-        return questions.plain(rows)
+        return aggregations.plain(rows)
 
     def one(self, row: int) -> str:
         """Fetches JSON text by primary key."""

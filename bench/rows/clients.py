@@ -14,13 +14,13 @@ from bench.harness.alder import AUTH, MERGED_S, SEAL_ROWS, Alder, await_settled
 from bench.harness.clients import Outcome
 from bench.harness.memory import Peak, tree_rss_bytes
 from bench.harness.versions import OTHER, OURS, versions
-from bench.queries import dashboards, questions
+from bench.queries import aggregations, dashboards
 from bench.report import Row, Verdict, at_least, at_most
 from bench.world import COLLECTION, World
 
 CLIENTS: Final = 16
 RSS_GIB_MAX: Final = 1.5
-ANSWER_S_MAX: Final = 1.0
+RESPONSE_S_MAX: Final = 1.0
 """In A5, a query that takes longer than this counts as failed."""
 REFUSED_MS_MAX: Final = 50.0
 _PATIENT_S: Final = 60.0
@@ -46,8 +46,8 @@ def overhead(world: World) -> Row:
     ours = p50.pop("alder")
     row.compare("p50", "ms", ours, p50, [at_most("<= 2 x echo", ours, p50["gRPC echo"], 2)])
     row.compare("p99", "ms", p99.pop("alder"), p99)
-    if set(map(str, runs["alder"].answers)) != {"[(1,)]"}:
-        row.differ("alder", "SELECT 1", runs["alder"].answers[0], [(1,)])
+    if set(map(str, runs["alder"].results)) != {"[(1,)]"}:
+        row.differ("alder", "SELECT 1", runs["alder"].results[0], [(1,)])
     return row
 
 
@@ -61,7 +61,7 @@ def panels(world: World) -> Row:
     with Peak(pid) as peak:
         outcome = clients.closed(world.alder.target, path, seconds, CLIENTS, seconds)
     _errors(row, outcome)
-    p50, p99 = (figures.percentile(outcome.answered_ms, share) for share in (0.5, 0.99))
+    p50, p99 = (figures.percentile(outcome.completed_ms, share) for share in (0.5, 0.99))
     row.compare("throughput", "queries/s", outcome.rate)
     row.compare("p50", "ms", p50)
     row.compare("p99", "ms", p99, {"p50": p50}, [at_most("<= 5 x p50", p99, p50, 5)])
@@ -83,7 +83,7 @@ def overload(world: World) -> Row:
     row.compare(f"peak throughput, {CLIENTS} clients", "queries/s", peak.rate)
     for factor, share in ((1, None), (2, 0.9), (4, 0.8)):
         rate = peak.rate * factor
-        outcome = clients.paced(target, path, seconds, rate, ANSWER_S_MAX)
+        outcome = clients.paced(target, path, seconds, rate, RESPONSE_S_MAX)
         world.say(
             f"{rate:,.0f}/s: {outcome.rate:,.0f} completed, {len(outcome.refused_ms)} refused, "
             f"{len(outcome.dropped_ms)} dropped, {len(outcome.failed_ms)} failed"
@@ -94,7 +94,7 @@ def overload(world: World) -> Row:
             if share is None
             else Verdict(f">= {share:.0%} of peak", reached, reached >= share)
         )
-        row.compare(f"done in {ANSWER_S_MAX:g} s at {factor} x load", "queries/s", outcome.rate,
+        row.compare(f"done in {RESPONSE_S_MAX:g} s at {factor} x load", "queries/s", outcome.rate,
                     {"peak": peak.rate}, [verdict])  # fmt: skip
         if turned_away := [*outcome.refused_ms, *outcome.dropped_ms]:
             slowest = figures.percentile(turned_away, 0.99)
@@ -146,7 +146,9 @@ def _compare_throughput(row: Row, servers: Mapping[str, Alder], path: Path, seco
     for factor, least in ((2, 0.9), (4, 0.8)):
         shares = {}
         for name, alder in servers.items():
-            outcome = clients.paced(alder.target, path, seconds, rates[name] * factor, ANSWER_S_MAX)
+            outcome = clients.paced(
+                alder.target, path, seconds, rates[name] * factor, RESPONSE_S_MAX
+            )
             shares[name] = outcome.rate / rates[name]
         ours = shares.pop(OURS)
         verdict = Verdict(f">= {least:g}", ours, ours >= least)
@@ -170,35 +172,37 @@ def authenticated(world: World) -> Row:
             alder.load_file(world.file, world.options.events, COLLECTION)
         # Wait, or only the server that was loaded first would have merged its segments.
         await_settled(alder.plain, COLLECTION, SEAL_ROWS, MERGED_S)
-        measures = _questions_in_turns(world, row, servers) | _panels_in_turns(world, row, servers)
+        measures = _interleaved_queries(world, row, servers) | _interleaved_panels(
+            world, row, servers
+        )
     for what, found in measures.items():
         ours = found.pop(OURS)
         row.compare(what, "ms", ours, found, [at_most("<= 1.1 x", ours, found[_WITHOUT], 1.1)])
     return row
 
 
-def _questions_in_turns(
+def _interleaved_queries(
     world: World, row: Row, servers: Mapping[str, Alder]
 ) -> dict[str, dict[str, float]]:
-    systems = {name: alder.ask for name, alder in servers.items()}
+    systems = {name: alder.run_query for name, alder in servers.items()}
     taken_ms: dict[str, list[float]] = {name: [] for name in servers}
-    for question in questions.NAMES:
-        tasks = [question] * world.options.runs * _TURNS
+    for query in aggregations.NAMES:
+        tasks = [query] * world.options.runs * _TURNS
         runs = figures.interleaved(systems, tasks, world.options.budget_s, warm_up=True)
         for name, run in runs.items():
             taken_ms[name].append(run.p50_ms)
-        answer, expected = runs[OURS].answers[0], runs[_WITHOUT].answers[0]
-        if not questions.same(answer, expected):
-            row.differ(OURS, question, answer, expected)
+        result, expected = runs[OURS].results[0], runs[_WITHOUT].results[0]
+        if not aggregations.same(result, expected):
+            row.differ(OURS, query, result, expected)
     means = {name: figures.geometric_mean(found) for name, found in taken_ms.items()}
     return {"B3, geometric mean": means}
 
 
-def _panels_in_turns(
+def _interleaved_panels(
     world: World, row: Row, servers: Mapping[str, Alder]
 ) -> dict[str, dict[str, float]]:
     path, seconds = _statements(world), world.options.clients_s / _TURNS / 2
-    answered_ms: dict[str, list[float]] = {name: [] for name in servers}
+    completed_ms: dict[str, list[float]] = {name: [] for name in servers}
     used_ms = dict.fromkeys(servers, 0.0)
     for turn in range(_TURNS + 1):  # The first round is a warm-up.
         for name in sorted(servers, reverse=bool(turn % 2)):
@@ -207,12 +211,12 @@ def _panels_in_turns(
             outcome = clients.closed(alder.target, path, seconds, CLIENTS, _PATIENT_S, alder.token)
             _errors(row, outcome)
             if turn:
-                answered_ms[name] += outcome.answered_ms
+                completed_ms[name] += outcome.completed_ms
                 used_ms[name] += (alder.processor_s() - before_s) * 1e3
-    answers = answered_ms.items()
+    results = completed_ms.items()
     return {
-        "A4, mean": {name: sum(found) / len(found) for name, found in answers},
-        "A4, CPU time per query": {name: used_ms[name] / len(found) for name, found in answers},
+        "A4, mean": {name: sum(found) / len(found) for name, found in results},
+        "A4, CPU time per query": {name: used_ms[name] / len(found) for name, found in results},
     }
 
 

@@ -45,7 +45,7 @@ def freshness(world: World) -> Row:
     try:
         ours = target_of(alder)
         latencies["alder"] = run(ours, bodies, RATE, options.stream_s)
-        world.say(f"alder: {_said(latencies['alder'])}")
+        world.say(f"alder: {_summary(latencies['alder'])}")
         rates["alder"] = _highest(world, "alder", ours, bodies)
         _check(row, "alder", ours)
     finally:
@@ -76,7 +76,7 @@ def _peer(
     rate = None
     try:
         latencies[name] = run(target, bodies, RATE, world.options.peer_stream_s)
-        world.say(f"{name}: {_said(latencies[name])}")
+        world.say(f"{name}: {_summary(latencies[name])}")
         if peer.indexes_every_field:
             rate = _highest(world, name, target, bodies)
         _check(row, name, target)
@@ -126,7 +126,7 @@ def _highest(world: World, name: str, target: Target, bodies: Sequence[bytes]) -
     while rate <= RATE_MAX and bisections <= _BISECTIONS:
         latencies = run(target, bodies, rate, world.options.step_s)
         p99_s = figures.percentile(latencies, 0.99)
-        world.say(f"{name}: {rate:,.0f}/s, {_said(latencies)}")
+        world.say(f"{name}: {rate:,.0f}/s, {_summary(latencies)}")
         if p99_s < P99_S_MAX:
             good = rate
         else:
@@ -168,6 +168,6 @@ def _compare(row: Row, latencies: dict[str, list[float]], rates: dict[str, float
     ]
 
 
-def _said(latencies: Sequence[float]) -> str:
+def _summary(latencies: Sequence[float]) -> str:
     p50, p99 = (figures.percentile(latencies, share) * 1e3 for share in (0.5, 0.99))
     return f"p50 {p50:.1f} ms, p99 {p99:.1f} ms"

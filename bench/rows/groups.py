@@ -53,18 +53,18 @@ def groups(world: World) -> Row:
     files.write(path, rows, partial(_chunk, count))
     expected = _expected(path)
     with cluster(world.scratch / "groups", LEAVES) as target:
-        kept, anew = (connect(target, timeout_s=LOADED_S_MAX) for _ in range(2))
-        anew.execute("SET memoise_partials = false")
+        kept, uncached = (connect(target, timeout_s=LOADED_S_MAX) for _ in range(2))
+        uncached.execute("SET memoise_partials = false")
         for table in _COLLECTIONS.values():
-            _load(world, anew, table, path, rows)
+            _load(world, uncached, table, path, rows)
         for how, table in _COLLECTIONS.items():
             for what, sql in _STATEMENTS.items():
-                for memory, connection in (("", kept), (", partials off", anew)):
+                for memory, connection in (("", kept), (", partials off", uncached)):
                     samples = _measured(world, row, connection, sql.format(table=table),
                                         expected[what])  # fmt: skip
                     _compare(row, f"{what}, {how}{memory}", samples)
         kept.close()
-        anew.close()
+        uncached.close()
     row.notes.append("slowest leaf: its time within the same query, summed over all request rounds")
     return row
 
@@ -116,10 +116,10 @@ def _measured(
     for _ in range(world.options.runs):
         begun = time.perf_counter()
         cursor = connection.execute(sql)
-        answer = cursor.fetchall()
+        result = cursor.fetchall()
         samples.whole_ms.append((time.perf_counter() - begun) * 1e3)
-        if answer != expected:
-            row.differ("alder", sql, answer, expected)
+        if result != expected:
+            row.differ("alder", sql, result, expected)
         if cursor.trailer is not None:
             [read] = cursor.trailer.references
             samples.leaf_ms.append(read.slowest_leaf_s * 1e3)

@@ -4,7 +4,7 @@ from bench import figures
 from bench.harness.alder import MERGED_S, SEAL_ROWS_MIN, await_settled
 from bench.harness.memory import Peak
 from bench.peers.kinds import KINDS
-from bench.queries.questions import NAMES
+from bench.queries.aggregations import NAMES
 from bench.report import Row, Verdict, at_least, at_most
 from bench.world import COLLECTION, World
 
@@ -75,10 +75,10 @@ def memory(world: World) -> Row:
     alder = world.alder
     load_gb = max(load.rss_bytes_max for load in world.loads) / 1e9
     with Peak(alder.pid) as peak:
-        for question in NAMES:
+        for query in NAMES:
             for _ in range(world.options.runs):
-                alder.ask(question)
-                alder.ask_memoised(question)
+                alder.run_query(query)
+                alder.run_memoised(query)
     queries_gb = peak.rss_bytes / 1e9
     at_1m = world.options.events <= 1_000_000
     for what, value in (("load", load_gb), ("queries", queries_gb)):

@@ -84,8 +84,8 @@ def _check(
     for name, run in runs.items():
         if name == "gRPC echo":
             continue
-        for answer, wanted in zip(run.answers, expected, strict=False):
-            got = sorted(map(_canonical, texts(answer)))
+        for result, wanted in zip(run.results, expected, strict=False):
+            got = sorted(map(_canonical, texts(result)))
             if got != sorted(map(_canonical, wanted)):
                 row.differ(name, "a lookup", got, wanted)
                 break

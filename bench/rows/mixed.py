@@ -6,7 +6,7 @@ from typing import Final
 
 from bench import figures
 from bench.harness.writer import Writer
-from bench.queries.questions import NAMES
+from bench.queries.aggregations import NAMES
 from bench.report import Row, Verdict
 from bench.rows.ingest import measured_log_rate
 from bench.world import COLLECTION, World
@@ -21,18 +21,18 @@ def mixed(world: World) -> Row:
     row = Row("B10", f"query p95 while {rate:,.0f} events/s arrive, half the maximum rate")
     parts = world.more_parts(SLOTS, round(rate * options.slot_s))
     for memoised in (True, False):
-        ask = world.alder.ask_memoised if memoised else world.alder.ask
+        run_query = world.alder.run_memoised if memoised else world.alder.run_query
         idle: list[float] = []
         loaded: list[float] = []
-        idle += _taken_s(_after(options.slot_s), ask)
+        idle += _taken_s(_after(options.slot_s), run_query)
         for part in parts:
             writer = Writer(world.alder.target, COLLECTION, part, rate)
             writer.begin()
-            loaded += _taken_s(writer.over, ask)
+            loaded += _taken_s(writer.over, run_query)
             late_s = writer.late_s()
             if late_s > 1:
                 row.notes.append(f"the producer fell {late_s:.1f} s behind the target rate")
-            idle += _taken_s(_after(options.slot_s / SLOTS), ask)
+            idle += _taken_s(_after(options.slot_s / SLOTS), run_query)
         p95 = {
             name: figures.percentile(run, 0.95) * 1e3
             for name, run in (("loaded", loaded), ("idle", idle))
@@ -49,7 +49,7 @@ def _after(seconds: float) -> Callable[[], bool]:
     return lambda: time.perf_counter() >= end
 
 
-def _taken_s(over: Callable[[], bool], ask: Callable[[str], object]) -> list[float]:
+def _taken_s(over: Callable[[], bool], run_query: Callable[[str], object]) -> list[float]:
     """Repeats the JSONBench queries until ``over()``, and returns all timings in seconds."""
-    runs = figures.repeated(over, NAMES, ask).values()
+    runs = figures.repeated(over, NAMES, run_query).values()
     return [seconds for run in runs for seconds in run.samples_s]

@@ -89,9 +89,9 @@ def _many_rows(
         return len(connections[name].execute(_SELECT, binary=binary).fetchall())
 
     for name, connection in connections.items():
-        answer = sorted(connection.execute(_SELECT, binary=binary))
-        if answer != rows:
-            row.differ(name, _SELECT, answer[:2], rows[:2])
+        result = sorted(connection.execute(_SELECT, binary=binary))
+        if result != rows:
+            row.differ(name, _SELECT, result[:2], rows[:2])
     systems = {name: partial(fetch, name) for name in connections}
     tasks = range(world.options.runs * 3)
     runs = figures.interleaved(systems, tasks, world.options.budget_s, warm_up=True)
@@ -108,8 +108,8 @@ def _one_row(world: World, row: Row, connections: dict[str, Any], alder: Alder) 
         for name, connection in (connections | {"gRPC": alder.memoising}).items()
     }
     runs = figures.interleaved(systems, ["SELECT 1"] * _CALLS, world.options.budget_s, warm_up=True)
-    if any(answer != [(1,)] for answer in runs["alder"].answers):
-        row.differ("alder", "SELECT 1", runs["alder"].answers, [(1,)])
+    if any(result != [(1,)] for result in runs["alder"].results):
+        row.differ("alder", "SELECT 1", runs["alder"].results, [(1,)])
     p50 = {name: run.p50_ms for name, run in runs.items()}
     ours = p50.pop("alder")
     row.compare(

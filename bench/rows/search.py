@@ -96,10 +96,10 @@ def _first_counts(
     """Times the warm-up counts, during which Alder builds its shard-wide postings."""
     counts = {"alder": partial(alder.count, _COLLECTION)}
     counts |= {name: peer.count for name, peer in peers.items()}
-    asked = [case.terms for case in cases]
-    runs = figures.interleaved(counts, asked, 4 * world.options.budget_s, warm_up=False)
+    filters = [case.terms for case in cases]
+    runs = figures.interleaved(counts, filters, 4 * world.options.budget_s, warm_up=False)
     slowest = {name: max(run.samples_s) * 1e3 for name, run in runs.items()}
-    row.compare(f"slowest of the first {len(asked)} counts", "ms", slowest.pop("alder"), slowest)
+    row.compare(f"slowest of the first {len(filters)} counts", "ms", slowest.pop("alder"), slowest)
 
 
 def _measure(
@@ -146,7 +146,7 @@ def _measure(
         if isinstance(peer, TimedSearch)
     }
     runs = figures.interleaved(inside, cases, budget_s, warm_up=True)
-    p50 = {name: figures.median(run.answers) for name, run in runs.items()}
+    p50 = {name: figures.median(run.results) for name, run in runs.items()}
     row.compare(f"count, {terms}-term filter, time in the server", "ms", p50.pop("alder"), p50)
 
 
@@ -164,15 +164,15 @@ def _check(
     runs: Mapping[str, Run],
     loaded: Mapping[str, int],
     cases: Sequence[Case],
-    answer: Callable[[list[int]], object],
+    result: Callable[[list[int]], object],
 ) -> None:
     """Checks every result against the file. A peer may have loaded only the first events."""
     for name, run in runs.items():
         if name == "gRPC echo":
             continue
         bound_us = FIRST_EVENT_US + loaded.get(name, 1 << 40) * INTERVAL_US
-        for case, got in zip(cases, run.answers, strict=False):
-            expected = answer([time for time in case.times_us if time < bound_us])
+        for case, got in zip(cases, run.results, strict=False):
+            expected = result([time for time in case.times_us if time < bound_us])
             if got != expected:
                 row.differ(name, f"{what} {case.terms}", got, expected)
                 break

@@ -12,7 +12,7 @@ from bench.generators import ssb as generator
 from bench.harness.alder import MERGED_S, SEAL_ROWS_MIN, await_settled
 from bench.peers.base import Rows
 from bench.peers.chdb import ChDb
-from bench.queries.questions import plain, same
+from bench.queries.aggregations import plain, same
 from bench.report import Row, at_most
 from bench.world import World
 
@@ -134,10 +134,10 @@ def _measure(world: World, row: Row, systems: dict[str, Callable[[str], Rows]]) 
     for query in QUERIES:
         tasks = [query] * world.options.runs
         runs = figures.interleaved(systems, tasks, world.options.budget_s, warm_up=True)
-        expected = runs["duckdb"].answers[0]
+        expected = runs["duckdb"].results[0]
         for name, run in runs.items():
             taken[name].append(run.p50_ms)
-            wrong = [answer for answer in run.answers if not same(answer, expected)]
+            wrong = [result for result in run.results if not same(result, expected)]
             if wrong:
                 row.differ(name, query, wrong[0], expected)
         p50 = {name: run.p50_ms for name, run in runs.items()}

@@ -27,14 +27,14 @@ _DIGITS: Final = 9
 
 
 @dataclass(slots=True)
-class _Asked:
+class _Session:
     """Runs named queries on a connection, and records the bytes that the leaves sent for each."""
 
     connection: Connection
     sql: Mapping[str, str]
     sent_bytes: dict[str, int] = field(default_factory=dict)
 
-    def ask(self, name: str) -> Rows:
+    def run_query(self, name: str) -> Rows:
         """Runs the named query and returns its rows."""
         cursor = self.connection.execute(self.sql[name])
         rows = cursor.fetchall()
@@ -58,19 +58,19 @@ def tpch(world: World) -> Row:
 
         alder = world.new_alder(world.scratch / "tpch-alder")
         try:
-            asked = _Asked(alder.plain, sql)
-            _load(world, asked.connection, files, engine)
-            _measure(world, row, "standalone", asked, theirs, target=True)
+            session = _Session(alder.plain, sql)
+            _load(world, session.connection, files, engine)
+            _measure(world, row, "standalone", session, theirs, target=True)
         finally:
             alder.stop()
             shutil.rmtree(world.scratch / "tpch-alder", ignore_errors=True)
         with cluster(world.scratch / "tpch-cluster", LEAVES) as address:
             with connect(address, timeout_s=LOADED_S_MAX) as connection:
                 connection.execute("SET memoise_partials = false")
-                asked = _Asked(connection, sql)
+                session = _Session(connection, sql)
                 _load(world, connection, files, engine)
-                _measure(world, row, f"{LEAVES} leaf processes", asked, theirs, target=False)
-            for name, size_bytes in asked.sent_bytes.items():
+                _measure(world, row, f"{LEAVES} leaf processes", session, theirs, target=False)
+            for name, size_bytes in session.sent_bytes.items():
                 row.compare(f"{name}, sent by {LEAVES} leaf processes", "kB", size_bytes / 1e3)
     row.notes.append(
         "duckdb: in process, on tables loaded from the same files; Alder: partials off"
@@ -107,19 +107,19 @@ def _measure(
     world: World,
     row: Row,
     where: str,
-    asked: _Asked,
+    session: _Session,
     theirs: Callable[[str], Rows],
     target: bool,
 ) -> None:
     taken: dict[str, list[float]] = {"alder": [], "duckdb": []}
-    for name in asked.sql:
-        systems = {"alder": asked.ask, "duckdb": theirs}
+    for name in session.sql:
+        systems = {"alder": session.run_query, "duckdb": theirs}
         tasks = [name] * world.options.runs
         runs = figures.interleaved(systems, tasks, world.options.budget_s, warm_up=True)
-        expected = runs["duckdb"].answers[0]
-        for answer in runs["alder"].answers:
-            if _plain(answer) != _plain(expected):
-                row.differ("alder", f"{name} ({where})", answer, expected)
+        expected = runs["duckdb"].results[0]
+        for result in runs["alder"].results:
+            if _plain(result) != _plain(expected):
+                row.differ("alder", f"{name} ({where})", result, expected)
                 break
         for system, run in runs.items():
             taken[system].append(run.p50_ms)

@@ -65,7 +65,7 @@ def measured(scratch: Path, results: Path) -> Costs:
             connection.create_collection(name, shards=shards, shard_by_path="user")
             _append(connection, name)
         meter = Meter()
-        query = _by_leaves(meter, lambda name: _ask(connection, name))
+        query = _by_leaves(meter, lambda name: _run_query(connection, name))
         both = _by_leaves(meter, lambda name: _append(connection, name))
         load = meter.cost_s(lambda: _load(connection, file))
         size_bytes = sum(one.disk_bytes for one in connection.status().shards("events"))
@@ -94,7 +94,7 @@ def _by_leaves(meter: Meter, work: Callable[[str], None]) -> dict[str, tuple[flo
     return found
 
 
-def _ask(connection: Connection, name: str) -> None:
+def _run_query(connection: Connection, name: str) -> None:
     connection.execute(f"SELECT kind, count(*) FROM {name} GROUP BY kind").fetchall()
 
 

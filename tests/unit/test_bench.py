@@ -14,7 +14,7 @@ from bench import figures, options, page, report, run
 from bench.generators import evolving, files, jsonbench, rockbench, ssb, strings, typed
 from bench.harness import clients, pace
 from bench.harness.server import server
-from bench.queries import dashboards, questions
+from bench.queries import aggregations, dashboards
 
 EVENTS = 40_000
 
@@ -129,7 +129,7 @@ def test_interleaving_rotates_systems_and_samples_each_equally() -> None:
     runs = figures.interleaved(names, list(range(6)), budget_s=1e9, warm_up=False)
     assert [len(one.samples_s) for one in runs.values()] == [6, 6, 6]
     assert order[:6] == ["a", "b", "c", "b", "c", "a"]
-    assert [answer[:2] for answer in runs["b"].answers] == [("b", task) for task in range(6)]
+    assert [answer[:2] for answer in runs["b"].results] == [("b", task) for task in range(6)]
     runs = figures.interleaved(names, list(range(6)), budget_s=0.0, warm_up=True)
     assert [len(one.samples_s) for one in runs.values()] == [figures.RUNS_MIN] * 3
 
@@ -148,10 +148,10 @@ def test_verdicts() -> None:
 
 
 def test_results_compare_as_sets_of_plain_rows() -> None:
-    from_one = questions.plain([("a", 1.0), ("", 2)])
-    from_other = questions.plain([(None, 2), ("a", 1)])
-    assert questions.same(from_one, from_other)
-    assert not questions.same(from_one, from_other[:1])
+    from_one = aggregations.plain([("a", 1.0), ("", 2)])
+    from_other = aggregations.plain([(None, 2), ("a", 1)])
+    assert aggregations.same(from_one, from_other)
+    assert not aggregations.same(from_one, from_other[:1])
 
 
 def test_flags_override_the_short_run() -> None:
@@ -267,7 +267,7 @@ def test_an_error_of_a_send_ends_the_paced_run() -> None:
 
 
 def test_a_saved_row_is_loaded_and_rendered_as_a_table(tmp_path: Path) -> None:
-    row = report.Row("B3", "five questions", notes=["hot"], errors=["a peer | was late"])
+    row = report.Row("B3", "five aggregations", notes=["hot"], errors=["a peer | was late"])
     verdicts = [report.at_most("<= 0.5 x chdb", 20.0, 50.0, 0.5)]
     row.compare("mean", "ms", 20.0, {"chdb": 50.0, "duckdb": 1234.5}, verdicts)
     row.compare("load", "", None)
@@ -277,7 +277,7 @@ def test_a_saved_row_is_loaded_and_rendered_as_a_table(tmp_path: Path) -> None:
     (found,) = page.saved(tmp_path)
     assert (found.row, found.seconds, found.machine) == (row, 12, about)
     text = (tmp_path / page.NAME).read_text()
-    assert "## B3: five questions" in text
+    assert "## B3: five aggregations" in text
     assert "| mean | 20 ms | chdb 50<br>duckdb 1,234 | <= 0.5 x chdb | 0.4 | met |" in text
     assert "- Error: a peer | was late" in text
     assert "commit c0ffee, 12 s" in text
@@ -301,8 +301,8 @@ def test_clients_distinguish_results_refusals_and_failures(tmp_path: Path) -> No
     path = clients.write(tmp_path / "statements.jsonl", ["SELECT 1", "SELECT nothing"])
     with server(tmp_path / "data") as target:
         outcome = clients.closed(target, path, 0.5, 2, 30)
-    assert outcome.answered_ms
+    assert outcome.completed_ms
     assert outcome.failed_ms
     assert not outcome.refused_ms
     assert "nothing" in outcome.messages[0]
-    assert outcome.rate == len(outcome.answered_ms) / 0.5
+    assert outcome.rate == len(outcome.completed_ms) / 0.5

@@ -14,7 +14,7 @@ NAMES: Final = ("Q1", "Q2", "Q3", "Q4", "Q5")
 POSTED: Final = "('app.bsky.feed.post', 'app.bsky.feed.repost', 'app.bsky.feed.like')"
 
 
-def questions(
+def statements(
     field: Callable[[str], str],
     table: str = "bluesky",
     *,
@@ -50,7 +50,7 @@ def questions(
     }
 
 
-DUCKDB: Final = questions(lambda path: path)
+DUCKDB: Final = statements(lambda path: path)
 """The queries for Alder, and for a DuckDB table with a column or struct field per path."""
 
 
