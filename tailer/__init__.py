@@ -1,2 +1,1 @@
-"""The tailer: reads partitions of sources, decodes records into columns and pushes them to
-leaves."""
+"""The tailer reads source partitions, decodes records into columns and pushes them to leaves."""

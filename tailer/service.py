@@ -1,11 +1,10 @@
-"""The tailer: takes over the partitions that are its own and feeds the collections' shards.
+"""The tailer service: reads the partitions that it owns and feeds the collections' shards.
 
-Which partitions are its own follows from the catalog alone (rendezvous hashing over the live
-tailers), so nobody assigns them and no change of the catalog names one. Two tailers may hold a
-partition for a moment, when their snapshots differ; the leaves keep that harmless (I2), and refuse
-the one that goes by the older assignment as soon as they know of the newer
-(``tailer.partition.fence``). A tailer without a lease has no partition. It keeps no state: a new
-owner asks the leaves.
+Ownership is computed from the catalog alone, by rendezvous hashing over the live tailers, so the
+catalog stores no assignment per partition. Two tailers may briefly hold the same partition when
+their snapshots differ. That is harmless (I2), and leaves reject the tailer with the older
+assignment as soon as they see the newer one (``tailer.partition.fence``). A tailer without a lease
+owns no partition. A tailer stores no state: a new owner gets the positions from the leaves.
 """
 
 import asyncio
@@ -52,11 +51,11 @@ from tailer.sources.open import open_partition
 
 logger = logging.getLogger(__name__)
 PartitionId = tuple[int, str, int]
-_DEFECT: Final = "an unexpected failure, tried again; the tailer's log says why"
+_DEFECT: Final = "unexpected failure, retrying; see the tailer's log for the cause"
 
 
 class Follower(Protocol):
-    """The catalog as it is known here: ``alder.cluster.membership.CatalogFollower``."""
+    """This node's view of the catalog; see ``alder.cluster.membership.CatalogFollower``."""
 
     @property
     def snapshot(self) -> Snapshot: ...
@@ -65,7 +64,7 @@ class Follower(Protocol):
 
 
 class Tailer:
-    """A node of role tailer."""
+    """A tailer node: follows the catalog, and runs a task for each partition that it owns."""
 
     def __init__(
         self,
@@ -78,9 +77,9 @@ class Tailer:
         holds_lease: Callable[[], bool] = lambda: True,
         open_source: Callable[..., PartitionSource] = open_partition,
     ) -> None:
-        """``holds_lease`` says whether this node may go on as a live one (default: always).
+        """``holds_lease`` returns whether this node's lease is valid (by default always).
 
-        ``open_source`` opens partitions, as ``open_partition`` does.
+        ``open_source`` can replace ``open_partition``, and has the same signature.
         """
         self._node_id = node_id
         self._follower = follower
@@ -113,7 +112,7 @@ class Tailer:
         ]
 
     async def close(self) -> None:
-        """Stops every partition where it stands; the leaves know where that is."""
+        """Stops all partitions. Nothing needs saving, because the leaves store the positions."""
         running = [*self._background, *(task for _, task in self._partitions.values())]
         running += [task for _, task in self._paused.values()]
         for task in running:
@@ -135,7 +134,7 @@ class Tailer:
             for key, (work, _) in self._partitions.items()
             if request.collection in ("", work.collection.name)
         ]
-        # What is known without a look is true as well, only older.
+        # If polling times out, the end offsets already known are still valid, only older.
         with suppress(TimeoutError):
             async with asyncio.timeout(self._settings.look_interval_s):
                 looks = [self._ends.look()] if request.look else []
@@ -157,16 +156,16 @@ class Tailer:
     async def redrive(
         self, request: quarantine_pb2.TailerRedriveRequest, timeout_s: float | None = None
     ) -> quarantine_pb2.RedriveResponse:
-        """Reads records in quarantine again, and applies those that can be decoded by now.
+        """Reads quarantined records again, and applies those that can now be decoded.
 
         Raises AlderError: UNKNOWN_COLLECTION, LIMIT for too many records, STALE_ASSIGNMENT without
-        a lease, and as sources and leaves do; what was applied until then stays.
+        a lease, and the errors of sources and leaves. Records applied before an error stay applied.
         """
         fence = Fence(self._holds_lease, self._follower.snapshot.assignment)
         fence.check()
         limit = QUARANTINE_RECORDS_MAX
         if len(request.records) > limit:
-            raise AlderError(Reason.LIMIT, f"one call redrives {limit} records; name fewer at once")
+            raise AlderError(Reason.LIMIT, f"at most {limit} records can be redriven in one call")
         collection = self._known(request.collection, request.collection_id)
         answers = await ask_all_replicas(self._positions, collection, request.records)
         offsets: dict[tuple[str, int], set[int]] = {}
@@ -190,9 +189,9 @@ class Tailer:
     async def reach(
         self, request: tailer_pb2.ReachRequest, timeout_s: float | None = None
     ) -> tailer_pb2.ReachResponse:
-        """Whether the topics and files of a collection have all that was read of them.
+        """Checks whether a collection's topics and files still have all the records it read.
 
-        Raises AlderError: UNKNOWN_COLLECTION, UNAVAILABLE where brokers don't tell.
+        Raises AlderError: UNKNOWN_COLLECTION, or UNAVAILABLE if the brokers don't respond.
         """
         collection = self._known(request.collection, request.collection_id)
         if request.since.positions:
@@ -203,7 +202,7 @@ class Tailer:
     def _with_other_errors(
         self, reports: Iterable[tailer_pb2.PartitionProgress]
     ) -> list[tailer_pb2.PartitionProgress]:
-        """Adds the errors of discoveries, and of partitions that can't be opened."""
+        """Adds the errors of discovery tasks, and of partitions that can't be opened."""
         found: dict[Hashable, tailer_pb2.PartitionProgress] = {}
         for one in (*reports, *self._unopened.values(), *self._discoveries.reports()):
             known = found.setdefault((one.collection, one.source, one.partition), one)
@@ -258,8 +257,8 @@ class Tailer:
             changed = asyncio.ensure_future(self._follower.changed())
             try:
                 self._reconcile(self._follower.snapshot)
-                # The limit is for tasks that ended by a defect: they are started again. A lease may
-                # come without a change of the catalog.
+                # The timeout restarts tasks that crashed, and notices a lease that is granted
+                # without a catalog change.
                 limit_s = self._settings.audit_interval_s
                 if not self._holds_lease():
                     limit_s = self._settings.retry_delay_s
@@ -339,7 +338,7 @@ class Tailer:
                 defects[key] = _DEFECT
                 if work.error != _DEFECT:
                     failure = task.exception()
-                    logger.error("%s failed and is started again", work.name, exc_info=failure)
+                    logger.error("partition %s failed; restarting it", work.name, exc_info=failure)
             if key not in wanted or task.done() or not work.is_of(collections[key[0]]):
                 task.cancel()
                 del self._partitions[key]
@@ -379,7 +378,7 @@ class Tailer:
         log = ProblemLog(self._settings.slow_leaf_s, self._is_read)
         while True:
             await asyncio.sleep(self._settings.audit_interval_s)
-            # Without a lease nothing is read, so nothing is known of the sources.
+            # Without a lease nothing is read, so the state of the sources is unknown.
             if self._holds_lease():
                 stalled = [work.progress() for work, _ in self._partitions.values() if work.error]
                 log.update(problems(self._with_other_errors(stalled)), time.monotonic())

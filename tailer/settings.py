@@ -7,9 +7,9 @@ from alder.errors import AlderError, Reason
 from tailer.decode import DecodeLimits
 
 RANGES_MAX: Final = 2
-"""Ranges that a partition holds: the one that is pushed, and the one read ahead meanwhile."""
+"""The ranges that a lane holds at once: one being pushed, and one read ahead."""
 LOG_READ_BYTES_MIN: Final = 64 << 10
-"""Less at once would cost more in statements than it saves in memory."""
+"""The smallest read. Below it, the fixed cost of decoding outweighs the memory saved."""
 CHANGED_FILES: Final = ("refuse", "reread")
 LOST_RECORDS: Final = ("stop", "quarantine")
 
@@ -21,69 +21,69 @@ class KafkaSettings:
     config_file: str | None = None
     """TOML file with the TLS and SASL properties of brokers and schema registries."""
     lost_records: str = "stop"
-    """What to do about records that retention removed unread: stop, or quarantine and go on.
+    """The action when retention removed unread records: ``stop`` or ``quarantine``.
 
     It applies to Kafka sources and to the log.
     """
     timeout_s: float = 10.0
-    """How long brokers may take to describe a topic."""
+    """The timeout for metadata requests to the brokers."""
 
     def __post_init__(self) -> None:
         if self.lost_records not in LOST_RECORDS:
             raise AlderError(
                 Reason.INVALID_ARGUMENT,
-                f"kafka.lost_records is {' or '.join(LOST_RECORDS)}, not {self.lost_records!r}",
+                f"kafka.lost_records must be stop or quarantine, not {self.lost_records!r}",
             )
 
 
 @dataclass(frozen=True, slots=True)
 class TailerSettings:
-    """Defaults suit events of some hundred bytes and leaves on the same network."""
+    """Tailer settings. The defaults suit events of a few hundred bytes and a local network."""
 
     decode: DecodeLimits = field(default_factory=DecodeLimits)
     """Limits of a document and of a collection's fields."""
     batch_size_bytes_max: int = 8 << 20
-    """Raw records that are read at once; one larger record is read alone."""
+    """The size of the raw records in one read. A larger record is read alone."""
     read_ahead_bytes_max: int = 64 << 20
-    """Raw records that busy partitions of logs hold; the more there are, the less each reads."""
+    """The total size of raw records that busy log partitions hold. They share it equally."""
     batch_rows_max: int = 50_000
-    """Records that are pushed at once."""
+    """The most records in one push."""
     push_size_bytes_max: int = 32 << 20
-    """Rows of one push as Arrow, before it is split; a message may be twice as large."""
+    """The Arrow size above which a push is split. One message may be twice as large."""
     quarantine_prefix_bytes_max: int = 64 << 10
-    """Beginning that is kept of a record that exceeds the limit on a document."""
+    """How much of an oversized record is kept in quarantine."""
     read_wait_ms: int = 1_000
     """How long one read waits for a record to come."""
     push_timeout_s: float = 30.0
     """How long a push may take before it counts as failed."""
     slow_leaf_s: float = 5.0
-    """For how long a leaf may answer nothing before the others of a partition go on without it.
+    """How long a leaf may be unresponsive before the other leaves continue without it.
 
-    A lane of its own decodes what it reads once more, so a push that waits a little for sealing is
-    no reason for one.
+    A separate lane decodes every record a second time, so a push that briefly waits for sealing
+    should not cause one.
     """
     ask_timeout_s: float = 5.0
-    """How long a leaf may take to tell its positions."""
+    """The timeout for requesting positions from a leaf."""
     retry_delay_s: float = 0.02
-    """Delay after the first failure; it doubles with each further one in a row."""
+    """The delay after the first failure. It doubles with each consecutive failure."""
     retry_delay_s_max: float = 1.0
-    """Longest delay between two tries."""
+    """The longest delay between two retries."""
     audit_interval_s: float = 1.0
-    """How often idle partitions are compared with the leaves, which may have lost a suffix."""
+    """How often idle partitions are compared with the leaves, which may have lost rows."""
     look_interval_s: float = 1.0
-    """How often it is asked where partitions end, to tell how far behind they are."""
+    """How often the end offsets of partitions are polled, to compute the lag."""
     discovery_interval_s: float = 2.0
     """How often a glob is listed for new files."""
     discovery_settle_s: float = 0.2
     """How long a new file must keep its size and time before it is read."""
     discovery_interval_s_max: float = 60.0
-    """Longest delay after listings that failed; it doubles with each further one in a row."""
+    """The longest delay after failed listings. The delay doubles with each failure."""
     changed_files: str = "refuse"
-    """What to do about a file that changed: refuse to read it, or reread it as a new generation."""
+    """The action when a file changed: ``refuse`` it, or ``reread`` it as a new partition."""
     files_listed_max: int = 100_000
-    """Names that one listing looks at, whether they fit the glob or not."""
+    """The most names that one listing examines, whether they match the glob or not."""
     files_per_source_max: int = 10_000
-    """Files of one source; further ones are refused with an error."""
+    """The most files per source. Further files are not read, and an error is reported."""
     kafka: KafkaSettings = field(default_factory=KafkaSettings)
     """How Kafka topics are read."""
     worker_threads: int = 2
@@ -93,19 +93,19 @@ class TailerSettings:
         if self.changed_files not in CHANGED_FILES:
             raise AlderError(
                 Reason.INVALID_ARGUMENT,
-                f"changed_files is {' or '.join(CHANGED_FILES)}, not {self.changed_files!r}",
+                f"changed_files must be {' or '.join(CHANGED_FILES)}, not {self.changed_files!r}",
             )
 
     def log_read_bytes(self, partitions: int) -> int:
-        """How much one partition of so many busy ones reads at once, to keep to their limit."""
+        """The read size for one partition when ``partitions`` busy ones share the memory limit."""
         share = self.read_ahead_bytes_max // (RANGES_MAX * max(1, partitions))
         return min(self.batch_size_bytes_max, max(share, LOG_READ_BYTES_MIN))
 
     def listing_delay_s(self, failures: int) -> float:
-        """The delay after that many listings that failed in a row, at least 1."""
+        """The delay after ``failures`` (at least 1) consecutive failed listings."""
         delay_s = self.discovery_interval_s * 2.0 ** min(failures - 1, 30)
         return min(delay_s, self.discovery_interval_s_max)
 
     def delay_s(self, failures: int) -> float:
-        """The delay after that many failures in a row, at least 1."""
+        """The retry delay after ``failures`` (at least 1) consecutive failures."""
         return min(self.retry_delay_s * 2.0 ** min(failures - 1, 30), self.retry_delay_s_max)

@@ -1,9 +1,10 @@
-"""Values that Kafka Connect and Debezium write beside a schema, as what they mean.
+"""Converts Kafka Connect and Debezium values to readable values, according to their schema.
 
-JSON has no dates, times and decimals, so a converter writes them as numbers and in base64, and the
-schema names what they are (https://debezium.io/documentation/reference/stable/connectors/
-postgresql.html, "Data type mappings"). Here they become texts in ISO 8601, and numbers with all
-their digits. What is not as its schema says stays as it was sent.
+JSON has no dates, times or decimals, so a converter writes them as numbers or in base64 and names
+the logical type in the schema
+(https://debezium.io/documentation/reference/stable/connectors/postgresql.html, "Data type
+mappings"). This module converts them to ISO 8601 strings and to exact numbers. A value that does
+not match its schema is left unchanged.
 """
 
 import base64
@@ -30,11 +31,11 @@ _NANOSECONDS: Final = f"make_timestamp_ns({_NUMBER})"
 _DAY_MS: Final = 86_400_000
 _DEPTH_MAX: Final = 100
 _SCALE_MAX: Final = 1 << 17
-"""No database has more digits; a few bytes could ask for billions of zeros."""
+"""No database has a larger scale. Without a limit, a few bytes could expand to gigabytes."""
 
 
 def _clock(moment: str, per_ms: int) -> str:
-    """The time of a day; durations, which MySQL keeps in such columns too, are none."""
+    """SQL for a time of day; NULL for durations, which MySQL stores in the same column type."""
     return f"IF({_NUMBER} BETWEEN 0 AND {_DAY_MS * per_ms - 1}, ({moment})::TIME, NULL)"
 
 
@@ -53,7 +54,7 @@ _TIMES: Final = {
 
 
 def meant(values: pa.Array, schema: Schema, engine: Engine) -> pa.Array:
-    """JSON texts of one schema as what they mean; null where there is none."""
+    """Converts JSON values that share one schema to their logical type. Nulls stay null."""
     name, kind = schema.get("name"), schema.get("type")
     if name in _TIMES:
         texts = engine.map(f"'\"' || TRY({_TIMES[name]})::VARCHAR || '\"'", values)
@@ -68,7 +69,7 @@ def meant(values: pa.Array, schema: Schema, engine: Engine) -> pa.Array:
 def meant_by_schemas(
     values: pa.Array, schemas: pa.Array, parse: Callable[[str], Schema], engine: Engine
 ) -> pa.Array:
-    """The same for values that each have the text of a schema, or null."""
+    """Like :func:`meant`, but each value has its own schema text, or null for no schema."""
     distinct = schemas.dictionary_encode()
     for code, text in enumerate(distinct.dictionary.to_pylist()):
         schema = parse(text)
@@ -80,7 +81,7 @@ def meant_by_schemas(
 
 
 def decimal_text(unscaled: bytes, scale: int) -> str:
-    """All digits of a decimal in big-endian two's complement. Raises ValueError."""
+    """Formats a decimal given in big-endian two's complement. Raises ValueError."""
     if abs(scale) > _SCALE_MAX:
         raise ValueError(f"a decimal has the scale {scale}")
     sign, digits, _ = Decimal(int.from_bytes(unscaled, signed=True)).as_tuple()
@@ -89,7 +90,7 @@ def decimal_text(unscaled: bytes, scale: int) -> str:
 
 @lru_cache(maxsize=64)
 def value_schema(text: str) -> Schema:
-    """The schema in a JSON text; empty if there is nothing to convert."""
+    """Parses a Connect schema; the result is empty if no value needs conversion."""
     try:
         schema: Schema = orjson.loads(text)
     except ValueError:
@@ -99,7 +100,7 @@ def value_schema(text: str) -> Schema:
 
 @lru_cache(maxsize=64)
 def row_schema(envelope_schema: str) -> Schema:
-    """The schema of rows, given that of their envelope; empty if there is nothing to convert."""
+    """Extracts the row schema from an envelope schema; empty if no value needs conversion."""
     try:
         schema = orjson.loads(envelope_schema)
     except ValueError:
@@ -112,7 +113,7 @@ def row_schema(envelope_schema: str) -> Schema:
 
 
 def _has_meaning(schema: object, depth: int = 0) -> bool:
-    """True if something in it is not what its JSON says."""
+    """True if the schema contains a logical type (date, time or decimal) that needs conversion."""
     if not isinstance(schema, dict) or isinstance(schema.get("name"), list | dict):
         return False
     if depth > _DEPTH_MAX:
@@ -130,7 +131,7 @@ def _has_meaning(schema: object, depth: int = 0) -> bool:
 
 
 def _members(values: pa.Array, schema: Schema, engine: Engine) -> pa.Array:
-    """Objects whose members are converted; their order stays, and so do members without schema."""
+    """Converts the members of objects. Member order and members without a schema are kept."""
     schemas = {str(field.get("field")): field for field in schema["fields"] if _has_meaning(field)}
     names = engine.map("to_json(json_keys(v))", values).cast(pa.string()).dictionary_encode()
     codes = pc.fill_null(names.indices, -1).to_numpy()

@@ -13,10 +13,10 @@ from alder.runtime import duckdb_engine
 
 
 class Engine:
-    """Evaluates expressions over the column ``v``, in order of its rows.
+    """Evaluates SQL expressions over a column named ``v``, and keeps the row order.
 
-    It connects when it is first used, because to connect takes longer than to decode a small batch,
-    and many engines are never used.
+    The connection is opened on first use, because connecting takes longer than decoding a small
+    batch, and many engines are never used.
     """
 
     def __init__(self) -> None:
@@ -53,7 +53,7 @@ class Engine:
         return self._takes[key]
 
     def reset(self) -> None:
-        """Start over with a new connection."""
+        """Closes the connection; the next call opens a new one."""
         if self._opened is not None:
             self._opened.close()
         self._opened = None

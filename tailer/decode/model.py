@@ -1,4 +1,4 @@
-"""The values that cross the decoder's boundary: limits in, columns and rejected rows out.
+"""The decoder's inputs and outputs: limits, decoded columns and rejected rows.
 
 Every input row is in exactly one of ``kept`` and ``rejected.rows``: nothing is lost on bad input.
 """
@@ -17,11 +17,11 @@ Mask = npt.NDArray[np.bool_]
 
 @dataclass(frozen=True, slots=True)
 class DecodeLimits:
-    """What one document and one collection may hold.
+    """Limits on the size of a document and on the fields of a collection.
 
-    ``depth_max`` counts containers inside each other, the document itself included;
-    ``document_fields_max`` counts keys at every depth; ``collection_fields_max`` counts the
-    distinct paths that one decoder makes columns of.
+    ``depth_max`` counts nested objects and lists, including the document itself.
+    ``document_fields_max`` counts keys at every depth. ``collection_fields_max`` counts the
+    distinct paths for which one decoder creates columns.
     """
 
     document_size_bytes_max: int = 16 * 1024 * 1024
@@ -39,7 +39,7 @@ class Rejected:
 
 
 class NewPath(NamedTuple):
-    """A path, the input index of the first row that has it, and its place in the document."""
+    """A new path, the index of the first row that has it, and its order in that document."""
 
     path: str
     row: int
@@ -54,7 +54,7 @@ class Decoded:
     sorted by name; each is ``len(kept)`` long and null where the document has no such value.
     ``kept`` holds the input indices (int64, ascending) of the rows of ``batch``. ``overflow`` says
     that a path was given no column because ``collection_fields_max`` was reached. ``first_seen``
-    has the paths that the decoder meets for the first time; their values may all be null.
+    has the paths that the decoder sees for the first time; their values may all be null.
     """
 
     batch: pa.Table
@@ -65,7 +65,7 @@ class Decoded:
 
 
 def rejected_rows(reasons: dict[int, str]) -> Rejected:
-    """``Rejected`` in row order from reasons by input index."""
+    """Builds a :class:`Rejected`, sorted by row, from a reason per input index."""
     rows = sorted(reasons)
     return Rejected(np.asarray(rows, dtype=np.int32), [reasons[row] for row in rows])
 
@@ -73,7 +73,7 @@ def rejected_rows(reasons: dict[int, str]) -> Rejected:
 def make_table(
     names: Sequence[str], columns: Sequence[pa.Array | pa.ChunkedArray], row_count: int
 ) -> pa.Table:
-    """A table that keeps its number of rows also when it has no column."""
+    """Builds a table that has ``row_count`` rows even if it has no columns."""
     if names:
         return pa.Table.from_arrays(columns, names)
     return pa.table({"": pa.nulls(row_count)}).select([])

@@ -1,4 +1,4 @@
-"""Columns of some rows of a batch, and how to join them to columns of all rows."""
+"""Columns for a subset of a batch's rows, and functions that combine such subsets."""
 
 from collections.abc import Sequence
 from dataclasses import dataclass
@@ -12,13 +12,13 @@ from tailer.decode.model import Mask, RowIndices, make_table
 
 @dataclass(frozen=True, slots=True)
 class Part:
-    """``columns`` by physical name, as long as ``rows`` (ascending row indices)."""
+    """Some rows of a batch: their ascending indices, and their columns by physical name."""
 
     rows: RowIndices
     columns: dict[str, pa.Array]
 
     def filter(self, mask: Mask) -> "Part":
-        """The rows where the mask is set, without columns that hold nothing for them."""
+        """Keeps the rows where the mask is set, and drops columns that become all null."""
         selection = pa.array(mask)
         columns = {name: column.filter(selection) for name, column in self.columns.items()}
         filled = {
@@ -31,7 +31,7 @@ NOTHING: Final = Part(np.zeros(0, dtype=np.int64), {})
 
 
 def interleave(parts: Sequence[Part]) -> Part:
-    """One part in row order from parts over different rows."""
+    """Merges parts with disjoint rows into one part, in row order."""
     parts = [part for part in parts if len(part.rows)]
     if len(parts) == 1:
         return parts[0]
@@ -50,7 +50,7 @@ def interleave(parts: Sequence[Part]) -> Part:
 
 
 def join_parts(parts: Sequence[Part]) -> tuple[RowIndices, pa.Table]:
-    """The rows and a table, columns sorted by name, from parts that follow each other."""
+    """Concatenates consecutive parts. Returns the row indices and a table sorted by column name."""
     parts = [part for part in parts if len(part.rows)]
     if len(parts) == 1:
         rows, names = parts[0].rows, sorted(parts[0].columns)

@@ -1,1 +1,1 @@
-"""Which partitions there are, how far back they reach, and where they end."""
+"""Discovers the partitions of sources, and their first and end offsets."""

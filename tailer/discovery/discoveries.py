@@ -20,12 +20,12 @@ Start = Callable[[int, Coroutine[None, None, None]], asyncio.Task[None]]
 
 
 class Discoveries:
-    """For one event loop."""
+    """The running discovery tasks of a tailer, one per source. Use from one event loop."""
 
     def __init__(
         self, catalog: CatalogClient, kafka: KafkaClients, settings: TailerSettings, start: Start
     ) -> None:
-        """``start`` makes a task of work for the collection with an id."""
+        """``start`` creates a task from a collection id and a coroutine."""
         self._catalog = catalog
         self._kafka = kafka
         self._settings = settings
@@ -35,12 +35,12 @@ class Discoveries:
     def follow(
         self, changed: Container[int], wanted: Mapping[DiscoveryId, tuple[Collection, Source]]
     ) -> None:
-        """Replaces the sources of the collections that have changed."""
+        """Starts, updates and stops the discovery tasks of the collections in ``changed``."""
         for key in [key for key in self._running if key[0] in changed]:
             discovery, task = self._running[key]
             if task.done() and not task.cancelled():
                 logger.error(
-                    "the listing of %s/%s failed and is started again",
+                    "discovery for %s/%s failed; restarting it",
                     discovery.collection,
                     key[1],
                     exc_info=task.exception(),
@@ -57,7 +57,7 @@ class Discoveries:
             self._running[key] = made, self._start(key[0], made.run())
 
     def reports(self) -> list[tailer_pb2.PartitionProgress]:
-        """The errors that were met."""
+        """The current discovery errors, as progress reports."""
         return [
             tailer_pb2.PartitionProgress(
                 collection=discovery.collection,
@@ -72,7 +72,7 @@ class Discoveries:
         ]
 
     async def close(self) -> None:
-        """Stops all."""
+        """Cancels all discovery tasks and waits for them."""
         tasks = [task for _, task in self._running.values()]
         self._running.clear()
         for task in tasks:

@@ -1,9 +1,9 @@
-"""Asks sources for the end offsets of partitions, from which the lag is computed.
+"""Polls sources for the end offsets of their partitions, from which the lag is computed.
 
-Partitions that are not read now, because their leaf is slow or their source is paused, are asked
-about as well: their lag matters most. One call asks about all partitions of a topic. The embedded
-log tells the end offset with each read, so it is asked only about partitions that are not read.
-Where reads wait for long, it is asked about these too, but only when somebody wants the lag.
+Partitions that are not being read, because a leaf is slow or the source is paused, are polled too:
+their lag matters most. One call covers all partitions of a Kafka topic. The embedded log returns
+the end offset with each read, so only its partitions without a read in progress are polled.
+Partitions with a long-waiting read are polled only when the lag is requested.
 """
 
 import asyncio
@@ -25,12 +25,12 @@ from tailer.sources.kafka.clients import KafkaClients
 from tailer.sources.log import READ_TIMEOUT_S
 
 LOG_CALLS_MAX: Final = 8
-"""Calls to the embedded log at once; appends should not queue behind thousands of them."""
+"""The limit on concurrent calls to the log, so that appends don't queue behind thousands."""
 
 
 @dataclass(frozen=True, slots=True)
 class FollowedPartition:
-    """A partition of a source; ``topic`` is that of the embedded log."""
+    """A partition whose end offset is polled. ``topic`` is the collection's topic in the log."""
 
     source: Source
     partition: int
@@ -38,7 +38,7 @@ class FollowedPartition:
 
 
 class EndOffsets:
-    """The ends of all partitions that a tailer has. Belongs to one event loop."""
+    """Tracks the end offsets of all partitions that a tailer owns. Use from one event loop."""
 
     def __init__(
         self,
@@ -57,41 +57,41 @@ class EndOffsets:
     def follow(
         self, partitions: Mapping[Hashable, FollowedPartition], before: Iterable[Hashable]
     ) -> None:
-        """Asks about these partitions in place of those ``before``; what is known is kept."""
+        """Polls ``partitions`` instead of ``before``, and keeps the offsets already known."""
         known = {key: self._partitions.pop(key)[1] for key in before}
         for key, one in partitions.items():
             self._partitions[key] = one, known.get(key) or EndsSeen()
 
     def seen(self, key: Hashable) -> EndsSeen:
-        """The end offsets known of one of these partitions."""
+        """The end offsets observed for one partition."""
         return self._partitions[key][1]
 
     async def run_forever(self) -> None:
-        """Asks at an interval, until cancelled."""
+        """Polls at the configured interval until cancelled."""
         while True:
             await self.look()
             await asyncio.sleep(self._settings.look_interval_s)
 
     async def look(self) -> None:
-        """Asks once; concurrent callers share the calls. Sources that fail tell nothing new."""
+        """Polls once. Concurrent callers share the poll, and failing sources are ignored."""
         if self._looking is None or self._looking.done():
             self._looking = asyncio.create_task(self._look())
         await asyncio.shield(self._looking)
 
     async def look_beside_reads(self, keys: Iterable[Hashable]) -> None:
-        """Asks the log about those of the partitions whose reads have been waiting for long."""
+        """Polls those of the given log partitions whose reads have been waiting a long time."""
         known = filter(None, map(self._partitions.get, keys))
         await self._look_at_old((one, ends) for one, ends in known if ends.reads)
 
     async def close(self) -> None:
-        """Cancels calls that are under way."""
+        """Cancels the poll in progress."""
         if self._looking is not None:
             self._looking.cancel()
             await asyncio.gather(self._looking, return_exceptions=True)
 
     async def _look(self) -> None:
         topics: dict[str, list[tuple[FollowedPartition, EndsSeen]]] = {}
-        # Reads of topics don't tell the end, and are not counted.
+        # Reads of Kafka topics don't return the end offset, so ``reads`` does not count them.
         unread = [entry for entry in self._partitions.values() if not entry[1].reads]
         for one, ends in unread:
             if one.source.is_topic:
@@ -100,7 +100,7 @@ class EndOffsets:
         await asyncio.gather(self._look_at_old(unread), *calls)
 
     async def _look_at_old(self, partitions: Iterable[tuple[FollowedPartition, EndsSeen]]) -> None:
-        """Asks about partitions of the log, first about those that were seen longest ago."""
+        """Polls the log partitions whose end offset is stale, the stalest first."""
         old = [
             (one, ends)
             for one, ends in partitions
@@ -111,7 +111,7 @@ class EndOffsets:
         async def ask() -> None:
             while old:
                 await self._look_at_log(*old.pop())
-                # A log in this process answers without letting anybody else run.
+                # An in-process log responds without yielding to the event loop.
                 await asyncio.sleep(0)
 
         await asyncio.gather(*(ask() for _ in old[:LOG_CALLS_MAX]))

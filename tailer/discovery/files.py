@@ -1,8 +1,8 @@
 """Finds the files of a source and registers them as partitions.
 
-A file is registered once it kept its size and time from one listing to the next; from then on it is
-that file. One that changed is reported, or, by setting, registered as another partition: its new
-generation. What is read under a number never changes.
+A file is registered once its size and modification time are the same in two listings in a row. If
+it changes later, that is reported as an error; with ``changed_files = "reread"`` the new version is
+registered as another partition. The content of a partition never changes.
 """
 
 import asyncio
@@ -19,7 +19,7 @@ from tailer.sources.files.s3.identity import same_version
 
 
 class Discovery:
-    """Lists one source's glob again and again."""
+    """Periodically lists the files that match a source's URL, and registers new ones."""
 
     def __init__(
         self, catalog: CatalogClient, collection: str, source: Source, settings: TailerSettings
@@ -32,7 +32,7 @@ class Discovery:
         self._rereads = settings.changed_files == "reread"
 
     async def run(self) -> None:
-        """Lists until cancelled. Raises only for a defect."""
+        """Runs until cancelled. An exception from here means a bug."""
         before: dict[str, str] = {}
         failures = 0
         while True:
@@ -57,7 +57,7 @@ class Discovery:
             )
 
     async def _list(self) -> Listing | None:
-        """None where the files can't be listed now."""
+        """Lists the files. If that fails, records the error and returns None."""
         looked_at_max = self._settings.files_listed_max
         try:
             listing = await asyncio.to_thread(list_files, self.source.url, looked_at_max)
@@ -67,20 +67,20 @@ class Discovery:
             return None
         if listing.is_cut:
             self.errors[WHOLE_SOURCE] = (
-                f"{self.source.url} has more than {looked_at_max} files to look at; those beyond "
-                "are not read: name a narrower folder"
+                f"{self.source.url} has more than {looked_at_max} files to list, and the rest "
+                "are not read; use a more specific folder in the URL"
             )
         elif not listing.files and not self.source.partitions:
             self.errors[WHOLE_SOURCE] = (
-                f"no file that can be looked at matches {self.source.url} yet; new ones are "
-                "looked for all the time"
+                f"no accessible file matches {self.source.url} yet; "
+                "matching files are read as soon as they appear"
             )
         else:
             self.errors.pop(WHOLE_SOURCE, None)
         return listing
 
     def _as_registered(self, found: dict[str, str]) -> dict[str, str]:
-        """An object that has another time but the same bytes keeps its identity."""
+        """Keeps the registered identity of an object whose time differs but whose bytes don't."""
         return found | {
             entry.name: entry.identity
             for entry in self.source.current_partitions
@@ -88,7 +88,7 @@ class Discovery:
         }
 
     def _new(self, found: dict[str, str]) -> dict[str, str]:
-        """Files that are not registered, and, by setting, those that changed."""
+        """The unregistered files, plus changed files if ``changed_files`` is ``reread``."""
         names = {entry.name for entry in self.source.partitions}
         generations = {(entry.name, entry.identity) for entry in self.source.partitions}
         return {
@@ -111,8 +111,8 @@ class Discovery:
         room = self._settings.files_per_source_max - len(self.source.partitions)
         if len(files) > room:
             self.errors[WHOLE_SOURCE] = (
-                f"it has more than {self._settings.files_per_source_max} files; those beyond are "
-                "not read: use fewer, larger files"
+                f"the source has more than {self._settings.files_per_source_max} files, and the "
+                "rest are not read; use fewer, larger files"
             )
         request = catalog_pb2.RegisterPartitionsRequest(
             collection=self.collection,

@@ -1,7 +1,7 @@
-"""Which records sources still have, so that a shard can be built again from them.
+"""Checks which records the sources still have, before a shard is rebuilt from them.
 
-A topic may have lost its beginning to retention, or be another one under its name; a file may be
-gone or changed. Nothing is read for it: brokers tell where partitions begin, stores what they have.
+A topic may have lost its first records to retention, or may have been recreated; a file may be
+missing or changed. The check reads only metadata from the brokers and stores, and no records.
 """
 
 from collections.abc import Iterator
@@ -15,14 +15,15 @@ from tailer.sources.files.storage import stored_file
 from tailer.sources.kafka.clients import KafkaClients
 
 TOLD_MAX: Final = 3
-"""So many partitions are named in one sentence."""
+"""The most partitions that one message names."""
 
 
 @dataclass(frozen=True, slots=True)
 class Reach:
-    """``begin_offset`` is the first that a partition still has; 0 if it has all that was read.
+    """What one partition still has of the records that a collection read from it.
 
-    ``lost`` says why it has nothing of that any more; empty if it has.
+    ``begin_offset`` is its first remaining offset, or 0 if nothing was removed. ``lost`` says why
+    none of the records can be read; it is empty if some can.
     """
 
     source: str
@@ -37,9 +38,9 @@ class Reach:
 
 
 def reach_of(source: Source, clients: KafkaClients) -> Iterator[Reach]:
-    """What each registered partition of a topic or of files still has; blocks.
+    """Checks each registered partition of a topic or file source. Blocks.
 
-    Raises AlderError(UNAVAILABLE) where brokers don't tell.
+    Raises AlderError(UNAVAILABLE) if the brokers don't respond.
     """
     if source.is_topic:
         yield from _reach_of_topic(source, clients)
@@ -49,9 +50,9 @@ def reach_of(source: Source, clients: KafkaClients) -> Iterator[Reach]:
 
 
 def missing_of(collection: Collection, clients: KafkaClients) -> str:
-    """What of a collection's topics and files can't be read any more; empty if all can; blocks.
+    """Describes what a collection's topics and files no longer have; empty if nothing. Blocks.
 
-    Raises AlderError(UNAVAILABLE) where brokers don't tell.
+    Raises AlderError(UNAVAILABLE) if the brokers don't respond.
     """
     found = [
         _told(source, one)
@@ -62,7 +63,7 @@ def missing_of(collection: Collection, clients: KafkaClients) -> str:
     ]
     more = len(found) - TOLD_MAX
     told = ", and ".join(found[:TOLD_MAX])
-    return f"{told}, and {more} more partitions are not whole" if more > 0 else told
+    return f"{told}, and {more} more partitions lack records" if more > 0 else told
 
 
 def _reach_of_topic(source: Source, clients: KafkaClients) -> Iterator[Reach]:
@@ -82,7 +83,7 @@ def _reach_of_topic(source: Source, clients: KafkaClients) -> Iterator[Reach]:
             why = f"the brokers don't list partition {one.partition} of the topic {url.topic}"
             yield Reach(source.name, one.partition, lost=why)
         else:
-            # What lies before where the collection began was never read.
+            # Offsets before the collection's start offset were never read, so they are not missing.
             yield Reach(source.name, one.partition, begin if begin > one.begin_offset else 0)
 
 
@@ -100,6 +101,6 @@ def _told(source: Source, one: Reach) -> str:
         return one.lost
     topic = TopicUrl.parse(source.url).topic
     return (
-        f"partition {one.partition} of the topic {topic} begins at offset {one.begin_offset} by "
-        f"now: its offsets up to {one.begin_offset - 1} were removed by its retention"
+        f"partition {one.partition} of the topic {topic} now begins at offset {one.begin_offset}: "
+        f"its offsets up to {one.begin_offset - 1} were removed by its retention"
     )

@@ -12,12 +12,15 @@ from tailer.sources.kafka.clients import KafkaClients
 def begin_offsets(
     source: Source, partitions: tuple[int, ...], clients: KafkaClients
 ) -> dict[int, int]:
-    """Blocks. Raises AlderError(UNAVAILABLE), also while the topic has not reached the start."""
+    """The first offset to read in each partition. Blocks.
+
+    Raises AlderError(UNAVAILABLE), also while the topic has not reached the configured start.
+    """
     url = TopicUrl.parse(source.url)
     match url.start:
         case AtTime(time_ms):
             if time_ms > time.time() * 1_000:
-                raise unreadable(url, "its start is in the future; reading begins then")
+                raise unreadable(url, "the start time is in the future; reading begins then")
             return clients.offsets_at(url, partitions, time_ms)
         case AtOffsets() as start:
             wanted = dict.fromkeys(partitions, start.default) | dict(start.by_partition)
@@ -27,7 +30,8 @@ def begin_offsets(
         case "latest" if not source.listed:
             if not source.added_us:
                 return clients.stable_offsets(url, partitions)
-            # The end as it was when the source was added, however late the brokers answer.
+            # Use the end offsets of the time when the source was added, even if this runs much
+            # later.
             return clients.offsets_at(url, partitions, source.added_us // 1_000)
     return clients.first_offsets(url, partitions)
 
@@ -35,10 +39,10 @@ def begin_offsets(
 def _check_reached(url: TopicUrl, wanted: Mapping[int, int], ends: Mapping[int, int]) -> None:
     for number, offset in wanted.items():
         if number not in ends:
-            raise unreadable(url, f"its start names partition {number}, which it does not have")
+            raise unreadable(url, f"start names partition {number}, which does not exist")
         if offset > ends[number]:
             raise unreadable(
                 url,
-                f"its start is offset {offset}, but partition {number} ends at {ends[number]}; "
-                "reading begins when it has come so far",
+                f"start is offset {offset}, but partition {number} ends at {ends[number]}; "
+                "reading begins when the partition reaches that offset",
             )

@@ -1,8 +1,9 @@
 """Finds the partitions of a topic, or the topics of a pattern, and registers them.
 
-A topic is registered with its identity and where each of its partitions begins, all at once; from
-then on it is that topic. Partitions that are added later are registered as they are found. A
-listing with fewer changes nothing: who reads a partition that is not listed reports it.
+A topic is registered in one step, with its id and the start offset of each partition. The source is
+bound to that id from then on. Partitions that are added later are registered when they are found.
+If the brokers list fewer partitions, nothing is removed: the reader of a missing partition reports
+the error.
 """
 
 import asyncio
@@ -20,7 +21,7 @@ from tailer.sources.kafka.clients import KafkaClients
 
 
 class TopicDiscovery:
-    """Describes one source's topics again and again."""
+    """Periodically fetches the Kafka metadata of one source, and registers what is new."""
 
     def __init__(
         self,
@@ -39,7 +40,7 @@ class TopicDiscovery:
         self._listed: list[str] | None = None
 
     async def run(self) -> None:
-        """Looks until cancelled. Raises only for a defect."""
+        """Runs until cancelled. An exception from here means a bug."""
         while True:
             try:
                 await (self._find_partitions() if self.source.is_topic else self._find_topics())
@@ -80,7 +81,7 @@ class TopicDiscovery:
                 raise
 
     def _news(self) -> catalog_pb2.RegisterPartitionsRequest | None:
-        """What is to be registered. Raises AlderError as the clients do."""
+        """The request that registers new partitions, or None. Raises AlderError."""
         source = self.source
         url = TopicUrl.parse(source.url)
         topic = self._clients.topic(url)

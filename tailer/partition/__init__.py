@@ -1,1 +1,1 @@
-"""One partition on its way from the source to the leaves."""
+"""Moves the records of one partition from the source to the leaves."""

@@ -1,7 +1,8 @@
-"""Compares idle partitions with the leaves: one that lost a suffix says nothing by itself.
+"""Detects replicas that lost their latest rows while their partition was idle.
 
-Mostly that is a leaf that started again, which the catalog tells: all collections are compared at
-once. The others take turns, so that a round costs the same however many there are.
+A leaf does not report such a loss, so the tailer polls its positions. The usual cause is a leaf
+restart, which shows in the catalog: then all collections are checked at once. Otherwise collections
+take turns, so that the cost of a round does not depend on their number.
 """
 
 import logging
@@ -22,7 +23,7 @@ Audited = PartitionLanes | PausedPartition
 
 
 class Audit:
-    """The partitions of a tailer by the id of their collection. For one event loop."""
+    """Compares the positions of a tailer's partitions with the leaves. Use from one event loop."""
 
     def __init__(self, directory: PushDirectory, timeout_s: float) -> None:
         self._calls = PositionCalls(directory, timeout_s, with_paths=False)
@@ -31,7 +32,7 @@ class Audit:
         self._nodes: Mapping[str, Node] = {}
 
     def follow(self, collection_ids: Iterable[int], partitions: Iterable[Audited]) -> None:
-        """Replaces the partitions of these collections."""
+        """Replaces the audited partitions of the given collections."""
         for number in collection_ids:
             self._turns.pop(number, None)
         for one in partitions:
@@ -39,13 +40,13 @@ class Audit:
             self._urgent.add(one.collection.collection_id)
 
     def follow_nodes(self, nodes: Mapping[str, Node]) -> None:
-        """Has the next round compare all collections if a node came, went or started again."""
+        """Schedules all collections for the next round if a node joined, left or restarted."""
         if nodes != self._nodes:
             self._nodes = nodes
             self._urgent.update(self._turns)
 
     async def run_round(self) -> None:
-        """Compares the collections that are urgent, and those whose turn it is."""
+        """Checks the collections marked as urgent, and the next ones in round-robin order."""
         turns = list(islice(self._turns, TURNS_PER_ROUND))
         for number in turns:
             self._turns.move_to_end(number)
@@ -55,11 +56,11 @@ class Audit:
                 self._urgent.add(number)
 
     async def close(self) -> None:
-        """Ends the calls that are under way."""
+        """Cancels the calls in progress."""
         await self._calls.close()
 
     async def _compare(self, partitions: Sequence[Audited]) -> bool:
-        """False if it is to be repeated in the next round."""
+        """Checks one collection. Returns False if the next round must check it again."""
         audits = [one.audit() for one in partitions]
         are_settled = all(one.is_settled for one in partitions)
         idle = frozenset(one for replicas, _ in audits for one in replicas)
@@ -67,7 +68,7 @@ class Audit:
             return are_settled
         answers = await self._calls.ask_all(partitions[0].collection, idle)
         for leaf, error in answers.errors.items():
-            logger.debug("positions on %s can't be compared now: %s", leaf, error)
+            logger.debug("can't fetch the positions of leaf %s: %s", leaf, error)
         if answers.positions or not answers.errors:
             for _, observe in audits:
                 observe(answers)

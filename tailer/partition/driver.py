@@ -1,7 +1,7 @@
-"""Drives one lane's state machine: performs its effects and feeds back what came of them.
+"""Drives one lane's state machine: performs its effects and feeds the results back as events.
 
-All decisions are in ``tailer.partition.state_machine``. Here are only reads, pushes, positions and
-delays, each a task of its own whose outcome becomes an event; events are handled one at a time.
+All decisions are made in ``tailer.partition.state_machine``. This module only reads, pushes,
+requests positions and waits, each in its own task. Events are handled one at a time.
 """
 
 import asyncio
@@ -35,7 +35,7 @@ from tailer.sources.model import PartitionSource, Range
 
 @dataclass(frozen=True, slots=True)
 class Feed:
-    """What all lanes of a partition have in common. ``ends`` collects where it ends."""
+    """What all lanes of a partition share. ``ends`` collects the observed end offsets."""
 
     source: Source
     partition: SourcePartition
@@ -50,7 +50,7 @@ class Feed:
 
 
 class Owner(Protocol):
-    """Who has all lanes of a partition."""
+    """The object that manages all lanes of a partition."""
 
     collection: Collection
 
@@ -58,7 +58,7 @@ class Owner(Protocol):
         """Called after each event of a lane, to perform ``Release``."""
 
     def positions(self) -> events.Offsets:
-        """Where the replicas of all lanes stood last, as far as is known."""
+        """The last known position of each replica, across all lanes."""
 
 
 class Lane:
@@ -81,9 +81,9 @@ class Lane:
         self._prepared: dict[Range, PreparedRange] = {}
         self._work: asyncio.Queue[Callable[[], Coroutine[None, None, None]]] = asyncio.Queue()
         self._unanswered: dict[str, float] = {}
-        """By leaf: when the first call was sent that it has not answered."""
+        """For each leaf, when the oldest call without a response was sent."""
         self.owed = asyncio.Event()
-        """Set while one of several leaves owes an answer."""
+        """Set while the lane has several leaves and a response from one of them is pending."""
         self._reading: asyncio.Task[None] | None = None
         self._reader_free = asyncio.Lock()
         self._is_closed = False
@@ -105,7 +105,7 @@ class Lane:
         self._perform(effects)
 
     async def run(self) -> None:
-        """Works until cancelled. Raises only for a defect."""
+        """Runs until cancelled. An exception from here means a bug."""
         self._feed.workload.log_lanes += self._reads_log
         self._note_busy(True)
         try:
@@ -118,46 +118,46 @@ class Lane:
             self._reader.close()
 
     def close(self) -> None:
-        """Ignores all events from now on: the replicas are no longer its own."""
+        """Ignores all further events, because the lane no longer owns its replicas."""
         self._is_closed = True
         self._note_busy(False)
 
     @property
     def replicas(self) -> events.Replicas:
-        """Those that it feeds."""
+        """The replicas that this lane feeds."""
         return self.state.shard_map.replicas
 
     @property
     def standing(self) -> Standing:
-        """What decides whether it can be merged with another lane."""
+        """The state that decides whether this lane can merge with another."""
         reader = self._reader
         return Standing(self.state, reader.reads_at_end, not reader.error, self._generations)
 
     @property
     def error(self) -> str:
-        """What keeps it from going on; empty if nothing does."""
+        """The error that blocks this lane; empty if there is none."""
         return self.state.error or self._reader.error
 
     def note_defect(self, defect: str) -> None:
-        """Why the task before this one ended; that is its error until it has read on."""
+        """Reports the crash of the previous task as this lane's error, until a read succeeds."""
         self._reader.error = defect
 
     def unanswered_s(self, now_s: float) -> dict[str, float]:
-        """For how long leaves have answered nothing; ``now_s`` by the monotonic clock."""
+        """How long each leaf with a pending call has been silent. ``now_s`` is monotonic."""
         return {leaf: now_s - since_s for leaf, since_s in self._unanswered.items()}
 
     def change_map(self, shard_map: events.ShardMap, positions: events.Offsets) -> None:
-        """Goes on in another epoch or with other replicas; ``positions``: those of newcomers."""
+        """Switches to a new epoch or set of replicas. ``positions`` are of the added replicas."""
         keeps = all(covers(held, shard_map.replicas) for held in self._prepared.values())
         self._tell(events.MapChanged(shard_map, positions, keeps))
 
     def release(self, replicas: events.Replicas) -> None:
-        """Hands replicas back to the owner, unless they are all that it has."""
+        """Hands replicas back to the owner, unless that would leave the lane empty."""
         if replicas and replicas < self.replicas:
             self._tell(events.FellBehind(replicas))
 
     def observe(self, idle_at: int, answers: LeafAnswers) -> None:
-        """Compares with leaves that were asked at that ``sequence``, to find a lost suffix."""
+        """Applies an audit's positions, if the lane has been idle since step ``idle_at``."""
         if idle_at == self.state.sequence:
             known = self.state.positions
             silent = {one: at for one, at in known.items() if one.leaf in answers.errors}
@@ -165,7 +165,7 @@ class Lane:
                 self._tell(events.Observed(idle_at, positions))
 
     def progress(self) -> tailer_pb2.PartitionProgress:
-        """How far it is, and what it holds."""
+        """The lane's position, the partition's end offset and the memory held, for status."""
         ends = self._feed.ends.ages_us(time.monotonic())
         return tailer_pb2.PartitionProgress(
             collection=self._owner.collection.name,
@@ -195,7 +195,7 @@ class Lane:
         return 0
 
     def _forget_ranges(self) -> None:
-        """Frees the rows of ranges that are done, and notes the log time of what was applied."""
+        """Frees the rows of finished ranges, and records the log time of the last applied row."""
         held = self.state.ranges
         for gone in sorted(self._prepared.keys() - set(held), key=lambda one: one.begin):
             times = self._prepared.pop(gone).log_times_us
@@ -234,7 +234,7 @@ class Lane:
             self._tell(events.RangeRead(effect.number, prepared.range))
 
     async def _next_range(self, offset: int) -> PreparedRange | None:
-        """Tries until there is one; None if there will never be."""
+        """Reads the next range, retrying on errors. Returns None if the source was replaced."""
         failures = 0
         while True:
             try:
@@ -248,7 +248,8 @@ class Lane:
                 if covers(prepared, self.replicas):
                     return prepared
             except AlderError as error:
-                # An operator can put the embedded log right; a topic or file stays another one.
+                # An operator can repair the embedded log, but a replaced topic or file is
+                # permanent.
                 if error.reason is Reason.IDENTITY_CHANGED and not self._reads_log:
                     self._tell(events.Refused(error.message))
                     return None
@@ -305,7 +306,7 @@ class Lane:
                 await check_may_skip(
                     effect, owner.collection, owner.positions(), self._feed.positions
                 )
-            # Only cutting a part and encoding it again is work for a thread.
+            # A thread is needed only if part of the range must be sliced and encoded again.
             request = make() if is_whole else await loop.run_in_executor(self._feed.executor, make)
             self._feed.fence.check()
             self._calls(effect.leaf)
@@ -322,7 +323,7 @@ class Lane:
             self._tell(events.Pushed(effect.number, results))
 
     async def _ask(self, effect: events.Ask) -> None:
-        # The shards of a new collection open one after the other, and should begin together.
+        # The shards of a new collection open one by one. Wait, so that they start in one lane.
         is_first = not (self.state.positions or self.state.failures)
         replicas, patient = self.replicas, is_first or len(self.replicas) == 1
 
@@ -355,7 +356,7 @@ class Lane:
             self.owed.clear()
 
     async def _wait(self, effect: events.Wait) -> None:
-        # A leaf that waited for a replica to open is asked again at once, so as not to miss that.
+        # Time that the leaf spent waiting for a replica to open counts towards the delay.
         waited_s, self._waited_s = self._waited_s, 0.0
         await asyncio.sleep(self._feed.settings.delay_s(effect.failures) - waited_s)
         self._tell(events.WaitOver(effect.number))

@@ -1,8 +1,8 @@
 """A range of records, split by shard and encoded as Arrow IPC, ready to be pushed.
 
-A range is encoded as soon as it is decoded, while the one before is still being pushed. Only where
-a shard stands inside the range (after a crash, or beside another tailer) is its part cut and
-encoded again.
+A range is encoded as soon as it is decoded, while the previous range is still being pushed. A
+shard's part is sliced and encoded again only if the shard's position is inside the range (after a
+crash, or when another tailer pushes too).
 """
 
 from collections.abc import Mapping, Sequence
@@ -27,7 +27,7 @@ from tailer.sources.model import Range
 class ShardPart:
     """A shard's rows and quarantined records of a range, ascending by offset, as Arrow IPC.
 
-    Nothing else is kept of them, because every partition holds ranges.
+    Only the encoded form is kept, because every partition holds ranges in memory.
     """
 
     rows: memoryview
@@ -46,19 +46,19 @@ class PreparedRange:
     source_end: int
     leader_epoch: int
     log_times_us: tuple[int, int] | None
-    """Of the first and of the last row; None where there is no row."""
+    """The log times of the first and the last row; None if there are no rows."""
     fields: tuple[common_pb2.SchemaField, ...]
-    """Those that are met for the first time."""
+    """The fields that occur for the first time in this range."""
     is_loss: bool = False
-    """True if the source has lost the records of this range."""
+    """True if the source no longer has the records of this range."""
 
     @property
     def size_bytes(self) -> int:
-        """What is kept of the rows, in bytes."""
+        """The size of the encoded rows and quarantined records."""
         return sum(len(part.rows) + len(part.quarantined) for part in self.parts.values())
 
     def rows(self, shard: int, begin: int) -> ShardRows:
-        """What a push holds for a shard that stands at ``begin``."""
+        """The part of a push for a shard whose position is ``begin``."""
         part = self.parts[shard]
         rows, quarantined = part.rows, part.quarantined
         if begin > self.range.begin:
@@ -118,7 +118,7 @@ def _encoded(table: pa.Table) -> memoryview:
 
 
 def covers(prepared: PreparedRange, replicas: events.Replicas) -> bool:
-    """False if a shard was not known yet when the range was prepared."""
+    """False if a replica's shard was added after the range was prepared."""
     return all(one.shard in prepared.parts for one in replicas)
 
 

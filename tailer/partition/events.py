@@ -1,4 +1,4 @@
-"""What the state machine of a lane is told (events), and what it asks for (effects)."""
+"""The inputs (events) and outputs (effects) of a lane's state machine."""
 
 from collections.abc import Mapping
 from dataclasses import dataclass, field
@@ -31,7 +31,7 @@ class ShardMap:
 
     @cached_property
     def leaves(self) -> frozenset[str]:
-        """Those that have one of the replicas."""
+        """The leaves that hold at least one of the replicas."""
         return frozenset(one.leaf for one in self.replicas)
 
 
@@ -45,9 +45,10 @@ class Slice:
 
 @dataclass(frozen=True, slots=True)
 class MapChanged:
-    """The lane has another epoch or other replicas; ``positions`` are those of newcomers.
+    """The lane has a new epoch or a new set of replicas.
 
-    ``keeps_ranges`` is false if what was read has no rows prepared for one of them.
+    ``positions`` are those of the added replicas. ``keeps_ranges`` is false if the ranges that were
+    read have no rows prepared for an added replica.
     """
 
     shard_map: ShardMap
@@ -57,7 +58,7 @@ class MapChanged:
 
 @dataclass(frozen=True, slots=True)
 class Positions:
-    """The answer to ``Ask``: the position of every replica that a leaf told."""
+    """The response to ``Ask``: the position of each replica that a leaf reported."""
 
     number: int
     positions: Offsets
@@ -65,7 +66,7 @@ class Positions:
 
 @dataclass(frozen=True, slots=True)
 class AskFailed:
-    """No leaf told a position."""
+    """``Ask`` failed: no leaf reported a position."""
 
     number: int
     error: str
@@ -73,7 +74,7 @@ class AskFailed:
 
 @dataclass(frozen=True, slots=True)
 class RangeRead:
-    """The answer to ``Read``: records are at hand; ``range.begin`` is what was asked for."""
+    """The response to ``Read``: a range of records that begins at the requested offset."""
 
     number: int
     range: Range
@@ -81,7 +82,7 @@ class RangeRead:
 
 @dataclass(frozen=True, slots=True)
 class ShardResult:
-    """What a leaf said about one slice."""
+    """A leaf's result for one slice of a push."""
 
     status: leaf_pb2.ApplyStatus
     next_offset: int
@@ -89,7 +90,7 @@ class ShardResult:
 
 @dataclass(frozen=True, slots=True)
 class Pushed:
-    """The answer to ``Push``."""
+    """The response to ``Push``, with a result per shard."""
 
     number: int
     results: Mapping[int, ShardResult]
@@ -97,7 +98,7 @@ class Pushed:
 
 @dataclass(frozen=True, slots=True)
 class PushFailed:
-    """No answer came to ``Push``: it may have been applied or not."""
+    """A ``Push`` got no response, so it may or may not have been applied."""
 
     number: int
     error: str
@@ -105,14 +106,14 @@ class PushFailed:
 
 @dataclass(frozen=True, slots=True)
 class WaitOver:
-    """What ``Wait`` or ``AwaitAssignment`` waits for has come."""
+    """A ``Wait`` or an ``AwaitAssignment`` has finished."""
 
     number: int
 
 
 @dataclass(frozen=True, slots=True)
 class Observed:
-    """Positions asked for while the machine was idle and had come to ``sequence``."""
+    """Positions that an audit requested while the lane was idle at step ``sequence``."""
 
     sequence: int
     positions: Offsets
@@ -120,14 +121,14 @@ class Observed:
 
 @dataclass(frozen=True, slots=True)
 class FellBehind:
-    """Some replicas, not all, are not to be waited for."""
+    """The lane should stop waiting for these replicas. They are never all of its replicas."""
 
     replicas: Replicas
 
 
 @dataclass(frozen=True, slots=True)
 class Refused:
-    """The source can't be read any more, ever."""
+    """The source has become permanently unreadable."""
 
     error: str
 
@@ -148,14 +149,14 @@ Event = (
 
 @dataclass(frozen=True, slots=True)
 class Ask:
-    """Ask every leaf for the positions of its shards."""
+    """Request the shard positions from every leaf of the lane."""
 
     number: int
 
 
 @dataclass(frozen=True, slots=True)
 class Read:
-    """Read from an offset on; replaces the read before, whose answer is not wanted any more."""
+    """Read from an offset. This cancels the previous read."""
 
     number: int
     offset: int
@@ -173,7 +174,7 @@ class Push:
 
 @dataclass(frozen=True, slots=True)
 class Wait:
-    """Wait, longer with every failure in a row."""
+    """Back off; the delay grows with the number of consecutive failures."""
 
     number: int
     failures: int
@@ -188,7 +189,7 @@ class AwaitAssignment:
 
 @dataclass(frozen=True, slots=True)
 class Release:
-    """Feed these replicas in other lanes; ``positions`` are those that are known."""
+    """Move these replicas to other lanes. ``positions`` has their known positions."""
 
     replicas: Replicas
     positions: Offsets

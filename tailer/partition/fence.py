@@ -1,8 +1,8 @@
-"""Fencing: a tailer that lost a partition, and may not know it yet, can't write any more.
+"""Fencing: stops the writes of a tailer that has lost a partition, even if it has not noticed.
 
-Each change of the live tailers gives the catalog a higher assignment number. Every push names the
-number by which its tailer acts, and leaves refuse one that is lower than the highest they know. A
-tailer without a lease sends nothing at all.
+The catalog increments the assignment number whenever the set of live tailers changes. Every push
+carries the tailer's assignment number, and a leaf rejects a number lower than the highest it has
+seen. A tailer without a lease sends nothing.
 """
 
 from collections.abc import Callable
@@ -12,30 +12,30 @@ from alder.runtime.signal import Signal
 
 
 class Fence:
-    """The assignment number of one partition while this tailer has it. For one event loop."""
+    """The assignment number under which this tailer owns a partition. Use from one event loop."""
 
     def __init__(self, holds_lease: Callable[[], bool], assignment: int) -> None:
         self.assignment = assignment
-        """The newest number by which the partition is this tailer's."""
+        """The newest assignment number under which this tailer owns the partition."""
         self._holds_lease = holds_lease
         self._changed = Signal()
 
     def follow(self, assignment: int) -> None:
-        """Notes that the partition is this tailer's by this assignment, too."""
+        """Records that this tailer still owns the partition under the given assignment."""
         if assignment > self.assignment:
             self.assignment = assignment
             self._changed.notify()
 
     async def newer_than(self, assignment: int) -> None:
-        """Waits until the partition is this tailer's by a newer assignment than this one."""
+        """Waits until this tailer owns the partition under an assignment newer than this one."""
         while self.assignment <= assignment:
             await self._changed.wait()
 
     def check(self) -> None:
-        """Raises AlderError(STALE_ASSIGNMENT) without a lease."""
+        """Raises AlderError(STALE_ASSIGNMENT) if the tailer's lease has expired."""
         if not self._holds_lease():
             raise AlderError(
                 Reason.STALE_ASSIGNMENT,
-                "this tailer was not heard of for as long as its lease, so others may have its "
-                "partitions; it goes on once the controller gave it a lease",
+                "this tailer's lease has expired, so other tailers may own its partitions; "
+                "it resumes when the controller renews the lease",
             )

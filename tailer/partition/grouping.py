@@ -1,4 +1,4 @@
-"""Which replicas share a lane, and how far a collection is by them. Without I/O."""
+"""Pure functions that group replicas into lanes and compare the progress of replicas."""
 
 import sys
 from collections.abc import Mapping, Sequence
@@ -12,17 +12,17 @@ from tailer.partition.events import Offsets, ReplicaId, Replicas, ShardMap
 from tailer.partition.state_machine import PartitionState, Phase
 
 READS_AT_END_MAX: Final = 8
-"""A lane that read to the end so often in a row, and still trails, will not catch up by itself."""
+"""A lane that still trails after this many consecutive reads to the end won't catch up."""
 SPARE_PATIENCE: Final = 0.2
-"""The part of ``slow_leaf_s`` for which others wait for a leaf that no query needs."""
+"""The fraction of ``slow_leaf_s`` that a lane waits for a leaf that no query needs."""
 
 
 @dataclass(frozen=True, slots=True)
 class Standing:
-    """How a lane is doing.
+    """The state of a lane, as needed to decide whether it can merge with another lane.
 
-    ``reads_at_end``: how many reads in a row came to the partition's end; 0 during a backlog.
-    ``generations``: those of the embedded log where its replicas stand.
+    ``reads_at_end``: how many consecutive reads reached the partition's end; 0 during a backlog.
+    ``generations``: the log generations at the positions of the lane's replicas.
     """
 
     state: PartitionState
@@ -32,16 +32,16 @@ class Standing:
 
 
 def map_of(collection: Collection) -> ShardMap:
-    """All replicas that are to be fed."""
+    """The shard map with all replicas of a collection that must receive rows."""
     states = {ReplicaId(one.shard, one.leaf): one.state for one in collection.fed_replicas()}
     joining = frozenset(one for one, state in states.items() if state is ReplicaState.JOINING)
     return ShardMap(collection.epoch, frozenset(states), joining)
 
 
 def apart(replicas: Replicas, joining: Replicas) -> list[Replicas]:
-    """Lanes for replicas that have none: one per leaf, since these mostly fail together.
+    """Groups replicas into new lanes: one per leaf, since a leaf's replicas fail together.
 
-    Each joining replica opens at a time of its own, so it begins alone.
+    Joining replicas open at different times, so each gets its own lane.
     """
     groups: dict[object, set[ReplicaId]] = {}
     for one in sorted(replicas):
@@ -52,10 +52,10 @@ def apart(replicas: Replicas, joining: Replicas) -> list[Replicas]:
 def falling_behind(
     lane: ShardMap, unanswered_s: Mapping[str, float], slow_leaf_s: float
 ) -> Replicas:
-    """The replicas that others of their lane should not wait for any longer.
+    """The replicas on slow leaves, for which the rest of their lane should stop waiting.
 
-    ``unanswered_s`` is for how long each leaf has answered no call. None if all are silent: then
-    nobody waits for another one.
+    ``unanswered_s`` is the time for which each leaf has not responded. The result is empty if all
+    leaves are slow, because then no leaf delays another.
     """
 
     def silent_for(limit_s: float) -> Replicas:
@@ -69,7 +69,7 @@ def falling_behind(
 
 
 def next_merge(lanes: Sequence[Standing]) -> tuple[int, int] | None:
-    """The places of a lane, and of a later one whose replicas it can take over now."""
+    """Finds two lanes that can merge now: the index of the lane that stays, then the other."""
     running = [
         at for at, one in enumerate(lanes) if one.state.phase is Phase.RUNNING and one.can_read
     ]
@@ -77,7 +77,7 @@ def next_merge(lanes: Sequence[Standing]) -> tuple[int, int] | None:
 
 
 def _takes(lane: Standing, other: Standing) -> bool:
-    # Only a read from its own position shows whether a replica has another past of the log (I12).
+    # Only a read from a replica's own position detects that it has another log history (I12).
     if not other.generations <= lane.generations:
         return False
     state, offset = lane.state, other.state.next_offset
@@ -91,12 +91,12 @@ def _takes(lane: Standing, other: Standing) -> bool:
         return False
     if state.ranges and state.next_offset < offset <= state.ranges[-1].end:
         return True
-    # Those ahead have to wait once. That is better than to decode everything twice from now on.
+    # The lane that is ahead waits once, which is cheaper than decoding everything twice.
     return not ahead.reads_at_end or behind.reads_at_end >= READS_AT_END_MAX
 
 
 def slowest_needed(collection: Collection, positions: Offsets) -> ReplicaId | None:
-    """The best serving replica of the shard that is furthest behind."""
+    """The most advanced serving replica of the shard that is furthest behind."""
 
     def offset(one: ReplicaId) -> int:
         return positions.get(one, -1)
@@ -106,7 +106,7 @@ def slowest_needed(collection: Collection, positions: Offsets) -> ReplicaId | No
 
 
 def behind_peers(collection: Collection, positions: Offsets) -> Offsets:
-    """The replicas that lack records which another one has of their slots, and how far it is."""
+    """Maps each replica that is behind a peer with the same slots to that peer's position."""
     known = {
         one: positions[key]
         for one in collection.fed_replicas()
@@ -122,6 +122,6 @@ def behind_peers(collection: Collection, positions: Offsets) -> Offsets:
 
 
 def maybe_behind(collection: Collection, positions: Offsets) -> Replicas:
-    """Those behind a peer; a serving one whose position is unknown may have everything."""
+    """The replicas that may be behind a peer. A peer of unknown position counts as ahead."""
     serving = (ReplicaId(one.shard, leaf) for one in collection.shards for leaf in one.leaves)
     return frozenset(behind_peers(collection, {**dict.fromkeys(serving, sys.maxsize), **positions}))

@@ -1,13 +1,14 @@
-"""Feeds one partition to all replicas of a collection, so that none of them holds the others up.
+"""Feeds one partition to all replicas of a collection, so that no replica delays the others.
 
-A lane is one reader of the partition with the replicas that it feeds. Those that keep up share one:
-each range of records is read once, pushed to all of them, and the next range waits for the last
-answer. Replicas that are new, fail, went back or do not answer get other lanes, which begin where
-they stand. When two lanes meet, the older one takes over the replicas of the other.
+A lane is one reader of the partition together with the replicas that it feeds. Replicas that keep
+up share a lane: each range of records is read once and pushed to all of them, and the next range
+waits for the last response. Replicas that are new, fail, lost rows or don't respond get separate
+lanes, which start at their positions. When two lanes meet, the older one takes over the replicas of
+the other.
 
 Memory stays bounded however long a leaf is slow: a lane holds at most two ranges, and sends the
-next one only when the last was answered. Two lanes may send the same rows for a moment; leaves take
-each row once (I2).
+next range only after the response to the previous one. Two lanes may briefly send the same rows;
+leaves apply each row once (I2).
 """
 
 import asyncio
@@ -46,20 +47,20 @@ class PartitionLanes:
 
     @property
     def error(self) -> str:
-        """What keeps a lane from going on; empty if nothing does."""
+        """The first error that blocks a lane; empty if there is none."""
         return next(filter(None, (lane.error for lane in self._lanes)), "")
 
     @property
     def is_settled(self) -> bool:
-        """True if every replica has all that is known."""
+        """True if every replica has applied all known records."""
         return all(lane.state.idle for lane in self._lanes)
 
     def note_defect(self, defect: str) -> None:
-        """Why the task before this one ended."""
+        """Reports the crash of the previous task as the partition's error."""
         self._lanes[0].note_defect(defect)
 
     async def run(self) -> None:
-        """Works until cancelled. Raises only for a defect."""
+        """Runs until cancelled. An exception from here means a bug."""
         running: dict[Lane, list[asyncio.Task[None]]] = {}
         async with asyncio.TaskGroup() as tasks:
             while True:
@@ -72,7 +73,7 @@ class PartitionLanes:
                 await self._lanes_changed.wait()
 
     def change_map(self, collection: Collection) -> None:
-        """Goes on with the collection as it is now. Lanes keep their readers and what they hold."""
+        """Switches to the collection's new shard map. Lanes keep their readers and ranges."""
         before, self._map, self.collection = self._map, grouping.map_of(collection), collection
         if self._map == before:
             return
@@ -87,11 +88,11 @@ class PartitionLanes:
         self._is_regrouping = False
 
     def is_of(self, collection: Collection) -> bool:
-        """False if the collection says something else of the partition by now."""
+        """False if the partition's catalog entry has changed, for example by a seek."""
         return self._feed.partition in collection.source(self._feed.source.name).partitions
 
     def audit(self) -> tuple[Replicas, Callable[[LeafAnswers], None]]:
-        """The replicas of idle lanes, and what takes the positions that they tell from now on."""
+        """Returns the replicas of idle lanes, and the callback that receives their positions."""
         idle = {lane: lane.state.sequence for lane in self._lanes if lane.state.idle}
 
         def observe(answers: LeafAnswers) -> None:
@@ -116,11 +117,11 @@ class PartitionLanes:
         self._is_regrouping = False
 
     def positions(self) -> Offsets:
-        """Where the replicas stood last, as far as is known."""
+        """The last known position of each replica."""
         return {one: at for lane in self._lanes for one, at in lane.state.positions.items()}
 
     def progress(self) -> tailer_pb2.PartitionProgress:
-        """How far the slowest shard is, by its best serving replica, and what holds replicas up."""
+        """Reports the position of the slowest shard's best serving replica, and any errors."""
         first, positions = self._lanes[0], self.positions()
         slowest = grouping.slowest_needed(self.collection, positions)
         reports = {lane: lane.progress() for lane in self._lanes}
@@ -131,7 +132,7 @@ class PartitionLanes:
         told.records, told.quarantined = first.records, first.quarantined
         # A new lane has applied nothing yet.
         self._applied_us = told.applied_log_time_us = told.applied_log_time_us or self._applied_us
-        # The lag of any replica that answers is computed from this, and must not be too small.
+        # The lag of every serving replica is computed from this, and must not be too small.
         asked = (one for lane, one in reports.items() if lane.replicas - self._map.joining)
         times_us = filter(None, (one.waiting_log_time_us for one in asked))
         told.waiting_log_time_us = min(times_us, default=0)
@@ -139,19 +140,19 @@ class PartitionLanes:
         return told
 
     def _errors(self, positions: Offsets) -> tuple[str, str]:
-        """What holds up all serving replicas of a shard, or else what holds up any replica."""
+        """Returns an error that blocks a whole shard, and else one that blocks a single replica."""
         errors = {one: lane.error for lane in self._lanes if lane.error for one in lane.replicas}
         for shard in self.collection.shards if errors else ():
             if all((shard.shard, leaf) in errors for leaf in shard.leaves):
                 return errors[ReplicaId(shard.shard, shard.leaf)], ""
-        # That a joining replica is not open yet is no error.
+        # It is not an error if a joining replica is not open yet.
         if stuck := errors.keys() - self._map.joining.difference(positions):
             one = min(stuck)
             return "", f"shard {one.shard} on {one.leaf} falls behind: {errors[one]}"
         return "", ""
 
     async def _watch(self, lane: Lane) -> None:
-        """Takes the replicas of silent leaves out of a lane."""
+        """Moves the replicas of unresponsive leaves out of a lane."""
         slow_s = self._feed.settings.slow_leaf_s
         while True:
             # Most partitions are idle; they should not wake up again and again.

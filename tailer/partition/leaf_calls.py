@@ -1,4 +1,4 @@
-"""A collection's leaves as a tailer sees them: they tell positions and take pushes."""
+"""The tailer's calls to leaves: requesting positions and pushing rows."""
 
 import asyncio
 from collections.abc import Iterable, Mapping, Sequence
@@ -15,11 +15,11 @@ from tailer.partition.events import ReplicaId, Replicas, ShardResult
 
 @dataclass(frozen=True, slots=True)
 class LeafAnswers:
-    """The position vector of every replica that a leaf told, and the paths that have columns.
+    """The positions that leaves reported for their replicas, and the paths that have columns.
 
-    ``leader_epochs``: by replica, of partitions that have leaders, which one wrote what lies right
-    before the position. ``errors``: by leaf, why it did not tell all. ``complete``: the replicas
-    that serve queries, because they have all the rows that their shard ever served.
+    ``leader_epochs``: for each replica and partition, the leader epoch of the record just before
+    the position. ``errors``: the error of each leaf that did not report all replicas. ``complete``:
+    the replicas that serve queries, because they have all the rows that their shard ever served.
     """
 
     positions: Mapping[ReplicaId, PositionVector] = field(default_factory=dict)
@@ -33,7 +33,7 @@ class LeafAnswers:
         return {one: vector[key] for one, vector in self.positions.items() if one in replicas}
 
     def leader_epochs_at(self, key: PartitionKey, replicas: Replicas) -> dict[int, int]:
-        """By position of these replicas in one partition: the leader epoch there."""
+        """Maps the positions of these replicas in one partition to their leader epochs."""
         return {
             self.positions[one][key]: epochs[key]
             for one, epochs in self.leader_epochs.items()
@@ -42,7 +42,7 @@ class LeafAnswers:
 
 
 def joined(answers: Sequence[LeafAnswers]) -> LeafAnswers:
-    """Several answers as one."""
+    """Merges several responses into one."""
     return LeafAnswers(
         {one: vector for answer in answers for one, vector in answer.positions.items()},
         frozenset().union(*(answer.paths for answer in answers)),
@@ -53,7 +53,7 @@ def joined(answers: Sequence[LeafAnswers]) -> LeafAnswers:
 
 
 class PositionCalls:
-    """Asks leaves for positions. Equal questions share one call: its answer has all partitions."""
+    """Requests positions from leaves. Concurrent identical requests share one call."""
 
     def __init__(self, directory: PushDirectory, timeout_s: float, with_paths: bool = True) -> None:
         self._directory = directory
@@ -62,7 +62,7 @@ class PositionCalls:
         self._calls: dict[object, asyncio.Task[LeafAnswers]] = {}
 
     async def ask_all(self, collection: Collection, replicas: Replicas) -> LeafAnswers:
-        """As :meth:`ask`, of all leaves that have one of the replicas."""
+        """Like :meth:`ask`, for all leaves that hold one of the replicas."""
         leaves = sorted({one.leaf for one in replicas})
         return joined(
             await asyncio.gather(*(self.ask(collection, one, replicas) for one in leaves))
@@ -71,13 +71,14 @@ class PositionCalls:
     async def ask(
         self, collection: Collection, leaf: str, replicas: Replicas, patient: bool = False
     ) -> LeafAnswers:
-        """Where replicas on a leaf stand, as far as they are open.
+        """Requests the positions of the open replicas on one leaf.
 
-        The leaf waits a little for those in transit to open; with ``patient``, for all.
+        The leaf waits briefly for replicas in transit to open; with ``patient``, for all replicas.
         """
         wanted = {one.shard for one in replicas if one.leaf == leaf}
         in_transit = {one.shard for one in collection.in_transit if one.leaf == leaf}
-        # A call that names shards fails if one is closed; without names it tells serving ones only.
+        # A call that names shards fails if one is closed. One without names returns only serving
+        # ones.
         first = await self._shared(collection, leaf, ()) if wanted - in_transit else LeafAnswers()
         missing = wanted.difference(one.shard for one in first.positions)
         named = missing if patient else missing & in_transit
@@ -86,7 +87,7 @@ class PositionCalls:
         return joined([first, await self._shared(collection, leaf, tuple(sorted(named)))])
 
     async def close(self) -> None:
-        """Ends the calls that are under way."""
+        """Cancels the calls in progress."""
         for call in self._calls.values():
             call.cancel()
         await asyncio.gather(*self._calls.values(), return_exceptions=True)
@@ -124,13 +125,13 @@ class PositionCalls:
 
 
 def failure_of(leaf: str, error: AlderError) -> str:
-    """The same words for pushes and questions, which fail in turns for one cause."""
-    return f"leaf {leaf} takes no rows: {error.message}"
+    """One message for failed pushes and position requests, which alternate during an outage."""
+    return f"can't push rows to leaf {leaf}: {error.message}"
 
 
 async def push(
     directory: PushDirectory, leaf: str, request: Push, timeout_s: float
 ) -> dict[int, ShardResult]:
-    """Sends a push; the result per shard. Raises AlderError if no answer came."""
+    """Sends a push and returns the result per shard. Raises AlderError if the call fails."""
     response = await directory.leaf(leaf).apply(request, timeout_s)
     return {entry.shard: ShardResult(entry.status, entry.next_offset) for entry in response.shards}

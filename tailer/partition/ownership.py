@@ -1,4 +1,4 @@
-"""Which partitions are a tailer's own, and for which collections that has to be decided anew."""
+"""Decides which partitions a tailer owns, and for which collections to recompute that."""
 
 from collections.abc import Sequence
 
@@ -11,10 +11,10 @@ from alder.v1 import catalog_pb2
 def partitions_of(
     node_id: str, collection_id: int, source: Source, tailers: Sequence[str]
 ) -> list[SourcePartition]:
-    """The partitions of a source that are a tailer's.
+    """The partitions of a source that the tailer ``node_id`` owns.
 
-    Those of a log are few, and shared out evenly. Of files there are so many that chance does it,
-    and more all the time, which must not move those that are there.
+    A log or topic has few partitions, so they are distributed evenly. Files are hashed one by one:
+    there are enough of them to balance out, and new files must not move existing ones.
     """
     things = {
         f"{collection_id}/{source.name}/{entry.partition}": entry
@@ -27,18 +27,21 @@ def partitions_of(
 
 
 class CatalogChanges:
-    """Compares each snapshot with the one before."""
+    """Finds the collections that changed between consecutive catalog snapshots."""
 
     def __init__(self) -> None:
         self._snapshot = Snapshot()
         self._repeated: set[int] = set()
 
     def repeat(self, collection_id: int) -> None:
-        """Lets a collection count as changed, because work for it has ended or did not begin."""
+        """Marks a collection as changed, because one of its tasks ended or failed to start."""
         self._repeated.add(collection_id)
 
     def take(self, snapshot: Snapshot) -> dict[int, Collection | None]:
-        """The collections that changed, by id, None for one that is gone; all if tailers did."""
+        """Returns the collections changed since the last call, by id; None for a dropped one.
+
+        If the set of tailers changed, all collections count as changed.
+        """
         before, self._snapshot = self._snapshot, snapshot
         repeated, self._repeated = self._repeated, set()
         if snapshot is before and not repeated:

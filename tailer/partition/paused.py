@@ -1,7 +1,7 @@
-"""A partition whose source is paused: no shard gets further, and its lag can be told.
+"""A partition of a paused source: no shard advances, but the lag is still reported.
 
-A replica that is behind another one of the same slots is fed up to where that one stands. Otherwise
-a new replica could not serve until the source goes on.
+A replica that is behind a peer with the same slots is fed up to that peer's position. Otherwise a
+new replica could not serve queries until the source is resumed.
 """
 
 import asyncio
@@ -19,10 +19,10 @@ from tailer.sources.model import PartitionSource, RawBatch
 
 
 class PausedPartition:
-    """One partition, for as long as its collection does not change."""
+    """One paused partition. It is replaced whenever its collection changes in the catalog."""
 
     is_settled = False
-    """It learns only from audits where it stands."""
+    """Always false: only audits supply the positions, so every audit round must include it."""
 
     def __init__(
         self, collection: Collection, feed: Feed, before: "PausedPartition | None"
@@ -49,18 +49,18 @@ class PausedPartition:
                     self._lanes[key] = lane, tasks.create_task(lane.run())
 
     def audit(self) -> tuple[Replicas, Callable[[LeafAnswers], None]]:
-        """All replicas, and what takes the positions that they tell."""
+        """Returns the replicas to audit (all), and the callback that receives their positions."""
         return self._map.replicas, self._observe
 
     def stepped(self, effects: Iterable[Effect]) -> None:
         """Nothing to do: a lane never releases its only replica."""
 
     def positions(self) -> Offsets:
-        """Where the replicas stood last, as far as is known."""
+        """The last known position of each replica."""
         return self._positions
 
     def progress(self) -> tailer_pb2.PartitionProgress:
-        """Where it stands."""
+        """The position, end offset and errors of the partition, for status reports."""
         ends = self._feed.ends.ages_us(time.monotonic())
         slowest = grouping.slowest_needed(self.collection, self._positions)
         return tailer_pb2.PartitionProgress(
@@ -91,7 +91,7 @@ class PausedPartition:
 
 @dataclass(frozen=True, slots=True)
 class _UpTo:
-    """A partition in which no record ever comes from ``end`` on."""
+    """Wraps a partition so that it returns no records at or after offset ``end``."""
 
     reads: PartitionSource
     end: int

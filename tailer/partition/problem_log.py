@@ -1,8 +1,8 @@
-"""Logs the problems of sources: one line when a problem has begun, and one when it is over.
+"""Logs source problems: one line when a problem starts, and one when it is resolved.
 
-Both wait for a while. Leaves learn of a new collection a moment after the tailer does, and a
-dropped one loses its log a moment before the catalog says so: such errors pass, and are no news.
-And an error that is gone only between two attempts is not over.
+Both lines wait for a grace period, to hide transient errors. For example, leaves learn of a new
+collection shortly after the tailer, and a dropped collection loses its log shortly before the
+catalog changes. Also, an error that disappears only between two retries is not resolved.
 """
 
 import logging
@@ -23,16 +23,16 @@ class _Problem:
 
 
 class ProblemLog:
-    """Compares the problems of a tailer with those that it had before."""
+    """Tracks a tailer's current problems, and logs those that start or end."""
 
     def __init__(self, grace_s: float, is_read: Callable[[str, str], bool]) -> None:
-        """``is_read`` is false for a collection and source that is dropped or paused."""
+        """``is_read(collection, source)`` returns False if the source is dropped or paused."""
         self._grace_s = grace_s
         self._is_read = is_read
         self._known: dict[Cause, _Problem] = {}
 
     def update(self, problems: Mapping[Cause, str], now_s: float) -> None:
-        """Takes all problems of this moment; ``now_s`` by the monotonic clock."""
+        """Takes the complete set of current problems. ``now_s`` is monotonic time."""
         for cause, line in problems.items():
             known = self._known.setdefault(cause, _Problem(now_s, now_s))
             known.last_seen_s = now_s

@@ -1,7 +1,7 @@
-"""Reads a partition and prepares what it read, one range after the other.
+"""Reads a partition and prepares its records for pushing, one range at a time.
 
-Reading and preparing run beside the push of the range before; there is never more than one range
-being prepared. A finite source that came to its end gives its memory back until it is asked again.
+Reading and preparing overlap with the push of the previous range. At the end of a finite source,
+the reader frees its memory until the next read.
 """
 
 import asyncio
@@ -23,18 +23,19 @@ from tailer.sources.model import PartitionSource, RawBatch, TimesUs
 
 TICK_FACTOR: Final = 5.0
 TICK_S_MAX: Final = 0.025
-"""At the end of a partition, reads are so many times as far apart as preparing took, up to this.
+"""At the end of a partition, the interval between reads is the time spent preparing the last range,
+multiplied by ``TICK_FACTOR``, up to this limit.
 
-A few records cost as much as a thousand, so they had better come together. The busier the machine,
-the longer it takes, and the more come. A longer tick would be most of the time until rows are seen.
+A few records cost as much as a thousand, so batching them pays. On a busy machine preparing takes
+longer, so batches grow. A longer interval would dominate the time until rows are visible.
 """
 
 
 def tick_s(log_times_us: TimesUs, prepared_in_s: float) -> float:
-    """The time from a read of the last records of a partition, with these times, to the next one.
+    """The interval until the next read, after a read that reached the end of the partition.
 
-    It is the longest while appends come faster than pushes go. A writer that waits to see each
-    append before the next one is not held up by that.
+    It is longest while appends arrive faster than pushes complete. A writer that waits for each
+    append to become visible before sending the next is not slowed down.
     """
     count = len(log_times_us)
     # The records of one append are at most a microsecond apart.
@@ -43,7 +44,7 @@ def tick_s(log_times_us: TimesUs, prepared_in_s: float) -> float:
 
 
 class PartitionReader:
-    """Ranges of one partition, ready to be pushed. One call at a time."""
+    """Produces ranges of one partition that are ready to push. One call at a time."""
 
     def __init__(
         self,
@@ -54,12 +55,12 @@ class PartitionReader:
         gate: asyncio.Semaphore,
         ends: EndsSeen | None = None,
     ) -> None:
-        """``ends`` is told where answers of the source say that it ends at that moment."""
+        """The end offsets that the source returns are recorded in ``ends``."""
         self.source_end = -1
         self.reads_at_end = 0
-        """How many reads in a row left less to read than they got."""
+        """How many consecutive reads returned more records than they left unread."""
         self.error = ""
-        """Why the last attempt failed; empty once the source has answered again."""
+        """Why the last read failed; empty once the source has responded again."""
         self._ends = ends or EndsSeen()
         self._source = source
         self._make_builder = make_builder
@@ -80,11 +81,10 @@ class PartitionReader:
         replicas: Callable[[], Sequence[Replica]],
         leader_epoch: int = -1,
     ) -> PreparedRange:
-        """The next range from ``offset`` on, never empty; waits until there is one.
+        """Waits for records from ``offset`` on, and returns them as a non-empty range.
 
-        It has the rows of the ``replicas`` that there are when the wait is over.
-        ``leader_epoch`` belongs to ``offset``, as far as it is known. Raises AlderError as the
-        source does.
+        ``replicas`` is called after the wait, and the range has rows for its result.
+        ``leader_epoch`` is the epoch at ``offset``, if known. Raises the source's AlderError.
         """
         loop = asyncio.get_running_loop()
         if self._pending and self._pending[0].range.begin == offset:
@@ -107,7 +107,7 @@ class PartitionReader:
         return sum(rows.table.nbytes for rows in self._pending)
 
     def change_gate(self, gate: asyncio.Semaphore) -> None:
-        """Gives up its place at the present gate; the next read waits for one at this gate."""
+        """Releases the permit of the current semaphore; the next read acquires one of ``gate``."""
         if gate is not self._gate:
             self._leave_gate()
             self._gate = gate
@@ -115,14 +115,14 @@ class PartitionReader:
                 self._queued.reschedule(0)
 
     def close(self) -> None:
-        """Gives everything back."""
+        """Releases the builder, the permit and the source."""
         self._release()
         self._source.close()
 
     async def _read(self, offset: int, leader_epoch: int) -> RawBatch:
         if not self._source.finite:
             await asyncio.sleep(self._rests_until_s - time.monotonic())
-        # After a failure, find out at once whether it is over, also if there is no new record.
+        # After a failure, don't wait for records, so that recovery is noticed at once.
         wait_ms = 0 if self.error else self._wait_ms()
         while True:
             while self._source.finite and not self._holds_gate:
@@ -164,9 +164,10 @@ class PartitionReader:
     def _build(
         self, raw: RawBatch, replicas: Sequence[Replica]
     ) -> tuple[PreparedRange, list[Rows]]:
-        # A read that was given up may still be at work in its thread.
+        # A cancelled read may still be running in its thread.
         with self._preparing:
-            # A builder tells of each field once. Whoever lost rows has lost what it told with them.
+            # A builder reports each field once, and a replica that lost rows lost those reports
+            # too.
             if self._builder is None or raw.begin < self._built_to:
                 self._builder = self._make_builder()
             self._built_to = raw.end
@@ -179,7 +180,7 @@ class PartitionReader:
         self._leave_gate()
 
     async def _enter_gate(self) -> None:
-        """Returns without a place if the gate is changed meanwhile."""
+        """Acquires a permit. Returns without one if the semaphore is replaced meanwhile."""
         gate = self._gate
         try:
             async with asyncio.timeout(None) as self._queued:

@@ -1,13 +1,13 @@
-"""Reads records in quarantine again, with the current settings, and applies those that decode now.
+"""Reads quarantined records again with the current settings, and applies those that now decode.
 
-A record is read from its source, which has it whole and with its key and time, and takes the same
-way as any other; only the last step differs, since the shards are past it already. Its row goes to
-the shard of the row and is on disk there before the record leaves the quarantine of another shard,
-so a record that is cut off in between waits on, and the next redrive finds its row and lets it go:
-nothing is lost and nothing is there twice.
+A record is read from its source, which has the whole record with its key and time. It is processed
+like any other record, except for the last step, because the shards are already past its offset. Its
+row is on disk in the row's shard before the record leaves the quarantine of another shard. If a
+redrive is interrupted in between, the record stays in quarantine, and the next redrive finds the
+row and removes the record. So nothing is lost or duplicated.
 
-Every replica gets the same. With several, rows go to all of them before any lets a record go, so
-whichever replica lists the quarantine shows a record that one of them still lacks.
+All replicas get the same changes. Rows go to all replicas before any replica removes a record, so
+every replica's quarantine lists each record that some replica still lacks.
 """
 
 import asyncio
@@ -40,12 +40,12 @@ from tailer.sources.model import Offsets, PartitionSource, RawBatch, loss
 
 GONE: Final = "its source does not have it any more"
 Outcomes = dict[int, str]
-"""Why the record of each offset waits on; empty if it does not."""
+"""For each offset, why the record stays in quarantine; empty if it was applied."""
 
 
 @dataclass(frozen=True, slots=True)
 class RedrivenPartition:
-    """A partition of a source of a collection, and what reads and builds its records."""
+    """The partition to redrive, with its reader and a factory for its row builder."""
 
     collection: model.Collection
     source: Source
@@ -59,7 +59,10 @@ async def ask_all_replicas(
     collection: model.Collection,
     records: Iterable[quarantine_pb2.RecordPosition],
 ) -> LeafAnswers:
-    """Raises AlderError(CONFLICT, UNAVAILABLE) if a replica would miss a redrive."""
+    """Requests the positions of all replicas before a redrive.
+
+    Raises AlderError(CONFLICT, UNAVAILABLE) if a replica would miss the redrive.
+    """
     fed = map_of(collection)
     if fed.joining:
         raise AlderError(
@@ -95,7 +98,7 @@ def _check_alike(
         if not all(source.paused for source in collection.sources):
             raise AlderError(
                 Reason.CONFLICT,
-                f"{collection.name} has a key, so its replicas must stand still for a redrive; run "
+                f"{collection.name} has a key, so a redrive needs its sources paused; run "
                 f"`alder source {collection.name} pause` before it, and `resume` afterwards",
             )
         for one, vector in positions.items():
@@ -110,7 +113,7 @@ def _check_alike(
 
 
 class Redriver:
-    """Redrives records of one partition. Raises AlderError as the source and the leaves do."""
+    """Redrives records of one partition. Errors of the source and the leaves propagate."""
 
     def __init__(
         self,
@@ -128,7 +131,7 @@ class Redriver:
         self._replicas = what.collection.fed_replicas()
 
     async def redrive(self, offsets: Collection[int]) -> Outcomes:
-        """What became of the record at each offset."""
+        """Redrives the records at these offsets, and returns the outcome of each."""
         outcomes = dict.fromkeys(offsets, GONE)
         left = sorted(outcomes)
         loop = asyncio.get_running_loop()
@@ -152,7 +155,7 @@ class Redriver:
         return outcomes
 
     async def _apply(self, rows: Rows, offsets: Sequence[int]) -> Outcomes:
-        """Applies rows, of which ``offsets`` are the records, and lets these go."""
+        """Applies the rows, then removes their records (``offsets``) from quarantine."""
         waiting = zip(
             rows.quarantine.column("offset").to_pylist(),
             rows.quarantine.column("reason").to_pylist(),
@@ -171,7 +174,7 @@ class Redriver:
     def _requests(
         self, rows: Rows, settled: Sequence[int]
     ) -> tuple["dict[int, quarantine_pb2.ShardRedrive]", "dict[int, quarantine_pb2.ShardRedrive]"]:
-        """What each shard applies, and what leaves the quarantine of other shards afterwards."""
+        """Returns the requests that apply rows, and the later ones that clear the quarantine."""
         first: defaultdict[int, quarantine_pb2.ShardRedrive] = defaultdict(
             quarantine_pb2.ShardRedrive
         )
@@ -196,7 +199,7 @@ class Redriver:
         return first, others
 
     def _homes(self, offsets: Sequence[int]) -> Iterator[tuple[int, int]]:
-        """The shards in whose quarantine the record of each offset is."""
+        """Pairs each offset with each shard whose quarantine holds its record."""
         wanted = np.asarray(offsets, dtype=np.int64)
         what = self._what
         slots = slots_of_offsets(what.source.name, what.partition.partition, wanted)
@@ -230,7 +233,7 @@ class Redriver:
             if refused.setdefault(replica.shard, told).keys() != told.keys():
                 raise AlderError(
                     Reason.CONFLICT,
-                    f"a replica of shard {replica.shard} refused a record that another one took, "
+                    f"a replica of shard {replica.shard} rejected a record that a peer applied, "
                     f"so they differ; run `alder rebuild {what.collection.name}`",
                 )
         return {offset: reason for told in refused.values() for offset, reason in told.items()}
@@ -249,7 +252,7 @@ def chosen_of(raw: RawBatch, wanted: Offsets) -> RawBatch:
 
 
 def present_in(raw: RawBatch, rows: Rows) -> list[int]:
-    """The offsets of the records of a batch that lie in the range of rows made of it."""
+    """The offsets of the batch's records that are within the range of ``rows``."""
     found = raw.offsets[(raw.offsets >= rows.range.begin) & (raw.offsets < rows.range.end)]
     return [int(offset) for offset in found]
 

@@ -1,17 +1,18 @@
 """One lane of a partition as a pure state machine: events in, effects out, no I/O and no clock.
 
-The invariant is exactly once (I2), and it is the leaf that decides it: a shard takes a slice only
-if the slice begins where the shard stands. What is known here about positions is therefore a guess
-that may be wrong in any way (lost replies, a leaf that restarted, another tailer on the same
-partition) without harm; every answer of a leaf corrects it. Ranges read are contiguous, and a slice
-never begins before the range it is cut from, so that no slice can skip a row.
+The invariant is exactly once (I2), and the leaf enforces it: a shard accepts a slice only if the
+slice begins at the shard's position. The positions known here may therefore be wrong without harm
+(lost responses, a restarted leaf, another tailer on the same partition); every response from a leaf
+corrects them. Ranges are contiguous, and a slice never begins before its range, so no slice can
+skip a row.
 
-A round sends the first range to every leaf that has a shard behind its end, waits for all the
-answers, and then looks at the lowest position: past the range, the next one follows; inside it, the
-same range is sent again to the shards behind; before it, reading starts again there.
+A round sends the first range to every leaf that has a shard behind the range's end, and waits for
+all responses. If the lowest position is then past the range, the next range follows. If it is
+inside the range, the range is sent again to the shards that are behind. If it is before the range,
+reading restarts there.
 
-Between rounds the lane releases the replicas that would hold the others up: those that failed, went
-back or are far behind. It waits, or reads again, only if that is so for all of them.
+Between rounds the lane releases the replicas that would delay the others: those that failed, lost
+rows or are far behind. It waits or reads again only if that applies to all of its replicas.
 """
 
 import enum
@@ -60,10 +61,11 @@ class Phase(enum.Enum):
 
 @dataclass(frozen=True, slots=True)
 class PartitionState:
-    """All that is known. ``sequence`` numbers the effects, so that late answers are recognised.
+    """The whole state of a lane. ``sequence`` numbers the effects, to detect late responses.
 
-    ``spread_max``: by how many offsets the replicas of a lane may differ. ``failed`` and
-    ``went_back`` are of the round under way; ``trouble`` makes the whole lane wait after it.
+    ``spread_max`` is the largest allowed distance between the positions of the lane's replicas.
+    ``failed`` and ``went_back`` have the replicas that failed or lost rows in the current round.
+    ``trouble`` makes the whole lane back off after the round.
     """
 
     shard_map: ShardMap
@@ -84,7 +86,7 @@ class PartitionState:
 
     @property
     def next_offset(self) -> int:
-        """The lowest position over the replicas, as far as is known."""
+        """The lowest known position of the lane's replicas."""
         return min(self.positions.values(), default=0)
 
     @property
@@ -96,7 +98,7 @@ class PartitionState:
 def start(
     shard_map: ShardMap, spread_max: int, released: Release | None = None
 ) -> tuple[PartitionState, list[Effect]]:
-    """The machine of a new lane. Replicas that another lane released count as failed once."""
+    """The initial state and effects of a lane. Released replicas start with one failure."""
     state = PartitionState(shard_map, spread_max)
     if released is not None:
         state = replace(state, positions=_of(released.positions, shard_map.replicas), failures=1)
@@ -104,7 +106,7 @@ def start(
 
 
 def step(state: PartitionState, event: Event) -> tuple[PartitionState, list[Effect]]:
-    """The state after an event, and what to do now. Events that come too late change nothing."""
+    """Returns the state after an event, and the effects to perform. Stale events are ignored."""
     if state.phase is Phase.STOPPED:
         return state, []
     match event:
@@ -146,7 +148,7 @@ def _with_map(state: PartitionState, event: MapChanged) -> tuple[PartitionState,
         positions=_of({**state.positions, **event.positions}, replicas),
         ranges=state.ranges if event.keeps_ranges else (),
         reading=state.reading if event.keeps_ranges else None,
-        # A leaf may hold a push back for a replica that is gone. Sending it again does no harm.
+        # A leaf may block a push for a replica that was removed. Sending it again is harmless.
         pushes={
             n: one for n, one in state.pushes.items() if goes_on and _pushed_to(one) <= replicas
         },
@@ -221,7 +223,7 @@ def _with_results(
         replica, result = ReplicaId(piece.shard, push.leaf), results.get(piece.shard)
         if result is None:
             failed |= {replica}
-            error = f"the leaf left shard {piece.shard} out of its answer"
+            error = f"the leaf's response has no result for shard {piece.shard}"
         elif result.status == leaf_pb2.APPLY_STATUS_APPLIED:
             told[replica] = result.next_offset
             failures = 0
@@ -233,19 +235,19 @@ def _with_results(
         elif result.status == leaf_pb2.APPLY_STATUS_IDENTITY_CHANGED:
             phase = Phase.STOPPED
             error = (
-                f"shard {piece.shard} has read another topic or file under this name; "
+                f"shard {piece.shard} was filled from a different topic or file of this name; "
                 "drop the collection and create it again to read the new one"
             )
         elif result.status == leaf_pb2.APPLY_STATUS_STALE_ASSIGNMENT:
             fenced = trouble = True
             error = (
-                "a leaf knows a newer assignment of partitions than this tailer, which asks the "
-                "catalog what is its own; is the controller within reach?"
+                "a leaf has a newer partition assignment than this tailer, which is waiting for "
+                "the catalog update; check that the tailer can reach the controller"
             )
         else:
             name = leaf_pb2.ApplyStatus.Name(result.status)
             error = f"the leaf of shard {piece.shard} refused a push: {name}"
-            # Nodes hear of a new epoch one after the other, which is worth one short wait.
+            # Nodes learn of a new epoch at slightly different times, so wait briefly once.
             if result.status == leaf_pb2.APPLY_STATUS_STALE_EPOCH and not state.failures:
                 trouble = True
             else:
@@ -267,7 +269,7 @@ def _without(pushes: Mapping[int, Push], number: int) -> Mapping[int, Push]:
 
 
 def _advance(state: PartitionState) -> tuple[PartitionState, list[Effect]]:
-    """The next round if the last one is over, and the next read if there is room for one."""
+    """Starts the next round if the last one is over, and the next read if there is room."""
     if state.phase is not Phase.RUNNING:
         return state, []
     effects: list[Effect] = []
@@ -299,7 +301,7 @@ def _release(state: PartitionState) -> tuple[PartitionState, list[Effect]]:
 
 
 def _staying(state: PartitionState) -> Replicas:
-    """The replicas that the lane goes on with; never none."""
+    """The replicas that stay in this lane; always at least one."""
     replicas = state.shard_map.replicas
     if state.fenced:
         return replicas

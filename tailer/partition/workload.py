@@ -1,4 +1,4 @@
-"""What the partitions of one tailer share, so that many cost hardly more than a few."""
+"""Resource limits that all partitions of one tailer share, so that many partitions stay cheap."""
 
 import asyncio
 from collections import defaultdict
@@ -8,29 +8,29 @@ from alder.catalog.model import Collection
 from tailer.settings import TailerSettings
 
 EMPTY_READS_MAX: Final = 32
-"""Reads of the embedded log that may find nothing within ``read_wait_ms``, of all partitions."""
+"""The target for empty log reads per ``read_wait_ms``, summed over all partitions."""
 WAIT_MS_MAX: Final = 60_000
-"""The embedded log waits no longer."""
+"""The longest wait that the embedded log supports."""
 
 
 class Workload:
-    """For one event loop."""
+    """The shared limits on file reads, memory and log polling. Use from one event loop."""
 
     def __init__(self, settings: TailerSettings) -> None:
         self._file_gates: defaultdict[frozenset[str], asyncio.Semaphore] = defaultdict(
             lambda: asyncio.Semaphore(2 * settings.worker_threads)
         )
         self.busy: set[object] = set()
-        """The lanes that are not idle; they share the memory for what is read of logs."""
+        """The lanes that are not idle. They share the read-ahead memory."""
         self.log_lanes = 0
         """How many lanes read the embedded log."""
         self._wait_ms = settings.read_wait_ms
 
     def file_gate(self, collection: Collection, leaves: frozenset[str]) -> asyncio.Semaphore:
-        """Limits the files that are read at once for these leaves of a collection.
+        """The semaphore that limits concurrent file reads for these leaves of a collection.
 
-        A lane that waits keeps its place, since it keeps its memory. So lanes for only some of the
-        leaves have gates of their own, and keep no files from being read for the others.
+        A waiting lane keeps its permit, because it keeps its memory. So lanes that feed only some
+        of the leaves use separate semaphores, and can't block file reads for the other leaves.
         """
         is_common = leaves.issuperset(collection.shards_by_leaf())
         return self._file_gates[frozenset() if is_common else leaves]

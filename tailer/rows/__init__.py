@@ -1,1 +1,1 @@
-"""Records become rows."""
+"""Turns decoded records into rows with a time, a key and a slot."""

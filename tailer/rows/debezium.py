@@ -9,7 +9,7 @@ change events"). Each becomes a document, a deletion or a quarantined record:
 - The tombstone after a deletion deletes the key again. This matters only if compaction has removed
   the deletion.
 
-A record's key has the key columns of its table. If a schema is around it, that is removed. With
+A record's key holds the key columns of its table; a schema wrapper around it is removed. With
 ``_key`` as the key path, all of these columns together are the document's key.
 """
 
@@ -48,7 +48,7 @@ _FIELDS: Final = ("/op", "/after", "/before")
 def unwrapped(
     raw: RawBatch, key_path: str, version_path: str, rules: Rules, engine: Engine
 ) -> Split:
-    """The documents and deletions in a batch of JSON records.
+    """Extracts the documents and deletions from a batch of Debezium envelopes.
 
     ``version_path`` is where an envelope has the version; empty if the collection has none.
     """
@@ -106,7 +106,7 @@ def unwrapped(
 
 
 def no_version(path: str, what: str) -> str:
-    """Why a record without a version is in quarantine."""
+    """The quarantine reason for a record without a version."""
     return (
         f"no version at path '{path}' of the {what}; an integer of 64 bits or a time in text is "
         "one: send it again with one, or create the collection without --version"
@@ -116,9 +116,9 @@ def no_version(path: str, what: str) -> str:
 def _envelope_fields(
     records: pa.Array, pointers: list[str], engine: Engine
 ) -> tuple[list[pa.Array], pa.Array]:
-    """The JSON texts at these pointers of the envelopes, and the schemas around them.
+    """Extracts the JSON values at these pointers from each envelope, and its schema.
 
-    Null where there is nothing.
+    Absent values are null.
     """
     wrapped = [f"/payload{pointer}" for pointer in pointers]
     wanted = ", ".join(sql_text(pointer) for pointer in (*pointers, *wrapped, "/schema"))

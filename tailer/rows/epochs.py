@@ -1,4 +1,4 @@
-"""Numbers as times: how much they count since 1970 is known by their magnitude."""
+"""Converts epoch numbers to timestamps. The magnitude of a number determines its unit."""
 
 from collections.abc import Sequence
 from typing import Final
@@ -9,23 +9,23 @@ import pyarrow.compute as pc
 from numpy.typing import NDArray
 
 Times = tuple[NDArray[np.int64], NDArray[np.bool_]]
-"""Microseconds since 1970 UTC, and which of them are a time."""
+"""Microseconds since 1970 UTC, and a mask of the entries that are valid times."""
 _INT64_BELOW: Final = 9.2e18
 _FINER: Final = ((1e14, 1_000, 1), (1e17, 1, 1), (_INT64_BELOW, 1, 1_000))
-"""Below 10^14 they are milliseconds, then microseconds, then nanoseconds."""
+"""Numbers below 10^14 are milliseconds, below 10^17 microseconds, and above that nanoseconds."""
 _PLAIN: Final = ((1e11, 1_000_000, 1), *_FINER)
 _OF_DATABASE: Final = ((1e6, 86_400_000_000, 1), *_FINER)
 
 
 def epoch_times(column: pa.Array) -> Times:
-    """The times of integers or floats: seconds below 10^11."""
+    """Converts epoch integers or floats to times. Numbers below 10^11 are seconds."""
     return _scaled(column, _PLAIN)
 
 
 def database_times(column: pa.Array) -> Times:
-    """The same for columns of a database, which Debezium never writes as seconds.
+    """Like :func:`epoch_times`, for database columns, which Debezium never writes as seconds.
 
-    Below a million they are days, as it writes dates.
+    Numbers below one million are days, which is how Debezium writes dates.
     """
     return _scaled(column, _OF_DATABASE)
 

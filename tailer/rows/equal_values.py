@@ -1,7 +1,7 @@
-"""Writes JSON values so that equal ones have equal texts: objects and numbers, alone and within.
+"""Writes JSON values in a canonical form, so that equal values have equal texts.
 
-Members of objects are ordered by name. A number without a fraction is written as an integer, with
-all its digits; any other one as short as its digits allow.
+Object members are sorted by name. A number without a fraction is written as an integer, with all
+its digits; any other number in its shortest exact form. Nested values follow the same rules.
 """
 
 import json
@@ -20,15 +20,15 @@ from tailer.decode.engine import Engine, sql_text
 _DIGITS_MAX: Final = 40
 """Longer integers stay in scientific notation."""
 _DIFFERS: Final = re.compile(rb"\d[.eE]|-0\b|\d{19}")
-"""Numbers that orjson would write in another way. Found in strings as well, which does no harm."""
+"""Matches numbers that orjson would not write canonically. A match in a string is harmless."""
 _INEXACT: Final = r"[0-9][0-9.]{15}|[0-9][eE]"
-"""A number of which the engine, which reads fractions as doubles, may have changed a digit."""
+"""Matches numbers whose digits DuckDB may have changed by reading them as doubles."""
 _NESTED: Final = r"^\s*(\{\s*[\"}]|\[)"
 Json: TypeAlias = "bool | orjson.Fragment | str | list[Json] | dict[str, Json] | None"
 
 
 def value_at(keys: Sequence[str], documents: pa.Array, engine: Engine) -> pa.Array:
-    """The JSON text of the value below these keys of each document; null where there is none."""
+    """The canonical JSON text of the value at this key path of each document, or null."""
     at = sql_text(json_pointer(keys))
     found = engine.map(f"nullif((v -> {at})::VARCHAR, 'null')", documents).cast(pa.string())
     is_other = pc.fill_null(pc.match_substring_regex(found, r"^[^\"tf]"), False)
@@ -42,7 +42,7 @@ def value_at(keys: Sequence[str], documents: pa.Array, engine: Engine) -> pa.Arr
 
 
 def text_at(keys: Sequence[str], documents: pa.Array, engine: Engine) -> pa.Array:
-    """The same, but the content of strings."""
+    """Like :func:`value_at`, but strings are returned without their JSON quotes."""
     found = value_at(keys, documents, engine)
     if not pc.any(pc.starts_with(found, '"')).as_py():
         return found
@@ -50,7 +50,7 @@ def text_at(keys: Sequence[str], documents: pa.Array, engine: Engine) -> pa.Arra
 
 
 def nested_alike(texts: pa.Array) -> pa.Array:
-    """Texts in which those that are a JSON object or list are written as this module does."""
+    """Rewrites texts that are JSON objects or lists in canonical form; keeps the others."""
     is_nested = pc.fill_null(pc.match_substring_regex(texts, _NESTED), False)
     if not is_nested.true_count:
         return texts
@@ -58,7 +58,7 @@ def nested_alike(texts: pa.Array) -> pa.Array:
 
 
 def equal_text(text: str) -> str:
-    """A JSON text as this module writes it; any other text as it is."""
+    """The canonical form of a JSON text. Invalid JSON is returned unchanged."""
     data = text.encode()
     try:
         if not _DIFFERS.search(data):
@@ -97,7 +97,7 @@ _AS_SENT: Final = json.JSONDecoder(parse_int=orjson.Fragment, parse_float=orjson
 
 
 def _sent(document: str, keys: Sequence[str]) -> str:
-    """The value below these keys, which is there, with its numbers as they were sent."""
+    """The JSON text at this key path, which must exist, with its numbers exactly as sent."""
     value: Json = _AS_SENT.decode(document)
     for key in keys:
         assert isinstance(value, dict | list)

@@ -1,8 +1,7 @@
-"""The event time of each row: the value at the collection's time path, else the time of the log.
+"""Finds each row's event time: the value at the collection's time path, else the log time.
 
-A value's meaning depends on the value alone: typed times are taken as they are, texts and
-numbers are read by the collection's rules. Any other value, or a time out of range, counts as
-missing.
+The result depends only on the value. Typed times are used as they are; strings and numbers are
+parsed by the collection's rules. Any other value, or a time out of range, counts as missing.
 """
 
 from typing import Final

@@ -1,4 +1,4 @@
-"""Makes the row builder that a collection needs: with a transformation or without."""
+"""Creates the row builder for a collection, with or without a transformation."""
 
 from collections.abc import Iterable
 

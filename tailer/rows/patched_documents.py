@@ -1,8 +1,8 @@
-"""Makes the columns of documents that a leaf has merged from patches.
+"""Decodes the documents that a leaf has merged from patches.
 
 Only the tailer has a decoder, and a leaf does not import the tailer. So the program that starts the
-leaf passes this to it. A merged document gets the same columns and event time as if it had been
-sent whole. A leaf that splits a shard also learns here what decided the slot of each row.
+leaf injects this class. A merged document gets the same columns and event time as if it had been
+sent whole. A leaf that splits a shard also uses it to compute each row's routing value.
 """
 
 from collections.abc import Callable, Iterable
@@ -40,9 +40,9 @@ class MergedDocuments:
     def columns(
         self, documents: pa.Array, log_times_us: NDArray[np.int64]
     ) -> tuple[pa.Table, bool]:
-        """``_time`` and the columns of fields, one row per document, and whether some are missing.
+        """Returns ``_time`` and the field columns, and whether any value got no column.
 
-        A document that the decoder refuses has no columns.
+        The table has one row per document. A document that the decoder rejects has only nulls.
         """
         decoded = self._decoder.decode(documents)
         places = np.full(len(documents), -1)

@@ -1,4 +1,4 @@
-"""Reads the value at one path of each row: keys, values that decide the shard, and deletions.
+"""Reads the value at one path of each row, for keys, shard routing and deletion flags.
 
 The text depends on the document alone. Most texts come from the decoded columns. If a value is in
 no column of a simple type, it is read from the document itself: an object, a list, a fraction, or
@@ -23,7 +23,7 @@ _SIMPLE_TAGS: Final = ("string", "int", "bool")
 def key_texts(
     path: str, columns: pa.Table, docs: pa.Array, rules: Rules, engine: Engine
 ) -> pa.Array:
-    """A string as it is, any other value as JSON text; null where there is none, or JSON null."""
+    """The value at a path: strings unquoted, other values as JSON; null if absent or null."""
     texts = pa.nulls(len(docs), pa.string())
     for tag in _SIMPLE_TAGS:
         texts = pc.coalesce(texts, _column(columns, tag, path))
@@ -33,7 +33,7 @@ def key_texts(
 def json_texts(
     path: str, columns: pa.Table, docs: pa.Array, rules: Rules, engine: Engine
 ) -> pa.Array:
-    """Every value as JSON text, so that ``1`` and ``"1"`` differ; null as in :func:`key_texts`."""
+    """The value at a path as JSON text, so ``1`` and ``"1"`` differ; null if absent or null."""
     texts = _quoted(_column(columns, "string", path))
     for tag in _SIMPLE_TAGS[1:]:
         texts = pc.coalesce(texts, _column(columns, tag, path))
@@ -43,9 +43,9 @@ def json_texts(
 def deletes_key(
     path: str, columns: pa.Table, docs: pa.Array, overflow: bool, rules: Rules, engine: Engine
 ) -> pa.Array:
-    """True for documents whose flag at this path says that they delete their key.
+    """True for each document whose flag at this path marks it as a deletion of its key.
 
-    With ``overflow`` there may be values that have no column.
+    ``overflow`` means that the flag may have no column, so the documents are read as well.
     """
     if overflow:
         flags = json_texts(path, columns, docs, rules, engine)

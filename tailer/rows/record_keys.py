@@ -16,15 +16,16 @@ from tailer.rows.rules import Rules
 
 _JSON: Final = "try_cast(TRY(decode(v)) AS JSON)"
 _SIMPLE: Final = f"IF(json_type({_JSON}) = 'VARCHAR', {_JSON} ->> '$', TRY(decode(v)))"
-"""For keys that are no JSON object: a JSON string's content, else the text; null if not UTF-8."""
+"""SQL for a key that is not a JSON object: the unquoted string or raw text; null if not UTF-8."""
 _UNWRAPPED_TEXT: Final = rf"""CASE
     WHEN regexp_matches(TRY(decode(v)), '^[\x01-\x08]|\x00') THEN NULL
     WHEN json_exists({_JSON}, '/schema')
         AND json_type({_JSON}, '/payload') NOT IN ('OBJECT', 'NULL')
         THEN encode(({_JSON} -> '/payload')::VARCHAR)
     ELSE v END"""
-"""A single value without the schema around it. Null for binary that happens to be valid UTF-8, as
-small integers and keys of a schema registry are."""
+"""SQL that removes the schema wrapper from a scalar key. It returns null for binary keys that
+happen to be valid UTF-8, such as small integers and schema registry keys.
+"""
 
 
 def bare_keys(keys: pa.Array, engine: Engine) -> pa.Array:
@@ -62,7 +63,7 @@ def document_keys(path: str, keys: pa.Array, rules: Rules, engine: Engine) -> pa
 
 
 def with_bare_keys(columns: pa.Table, keys: pa.Array, engine: Engine) -> pa.Table:
-    """The columns of records, in which ``_key`` no longer has a connector's schema around it."""
+    """Returns the record columns with the connector's schema wrapper removed from ``_key``."""
     place = columns.column_names.index("string:_key")
     texts = pc.coalesce(bare_keys(keys, engine), columns.column(place).combine_chunks())
     return columns.set_column(place, "string:_key", texts)

@@ -1,4 +1,4 @@
-"""Sends rows to shards: finds the slot of each row, and the rows of each shard by their offsets.
+"""Routes rows to shards: computes the slot of each row, and groups the rows by shard.
 
 A row's slot is a function of the row and the collection's definition alone, so every tailer routes
 it to the same shard, in every version (I1).

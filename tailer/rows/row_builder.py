@@ -43,7 +43,7 @@ _NONE_QUARANTINED: Final = QUARANTINE_SCHEMA.empty_table()
 
 @dataclass(frozen=True, slots=True)
 class RowSpec:
-    """Which partition rows come from, and at which paths documents have key, time and the rest.
+    """The partition that rows come from, and the paths of key, time and other special fields.
 
     With a key, ``shard_by_path`` is not used: all versions of a key must be on one shard.
     """
@@ -64,7 +64,7 @@ class RowSpec:
 class Rows:
     """Rows and quarantined records of a range, ascending by offset, with their slots (int32).
 
-    ``first_seen``: the fields that are met for the first time.
+    ``first_seen`` has the fields that occur for the first time.
     """
 
     range: Range
@@ -87,7 +87,7 @@ class Builder(Protocol):
 
 
 class RowBuilder:
-    """Implements :class:`Builder`: decodes records as they are."""
+    """The :class:`Builder` for collections without a transformation."""
 
     def __init__(self, spec: RowSpec, settings: TailerSettings, decoder: JsonDecoder) -> None:
         self._spec = spec
@@ -149,7 +149,7 @@ class RowBuilder:
         if len(decoded.kept) < len(docs):
             docs = docs.take(pa.array(decoded.kept))
         docs = docs.cast(pa.string())
-        # A leaf makes the columns of documents that are merged, and has their texts only.
+        # With patches, the leaf decodes the merged document from its text, without declared types.
         if raw.types is not None and not self._spec.merge:
             decoded = with_sent_types(decoded, docs, raw.types, self._engine)
         if raw.columns is not None:
@@ -159,7 +159,7 @@ class RowBuilder:
     def _table(
         self, raw: RawBatch, decoded: Decoded, docs: pa.Array
     ) -> tuple[pa.Table, pa.Array | None]:
-        """The rows without keys, and their ``shard_by`` values."""
+        """Builds the rows without their key columns, and returns their ``shard_by`` values too."""
         spec, columns = self._spec, decoded.batch
         offsets, log_times = raw.offsets[decoded.kept], raw.log_times_us[decoded.kept]
         times = event_times(columns, spec.time_path, log_times, self._rules, self._engine)
@@ -242,7 +242,7 @@ class RowBuilder:
         return value or b""
 
     def _first_seen(self, raw: RawBatch, decoded: Decoded, table: pa.Table) -> dict[str, FirstSeen]:
-        """The new fields, but for those of documents that are refused."""
+        """The fields seen for the first time, except those in quarantined documents."""
         if not decoded.first_seen:
             return {}
         rows = np.asarray([one.row for one in decoded.first_seen], dtype=np.int64)
@@ -281,7 +281,7 @@ class RowBuilder:
 
 
 def _beside(decoded: Decoded, columns: pa.Table) -> pa.Table:
-    """The decoded columns, and those of keys and headers, whose names no field can have."""
+    """Appends the columns of record keys and headers, whose names can't collide with fields."""
     own = columns.take(pa.array(decoded.kept))
     names = [*decoded.batch.column_names, *own.column_names]
     return pa.table([*decoded.batch.columns, *own.columns], names=names)

@@ -1,9 +1,9 @@
-"""All versions of the rules that say where a document lives: its key, slot, time and deletion.
+"""All versions of the rules that derive a document's key, slot, time and deletion flag.
 
-A collection names its version (:attr:`alder.catalog.model.Collection.rules`). Whoever makes rows
-reads these values by the rules given here, so that every process gives a document the same place.
-A change of what they return needs a new version: earlier documents would not be found under the key
-that they would have now.
+Each collection stores its rules version (:attr:`alder.catalog.model.Collection.rules`). All code
+that builds rows uses these rules, so every process routes a document to the same shard. Any change
+in their results needs a new version; otherwise existing documents would no longer be found under
+their key.
 """
 
 from collections.abc import Callable, Sequence
@@ -21,20 +21,20 @@ from tailer.rows.equal_values import nested_alike, text_at, value_at
 from tailer.rows.text_times import times_in_texts
 
 Read = Callable[[Sequence[str], pa.Array, Engine], pa.Array]
-"""Reads the value below some keys of JSON documents; null where there is none."""
+"""Reads the value at a key path from JSON documents; null where it is absent."""
 
 
 @dataclass(frozen=True, slots=True)
 class Rules:
     """One version of the rules.
 
-    ``text_at`` gives strings as they are and all else as JSON text, ``value_at`` all as JSON text:
-    documents with equal texts share a key, or a slot. ``same_keys`` makes equal what is one key.
-
-    ``text_times`` and ``text_versions`` are what texts say as event time and as version (int64),
-    ``number_times`` what numbers say as event time. ``deleting``: the JSON texts, in small letters,
-    that delete a document's key. ``meanings``: values of a database become what their schema says.
-    ``strict_record_keys``: a tombstone of Kafka names a document's key, or goes to quarantine.
+    ``text_at`` returns strings unquoted and other values as JSON text; ``value_at`` returns all
+    values as JSON text. Documents with equal texts share a key or a slot. ``same_keys`` normalises
+    keys. ``text_times`` and ``text_versions`` parse strings as event times and as versions (int64),
+    and ``number_times`` parses numbers as event times. ``deleting``: the lowercase JSON texts that
+    mark a deletion. ``meanings``: Debezium values are converted to the logical types of their
+    schema. ``strict_record_keys``: a Kafka tombstone that does not name a document's key goes to
+    quarantine.
     """
 
     text_at: Read
@@ -49,15 +49,15 @@ class Rules:
 
 
 def rules_of(version: int, envelope: str = "") -> Rules:
-    """The rules of a version, for records in such an envelope.
+    """The rules with this version number, adapted to the envelope format if there is one.
 
-    Raises AlderError(UNSUPPORTED) for a version that only a later program knows.
+    Raises AlderError(UNSUPPORTED) for a version from a newer release.
     """
     if not 0 <= version < len(_VERSIONS):
         raise AlderError(
             Reason.UNSUPPORTED,
-            f"the collection was made by a newer version of Alder (its rules are {version}, and "
-            f"this one knows those up to {len(_VERSIONS) - 1}); run the newer one here as well",
+            f"the collection was created by a newer version of Alder (rules version {version}; "
+            f"this node supports up to {len(_VERSIONS) - 1}); upgrade this node",
         )
     rules = _VERSIONS[version]
     return replace(rules, number_times=database_times) if envelope and rules.meanings else rules

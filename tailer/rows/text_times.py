@@ -1,11 +1,11 @@
-"""Reads times in texts: ISO 8601 in its usual forms, those of mail and HTTP, and epochs.
+"""Parses times from strings: common ISO 8601 forms, mail and HTTP dates, and epoch numbers.
 
-Without a zone they are UTC. What a text means depends on the text alone. A date in which the order
-of day and month is a guess (``05/06/2024``), and one with two digits for its year, are no times.
+A time without a zone is UTC. The result depends only on the string. Dates with an ambiguous order
+of day and month (``05/06/2024``) are not parsed, nor are numeric dates with two-digit years.
 
-Most texts have the one form that the engine reads. For the others it is looked at one text of each
-*shape* only: texts of a shape have digits, letters and signs at the same places, so what is found
-in one of them is at the same place in all.
+Most strings have the one form that DuckDB parses. The others are grouped by *shape*: strings of one
+shape have digits, letters and punctuation at the same positions. So matching one string of a shape
+locates the fields in all of them.
 """
 
 import re
@@ -23,7 +23,7 @@ from tailer.rows.epochs import epoch_times
 _CAST: Final = "epoch_us(try_cast(v AS TIMESTAMPTZ))"
 _LENGTH_MAX: Final = 80
 _Bytes = NDArray[np.uint8]
-"""A table of characters: texts of one length, a row each."""
+"""A matrix of characters with one row per string; all strings have the same length."""
 _DAY: Final = r"(?P<day>\d\d?)"
 _MONTH: Final = r"(?P<month>[A-Za-z]{3})"
 _CLOCK: Final = r"(?P<hour>\d\d?):(?P<minute>\d\d)(?::(?P<second>\d\d(?:\.\d+)?))?"
@@ -33,10 +33,10 @@ _FORMS: Final = tuple(
     map(
         re.compile,
         (
-            # As epochs these would lie in 1970, and after the year 2286.
+            # As epoch numbers, these would be in 1970 or after the year 2286.
             r"(?P<year>\d{4})(?P<month>\d\d)(?P<day>\d\d)"
             r"((?P<hour>\d\d)(?P<minute>\d\d)(?P<second>\d\d))?",
-            # ISO 8601, with and without its signs, and what programs add to it.
+            # ISO 8601, with and without separators, and with common suffixes.
             r"(?P<year>\d{4})([-/]?)(?P<month>\d\d)(\2(?P<day>\d\d)"
             r"([T ](?P<hour>\d\d)(:?(?P<minute>\d\d)(:?(?P<second>\d\d)([.,](?P<fraction>\d+))?)?)?"
             r"( ?(?P<zone>Z|[+-]\d\d(:?\d\d)?)( UTC)?(\[[^]]*\])?)?)?)?",
@@ -71,13 +71,13 @@ _SHAPE: Final = np.arange(256, dtype=np.uint8)
 _SHAPE[ord("1") : ord("9") + 1] = ord("0")
 _SHAPE[ord("a") : ord("z") + 1] = ord("a")
 _SHAPE[ord("A") : ord("Z") + 1] = ord("a")
-# These two are signs as well.
+# T and Z are also separators in ISO 8601, so they keep their identity.
 _SHAPE[[ord("T"), ord("Z")]] = ord("T"), ord("Z")
 
 
 def times_in_texts(texts: pa.Array, engine: Engine, *, with_epochs: bool = True) -> pa.Array:
-    """Microseconds since 1970 UTC (int64) of texts that spell a time or an epoch, else null."""
-    # The engine takes long to refuse a text, so it is asked only about those that it may read.
+    """Parses strings as times or epochs, in microseconds since 1970 UTC; null if neither."""
+    # DuckDB is slow to reject a string, so it gets only strings that it is likely to parse.
     data = texts.cast(pa.binary())
     begins_as_date = pc.equal(pc.binary_slice(data, 4, 5), b"-")
     has_comma = pc.equal(pc.binary_slice(data, 19, 20), b",")
@@ -125,7 +125,7 @@ def _rows_by_shape(texts: pa.Array) -> list[NDArray[np.int64]]:
 
 
 def _iso(texts: pa.Array, found: re.Match[str]) -> pa.Array:
-    """Texts of one shape as the engine reads them; ``found`` is what is where in the first."""
+    """Rewrites strings of one shape as ISO 8601. ``found`` is the match of the first string."""
     length = len(found.string)
     data = np.frombuffer(texts.buffers()[2], np.uint8)[: length * len(texts)]
     table = data.reshape(-1, length)
@@ -161,7 +161,7 @@ def _repeated(text: str, count: int) -> _Bytes:
 
 
 def _named(names: _Bytes, meanings: Mapping[str, str]) -> _Bytes:
-    """What names mean, in any case; question marks, which are no part of a time, for others."""
+    """Looks up names case-insensitively. Unknown names become question marks, which don't parse."""
     known = sorted((_code(name), text) for name, text in meanings.items())
     codes = np.array([code for code, _ in known])
     table = np.array([list(text.encode()) for _, text in known], np.uint8)
@@ -178,14 +178,14 @@ def _code(name: str) -> int:
 
 
 def _texts(table: _Bytes) -> pa.Array:
-    """One text per row."""
+    """Converts a character matrix to a string array with one string per row."""
     count, width = table.shape
     offsets = np.arange(count + 1, dtype=np.int32) * width
     return pa.StringArray.from_buffers(count, pa.py_buffer(offsets), pa.py_buffer(table))
 
 
 def _epochs(texts: pa.Array) -> tuple[NDArray[np.int64], NDArray[np.bool_]]:
-    """Numbers of one shape by their magnitude; integers of 64 bits lose no digit."""
+    """Parses epoch numbers of one shape. 64-bit integers lose no digits."""
     sample: str = texts[0].as_py()
     is_integer = sample.lstrip("+-").isdigit() and len(sample) <= 19
     plain = pc.ascii_ltrim(texts, "+")

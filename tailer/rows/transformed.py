@@ -33,7 +33,7 @@ class TransformingBuilder:
         then: Builder,
         numbered: bool = False,
     ) -> None:
-        """``numbered``: records may become several documents."""
+        """``numbered``: a record may become several documents, so rows get an ordinal."""
         self._origin = source, partition
         self._transformation = transformation
         self._settings = settings
@@ -111,7 +111,7 @@ class TransformingBuilder:
         )
 
     def _finished(self, rows: Rows, raw: RawBatch, good: NDArray[np.int64]) -> Rows:
-        """Quarantines whole records if a document was refused; numbers the documents of others."""
+        """Quarantines each record with a rejected document, and numbers the other documents."""
         rows = self._with_whole_records(rows, raw, good)
         if not self._numbered:
             return rows

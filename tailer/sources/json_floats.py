@@ -4,7 +4,7 @@ import math
 
 
 def with_floats_named(value: object) -> object:
-    """Replaces such floats, at any depth, by the texts NaN, Infinity and -Infinity."""
+    """Replaces non-finite floats, at any depth, by the strings NaN, Infinity and -Infinity."""
     if isinstance(value, dict):
         return {key: with_floats_named(inner) for key, inner in value.items()}
     if isinstance(value, list):

@@ -35,7 +35,7 @@ READ_TIMEOUT_S: Final = 10.0
 
 
 class LogSource:
-    """One partition of a topic."""
+    """Reads one partition of a collection's topic in the log."""
 
     finite = False
 
@@ -64,7 +64,7 @@ class LogSource:
         """Where the last batch ended, and its generation."""
 
     async def read(self, offset: int, wait_ms: int, leader_epoch: int = -1) -> RawBatch:
-        """The next records from ``offset`` on; the log answers as soon as there is one."""
+        """The next records from ``offset`` on. The log responds as soon as it has one."""
         if leader_epoch <= 0:
             leader_epoch = self._last[1] if self._last[0] == offset else -1
         request = log_pb2.ReadRequest(
@@ -86,7 +86,8 @@ class LogSource:
                     return _lost(offset, begin, error.message)
                 return self._expired(offset, begin)
             if state_of(error) == State.WENT_BACK:
-                # Unlike a topic that was replaced, this can be mended: the read is to be repeated.
+                # Unlike a replaced topic, a rolled-back log can be repaired, so the read is
+                # retried.
                 raise AlderError(Reason.CONFLICT, error.message) from error
             raise
         # Read the field only once: a message copies its records at each access.
@@ -104,7 +105,7 @@ class LogSource:
         return batch
 
     def close(self) -> None:
-        """Nothing to release."""
+        """Does nothing, because this source holds no resources."""
 
     def _expired(self, offset: int, begin: int) -> RawBatch:
         removed = f"offsets {offset} to {begin - 1} were removed from the log before they were read"
@@ -121,7 +122,7 @@ class LogSource:
 
 
 def to_batch(offset: int, response: ReadFields, limits: ReadLimits) -> RawBatch:
-    """The records of an answer to a read from ``offset``."""
+    """Converts the log's response to a read from ``offset`` into a batch."""
     table = from_bytes(response.records).slice(0, limits.rows_max)
     values, keys = (_whole(table.column(name)) for name in (VALUE, KEY))
     types = _whole(table.column(TYPES.name)) if TYPES.name in table.column_names else None
@@ -165,5 +166,5 @@ def _whole(column: pa.ChunkedArray) -> pa.Array:
 
 
 def _lost(offset: int, end: int, reason: str) -> RawBatch:
-    """The entry has the last offset, because the shard that gets it may be past the first."""
+    """A loss whose quarantine entry has the last offset: its shard may be past the first."""
     return replace(loss(end - 1, end, reason), begin=offset)

@@ -1,8 +1,8 @@
 """What a source returns: consecutive records of one partition. Lost records are always reported.
 
-The invariant: a batch covers ``[begin, end)`` whole. Every offset in it is a record in ``offsets``,
-a refused record in ``quarantined``, or one that does not exist in the source (a blank line, an
-offset that the log has truncated).
+Invariant: a batch covers all of ``[begin, end)``. Every offset in it is a record in ``offsets``, a
+rejected record in ``quarantined``, or absent from the source (a blank line, or an offset that the
+log has removed).
 """
 
 from dataclasses import dataclass, replace
@@ -28,7 +28,7 @@ class Range:
 
 @dataclass(frozen=True, slots=True)
 class Quarantined:
-    """A record that can't become a row. ``value`` may be its beginning only."""
+    """A record that can't become a row. ``value`` may be only a prefix of the record."""
 
     offset: int
     reason: str
@@ -46,14 +46,13 @@ class RawBatch:
     one.
     ``columns`` has the keys and headers of records as physical columns
     (:data:`alder.catalog.paths.RECORD_FIELDS`), one row per record.
-    ``schemas`` (string) are what Kafka Connect says of the values of records that are no JSON in
-    the source, null where nothing is said; None where that is so for all.
-    ``types`` (string) are the types that JSON texts lack (:mod:`alder.contract.sent_types`), null
-    where there are none; None where that is so for all.
+    ``schemas`` (string) has the Kafka Connect schema of records that are not JSON in the source.
+    ``types`` (string) has the types that the client declared (:mod:`alder.contract.sent_types`). In
+    both, a record without one has null, and the field is None if no record has one.
     ``source_end`` is the end of the partition as far as the source knows it; -1 if it does not.
     ``leader_epoch`` is Kafka's leader epoch of the last record before ``end``; -1 if it is not
     known, or the source has none.
-    ``waited_s``: at least so long after the read began, the partition still ended at ``begin``.
+    ``waited_s``: the partition still ended at ``begin`` this long after the read started.
     ``is_loss``: the log or topic once had records in this range and no longer has them.
     """
 
@@ -73,7 +72,7 @@ class RawBatch:
     is_loss: bool = False
 
     def where(self, mask: NDArray[np.bool_]) -> "RawBatch":
-        """Only the records for which the mask is true. Range and quarantined records stay."""
+        """Keeps the records for which the mask is true. The range and ``quarantined`` stay."""
         flags = pa.array(mask)
         return replace(
             self,
@@ -111,7 +110,7 @@ class PartitionSource(Protocol):
 
     @property
     def finite(self) -> bool:
-        """True if an empty batch means the end, for ever."""
+        """True if the partition never grows, so that an empty batch means its end."""
         ...
 
     async def read(self, offset: int, wait_ms: int, leader_epoch: int = -1) -> RawBatch:
@@ -129,7 +128,7 @@ class PartitionSource(Protocol):
 
 
 def empty_batch(offset: int, source_end: int = -1) -> RawBatch:
-    """No records yet at this offset."""
+    """A batch that says that there are no records at this offset yet."""
     return RawBatch(offset, offset, _NO_RECORDS, _NO_NUMBERS, _NO_NUMBERS, source_end=source_end)
 
 
@@ -150,7 +149,7 @@ def loss(offset: int, end: int, reason: str) -> RawBatch:
 
 
 def oversize_reason(size_bytes: int, size_bytes_max: int) -> str:
-    """Why a record above the limit on documents is in quarantine."""
+    """The quarantine reason for a record that exceeds the size limit."""
     return (
         f"record of {size_bytes} bytes exceeds the limit of {size_bytes_max} bytes; "
         "only its beginning is kept"

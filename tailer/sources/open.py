@@ -72,7 +72,7 @@ def _opened(
             partition.name, partition.identity, limits, executor, options, partition.rules
         )
     if source.is_topic:
-        # A queue can't be made smaller later, so its size is for the case that all are busy.
+        # The queue can't shrink later, so size it for the case that all partitions are busy.
         queue_bytes = settings.log_read_bytes(len(source.partitions))
         url = TopicUrl.parse(source.url)
         return KafkaSource(

@@ -1,1 +1,1 @@
-"""JSON texts become typed columns."""
+"""Decodes JSON documents into typed columns."""

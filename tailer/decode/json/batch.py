@@ -1,10 +1,10 @@
-"""One round of decoding: some thousand documents, from bytes to columns.
+"""Decodes one batch of a few thousand JSON documents from bytes to columns.
 
-Rows that are too long or not UTF-8 are refused first. Then rows of known shapes are decoded. The
-others are checked for their depth and number of keys, and take the vectorised path. It leaves over
-the rows with rare or new keys, which take the strict path, one by one. The strict path also learns
-new keys, so after some rows the vectorised path is tried again on the rest. Rows take the strict
-path in their own order, so it depends on the input alone which fields get a column first.
+Rows that are too long or not UTF-8 are rejected first. Rows with a known shape are decoded next.
+The remaining rows are checked for depth and number of keys, and take the vectorised path. Rows with
+rare or new keys fall back to the strict path, which parses them one by one. The strict path learns
+new keys, so after some rows the vectorised path is retried on the rest. The strict path keeps the
+input order, so only the input determines which fields get a column first.
 """
 
 from bisect import bisect_left
@@ -41,10 +41,10 @@ from tailer.decode.json.typed_columns import type_cells
 from tailer.decode.model import DecodeLimits, Mask, NewPath, RowIndices
 from tailer.decode.parts import NOTHING, Part, interleave
 
-# Rows that the strict path learns from before the vectorised one is tried again on the rest.
+# How many rows the strict path parses before the vectorised path is retried on the rest.
 _LEARN_ROWS: Final = 128
 _LEARN_TRIES: Final = 4
-# Below this many cells, typing a column alone costs more than typing it with others.
+# A column with fewer cells is cheaper to type together with other columns.
 _SPARSE_CELLS: Final = 1_024
 
 UNCLOSED_REASON: Final = "not valid JSON: a string has no closing quote"
@@ -52,10 +52,11 @@ UNCLOSED_REASON: Final = "not valid JSON: a string has no closing quote"
 
 @dataclass(frozen=True, slots=True)
 class RoundResult:
-    """``part`` has the accepted rows, ``reasons`` says for each other row why it was refused.
+    """The result of decoding one batch.
 
-    ``strict_count`` is the number of rows that took the strict path. ``first_seen`` has the paths
-    that were met for the first time.
+    ``part`` has the accepted rows, and ``reasons`` has the reason for each rejected row.
+    ``strict_count`` is the number of rows that took the strict path. ``first_seen`` lists the paths
+    that occurred for the first time.
     """
 
     part: Part
@@ -81,12 +82,12 @@ class _Texts:
     plain: Mask
 
     def at(self, rows: RowIndices) -> pa.Array:
-        """The marked texts of rows (ascending)."""
+        """The marked texts of the given rows, which must be in ascending order."""
         return self.marked if len(rows) == len(self.keys) else self.marked.take(pa.array(rows))
 
 
 class Round:
-    """Decodes one batch after the other, and remembers the keys and shapes that it has met."""
+    """Decodes batches one at a time, and remembers the keys and shapes that it has seen."""
 
     def __init__(self, limits: DecodeLimits, structure: Structure, fast_rows_min: int) -> None:
         self._limits = limits
@@ -94,8 +95,8 @@ class Round:
         self._structure = structure
         self._parser = StrictParser(limits)
         self._engine = Engine()
-        # Matching rows one by one pays for longer than parsing them does. Measured for 400 events
-        # of many shapes: 8 ms, against 17 as a batch, which leaves rare shapes to the parser.
+        # Matching row by row stays competitive for larger batches than parsing row by row. For 400
+        # events of many shapes it takes 8 ms, and batch matching takes 17 ms.
         self._shapes = Shapes(structure, self._engine, self._fast_rows_min * 3 // 2)
 
     def decode(self, values: pa.Array) -> RoundResult:
@@ -141,7 +142,7 @@ class Round:
         return Part(readable[part.rows], part.columns)
 
     def _prepare(self, values: pa.Array) -> tuple[_Texts, dict[int, str]]:
-        """Checks the raw bytes. Returns the texts, and the reasons for rows refused already."""
+        """Checks the raw bytes. Returns the prepared texts, and the reasons for rejected rows."""
         data, offsets = text_buffer(values)
         first, stuck = skip_space(data, offsets[:-1])
         fast = ~(stuck | (data[first] != ord("{")))
@@ -228,10 +229,10 @@ class Round:
         refused: dict[int, str],
         first_seen: list[NewPath],
     ) -> Part:
-        """Columns for the valid rows; the others go to ``refused``.
+        """Parses rows one by one and returns their columns; invalid rows go to ``refused``.
 
-        Adds paths to ``first_seen``. None is met on another path first: that would need it to be in
-        the plan or in a known shape.
+        New paths are added to ``first_seen``. Only the strict path can find a new path, because the
+        other ways of decoding handle only paths in the plan or in a known shape.
         """
         found = _Cells({})
         good: list[int] = []
@@ -250,7 +251,7 @@ class Round:
         return self._columns_of(np.asarray(good, dtype=np.int64), found, refused)
 
     def _walk(self, parent: Node, members: Members, place: int, found: "_Cells") -> set[str]:
-        """Adds the cells of an object; returns the paths that are met for the first time."""
+        """Adds an object's cells to ``found``, and returns the paths seen for the first time."""
         new: set[str] = set()
         for key, value in members:
             node = self._structure.child(parent, key)
@@ -268,7 +269,7 @@ class Round:
         return new
 
     def _columns_of(self, rows: RowIndices, found: "_Cells", refused: dict[int, str]) -> Part:
-        """Type the cells of all paths at once; halve the rows where DuckDB fails."""
+        """Types the cells of all paths at once. If DuckDB fails, bisects to find the bad row."""
         try:
             return Part(rows, found.columns(len(rows), self._engine))
         except duckdb.Error as error:
@@ -307,7 +308,7 @@ class _Cells:
         return before, after
 
     def columns(self, row_count: int, engine: Engine) -> dict[str, pa.Array]:
-        """Columns by physical name. Raises duckdb.Error."""
+        """Typed columns by physical name. Raises duckdb.Error."""
         cells = LongCells()
         for node, (places, texts) in self.by_node.items():
             if places:

@@ -37,9 +37,10 @@ class LongCells:
     def columns(
         self, row_count: int, engine: Engine, *, null_marks: bool
     ) -> tuple[dict[str, pa.Array], Mask | None]:
-        """Columns of ``row_count`` rows by physical name, and the rows with a cell that is no JSON.
+        """Returns columns by physical name, and a mask of the rows with an invalid JSON cell.
 
-        The latter is None if there are none. Raises duckdb.Error.
+        Each column has ``row_count`` rows. The mask is None if all cells are valid. Raises
+        duckdb.Error.
         """
         if not self.nodes:
             return {}, None

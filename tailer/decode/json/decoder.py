@@ -2,15 +2,15 @@
 
 There are three ways to decode a row, and all give the same result:
 
-- A row with the same text between its values as earlier rows is cut by this shape
+- A row whose text between the values matches a known shape is sliced without parsing
   (``shape_matcher``).
 - Most other rows take the vectorised path (``extract``).
 - A row in which that path does not find every key takes the strict path, which parses one row at a
   time in Python (``strict_parser``).
 
-The invariant: the columns and types of a row, and whether it is refused, depend on its bytes and
-the limits alone, never on the rest of its batch. There is one exception: if there are more paths
-than the limit allows, those that this decoder met first have columns.
+Invariant: a row's columns and types, and whether it is rejected, depend only on its bytes and the
+limits, never on the rest of its batch. There is one exception: if there are more paths than the
+limit allows, the paths that this decoder saw first get the columns.
 """
 
 from collections.abc import Iterable, Iterator
@@ -25,12 +25,12 @@ from tailer.decode.json.key_tree import Structure
 from tailer.decode.model import Decoded, DecodeLimits, NewPath, rejected_rows
 from tailer.decode.parts import Part, join_parts
 
-# One round of work: small enough to bound memory, and so large that the fixed cost of a DuckDB
-# statement hardly matters.
+# The size of one round: small enough to bound memory, and large enough to amortise the fixed cost
+# of a DuckDB statement.
 _ROUND_BYTES_MAX: Final = 16 * 1024 * 1024
 _ROUND_ROWS_MAX: Final = 32_768
 _ROUND_ROWS_MIN: Final = 1_024
-# Fewer rows are parsed strictly in less time than the vectorised path takes. Measured per row: 0.08
+# For fewer rows, the strict parser is faster than the vectorised path. Measured per row: 0.08
 # against 0.13 ms for 150 rows, 0.06 against 0.05 ms for 600.
 _FAST_ROWS_MIN: Final = 384
 
@@ -38,9 +38,9 @@ _FAST_ROWS_MIN: Final = 384
 class JsonDecoder:
     """Decodes the documents of one collection from one partition, in order.
 
-    ``known_paths`` are dotted paths that have columns already, so that a decoder that replaces
-    another one makes columns for the same fields. Fewer than ``fast_rows_min`` rows at once are
-    parsed one by one. Not for use from two threads at once.
+    ``known_paths`` are dotted paths that already have columns, so that a replacement decoder
+    creates columns for the same fields. Batches of fewer than ``fast_rows_min`` rows are parsed row
+    by row. Not thread-safe.
     """
 
     def __init__(
@@ -55,7 +55,7 @@ class JsonDecoder:
         self._round_rows = _ROUND_ROWS_MIN
 
     def decode(self, values: pa.Array | pa.ChunkedArray) -> Decoded:
-        """Decode a column of binary or string, one JSON document a row.
+        """Decodes a binary or string column with one JSON document per row.
 
         Never raises for a bad document: it is in ``rejected``. Raises TypeError for a column of
         another type.
@@ -81,7 +81,7 @@ class JsonDecoder:
         return Decoded(table, kept, rejected_rows(reasons), overflow, tuple(first_seen))
 
     def _pieces(self, chunks: list[pa.Array]) -> Iterator[pa.Array]:
-        """Slices of the chunks, as many rows each as one round takes."""
+        """Slices the chunks into pieces that each fit into one round."""
         for chunk in chunks:
             start = 0
             while start < len(chunk):

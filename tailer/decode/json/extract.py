@@ -1,10 +1,10 @@
 """The vectorised path: one DuckDB statement extracts all common paths of a batch of documents.
 
-DuckDB's ``from_json`` returns a value of type JSON as its own text, so no value is converted. But
-it silently drops keys that it was not asked for. Therefore the keys found in each row are counted,
-and a row is accepted only if it has as many keys in its text. Each key found is one key of the
-document, so the count is never too high. If it is equal, no key was dropped, hidden by a duplicate
-or misread.
+DuckDB's ``from_json`` returns a value of type JSON as its original text, so no value is converted.
+But it silently drops keys that are not in the requested structure. Therefore a row is accepted only
+if the number of keys extracted equals the number of keys in its text. Each extracted key is one key
+of the document, so the count is never too high. If the counts are equal, no key was dropped, hidden
+by a duplicate or misread.
 
 A path that had almost only strings so far is read as VARCHAR, which is faster because nothing has
 to be quoted and unquoted. But VARCHAR turns other values into strings, too. To notice that, quotes
@@ -84,7 +84,7 @@ def extract(documents: pa.Array, plan: Plan, engine: Engine, *, plain: bool) -> 
 
 
 class _Batch:
-    """Gathers cells and counts keys and quotes for one set of objects.
+    """Collects cells and counts keys and quotes for one set of JSON objects.
 
     ``own_keys`` counts the keys that the plan names. Their quotes are not counted in ``quotes``.
     """
@@ -107,7 +107,7 @@ class _Batch:
         self.keys += self.own_keys
 
     def _add_struct(self, level: dict[str, Slot], struct: pa.Array) -> Mask:
-        """Add an object's members; returns the rows in which it has any."""
+        """Adds the members of an object column; returns the rows that have at least one member."""
         any_present = np.zeros(len(self.keys), dtype=np.bool_)
         for slot, column in zip(level.values(), struct.flatten(), strict=True):
             if slot.inner:
@@ -162,8 +162,9 @@ class _Batch:
             self.keys[rows] += count_keys(data, offsets)
 
     def _add_objects(self, plan: Plan, cells: pa.Array) -> int:
-        """Extract again from the cells that are objects, at a path that holds other values too;
-        returns how many there are.
+        """Extracts the members of those cells that are objects, and returns their number.
+
+        This is for a path that holds both objects and other values.
         """
         objects = pc.starts_with(cells, "{").fill_null(False)
         rows = np.flatnonzero(objects.to_numpy(zero_copy_only=False))
@@ -180,8 +181,9 @@ class _Batch:
 
 
 def text_buffer(texts: pa.Array) -> tuple[npt.NDArray[np.uint8], npt.NDArray[np.int64]]:
-    """The bytes of a string or binary column without nulls, padded for the scanner, and the offsets
-    (int64, one more than rows) of its rows in them.
+    """Returns the bytes of a string or binary column without nulls, and its row offsets.
+
+    The bytes are padded for the scanner. There is one more offset (int64) than rows.
     """
     buffers = texts.buffers()
     wide = pa.types.is_large_string(texts.type) or pa.types.is_large_binary(texts.type)

@@ -1,9 +1,9 @@
-"""What a decoder knows about the documents of its collection: a tree of keys.
+"""The tree of JSON keys that a decoder has seen in the documents of its collection.
 
-The tree holds two things. *Fields* are the paths that have columns. Paths become fields in the
-order in which they are met, up to a limit, and stay fields. *Heat* is how often each path was met
-lately. DuckDB extracts the hot paths (the plan); a row with any other key takes the slower strict
-path. Both ways give the same columns, so heat changes the speed, never the result.
+The tree tracks two things. *Fields* are the paths that have columns. Paths become fields in the
+order in which they are first seen, up to a limit, and stay fields. *Heat* is how often a path
+occurred recently. DuckDB extracts the hot paths (the plan); a row with any other key takes the
+slower strict path. Both give the same columns, so heat affects only the speed.
 """
 
 from collections.abc import Iterable, Iterator
@@ -12,8 +12,8 @@ from typing import Final
 
 from alder.catalog import paths
 
-# The share of rows above which a path becomes hot, and below which it is hot no more. A path in the
-# plan costs every row some nanoseconds, a row with a path outside the plan about ten microseconds.
+# The share of rows above which a path becomes hot, and below which it becomes cold again. A path in
+# the plan costs a few nanoseconds per row; a row with another path costs about 10 microseconds.
 _HOT_SHARE: Final = 0.004
 _COLD_SHARE: Final = 0.001
 # Above this share of strings a path is read as text; a row with another value there is read twice.
@@ -24,12 +24,11 @@ _LAYERS_MAX: Final = 4
 
 
 class Node:
-    """A key at its place in documents.
+    """One JSON key at one path in the documents.
 
-    ``field`` says that its path has a column, ``seen`` that this decoder has met it.
-
-    ``atoms`` counts its recent values, but not objects with members. ``strings`` counts the strings
-    among them, and ``textual`` says that nearly all are strings.
+    ``field``: the path has a column. ``seen``: this decoder has seen the path. ``atoms`` counts its
+    recent values, except for non-empty objects. ``strings`` counts the strings among these values,
+    and ``textual`` is true if nearly all of them are strings.
     """
 
     __slots__ = (
@@ -60,7 +59,7 @@ class Node:
         self.plan: Plan | None = None
 
     def walk(self) -> Iterator["Node"]:
-        """This node and all below."""
+        """Yields this node and all its descendants."""
         yield self
         for child in self.children.values():
             yield from child.walk()
@@ -68,7 +67,7 @@ class Node:
 
 @dataclass(frozen=True, slots=True)
 class Slot:
-    """A place in a structure: JSON text if ``inner`` is empty, else an object of further slots."""
+    """A member of a ``from_json`` structure: JSON text, or an object if ``inner`` has slots."""
 
     node: Node
     inner: "dict[str, Slot]"
@@ -76,13 +75,13 @@ class Slot:
 
 @dataclass(frozen=True, slots=True)
 class Plan:
-    """Structures to extract from the objects at one node; together they hold each hot path once."""
+    """The ``from_json`` structures for one node's objects; each hot path is in exactly one."""
 
     layers: list[dict[str, Slot]]
 
 
 class Structure:
-    """The tree of one decoder."""
+    """The key tree of one decoder, with its limit on the number of fields."""
 
     def __init__(self, fields_max: int, known_paths: Iterable[str]) -> None:
         self.root = Node("", "")
@@ -98,7 +97,7 @@ class Structure:
                 self.admit(node)
 
     def child(self, parent: Node, key: str) -> Node | None:
-        """The node of a key, made if it is new; None, and an overflow, if the tree is full."""
+        """Returns or creates the node of a key. If the tree is full, sets ``overflow`` instead."""
         node = parent.children.get(key)
         if node is None:
             if self._fields >= self._fields_max:
@@ -109,7 +108,7 @@ class Structure:
         return node
 
     def admit(self, node: Node) -> bool:
-        """Gives the values at a node a column; False, and an overflow, if the tree is full."""
+        """Gives a node a column. If the tree is full, sets ``overflow`` and returns False."""
         if not node.field:
             if self._fields >= self._fields_max:
                 self.overflow = True
@@ -119,7 +118,7 @@ class Structure:
         return True
 
     def observe(self, row_count: int) -> None:
-        """After ``row_count`` more rows: choose the hot paths again, and plan if they changed."""
+        """Counts ``row_count`` more rows, and rebuilds the plan if the hot paths changed."""
         self._rows += row_count
         changed = _heat(self.root, self._rows)
         if self._rows > _WINDOW_ROWS:
@@ -161,7 +160,7 @@ def _hot_chains(top: Node) -> Iterator[list[Node]]:
 
 
 def _insert(layer: dict[str, Slot], chain: list[Node]) -> bool:
-    """Add a path to a structure; False, and nothing added, if a key collides with another."""
+    """Adds a path to a structure. Returns False, and adds nothing, if two keys collide."""
     level = layer
     for node in chain:
         slot = level.get(node.key.casefold())
@@ -177,7 +176,7 @@ def _insert(layer: dict[str, Slot], chain: list[Node]) -> bool:
 
 
 def _extractable(key: str) -> bool:
-    """DuckDB refuses an empty key in a structure and cuts one at NUL."""
+    """DuckDB rejects an empty key in a structure, and truncates a key at NUL."""
     return bool(key) and "\0" not in key
 
 

@@ -21,7 +21,7 @@ Positions = npt.NDArray[np.int64]
 # Longer runs of whitespace between tokens are left to the strict parser, so that no input makes the
 # vectorised skipping quadratic.
 _SPACE_RUN_MAX: Final = 64
-# Room behind the last byte, so that looking some bytes ahead needs no bounds check.
+# Zero bytes after the last byte, so that looking ahead needs no bounds check.
 PADDING: Final = 32
 
 _QUOTE, _BACKSLASH, _COLON, _COMMA, _DELETE = 34, 92, 58, 44, 127
@@ -33,9 +33,11 @@ NULL_MARK: Final = b'"\x7f\x7f"'
 
 @dataclass(frozen=True, slots=True)
 class Scan:
-    """Per row: ``keys`` (int64), and masks of rows whose quotes do not pair (``unclosed``), that
-    nest deeper than allowed (``deep``), or that only the strict parser may judge (``strict``).
-    ``nulls`` are the positions in the buffer of null values of keys.
+    """The result of :func:`scan`, with one entry per row.
+
+    ``keys`` is the number of keys (int64). The masks mark rows with an unpaired quote
+    (``unclosed``), rows nested too deeply (``deep``), and rows that need the strict parser
+    (``strict``). ``nulls`` has the buffer positions of members whose value is null.
     """
 
     keys: npt.NDArray[np.int64]
@@ -46,8 +48,10 @@ class Scan:
 
 
 def scan(data: Bytes, offsets: Positions, depth_max: int) -> Scan:
-    """Scan rows ``data[offsets[i]:offsets[i + 1]]``; ``data`` has ``PADDING`` zero bytes at its
-    end."""
+    """Scans the rows ``data[offsets[i]:offsets[i + 1]]``.
+
+    ``data`` must end with ``PADDING`` zero bytes.
+    """
     strict = np.zeros(len(offsets) - 1, dtype=np.bool_)
     quotes, backslashes = _unescaped_quotes(data)
     bounds = np.searchsorted(quotes, offsets)
@@ -80,10 +84,10 @@ def count_keys(data: Bytes, offsets: Positions) -> npt.NDArray[np.int64]:
 
 
 def mark_nulls(data: Bytes, nulls: Positions) -> Bytes:
-    """The text with null values of keys as the string ``NULL_MARK``; a copy if there are any.
+    """Replaces null member values by the string ``NULL_MARK``, in a copy if there are any.
 
-    DuckDB returns SQL NULL both for a key that is absent and for one that is null; with the mark,
-    every key that is there can be counted. Rows whose own text may have the mark are ``strict``.
+    DuckDB returns SQL NULL both for an absent key and for a null value. With the mark, every key
+    that is present can be counted. Rows whose text may contain the mark take the strict path.
     """
     if not len(nulls):
         return data
@@ -109,9 +113,9 @@ def _unescaped_quotes(data: Bytes) -> tuple[Positions, Positions]:
 
 
 def skip_space(data: Bytes, positions: Positions) -> tuple[Positions, Mask]:
-    """For each position, the next one that is no whitespace.
+    """Advances each position to the next byte that is not whitespace.
 
-    The mask marks positions for which it was not found, because there is too much whitespace.
+    The returned mask marks the positions at which the search gave up after too much whitespace.
     """
     stuck = _IS_SPACE[data[positions]]
     if not stuck.any():
@@ -134,7 +138,7 @@ def _mark_rows(mask: Mask, offsets: Positions, positions: Positions) -> None:
 
 
 def _mark_reserved(strict: Mask, data: Bytes, offsets: Positions, backslashes: Positions) -> None:
-    r"""Mark rows with DEL (the null mark is made of it) or ``\u0000`` (DuckDB cuts keys there)."""
+    r"""Marks rows with DEL (used in the null mark) or ``\u0000`` (DuckDB truncates keys there)."""
     _mark_rows(strict, offsets, np.flatnonzero(data == _DELETE))
     codes = backslashes[data[backslashes + 1] == ord("u")]
     codes = codes[(data[codes + 2] == ord("0")) & (data[codes + 3] == ord("0"))]
@@ -160,7 +164,7 @@ def _mark_trailing_commas(strict: Mask, data: Bytes, offsets: Positions) -> None
 def _deep_rows(data: Bytes, offsets: Positions, quotes: Positions, depth_max: int) -> Mask:
     deep = np.zeros(len(offsets) - 1, dtype=np.bool_)
     opening = np.flatnonzero((data | 32) == ord("{"))
-    # Brackets inside strings count here too: an upper bound that few rows pass.
+    # Brackets inside strings count too, so this is an upper bound. Few rows exceed it.
     for row in np.flatnonzero(np.diff(np.searchsorted(opening, offsets)) > depth_max):
         start, stop = offsets[row], offsets[row + 1]
         text = data[start:stop] | 32

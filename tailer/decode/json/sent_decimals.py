@@ -1,7 +1,7 @@
-"""Decimals with all their digits, from JSON numbers of which it was told that they are decimals.
+"""Reads exact decimals from JSON numbers that the client declared as decimals.
 
-A column of JSON numbers is one of doubles. Up to 15 digits a double tells which decimal it was made
-of; only documents with longer numbers are read again.
+JSON numbers are first decoded as doubles. A double identifies a decimal of up to 15 digits, so only
+documents with longer numbers are parsed again.
 """
 
 from collections.abc import Mapping
@@ -19,18 +19,18 @@ from tailer.decode.json.typed_columns import scatter
 
 _CERTAIN: Final = 1e15
 _POWER_MAX: Final = 22
-"""The largest power of ten that is a double."""
+"""The largest power of ten that a double represents exactly."""
 _WIDE: Final = pa.decimal256(76, 38)
-"""Has room for every number that fits any field type for decimals."""
+"""A type wide enough for the values of every decimal field type."""
 _NUMBER: Final = r"\A-?[0-9]+(?:\.[0-9]+)?\z"
 
 
 def decimals(
     found: Mapping[str, pa.Array], documents: pa.Array, path: str, kind: pa.DataType
 ) -> pa.Array:
-    """The numbers at a path that are decimals of this type, or lists of them; null for others.
+    """Converts the numbers at a path to a decimal type or a list of decimals.
 
-    ``found`` has the values at the path by their tag, as JSON has them.
+    Values that do not fit become null. ``found`` has the decoded JSON values at the path, by tag.
     """
     made = pa.nulls(len(documents), kind)
     is_left = np.zeros(len(documents), dtype=np.bool_)
@@ -49,7 +49,7 @@ def decimals(
 
 
 def _of_doubles(values: pa.Array, kind: pa.Decimal128Type) -> pa.Array:
-    """The values that are certain; null for the others."""
+    """Converts doubles that identify their decimal exactly; null for the others."""
     if kind.scale > _POWER_MAX:
         return pa.nulls(len(values), kind)
     doubles = pc.fill_null(values, np.nan).to_numpy(zero_copy_only=False)
@@ -68,7 +68,7 @@ def _of_doubles(values: pa.Array, kind: pa.Decimal128Type) -> pa.Array:
 
 
 def _of_documents(documents: pa.Array, keys: list[str], kind: pa.DataType) -> pa.Array:
-    """The values as the documents spell them. If one can't be read, the others are."""
+    """Parses the decimals from the document texts. An unreadable value becomes null."""
     try:
         wide = _parsed(documents, keys, pa.list_(_WIDE) if pa.types.is_list(kind) else _WIDE)
     except pa.ArrowInvalid:

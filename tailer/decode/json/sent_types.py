@@ -1,7 +1,7 @@
-"""Gives the columns of JSON documents the types that were told beside the documents.
+"""Applies the types that a client declared for its JSON documents to the decoded columns.
 
-A value gets its type if the type holds all that the JSON says; otherwise it stays what it is. That
-depends on the value and its record alone (I1).
+A value gets its declared type if the conversion loses nothing; otherwise it keeps its JSON type.
+This depends only on the value and its record (I1).
 """
 
 from collections import defaultdict
@@ -30,7 +30,7 @@ _READ: Final = {
     BASE64: "TRY(from_base64({0}))",
     "float": "IF({0} IN ('NaN', 'Infinity', '-Infinity'), {0}::DOUBLE, NULL)",
 }
-"""SQL that reads a text. The engine would cut off nanoseconds, and the time after a date."""
+"""SQL that parses a string, by type. The guards keep DuckDB from silently dropping precision."""
 _IN_LIST: Final = _READ | {
     "float": "try_cast({0} AS DOUBLE)",
     "int": "try_cast({0} AS BIGINT)",
@@ -39,16 +39,16 @@ _IN_LIST: Final = _READ | {
 }
 _FROM_JSON: Final = "from_json(IF(json_type(v) = 'ARRAY', v, NULL), '[\"VARCHAR\"]')"
 _TEXTS: Final = {EMPTY_LIST: _FROM_JSON, "json": _FROM_JSON, "list<string>": "v"}
-"""SQL for a list of texts, by the tag that JSON gave the list."""
+"""SQL that returns a list of strings, by the tag of the decoded JSON list."""
 
 
 def with_sent_types(
     decoded: Decoded, documents: pa.Array, types: pa.Array, engine: Engine
 ) -> Decoded:
-    """Decoded JSON documents with the types that were told of each of them.
+    """Converts decoded columns to the types that were declared for each document.
 
-    ``types`` are texts as :func:`alder.contract.sent_types.types_told` reads them, or null, one for
-    each record; ``documents`` (string) are those that were decoded.
+    ``types`` has one entry per record: null, or a declaration in the format of
+    :mod:`alder.contract.sent_types`. ``documents`` has the texts of the records that were decoded.
     """
     columns = _typed_columns(decoded.batch, documents, types.take(pa.array(decoded.kept)), engine)
     first_seen = tuple(_whole_paths(decoded.first_seen, types))
@@ -56,7 +56,7 @@ def with_sent_types(
 
 
 def _whole_paths(first_seen: Sequence[NewPath], types: pa.Array) -> Iterator[NewPath]:
-    """New paths, with that of an object in place of those in it if the object is one value."""
+    """Replaces new paths inside an object declared as ``json`` by the path of that object."""
     found = set()
     for one in first_seen:
         told = types[one.row].as_py()
@@ -105,7 +105,7 @@ def _keep_objects(
     documents: pa.Array,
     engine: Engine,
 ) -> None:
-    """Makes one value of each object at a path in some rows, in place of the values in it."""
+    """Stores the objects at a path as single JSON values, and clears their members' columns."""
     pointer = sql_text(json_pointer(split(path)))
     text = f"IF(json_type(v, {pointer}) = 'OBJECT', json_extract(v, {pointer}), NULL)"
     objects = engine.map(text, _only(documents, rows)).cast(pa.string())
@@ -121,7 +121,7 @@ def _keep_objects(
 
 
 def _told(types: pa.Array) -> Iterator[tuple[str, str, Mask]]:
-    """Each path and tag, with the rows of which it is told."""
+    """Yields each declared path and type, with a mask of the rows that declare it."""
     encoded = types.dictionary_encode()
     codes = pc.fill_null(encoded.indices, -1).to_numpy(zero_copy_only=False)
     told: defaultdict[tuple[str, str], list[int]] = defaultdict(list)
@@ -146,7 +146,7 @@ def _typed(
     documents: pa.Array,
     engine: Engine,
 ) -> pa.Array | None:
-    """The values at a path that are of the type; ``found`` has all of them by what JSON says."""
+    """Converts the values at a path to the declared type. ``found`` has them by JSON tag."""
     if "decimal" in tag:
         return decimals(found, documents, path, arrow_type(stored))
     if tag == "json":
@@ -160,7 +160,7 @@ def _typed(
     for kind in sorted(found.keys() & _TEXTS.keys()):
         texts = _TEXTS[kind]
         read = f"list_transform({texts}, lambda x: {inside})"
-        # A list is of the type if each of its values is.
+        # A list gets the type only if every element converts.
         whole = f"IF(list_count({read}) = list_count({texts}), {read}, NULL)"
         lists.append(engine.map(whole, found[kind]).cast(arrow_type(stored)))
     return pc.coalesce(*lists) if lists else None

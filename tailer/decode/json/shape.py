@@ -8,7 +8,7 @@ then it is valid JSON with the same keys, and its values can be cut out of its t
 A document has a shape only if it has no whitespace between tokens, no escapes, no control
 characters and no duplicate keys, and if its numbers have at most 18 digits before and 17 after the
 point. So the text of a value is exactly what a parser would give. A number can be a hole only if
-the next quote, or the end of the document, tells where it ends.
+its end follows from the next quote or from the end of the document.
 """
 
 import re
@@ -31,7 +31,7 @@ _WORD: Final = re.compile(rb"(?:true|false|null)(?=[,}\]])")
 
 @dataclass(frozen=True, slots=True)
 class Hole:
-    """The place of a value.
+    """The location of one value in a shape.
 
     ``quote`` counts the document's quotes from 0. For a string, it is the opening quote. For a
     number, it is the next quote after it, or -1 if there is none; the number ends ``ahead`` bytes
@@ -53,11 +53,11 @@ class Span:
 
 @dataclass(frozen=True, slots=True)
 class Shape:
-    """The texts between values (``literals``) alternate with the places of values (``holes``).
+    """The fixed text of a document (``literals``), alternating with its values (``holes``).
 
-    There is one literal more than holes. ``quotes`` is the number of quotes in the literals. The
-    other fields have the name of each column (for ``numbers``: its path) with its value: a hole,
-    the holes of a list's strings, the text of any other list, or a boolean.
+    There is one more literal than holes. ``quotes`` is the number of quotes in the literals. The
+    other fields pair a column name (in ``numbers``: a path) with its value: a hole, the holes of a
+    list of strings, the span of any other list, or a boolean.
     """
 
     literals: tuple[bytes, ...]
@@ -69,14 +69,15 @@ class Shape:
     texts: tuple[tuple[str, Span], ...]
     booleans: tuple[tuple[str, bool], ...]
     integers_only: tuple[int, ...]
-    """Holes in lists that are kept as JSON text. A decimal there could have several spellings, so
-    only integers fit."""
+    """Holes in lists that are stored as JSON text. Only integers match there, because other numbers
+    have several representations.
+    """
 
 
 def shape_of(document: bytes, root: Node) -> Shape | None:
     """The shape of a valid document whose paths are all known as fields below ``root``.
 
-    None where it has another path, or anything that a shape can't hold.
+    Returns None if the document has another path, or anything that a shape can't represent.
     """
     if len(document) > TEXT_BYTES_MAX:
         return None
@@ -92,7 +93,7 @@ class _UnfitError(Exception):
 
 @dataclass(slots=True)
 class _Reader:
-    """Reads one document from left to right."""
+    """Parses one document from left to right to find its shape."""
 
     _text: bytes
     _at: int = 0

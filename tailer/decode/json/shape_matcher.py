@@ -1,12 +1,12 @@
 """Decodes documents of known shapes without a parser.
 
 All documents of a shape have the same bytes between their values (see ``shape``). So the columns of
-a whole batch can be cut out at once: find all quotes, compare the bytes between the values, then
-cut out one column after the other. In a small batch, documents are matched one by one instead
+the whole batch can be sliced out at once: find all quotes, compare the bytes between the values,
+then slice out each column. In a small batch, documents are matched one by one instead
 (``shape_regex``).
 
-Every byte is compared, or belongs to a value that is checked. So a document that fits is decoded
-exactly as a parser would do it; all others are left to a parser. A line end after a document is
+Every byte is either compared or part of a validated value. So a matching document is decoded
+exactly as a parser would decode it; all others are left to a parser. A trailing line ending is
 ignored, because documents from files have one.
 """
 
@@ -33,9 +33,9 @@ SHAPES_MAX: Final = 32
 _SAMPLE_ROWS: Final = 16
 _SAMPLE_FEW_ROWS: Final = 2
 _REMEMBERED: Final = 0.999
-"""In small batches, the hits of a shape are multiplied by this for each row, so old ones fade."""
+"""Decay factor per row for the hit count of a shape, in small batches."""
 _FIT_ROWS_MIN: Final = 32
-"""Fewer rows are parsed in less time than it takes to compare them with a shape."""
+"""For fewer rows, parsing is faster than comparing them with a shape."""
 _BLOCK_BYTES: Final = 1 << 16
 _WINDOW_BYTES: Final = 32
 """Literals are compared in pieces of this size."""
@@ -69,7 +69,7 @@ class Shapes:
         self._known: dict[Shape, _Known] = {}
 
     def learn(self, documents: pa.Array, rows: RowIndices) -> None:
-        """Learns from rows of a binary column that were decoded in another way."""
+        """Learns shapes from a sample of the rows that no known shape matched."""
         few = len(documents) < self._rows_min
         step = max(1, len(rows) // (_SAMPLE_FEW_ROWS if few else _SAMPLE_ROWS))
         for document in documents.take(pa.array(rows[::step])).to_pylist():
@@ -92,7 +92,7 @@ class Shapes:
     def _few(self, documents: Sequence[bytes]) -> Part:
         """Matches documents one by one.
 
-        Shapes that were met only once are left out, because it takes time to make a pattern.
+        Shapes seen only once are skipped, because compiling a pattern is expensive.
         """
         rows = FewRows([document.rstrip(_LINE_END) for document in documents])
         for known in sorted(self._known.values(), key=lambda one: one.hits, reverse=True):
@@ -102,7 +102,7 @@ class Shapes:
         return rows.part()
 
     def _many(self, data: Bytes, offsets: Positions) -> Part:
-        """The rows are ``data[offsets[i]:offsets[i + 1]]``."""
+        """Matches a whole batch at once. Row ``i`` is ``data[offsets[i]:offsets[i + 1]]``."""
         texts = _Texts(data, offsets)
         fits: list[_Fit] = []
         for known in sorted(self._known.values(), key=lambda one: one.hits, reverse=True):
@@ -154,7 +154,7 @@ class _Texts:
         self._windows = np.ndarray((windows,), f"V{_WINDOW_BYTES}", data, strides=(1,))
 
     def equal(self, begins: Positions, literal: bytes) -> Mask:
-        """Which texts that start at ``begins`` equal a literal. All must be at least as long."""
+        """Whether the bytes at each of ``begins`` equal ``literal``. That many bytes must exist."""
         differs = np.zeros(len(begins), dtype=np.uint64)
         for place in range(0, len(literal), _WINDOW_BYTES):
             piece = literal[place : place + _WINDOW_BYTES]
@@ -167,7 +167,7 @@ class _Texts:
         return equal
 
     def cut(self, begins: Positions, ends: Positions, absent: Mask | None = None) -> pa.Array:
-        """The texts (string) between ascending positions, null where they are ``absent``."""
+        """Slices strings between ascending positions; null where ``absent`` is set."""
         bounds = np.empty(2 * len(begins) + 1, dtype=np.int32)
         bounds[0:-1:2], bounds[1::2] = begins, ends
         bounds[-1] = bounds[-2] if len(begins) else 0
@@ -179,10 +179,10 @@ class _Texts:
 
 @dataclass(frozen=True, slots=True)
 class _Fit:
-    """Rows (ascending) that have a shape, with the places of all holes and ends of literals.
+    """The rows (ascending) that match a shape, with the byte positions of their values.
 
-    ``begins`` and ``ends`` have one array per hole. ``numbers`` has the values of the holes that
-    belong to columns of numbers: integers, or texts that are still to be typed.
+    ``begins`` and ``ends`` have one array per hole. ``numbers`` has the values of numeric holes, as
+    integers or as strings that still need a type.
     """
 
     shape: Shape
@@ -192,7 +192,7 @@ class _Fit:
     numbers: dict[int, pa.Array] = field(default_factory=dict)
 
     def filter(self, mask: Mask) -> "_Fit":
-        """The rows where the mask is set, which most are."""
+        """Keeps the rows where the mask is set."""
         if mask.all():
             return self
         stay = pa.array(mask)
@@ -202,11 +202,11 @@ class _Fit:
         return _Fit(self.shape, self.rows[mask], begins, ends, numbers)
 
     def literal(self, number: int, offsets: Positions) -> Positions:
-        """Where a literal begins."""
+        """The byte position at which literal ``number`` begins in each row."""
         return self.ends[number - 1] if number else offsets[self.rows]
 
     def place(self, place: tuple[int, int], offsets: Positions) -> Positions:
-        """A place in a literal."""
+        """The byte position in each row of ``place``: a literal's index and an offset in it."""
         return self.literal(place[0], offsets) + place[1]
 
 
@@ -249,7 +249,7 @@ def _equal_literals(fit: _Fit, texts: _Texts) -> Mask:
 
 
 def _with_numbers(fit: _Fit, hole: int, texts: _Texts) -> _Fit:
-    """Keeps the rows that have a number in a hole, and notes these numbers."""
+    """Keeps the rows that have a number in a hole, and records these numbers."""
     cells = texts.cut(fit.begins[hole], fit.ends[hole])
     integers = _integers(cells)
     if integers is not None:
@@ -266,7 +266,7 @@ def _with_integers(fit: _Fit, hole: int, texts: _Texts) -> _Fit:
 
 
 def _integers(cells: pa.Array) -> pa.Array | None:
-    """The texts as integers; None if one is no 64-bit integer, or is spelt like ``-0``."""
+    """Parses integers. None if any text is not a canonical 64-bit integer (``-0`` is not)."""
     try:
         integers = cells.cast(pa.int64())
     except pa.ArrowInvalid:
@@ -281,7 +281,7 @@ def _matches(cells: pa.Array, pattern: str) -> Mask:
 
 
 class _Columns:
-    """Puts the columns of a batch together from the fits of several shapes."""
+    """Assembles the columns of a batch from the rows that matched several shapes."""
 
     def __init__(self, texts: _Texts, fits: Sequence[_Fit], engine: Engine) -> None:
         self._texts = texts

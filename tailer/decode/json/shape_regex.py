@@ -1,8 +1,8 @@
 r"""Decodes small batches of documents of known shapes, each document by a regular expression.
 
-To compare a whole batch with a shape (``shape_matcher``) takes as long for one row as for some
-hundred, and batches are small while a tailer keeps up with its stream. The pattern of a shape has
-its literals, and a group for each hole that matches the values allowed there.
+Comparing a whole batch with a shape (``shape_matcher``) takes as long for one row as for a few
+hundred, and batches are small while a tailer keeps up with its stream. The pattern of a shape
+consists of its literals and one group per hole, which matches the values allowed there.
 """
 
 import re
@@ -32,7 +32,7 @@ class Matcher:
 
     @classmethod
     def of(cls, shape: Shape) -> "Matcher":
-        """The matcher of a shape."""
+        """Compiles the regular expression for a shape."""
         parts = [re.escape(shape.literals[0])]
         for number, (hole, literal) in enumerate(zip(shape.holes, shape.literals[1:], strict=True)):
             held = INTEGER if number in shape.integers_only else NUMBER
@@ -42,23 +42,23 @@ class Matcher:
 
 
 class FewRows:
-    """Collects the cells of documents, shape by shape."""
+    """Collects the cells of a small batch of documents, one shape at a time."""
 
     def __init__(self, documents: Sequence[bytes]) -> None:
         self._documents = documents
         self._left: dict[int, list[int]] = {}
-        """The rows that no shape has taken, by the number of their quotes."""
+        """The rows that no shape has matched yet, grouped by their number of quotes."""
         for row, document in enumerate(documents):
             self._left.setdefault(document.count(b'"'), []).append(row)
         self._rows: list[int] = []
         self._cells: dict[str, dict[int, Cell]] = defaultdict(dict)
 
     def may_have(self, shape: Shape) -> bool:
-        """False if no row that is left can have the shape."""
+        """False if no unmatched row has the same number of quotes as the shape."""
         return bool(self._left.get(shape.quotes))
 
     def take(self, matcher: Matcher) -> int:
-        """Takes the cells of the documents that have the shape; returns how many these are."""
+        """Collects the cells of the documents that match the shape, and returns their number."""
         left, fullmatch = self._left[matcher.shape.quotes], matcher.pattern.fullmatch
         matches = {row: match for row in left if (match := fullmatch(self._documents[row]))}
         if matches:
@@ -67,7 +67,7 @@ class FewRows:
         return len(matches)
 
     def part(self) -> Part:
-        """The columns of the rows that were taken."""
+        """The columns of the rows that were matched."""
         rows = sorted(self._rows)
         columns = {
             name: pa.array(list(map(cells.get, rows)), arrow_type(split_column_name(name)[0]))

@@ -1,8 +1,8 @@
 r"""The strict parser: one document at a time, in Python, accepting exactly RFC 8259.
 
-It decides about every row that the vectorised path can't decode for certain. A row that it refuses
-goes to quarantine with the reason; a row that it accepts is decoded from its result. Numbers stay
-text, so none loses a digit here.
+It handles every row that the vectorised path can't decode with certainty. A rejected row goes to
+quarantine with the reason; an accepted row is decoded from the parsed value. Numbers stay text, so
+no digit is lost here.
 """
 
 import json
@@ -77,17 +77,17 @@ class StrictParser:
 
 
 def deep_reason(limits: DecodeLimits) -> str:
-    """Why a document that nests too deep is refused."""
+    """The quarantine reason for a document that is nested too deeply."""
     return f"nested deeper than {limits.depth_max} levels"
 
 
 def fields_reason(limits: DecodeLimits) -> str:
-    """Why a document with too many keys is refused."""
+    """The quarantine reason for a document with too many keys."""
     return f"more than {limits.document_fields_max} fields in one document"
 
 
 def size_reason(size_bytes: int, limits: DecodeLimits) -> str:
-    """Why a document that is too long is refused."""
+    """The quarantine reason for a document that is too large."""
     return (
         f"document of {size_bytes} bytes exceeds the limit of "
         f"{limits.document_size_bytes_max} bytes"

@@ -46,8 +46,11 @@ class Survey:
 
 
 def survey(data: Bytes, offsets: Positions, depth_max: int) -> Survey:
-    """Look at rows ``data[offsets[i]:offsets[i + 1]]``; ``data`` has ``PADDING`` zero bytes at its
-    end. Rows with more brackets than ``depth_max`` are not plain."""
+    """Counts keys and quotes in the rows ``data[offsets[i]:offsets[i + 1]]``.
+
+    ``data`` must end with ``PADDING`` zero bytes. A row with more than ``depth_max`` opening
+    brackets does not count as plain.
+    """
     size = len(data) - PADDING
     quotes, odd, opening = _Bits(size), _Bits(size), _Bits(size)
     found: list[Positions] = []
@@ -76,7 +79,7 @@ def survey(data: Bytes, offsets: Positions, depth_max: int) -> Survey:
 
 
 def count_byte(texts: pa.Array, byte: int) -> npt.NDArray[np.int64]:
-    """How often a byte is in each text of a string column; 0 for null."""
+    """Counts the occurrences of a byte in each value of a string column; 0 for null."""
     data = np.frombuffer(texts.buffers()[2], dtype=np.uint8)
     is_byte = data == byte
     if not is_byte.any():
@@ -109,7 +112,7 @@ class _Bits:
 
 
 def _nulls(data: Bytes, ends: Positions) -> tuple[Positions, Positions]:
-    """Where keys that end at ``ends`` have the value null, and where only a scan can tell."""
+    """Finds the null values of the keys that end at ``ends``, and values that need a scan."""
     values = ends + len('":')
     values = values + (data[values] == _SPACE)
     first = data[values]
@@ -121,6 +124,6 @@ def _nulls(data: Bytes, ends: Positions) -> tuple[Positions, Positions]:
 
 
 def _rows(offsets: Positions, positions: Positions) -> Positions:
-    """The rows that hold these positions."""
+    """The index of the row that contains each byte position."""
     rows: Positions = np.searchsorted(offsets, positions, side="right") - 1
     return rows

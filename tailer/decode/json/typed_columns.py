@@ -53,18 +53,18 @@ _LISTS: Final = (
 )
 _FEW: Final = 512
 """Up to this many texts, Python's JSON parser is faster than a DuckDB statement."""
-# Lists that match this have only one spelling, so DuckDB would not change them.
+# Lists that match this have only one JSON representation, so DuckDB would not change them.
 _SPELT_AS_EXTRACTED: Final = r'\A(?:[\[\]{},:]|"[^"\\]*"|true|false|null|0|-?[1-9][0-9]{0,17})*\z'
 _NOT_JSON_IN_LIST: Final = r"(?i)[\[,:]-?(?:nan|inf)"
 
 
 @dataclass(frozen=True, slots=True)
 class Typed:
-    """``columns`` maps a tag to a column as long as the cells, null where the value has another
-    tag.
+    """A column of cells, split into one typed column per tag.
 
-    ``refused`` marks cells that are no JSON (such as NaN) and have no value in any column; None if
-    there are none. Objects with members have no value either: the caller decodes them.
+    Each of ``columns`` is as long as the input, and null where the value has another tag.
+    ``refused`` marks cells that are not valid JSON (such as NaN); it is None if all are valid.
+    Those cells are null in every column, and so are non-empty objects, which the caller decodes.
     """
 
     columns: dict[str, pa.Array]
@@ -72,12 +72,11 @@ class Typed:
 
 
 def type_cells(cells: pa.Array, engine: Engine, *, null_marks: bool) -> Typed:
-    """Type a string column of cells.
+    """Splits a string column of JSON cells into typed columns.
 
-    Cells from the vectorised path have ``null_marks``: the string ``NULL_MARK`` in them stands for
-    null. Other cells have no marks, and their lists may be spelt in any way.
-
-    Raises duckdb.Error where DuckDB fails on the batch.
+    With ``null_marks``, the cells come from the vectorised path, and the string ``NULL_MARK`` means
+    null. Otherwise the cells have no marks, and their lists are normalised first. Raises
+    duckdb.Error if DuckDB fails on the batch.
     """
     if not len(cells):
         return Typed({}, None)
@@ -150,7 +149,7 @@ class _View:
         kinds = _KIND_OF_FIRST_BYTE[self._byte(0)]
         kinds[~self._valid] = _ABSENT
         second = self._byte(1)
-        # -Infinity begins like a number, but is none.
+        # -Infinity starts like a number, but is not valid JSON.
         kinds[(self._byte(0) == ord("-")) & (second > ord("9")) & (kinds == _NUMBER)] = _REFUSED
         if null_marks:
             marked = (self.lengths == len(NULL_MARK)) & (second == NULL_MARK[1])
@@ -181,14 +180,14 @@ def _strings(cells: pa.Array, engine: Engine) -> pa.Array:
 
 
 def _parsed(texts: pa.Array, expression: str, kind: pa.DataType, engine: Engine) -> pa.Array:
-    """The values of JSON texts that all have one type; DuckDB finds them by ``expression``."""
+    """Parses JSON texts of one type: in Python if there are few, else with ``expression``."""
     if len(texts) <= _FEW:
         return pa.array([json.loads(text) for text in texts.to_pylist()], kind)
     return engine.map(expression, texts)
 
 
 def _spelt_as_extracted(lists: pa.Array, engine: Engine) -> pa.Array:
-    """Lists with numbers and escapes spelt as the vectorised path gives them."""
+    """Normalises numbers and escapes in lists to the form that the vectorised path returns."""
     spelt = pc.match_substring_regex(lists, _SPELT_AS_EXTRACTED)
     others = np.flatnonzero(~spelt.to_numpy(zero_copy_only=False))
     if not len(others):
@@ -260,7 +259,7 @@ def _lists(cells: pa.Array, engine: Engine) -> Typed:
 
 
 def _wide_number_lists(cells: pa.Array, numeric: Mask) -> dict[str, pa.Array]:
-    """Lists with numbers near the limits of their types, cell by cell; the rest is ``json``."""
+    """Types lists of very large numbers one by one. Lists that fit no type become ``json``."""
     texts: list[str | None] = cells.to_pylist()
     ints: list[list[int | None] | None] = [None] * len(texts)
     floats: list[list[float | None] | None] = [None] * len(texts)

@@ -29,8 +29,7 @@ _DECIMAL_PRECISION_MAX: Final = 38
 def decode_table(table: pa.Table, engine: Engine) -> Decoded:
     """The columns of a table; rows with a value that does not fit its field type are rejected.
 
-    Raises AlderError for a column of a type that has no physical type, and for a name that comes
-    twice.
+    Raises AlderError for a column type that Alder can't store, and for a duplicate column name.
     """
     parts: list[Part] = []
     known: dict[str, None] = {}
@@ -68,7 +67,7 @@ def _leaves(
     for name, column in zip(names, columns, strict=True):
         path = paths.child(parent, name)
         if names.count(name) > 1:
-            message = f"the column {path!r} comes twice in one table; rename one of the two"
+            message = f"the column {path!r} occurs twice in the table; rename one of them"
             raise AlderError(Reason.INVALID_ARGUMENT, message)
         values = plain(column)
         if pa.types.is_struct(values.type) and values.type.num_fields:
@@ -99,7 +98,7 @@ def _typed(path: str, column: pa.Array, engine: Engine) -> list[tuple[str, pa.Ar
     tag = scalar_tag(kind)
     if tag is None:
         message = (
-            f"the column {path!r} is of type {kind}, which has no field type; "
+            f"the column {path!r} has the type {kind}, which Alder can't store; "
             "convert it to a number or a string in the source"
         )
         raise AlderError(Reason.UNSUPPORTED, message)
@@ -116,7 +115,7 @@ def _remainder(values: pa.Array, divisor: int) -> pa.Array:
 
 
 def _element_tag(column: pa.Array) -> str | None:
-    """The tag of a list's elements if they are scalars that all fit one."""
+    """The tag of a list's elements if they are scalars that all fit one type."""
     element = column.type.value_type
     if pa.types.is_dictionary(element):
         element = element.value_type
@@ -127,10 +126,10 @@ def _element_tag(column: pa.Array) -> str | None:
 
 
 def _as_physical(tag: str, values: pa.Array) -> tuple[pa.Array, list[int]]:
-    """Casts values to the type of a tag without loss. Returns them, and the rows that don't fit.
+    """Casts values losslessly to a tag's type. Returns them, and the rows that don't fit.
 
-    Those rows are null. An example is a time in seconds beyond the range of microseconds. Raises
-    AlderError(UNSUPPORTED).
+    Those rows become null. An example is a time in seconds that overflows as microseconds. Raises
+    AlderError(UNSUPPORTED) if Arrow has no such cast.
     """
     target = arrow_type(tag)
     try:
@@ -139,7 +138,7 @@ def _as_physical(tag: str, values: pa.Array) -> tuple[pa.Array, list[int]]:
         if len(values) == 1:
             return pa.nulls(1, target), [0]
     except pa.ArrowNotImplementedError as error:
-        message = f"values of type {values.type} can't be kept as {tag}: {error}"
+        message = f"values of type {values.type} can't be stored as {tag}: {error}"
         raise AlderError(Reason.UNSUPPORTED, message) from error
     half = len(values) // 2
     (first, bad), (second, later) = (

@@ -18,22 +18,22 @@ from tailer.decode.typed.json_text import is_written_by_engine, json_texts
 def documents(table: pa.Table, engine: Engine) -> pa.ChunkedArray:
     """The JSON text of each row (string, no nulls): an object with the columns in order.
 
-    Dates, times and binary are strings as DuckDB writes them; a float that JSON has no number for
-    is the string "NaN", "Infinity" or "-Infinity".
+    Dates, times and binary values become strings in DuckDB's format. A float that JSON can't
+    represent becomes the string "NaN", "Infinity" or "-Infinity".
     """
     if not table.num_columns:
         return pa.chunked_array([pa.array(["{}"] * table.num_rows, pa.string())])
     chunks = []
     for batch in table.to_batches():
         rows = _struct(batch.schema.names, batch.columns)
-        # To write each column alone and join the texts takes three times as long.
+        # Writing each column separately and joining the texts takes three times as long.
         whole = is_written_by_engine(rows.type, engine)
         chunks.append(json_texts(rows, engine) if whole else _joined(rows, engine))
     return pa.chunked_array(chunks, pa.string())
 
 
 def _joined(rows: pa.StructArray, engine: Engine) -> pa.Array:
-    """Writes each column alone and joins the texts, if DuckDB can't write the type of one."""
+    """Writes each column separately and joins the texts, for types that DuckDB can't write."""
     pieces: list[pa.Array | pa.Scalar] = []
     for index, name in enumerate(rows.type.names):
         pieces.append(pa.scalar(("," if index else "{") + encode_basestring(name) + ":"))

@@ -72,7 +72,7 @@ def _written_here(column: pa.Array) -> pa.Array:
 
 
 def _has(kind: pa.DataType, is_kind: Callable[[pa.DataType], bool]) -> bool:
-    """True if a type is of that kind, or one inside it."""
+    """True if the type, or any type nested in it, satisfies ``is_kind``."""
     if isinstance(kind, pa.BaseExtensionType):
         return _has(kind.storage_type, is_kind)
     if pa.types.is_dictionary(kind):
@@ -82,7 +82,7 @@ def _has(kind: pa.DataType, is_kind: Callable[[pa.DataType], bool]) -> bool:
 
 
 def _is_finite(value: object) -> bool:
-    """True if no float in it is NaN or infinite."""
+    """True if the value contains no NaN or infinite float."""
     if isinstance(value, dict):
         return all(map(_is_finite, value.values()))
     if isinstance(value, list):
@@ -115,7 +115,7 @@ def _text(value: pa.Scalar) -> str:
 
 
 def _python_value(value: pa.Scalar) -> object:
-    """The Python value; Arrow's text where Python has none, such as a time of the year 100000."""
+    """Converts to a Python value, or to a string if it is out of range (the year 100000)."""
     try:
         return value.as_py()
     except (OverflowError, ValueError):
@@ -123,7 +123,7 @@ def _python_value(value: pa.Scalar) -> object:
 
 
 def _scalar_text(value: object) -> str:
-    """The JSON text of a scalar, spelt as DuckDB does."""
+    """The JSON text of a scalar, formatted as DuckDB formats it."""
     if isinstance(value, float) and not math.isfinite(value):
         name = "NaN" if math.isnan(value) else "Infinity" if value > 0 else "-Infinity"
         return f'"{name}"'

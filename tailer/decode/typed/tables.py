@@ -1,4 +1,4 @@
-"""Typed tables in, the columns and documents of their rows out."""
+"""Decodes typed tables into physical columns and JSON documents."""
 
 from dataclasses import replace
 
@@ -11,7 +11,7 @@ from tailer.decode.typed.documents import documents
 
 
 class TableDecoder:
-    """Decodes tables one after the other. Not for use from two threads at once."""
+    """Decodes tables one at a time, and remembers the paths it has seen. Not thread-safe."""
 
     def __init__(self) -> None:
         self._engine = Engine()

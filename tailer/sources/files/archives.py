@@ -1,4 +1,4 @@
-"""Files in zip archives. An archive with one file stands for that file."""
+"""Reads zip archives. An archive with exactly one file is read as that file."""
 
 import io
 import zipfile
@@ -11,20 +11,20 @@ from tailer.sources.files.storage import StoredFile
 
 ZIP: Final = b"PK\x03\x04"
 _NO_FILES: Final = ("__MACOSX/", ".DS_Store", "Thumbs.db")
-"""What systems add to archives for themselves."""
+"""Metadata entries that operating systems add to archives."""
 _NAMED_MAX: Final = 5
 _ENCRYPTED: Final = 1
 _BAD_ARCHIVE: Final = (zipfile.BadZipFile, pa.ArrowInvalid)
-"""What a damaged archive raises; the latter where it names a place outside of the file."""
+"""The exceptions for a damaged archive. ArrowInvalid means an offset outside the file."""
 _SPREADSHEET: Final = {"[Content_Types].xml", "META-INF/manifest.xml"}
 
 
 class ArchiveError(Exception):
-    """An archive that can't stand for one file; the message says why, and what to do."""
+    """The archive can't be read as one file. The message says why, and what to do."""
 
 
 def is_spreadsheet(file: StoredFile) -> bool:
-    """Whether a zip archive is a spreadsheet, as its own list of parts tells."""
+    """Whether a zip archive is a spreadsheet, judged by the names of its entries."""
     with file.open() as opened:
         try:
             return not _SPREADSHEET.isdisjoint(zipfile.ZipFile(opened).namelist())
@@ -65,7 +65,7 @@ class ArchivedFile:
         self._part = part
 
     def identity(self) -> str:
-        """That of the archive."""
+        """The identity of the enclosing archive."""
         return self._archive.identity()
 
     def open(self) -> pa.NativeFile:
@@ -74,7 +74,7 @@ class ArchivedFile:
 
 
 class _Part(io.RawIOBase):
-    """Reads a part of an archive. Damage is an OSError without an errno."""
+    """Reads one entry of an archive. Corrupt data raises an OSError without an errno."""
 
     def __init__(self, archive: StoredFile, part: str) -> None:
         super().__init__()
@@ -82,23 +82,20 @@ class _Part(io.RawIOBase):
         self._part = zipfile.ZipFile(self._opened).open(part)  # noqa: SIM115
 
     def readable(self) -> bool:
-        """Always true."""
         return True
 
     def seekable(self) -> bool:
-        """Always true; going back reads from the beginning."""
+        """Seeking is supported, but a backward seek reads the entry again from its start."""
         return True
 
     def tell(self) -> int:
-        """Where the next read begins."""
         return self._part.tell()
 
     def seek(self, offset: int, whence: int = io.SEEK_SET) -> int:
-        """Moves there."""
         return self._part.seek(offset, whence)
 
     def read(self, size: int = -1) -> bytes:
-        """``size`` bytes, or fewer at the end."""
+        """Reads ``size`` bytes, or fewer at the end of the entry."""
         try:
             return self._part.read(size)
         except (zipfile.BadZipFile, zlib.error, EOFError) as error:

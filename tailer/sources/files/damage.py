@@ -5,11 +5,11 @@ from typing import Final
 from tailer.sources.model import RawBatch, gap
 
 BEFORE_IS_KEPT: Final = "; what came before is kept"
-"""How the reason ends if nothing after this place is read."""
+"""The suffix of a quarantine reason when the rest of the file is not read."""
 
 
 def broken_reason(name: str, why: str) -> str:
-    """Why the rest of a file is in quarantine."""
+    """The quarantine reason for the unreadable rest of a file."""
     return f"{name} can't be read from here on ({why}){BEFORE_IS_KEPT}"
 
 

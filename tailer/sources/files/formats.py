@@ -1,7 +1,7 @@
-"""Chooses the reader of a file by its name and by how it begins.
+"""Chooses the reader for a file by its name and its first bytes.
 
-What was indexed of a file stays numbered as it was. So each file keeps the rules that held when it
-was registered (:data:`RULES`).
+The offsets of records that are already indexed must never change. So each file keeps the version of
+the reading rules under which it was registered (:data:`RULES`).
 """
 
 import re
@@ -27,9 +27,11 @@ from tailer.sources.files.utf8 import utf8_blocks
 from tailer.sources.model import RawBatch, ReadLimits, gap
 
 RULES: Final = 2
-"""The rules for files that are registered now. By rules 0 all JSON is read line by line,
-and tables only as programs write them. Before rules 2, ORC and Avro end at a time that is far from
-ours, and NaN in Avro's unions is null."""
+"""The version of the reading rules for newly registered files.
+
+Version 0 reads all JSON line by line, and only plain machine-written CSV. Before version 2, ORC and
+Avro reading stops at a time that is out of range, and NaN in an Avro union becomes null.
+"""
 _HEAD_BYTES: Final = 1 << 16
 _RUNS: Final[dict[str, Runs]] = {
     "parquet": parquet_runs,
@@ -42,7 +44,7 @@ _EARLIER_RUNS: Final[dict[str, tuple[int, Runs]]] = {
     "orc": (2, partial(orc_runs, far_times=False)),
     "avro": (2, partial(avro_runs, all_values=False)),
 }
-"""The rules with which the reader of a format changed, and the reader before them."""
+"""By format: the rules version that changed its reader, and the reader for earlier versions."""
 _SUFFIXES: Final = {
     ".csv": "csv",
     ".tsv": "csv",
@@ -73,23 +75,24 @@ _QUOTED: Final = re.compile(rb'"[^"]*"')
 
 
 class FileFormat(Protocol):
-    """Reads one file."""
+    """The interface of a reader for one file."""
 
     @property
     def notes(self) -> tuple[str, ...]:
-        """What was read by a default and may be meant otherwise, a line each."""
+        """Warnings about guesses that were made while reading, one line each."""
         ...
 
     def batches(self, offset: int) -> Iterator[RawBatch]:
-        """Consecutive batches, not empty, up to the end; the first may begin before ``offset``.
+        """Yields consecutive non-empty batches to the end of the file.
 
-        Parts of the file that can't be read are in quarantine. Raises OSError.
+        The first may begin before ``offset``. Unreadable parts of the file become quarantined
+        records. Raises OSError.
         """
         ...
 
 
 class Unreadable:
-    """A file of which nothing can be read, for a reason that names what to do."""
+    """The reader for a file that can't be read at all. ``reason`` says what to do."""
 
     notes: Final = ()
 
@@ -97,7 +100,7 @@ class Unreadable:
         self._reason = reason
 
     def batches(self, offset: int) -> Iterator[RawBatch]:
-        """One record, in quarantine."""
+        """Yields one quarantined record that represents the whole file."""
         yield gap(0, 1, self._reason)
 
 
@@ -136,7 +139,7 @@ def _json(
     head: bytes,
     has_documents: bool,
 ) -> FileFormat:
-    """``head`` is the beginning of the text if that decides how it is read."""
+    """Creates a JSON reader. ``head`` is the file's start, or empty if it was not examined."""
     notes = []
     if encoding is None and begins_as_windows(head, len(head) < _HEAD_BYTES):
         encoding = WINDOWS
@@ -146,7 +149,7 @@ def _json(
     above = comments_above(head)
     if above:
         line = above.strip().partition(b"\n")[0][:40].decode(errors="replace")
-        notes.append(f"the text begins with {line!r}, which is no JSON and was left out")
+        notes.append(f"the text begins with {line!r}, which is not JSON and was left out")
     return JsonDocuments(file, log_time_us, limits, encoding, above, tuple(notes))
 
 
@@ -160,13 +163,13 @@ def _unpacked(
 
 
 def is_plain_lines(head: bytes) -> bool:
-    """Whether what begins like this can be read line by line, as it comes."""
+    """Whether a file with these first bytes is plain JSON lines, which can be streamed."""
     is_text = not is_compressed(head) and b"\0" not in head
     return is_text and _found_format(head) == "jsonl"
 
 
 def _found_format(head: bytes) -> str:
-    """The format that the beginning of a file tells."""
+    """Detects the format of a file from its first bytes."""
     for magic, name in _MAGIC.items():
         if head.startswith(magic):
             return name
@@ -176,9 +179,9 @@ def _found_format(head: bytes) -> str:
 
 
 def holds_table(head: bytes) -> bool:
-    """Whether a text that begins like this is a table: its first lines have as many delimiters.
+    """Whether a text looks like a table: its first two lines have the same number of delimiters.
 
-    It is none if one line looks like a JSON document.
+    It is not a table if any line looks like a JSON document.
     """
     lines = [line.strip() for line in head.splitlines() if line.strip()]
     if len(lines) < 2 or any(line.startswith((b"{", b"[")) for line in lines):
@@ -188,7 +191,7 @@ def holds_table(head: bytes) -> bool:
 
 
 def _head(file: StoredFile, encoding: str | None) -> bytes:
-    """How the text of a file begins."""
+    """The first bytes of a file's text, decompressed and converted to UTF-8."""
     head = b""
     with ByteStream(file) as stream:
         for block in utf8_blocks(stream, _HEAD_BYTES, encoding):

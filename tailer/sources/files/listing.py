@@ -1,6 +1,6 @@
 """The files that a source's URL names, on this machine or in an S3-compatible store.
 
-A listing looks at a bounded number of files and says if there are more.
+A listing examines a bounded number of files, and reports whether there are more.
 """
 
 import glob
@@ -29,17 +29,18 @@ logger = logging.getLogger(__name__)
 
 @dataclass(frozen=True, slots=True)
 class Listing:
-    """Names with identities, sorted by name; ``is_cut``: there are more that were not looked at."""
+    """File identities by name, sorted. ``is_cut``: the listing stopped at its limit."""
 
     files: dict[str, str]
     is_cut: bool = False
 
 
 def list_files(url: str, looked_at_max: int) -> Listing:
-    """The files that a URL names. ``*``, ``?`` and ``[...]`` stand for parts of a name, ``**`` for
-    any number of folders; a folder stands for all files in it. Options in the URL don't matter.
+    """Lists the files that a URL matches.
 
-    Raises OSError if the store does not answer.
+    ``*``, ``?`` and ``[...]`` match parts of a name, ``**`` matches any number of folders, and a
+    folder matches all files in it. URL options are ignored. Raises OSError if the store does not
+    respond.
     """
     pattern = FileUrl.parse(url).pattern
     found = _objects(pattern) if url.startswith(S3_SCHEME) else _local(pattern)
@@ -50,7 +51,7 @@ def list_files(url: str, looked_at_max: int) -> Listing:
 
 
 def _local(url: str) -> Iterator[tuple[str, str]]:
-    """Each path that matches, with the file's identity; empty if it is no file."""
+    """Yields each matching path with its identity, which is empty if it is not a regular file."""
     path = unquote(url.removeprefix(FILE_SCHEME))
     for name in glob.iglob(
         os.path.join(path, "*") if os.path.isdir(path) else path, recursive=True
@@ -58,15 +59,15 @@ def _local(url: str) -> Iterator[tuple[str, str]]:
         try:
             status = os.stat(name)
         except OSError as error:
-            logger.info("%s can't be looked at: %s", name, error)
+            logger.info("skipping %s, which can't be accessed: %s", name, error)
             continue
         yield name, identity_of(status) if stat.S_ISREG(status.st_mode) else ""
 
 
 def _objects(url: str) -> Iterator[tuple[str, str]]:
-    """All objects below the URL's folder, with identities; empty if the name does not match.
+    """Yields all objects under the URL's folder; the identity is empty if the name doesn't match.
 
-    An object without bytes is no file: it has no rows, and most often stands for a folder.
+    An empty object does not count as a file: it has no rows, and is usually a folder marker.
     """
     bucket, pattern = split_url(url)
     parts = pattern.split("/")

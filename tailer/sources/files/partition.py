@@ -21,7 +21,7 @@ from tailer.sources.model import PartitionSource, RawBatch, ReadLimits, empty_ba
 
 
 class FileSource(PartitionSource):
-    """One file."""
+    """Reads one file as a finite partition."""
 
     finite = True
 
@@ -53,7 +53,7 @@ class FileSource(PartitionSource):
         return await loop.run_in_executor(self._executor, self._read_alone, offset)
 
     def close(self) -> None:
-        """Forgets the place in the file."""
+        """Drops the read position, which releases the open file."""
         self._batches = None
 
     def _read_alone(self, offset: int) -> RawBatch:

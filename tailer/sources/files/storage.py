@@ -23,7 +23,7 @@ class StoredFile(Protocol):
         ...
 
     def identity(self) -> str:
-        """Tells versions of the file apart: ``size:mtime_ns``, for an object also its entity tag.
+        """Identifies the file's version: ``size:mtime_ns``, plus the ETag for an object.
 
         Raises OSError.
         """
@@ -44,7 +44,7 @@ class LocalFile:
         self.name = path
 
     def identity(self) -> str:
-        """``size:mtime_ns``."""
+        """The file's size and modification time, as ``size:mtime_ns``."""
         return identity_of(os.stat(self.name))
 
     def open(self) -> pa.NativeFile:
@@ -53,14 +53,14 @@ class LocalFile:
 
 
 def stored_file(name: str, identity: str = "") -> StoredFile:
-    """The file or object of a partition; of an object, the version that ``identity`` names."""
+    """Returns the named local file or object. ``identity`` pins the version of an object."""
     if name.startswith(S3_SCHEME):
         return StoredObject(name, identity)
     return LocalFile(name)
 
 
 def time_us_of(identity: str) -> int:
-    """When a file was written, by its identity; microseconds since 1970 UTC."""
+    """The modification time in a file's identity, in microseconds since 1970 UTC."""
     return int(identity.split(":")[1]) // 1_000
 
 

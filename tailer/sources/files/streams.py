@@ -1,7 +1,7 @@
-"""Files as streams of bytes, plain or compressed with gzip or zstd, which their first bytes tell.
+"""Reads files as byte streams, and decompresses gzip and zstd, detected by their first bytes.
 
-If a compressed file is damaged or cut off, the stream gives every byte that can be decompressed and
-then ends; ``broken`` says why. Which bytes it gives does not depend on the sizes of the reads.
+If a compressed file is damaged or truncated, the stream returns every byte that can be decompressed
+and then ends; ``broken`` says why. The bytes returned don't depend on the read sizes.
 """
 
 import io
@@ -28,7 +28,7 @@ def is_compressed(head: bytes) -> bool:
 
 
 def format_suffix(path: str) -> str:
-    """The suffix that names the format: the last one, or the one before that of a compression."""
+    """The suffix that names the format: the last one, ignoring ``.gz`` or ``.zst``."""
     pure = PurePath(path)
     return (pure.with_suffix("") if pure.suffix.lower() in _SUFFIXES else pure).suffix.lower()
 
@@ -50,10 +50,10 @@ class ByteStream(io.RawIOBase):
         self._stream = self._open()
 
     def read(self, size: int = -1) -> bytes:
-        """``size`` bytes, or fewer at the end; -1 means all.
+        """Reads ``size`` bytes, or fewer at the end; -1 reads all.
 
-        Raises ValueError for another negative size. Damaged data can make a reader ask for that, or
-        for terabytes, so memory is taken only for bytes that the file has.
+        Raises ValueError for any other negative size. Damaged data can make a reader request such a
+        size, or terabytes, so memory is allocated only for bytes that the file has.
         """
         if size < -1:
             raise ValueError(f"a size of {size} bytes")
@@ -69,18 +69,17 @@ class ByteStream(io.RawIOBase):
         return parts[0] if len(parts) == 1 else b"".join(parts)
 
     def read_some(self, size: int) -> bytes:
-        """What can be had without waiting for more, at most ``size`` bytes; none at the end."""
+        """Returns up to ``size`` bytes without waiting for more; empty only at the end."""
         data = None
         while data is None and not self.broken:
             data = self._read_part(size)
         return data or b""
 
     def tell(self) -> int:
-        """How much was read."""
+        """The number of decompressed bytes read so far."""
         return self._position
 
     def readable(self) -> bool:
-        """Always true."""
         return True
 
     def close(self) -> None:
@@ -90,7 +89,7 @@ class ByteStream(io.RawIOBase):
         super().close()
 
     def _read_part(self, size: int) -> bytes | None:
-        """Some bytes, none at the end; None if a smaller read must be tried."""
+        """Reads some bytes; empty at the end. Returns None if a smaller read must be tried."""
         most = self._step or _READ_BYTES_MAX
         wanted = min(size, most) if size >= 0 else most
         try:
@@ -116,7 +115,7 @@ class ByteStream(io.RawIOBase):
         return stream
 
     def _narrow(self, failed_size: int, reason: str) -> None:
-        """Opens the file again at the same place, for smaller reads up to the last good byte."""
+        """Reopens the file at the same position with smaller reads, to find the last good byte."""
         if failed_size == 1:
             self.broken = reason
             return
@@ -129,8 +128,9 @@ class ByteStream(io.RawIOBase):
 
 
 class _Gunzipped:
-    """Decompresses gzip data: like gzip itself, several members with zeros between and after them,
-    which pyarrow refuses. Raises OSError without an errno for damage.
+    """Decompresses gzip data, including several members with zero padding, which pyarrow rejects.
+
+    Corrupt data raises an OSError without an errno.
     """
 
     def __init__(self, opened: pa.NativeFile) -> None:
@@ -139,7 +139,7 @@ class _Gunzipped:
         self._waiting = b""
 
     def read(self, size: int) -> bytes:
-        """At most ``size`` bytes, none at the end."""
+        """Returns up to ``size`` bytes; empty only at the end."""
         while True:
             waiting = self._waiting or self._opened.read(_COMPRESSED_BYTES)
             is_end = not waiting

@@ -1,8 +1,8 @@
-"""Text files as UTF-8, whatever encoding they were saved in.
+"""Converts text files from their encoding to UTF-8.
 
-A mark at the beginning tells the encoding, and so do the zero bytes of UTF-16. All other files are
-taken for UTF-8 until they have been read whole: a file is Windows-1252 only if it has more letters
-that are not UTF-8 than letters that are. So a single damaged letter spoils its own row alone.
+The encoding is detected from a byte-order mark, or from the zero bytes of UTF-16. Other files count
+as UTF-8 until they have been read completely: a file is Windows-1252 only if it has more invalid
+bytes than valid non-ASCII characters. So one damaged character affects only its own row.
 """
 
 import codecs
@@ -32,20 +32,20 @@ _DECODED_BYTES: Final = 1 << 20
 _ZEROS_MIN: Final = 0.2
 _FIRST_LEAD_BYTE: Final = 0xC2
 DAMAGE: Final = "[\uf780-\uf7ff]"
-"""Characters that stand for the bytes 80 to FF where these could not be decoded."""
+"""Private-use characters that represent the undecodable bytes 80 to FF."""
 _DAMAGE: Final = re.compile(rb"\xef[\x9e\x9f][\x80-\xbf]")
 _ESCAPED: Final = re.compile(rb'\\(["\\])')
 _DAMAGE_BEGIN: Final = 0xF700
 _ESCAPES: Final = {b"\xed\xb2": b"\xef\x9e", b"\xed\xb3": b"\xef\x9f"}
-"""How such bytes begin as Python escapes them, and as the stream gives them."""
+"""Maps the UTF-8 prefixes of Python's surrogate escapes to those of :data:`DAMAGE`."""
 _NOT_IN_WINDOWS: Final = tuple(
     chr(0xDC00 + byte).encode(UTF_8, "surrogatepass") for byte in b"\x81\x8d\x8f\x90\x9d\xff"
 )
-"""Bytes without a letter, and one whose letter hardly any text has: they mean damage."""
+"""Bytes that are undefined or very rare in Windows-1252, and therefore indicate damage."""
 
 
 def marked_encoding(file: StoredFile) -> str | None:
-    """The encoding that the beginning of a file tells; None if it may be UTF-8 or Windows-1252."""
+    """Detects the encoding from a file's first bytes; None if it may be UTF-8 or Windows-1252."""
     with ByteStream(file) as stream:
         head = stream.read(_SNIFFED_BYTES)
     for mark, encoding in _MARKS:
@@ -55,17 +55,17 @@ def marked_encoding(file: StoredFile) -> str | None:
     if not len(pairs):
         return None
     first, second = ((pairs == 0).mean(axis=0)).tolist()
-    # Text has a zero in one half of most characters, and hardly ever in the other.
+    # In UTF-16 text, one byte of most characters is zero, and the other almost never is.
     if max(first, second) < _ZEROS_MIN or max(first, second) < 4 * min(first, second):
         return None
     return "utf-16-le" if second > first else "utf-16-be"
 
 
 class Utf8Stream(io.RawIOBase):
-    """Reads a text file as UTF-8 without a mark.
+    """Reads a text file as UTF-8, without a byte-order mark.
 
-    A byte that can't be decoded becomes a character of its own (:data:`DAMAGE`), because the parser
-    loses rows that are not UTF-8. :func:`original` turns it back.
+    A byte that can't be decoded becomes a special character (:data:`DAMAGE`), because the CSV
+    parser loses rows that are not UTF-8. :func:`original` restores the byte.
     """
 
     def __init__(
@@ -73,7 +73,7 @@ class Utf8Stream(io.RawIOBase):
     ) -> None:
         """``encoding``: None if the file may be UTF-8 or Windows-1252.
 
-        ``escapes_quotes``: quotes in fields follow a backslash; here they are given twice instead.
+        ``escapes_quotes``: the file escapes quotes with a backslash; they are doubled instead.
         """
         super().__init__()
         self._escapes_quotes = escapes_quotes
@@ -106,7 +106,7 @@ class Utf8Stream(io.RawIOBase):
         return self._may_be_windows and self._bad > self._good and not self._is_binary
 
     def read(self, size: int = -1) -> bytes:
-        """``size`` bytes, or fewer at the end; -1 means all."""
+        """Reads ``size`` bytes, or fewer at the end; -1 reads all."""
         parts = [self._rest]
         missing = size - len(self._rest) if size >= 0 else -1
         while missing > 0 or size < 0:
@@ -120,13 +120,12 @@ class Utf8Stream(io.RawIOBase):
         return data[:size] if self._rest else data
 
     def skip(self, size: int) -> bool:
-        """Leaves out the next ``size`` bytes; whether anything follows them."""
+        """Skips the next ``size`` bytes, and returns whether any bytes follow."""
         self.read(size)
         self._rest = self._rest or self._more(_DECODED_BYTES)
         return bool(self._rest)
 
     def readable(self) -> bool:
-        """Always true."""
         return True
 
     def close(self) -> None:
@@ -136,7 +135,7 @@ class Utf8Stream(io.RawIOBase):
         super().close()
 
     def _more(self, size: int) -> bytes:
-        """About ``size`` bytes; none only at the end."""
+        """Reads about ``size`` bytes; empty only at the end."""
         data = self._decoded(size)
         if not self._escapes_quotes:
             return data
@@ -173,9 +172,9 @@ def _doubled(escaped: re.Match[bytes]) -> bytes:
 
 
 def begins_as_windows(head: bytes, is_whole: bool) -> bool:
-    """Whether a text is Windows-1252, of which this is the beginning, or the whole.
+    """Whether a text is Windows-1252, judged by ``head``, which is its start or all of it.
 
-    Without the rest, a few letters are no proof: they could be damage.
+    If ``head`` is only the start, a few invalid bytes are not enough: they could be damage.
     """
     if head.isascii():
         return False
@@ -187,12 +186,12 @@ def begins_as_windows(head: bytes, is_whole: bool) -> bool:
 
 
 def _letters(encoded: bytes) -> tuple[int, int]:
-    """How many letters beyond ASCII a text has, and how many bytes that were no UTF-8."""
+    """Counts the valid non-ASCII characters of a text, and the bytes that were invalid UTF-8."""
     bad = sum(map(encoded.count, _ESCAPES))
     leads = np.count_nonzero(np.frombuffer(encoded, np.uint8) >= _FIRST_LEAD_BYTE)
     return int(leads) - bad, bad
 
 
 def original(text: bytes) -> bytes:
-    """A text of the stream with the bytes that could not be decoded."""
+    """Restores the undecodable bytes in a text that :class:`Utf8Stream` returned."""
     return _DAMAGE.sub(lambda found: bytes([ord(found[0].decode()) - _DAMAGE_BEGIN]), text)

@@ -1,4 +1,4 @@
-"""The text of JSON files as UTF-8, whichever Unicode encoding they have."""
+"""Converts the text of JSON files to UTF-8, from any encoding."""
 
 import codecs
 from collections.abc import Iterator
@@ -8,7 +8,7 @@ from tailer.sources.files.streams import ByteStream
 
 _MARK_BYTES: Final = 4
 _UTF_8: Final = "utf-8"
-# JSON begins with a bracket, so a zero byte beside it tells the encoding without a mark, too.
+# JSON starts with a bracket, so an adjacent zero byte reveals UTF-16 without a byte-order mark.
 _ENCODINGS: Final = {
     codecs.BOM_UTF32_LE: "utf-32-le",
     codecs.BOM_UTF16_LE: "utf-16-le",
@@ -23,8 +23,8 @@ _ENCODINGS: Final = {
 def utf8_blocks(stream: ByteStream, size: int, encoding: str | None = None) -> Iterator[bytes]:
     """The text in blocks of about ``size`` bytes, without a byte-order mark.
 
-    ``encoding``: None if the text itself tells it. What is not valid in its encoding stays invalid
-    in UTF-8, so that its record is refused.
+    ``encoding``: None to detect it. Bytes that are invalid in the source encoding stay invalid in
+    UTF-8, so that their record is rejected.
     """
     block = stream.read_some(size)
     while len(block) < _MARK_BYTES and (more := stream.read_some(size)):

@@ -1,8 +1,8 @@
-"""The forms that values of a text table can have: numbers, dates and times in many spellings.
+"""The formats that values in a text table can have: many notations of numbers, dates and times.
 
-A column has a form if every value of it has. No form admits a value that would mean something else
-when it is read, such as codes with leading zeros, or numbers with more digits than their type has.
-Patterns mean the same to Python and to RE2.
+A column has a format if all its values match it. No format accepts a value that parsing would
+change, such as a code with leading zeros, or a number with more digits than its type holds. All
+patterns behave the same in Python and in RE2.
 """
 
 from collections.abc import Callable
@@ -23,13 +23,14 @@ MONTH: Final = "month"
 
 @dataclass(frozen=True, slots=True, eq=False)
 class Form:
-    """``read`` turns texts into values of the type, and raises pa.ArrowInvalid for no such value.
+    """One format of values: a regular expression, and a function that parses matching strings.
 
-    ``assumes`` is what has to be true for this reading: the decimal sign (:data:`POINT` or
-    :data:`COMMA`), or which comes first (:data:`DAY` or :data:`MONTH`); empty if nothing.
-    ``proof``: at least one value must match, if there is one. ``is_checked``: texts of this pattern
-    may still be no values, as the 31st of February. ``clean`` comes before all that, if there is
-    one. What has the form ``widens`` has this one, too.
+    ``read`` raises pa.ArrowInvalid for an invalid value. ``assumes`` is the convention that the
+    format depends on, if any: the decimal sign (:data:`POINT` or :data:`COMMA`), or the date order
+    (:data:`DAY` or :data:`MONTH` first). ``proof``, if set, is a pattern that at least one value
+    must match. ``is_checked``: a matching string can still be invalid, such as 31 February.
+    ``clean``, if set, is applied first. Every value that matches the format ``widens`` matches this
+    format too.
     """
 
     kind: pa.DataType
@@ -70,10 +71,10 @@ _THOUSANDS: Final = {" ": f"[{SPACES}]", "'": "['’]", COMMA: ",", POINT: r"\."
 
 
 def _grouped(thousands: str, decimal: str) -> Form:
-    """Numbers that may have signs between thousands.
+    """The format of numbers with optional thousands separators.
 
-    Spaces and points also part phone numbers and network addresses, so numbers are believed to be
-    some only if one of them is not made of full groups, or not of four.
+    Spaces and points also occur in phone numbers and IP addresses. With these separators, a column
+    counts as numeric only if at least one value can't be such a number or address.
     """
     sign = _THOUSANDS[thousands]
     tail = rf"(?:{_THOUSANDS[decimal]}[0-9]{{1,17}})?{_EXPONENT}" if decimal else ""
@@ -109,9 +110,9 @@ _TIME: Final = (
 
 
 def dated(date_format: str, assumes: str = "", time: str = "", proof: str = "") -> Form:
-    """Dates of a format of strptime; ``time`` is the pattern of a time that follows them.
+    """Creates a form from a strptime format. ``time`` is the pattern of a time after the date.
 
-    Raises ValueError if the format has a directive that is not supported, or names no day.
+    Raises ValueError if the format has an unsupported directive, or has no day.
     """
     pattern = date_pattern(date_format) + time
     kind = pa.timestamp("us") if "<H>" in pattern else pa.date32()
@@ -119,7 +120,7 @@ def dated(date_format: str, assumes: str = "", time: str = "", proof: str = "") 
 
 
 def _moments(texts: Texts, pattern: str, kind: pa.DataType) -> Texts:
-    """Dates or times, by the named parts of the pattern."""
+    """Parses dates or timestamps from the named groups of the pattern."""
     parts = pc.extract_regex(texts, f"^{pattern}$")
 
     def part(name: str) -> "Texts | None":
@@ -153,18 +154,18 @@ def _moments(texts: Texts, pattern: str, kind: pa.DataType) -> Texts:
 
 
 def _of_24(hour: Texts, half: Texts) -> Texts:
-    """Hours by the 24-hour clock; ``half`` is a or p, or empty where the hour is one already."""
+    """Converts hours to the 24-hour clock. ``half`` is "a", "p", or empty for 24-hour input."""
     number = hour.cast(pa.int64())
     is_half = pc.not_equal(half, "")
     from_zero = pc.if_else(pc.and_(is_half, pc.equal(number, 12)), 0, number)
     later = pc.if_else(pc.equal(pc.ascii_lower(half), "p"), 12, 0)
-    # The 13th hour of the morning or afternoon is none.
+    # An hour above 12 with AM or PM is invalid.
     none = pc.and_(is_half, pc.greater(number, 12))
     return pc.utf8_lpad(pc.if_else(none, 99, pc.add(from_zero, later)).cast(pa.string()), 2, "0")
 
 
 def _in_utc(texts: Texts) -> Texts:
-    """Times that name their offset, as ISO 8601 has them."""
+    """Parses times that have a UTC offset, in ISO 8601 and similar notations."""
     for pattern, iso in (
         (" ?(?:Z|UTC|GMT)$", "+00:00"),
         (" ?([+-][0-9]{2}):?([0-9]{2})$", r"\1:\2"),
@@ -192,13 +193,13 @@ _SHEET_BOOLEANS: Final = Form(
         pc.is_valid(texts), pc.is_in(texts, _TRUE), pa.scalar(None, pa.bool_())
     ),
 )
-"""As spreadsheets write them in German, French, Spanish, Italian, Portuguese and Dutch."""
+"""Booleans of spreadsheets in German, French, Spanish, Italian, Portuguese and Dutch."""
 _SHEET_TEXTS: Final = Form(
     pa.string(), '="[^"]*"', lambda texts: pc.utf8_slice_codeunits(texts, 2, -1)
 )
-"""Texts that no spreadsheet takes for numbers."""
+"""Text written as ``="..."``, which keeps spreadsheets from converting it to a number."""
 _ZERO_PADDED: Final = r"(?:.*\.)?0[1-9]\..*"
-"""What dates have among them, and versions such as 1.12.10 don't."""
+"""A zero-padded day or month, which distinguishes dates from versions such as 1.12.10."""
 _DATES: Final = (
     ("%d.%m.%Y", DAY, ""),
     ("%d/%m/%Y", DAY, ""),
@@ -228,8 +229,9 @@ SHEET_DAYS: Final = Form(
     pa.date32(), "[2-6][0-9]{4}", lambda texts: _from_days(texts).cast(pa.date32())
 )
 SHEET_TIMES: Final = Form(pa.timestamp("us"), r"[2-6][0-9]{4}(?:\.[0-9]{1,12})?", _from_days)
-"""The days since 1900, which spreadsheets write where a date has lost its format. They are numbers
-unless an option says that they are not."""
+"""Serial dates (days since 1900), which spreadsheets write when a date has lost its format. They
+are read as numbers unless the ``types`` option says otherwise.
+"""
 FORMS: Final = (
     *EXACT_FORMS,
     *GROUPED_INTEGERS.values(),
@@ -241,4 +243,4 @@ FORMS: Final = (
     _SHEET_BOOLEANS,
     _SHEET_TEXTS,
 )
-"""In the order in which they are preferred."""
+"""All formats that are detected automatically, in order of preference."""

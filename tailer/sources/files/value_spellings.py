@@ -1,6 +1,6 @@
-"""Numbers as people and programs dress them: in spaces, with units, and with other signs.
+"""Number formats with padding, units, currency symbols or unusual signs.
 
-A column is undressed only if its values have no form as they are.
+These decorations are stripped only if a column's values match no format as they are.
 """
 
 from dataclasses import dataclass
@@ -21,16 +21,17 @@ NUMBER: Final = (
     rf"(?P<number>[.,]?[0-9][0-9.,'’{SPACES}]*?(?:[eE][+-]?[0-9]+)?)"
     rf"(?P<last>-)?{_SPACE}(?P<after>{UNIT})?(?P<close>\))?[{SPACES}]*"
 )
-"""Parts of a number, for Python and RE2."""
+"""A pattern with named groups for the parts of a number, valid in Python and in RE2."""
 _MINUS: Final = pa.array(["-", "−"])
 
 
 @dataclass(slots=True)
 class Undressed:
-    """``bare`` are the texts as plain numbers, where they are numbers, and without spaces.
+    """Values with their spaces, units and sign notations removed.
 
-    ``units`` are those that were taken away, empty for numbers without one. ``doubtful`` tells the
-    values that may mean something else, such as (12); ``is_sure`` if some have no doubtful sign.
+    ``bare`` has plain numbers, and trimmed text for other values. ``units`` has the removed units,
+    with an empty string for numbers without one. ``doubtful`` marks ambiguous values, such as (12).
+    ``is_sure``: at least one value has no ambiguous sign.
     """
 
     bare: Texts
@@ -40,12 +41,12 @@ class Undressed:
 
 
 def bare(texts: Texts) -> Texts:
-    """The texts without what surrounds their numbers."""
+    """Returns the values as plain numbers, without spaces, units and sign notations."""
     return undressed(texts).bare
 
 
 def undressed(texts: Texts) -> Undressed:
-    """Takes away what surrounds the numbers."""
+    """Strips spaces, units and sign notations from numbers, and reports what was removed."""
     parts = pc.extract_regex(texts, f"^{NUMBER}$")
 
     def part(name: str) -> Texts:
@@ -59,7 +60,7 @@ def undressed(texts: Texts) -> Undressed:
     is_signed = pc.or_(pc.is_in(part("sign"), _MINUS), has("inner"))
     is_negative = pc.or_(pc.or_(in_brackets, has("last")), is_signed)
     has_plus = pc.equal(part("sign"), "+")
-    # Codes of countries have a plus, too, but no decimals.
+    # Country calling codes also have a plus sign, but no decimals.
     is_code = pc.and_(has_plus, pc.invert(pc.match_substring_regex(part("number"), "[.,]")))
     number = pc.replace_substring_regex(part("number"), r"^([.,])", r"0\1")
     number = pc.replace_substring_regex(number, r"[.,]$", "")

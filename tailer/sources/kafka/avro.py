@@ -49,7 +49,7 @@ def avro_decoder(registry: SchemaRegistry, number: int) -> PayloadDecoder:
 
 
 def avro_meanings(registry: SchemaRegistry, number: int) -> str:
-    """What Connect says of the values of a schema. Raises as :func:`avro_decoder`."""
+    """The Kafka Connect schema for an Avro schema, as JSON. Raises as :func:`avro_decoder`."""
     named: dict[str, dict[str, object]] = {}
     return connect_schema(_parsed(registry, number, named), named)
 
@@ -60,7 +60,7 @@ def _parsed(
     named: dict[str, dict[str, object]],
     wrap: Callable[[Schema], Schema] = lambda schema: schema,
 ) -> Schema:
-    """The schema; ``named`` gets the types of others that it refers to."""
+    """Fetches and parses a schema. The types that it references are added to ``named``."""
     whole = registry.schema(number)
     try:
         for _, one in registry.referenced(whole):

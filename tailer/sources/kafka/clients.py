@@ -9,7 +9,7 @@ from tailer.sources.kafka.values import SchemaKeys, ValueFormat, schema_values
 
 
 class KafkaClients(Brokers):
-    """Brokers whose topics are sources. For use from any thread."""
+    """The Kafka clients that a tailer uses to read source topics. Thread-safe."""
 
     def __init__(self, settings: KafkaSettings) -> None:
         super().__init__(settings.config_file, settings.timeout_s)

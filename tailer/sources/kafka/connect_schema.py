@@ -1,6 +1,6 @@
-"""What Kafka Connect says of the values in an Avro schema, in the form that its JSON has.
+"""Translates an Avro schema into the JSON form of a Kafka Connect schema.
 
-Avro has no types for many columns of a database. Connect's converter names what they are in
+Avro has no type for many database columns. Connect's converter stores their logical type in
 ``connect.name`` (https://docs.confluent.io/platform/current/schema-registry/connect.html).
 """
 
@@ -11,7 +11,7 @@ import orjson
 
 
 def connect_schema(schema: object, named: Mapping[str, object]) -> str:
-    """The schema as Connect writes it beside values; empty if it names nothing.
+    """The Connect schema as JSON text; empty if it has no logical types.
 
     ``schema`` is parsed; ``named`` has the types that it refers to.
     """
@@ -20,7 +20,7 @@ def connect_schema(schema: object, named: Mapping[str, object]) -> str:
 
 
 def _described(schema: object, named: dict[str, object], inside: frozenset[str]) -> dict[str, Any]:
-    """``named`` grows by the types that are defined here, ``inside`` has those around this one."""
+    """Translates one type. Definitions are added to ``named``; ``inside`` has enclosing records."""
     match schema:
         case str() if schema in named and schema not in inside:
             return _described(named[schema], named, inside)
@@ -42,7 +42,7 @@ def _described(schema: object, named: dict[str, object], inside: frozenset[str])
 
 
 def _named(schema: object) -> dict[str, object]:
-    """The name, unless Avro's own reader has made of the value what it means."""
+    """The Connect type name, unless the Avro reader already converts the value's logical type."""
     match schema:
         case {"logicalType": _}:
             return {}

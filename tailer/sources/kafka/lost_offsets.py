@@ -1,8 +1,8 @@
-"""Decides, without I/O, why a broker refuses an offset: retention, or a log that was truncated.
+"""Classifies a broker's refusal of an offset: expired by retention, or a truncated log.
 
-The invariant: no lost record is skipped silently, and reading never goes on in a log whose earlier
-records were replaced. Gaps inside a log (control records, compaction) are no loss: only its bounds
-count.
+Invariant: no lost record is skipped silently, and reading never continues in a log whose earlier
+records were replaced. Gaps inside a log (control records, compaction) are not losses: only the
+log's bounds count.
 """
 
 from dataclasses import dataclass
@@ -17,11 +17,11 @@ class Expired:
 
 @dataclass(frozen=True, slots=True)
 class Truncated:
-    """The log lost records that were read, and may have others in their place."""
+    """The Kafka log lost records that were already read, and may have replaced them."""
 
 
 def judged(offset: int, begin: int, end: int) -> Expired | Truncated:
-    """Why an offset is refused by a log of offsets ``[begin, end)``.
+    """Classifies the refusal of an offset by a Kafka log with the offsets ``[begin, end)``.
 
     An offset inside the log or at its end is refused if the leader epoch does not match: another
     leader has written the records before it.

@@ -1,7 +1,7 @@
-"""Gives a record without a timestamp that of the last record before it which has one.
+"""Gives a Kafka record without a timestamp the latest timestamp before it in the partition.
 
-Otherwise it would count as 1970, and a collection's retention would drop it. The time must not
-depend on where reading began (I1), so the record before is looked up in the topic if need be.
+Otherwise the record would count as 1970, and a collection's retention would drop it. The time must
+not depend on where reading began (I1), so the earlier record is fetched from the topic if needed.
 """
 
 from contextlib import closing
@@ -17,7 +17,7 @@ from tailer.sources.kafka.records import before_error, offsets_of, times_of
 from tailer.sources.model import TimesUs
 
 _WINDOW: Final = 1_000
-"""Offsets that are looked at first; each further step back is twice as long."""
+"""How many offsets the backward search reads first. Each further step doubles the number."""
 _QUEUE_BYTES: Final = 1 << 20
 
 
@@ -48,7 +48,7 @@ def time_before(clients: KafkaClients, url: TopicUrl, partition: int, offset: in
 
 
 def _last_time(clients: KafkaClients, url: TopicUrl, consumer: Consumer, end: int) -> int | None:
-    """Reads up to ``end``; there must be a record at or after it."""
+    """The last timestamp before offset ``end``. A record must exist at or after ``end``."""
     found = None
     while messages := consumer.consume(1, clients.settings.timeout_s):
         records, trouble = before_error(messages + consumer.consume(_WINDOW, 0))
@@ -60,4 +60,4 @@ def _last_time(clients: KafkaClients, url: TopicUrl, consumer: Consumer, end: in
             found = int(known[-1])
         if not is_before.all():
             return found
-    raise unreadable(url, "no broker answers")
+    raise unreadable(url, "no broker responds")

@@ -22,9 +22,9 @@ from tailer.sources.kafka.registry import HEADER_BYTES
 from tailer.sources.kafka.values import NO_SCHEMA_NUMBER, Texts, ValueFormat
 
 Convert = Callable[[pa.Array, Engine], pa.Array]
-"""Makes JSON texts of binary values; null for a value of another format."""
+"""Converts binary values to JSON texts; null for a value that is not in the expected format."""
 _TEXT: Final = "ltrim(TRY(decode(v)), chr(65279))"
-"""Without a byte-order mark; null if it is not UTF-8."""
+"""SQL for the value as text without a byte-order mark; null if it is not UTF-8."""
 _JSON: Final = f"try_cast({_TEXT} AS JSON)"
 _NUMBER: Final = r"-?(0|[1-9][0-9]*)(\.[0-9]+)?([eE][+-]?[0-9]+)?"
 _ADVICE: Final = {
@@ -37,10 +37,10 @@ _UNUSUAL_STARTS: Final = frozenset({*_ADVICE, BOM_UTF8[:1]})
 
 
 class CheckedJson:
-    """JSON texts, which may have a byte-order mark. Values of other formats get advice."""
+    """The ``json`` format. A value in another known format is quarantined with advice."""
 
     def texts(self, values: Sequence[bytes]) -> Texts:
-        """The values without the mark."""
+        """Returns the values without a byte-order mark."""
         if _UNUSUAL_STARTS.isdisjoint(map(itemgetter(slice(1)), values)):
             return Texts(values, {})
         # A mark alone must not become empty: that would be a tombstone.
@@ -50,7 +50,7 @@ class CheckedJson:
 
 
 class ConvertedValues:
-    """Values that are converted a batch at a time; ``reason`` is for those that can't be."""
+    """A format that is converted to JSON in batches. Failures are quarantined with ``reason``."""
 
     def __init__(self, convert: Convert, reason: str) -> None:
         self._convert = convert
@@ -97,7 +97,7 @@ def _string(values: pa.Array, engine: Engine) -> pa.Array:
 
 
 def _payload(values: pa.Array, engine: Engine) -> pa.Array:
-    """The payloads, as their schemas mean them. Connect writes a tombstone as the payload null."""
+    """Extracts and converts Connect payloads. Connect writes a tombstone as a null payload."""
     both = engine.map(f"json_extract({_JSON}, ['/schema', '/payload'])", values)
     schemas, payloads = (pc.list_element(both, at).cast(pa.string()) for at in (0, 1))
     payloads = pc.if_else(schemas.is_valid(), payloads, None)
@@ -119,7 +119,7 @@ def _csv(url: TopicUrl, values: pa.Array, engine: Engine) -> pa.Array:
 
 
 def _csv_value(field: str, kind: str) -> str:
-    """SQL for the JSON text of a field; null if it should be a number and is none."""
+    """SQL for the JSON text of a CSV field; null if a numeric column has another value."""
     text = f"""IF(starts_with({field}, '"'), replace({field}[2:-2], '""', '"'), {field})"""
     if kind == "text":
         return f"IF({field} = '', 'null', to_json({text})::VARCHAR)"

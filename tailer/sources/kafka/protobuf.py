@@ -38,7 +38,7 @@ from tailer.sources.kafka.registry import (
 
 _SERIALIZED: Final = "serialized"
 _BUILT_IN: Final = re.compile(r"(google/(?:protobuf|type)|confluent(?:/types?)?)/(\w+)\.proto")
-"""Files that Confluent's clients have, and therefore don't register."""
+"""Matches the .proto files that Confluent's clients bundle, and therefore don't register."""
 _WELL_KNOWN: Final = "google/protobuf/"
 Names = Mapping[int, EnumValueDescriptor]
 _VARINT_BYTES_MAX: Final = 10
@@ -98,7 +98,7 @@ def _file(registry: SchemaRegistry, number: int) -> FileDescriptor:
 
 
 def _built_in(name: str) -> bytes | None:
-    """The serialized descriptor of such a file, from the library that has it."""
+    """The serialized descriptor of a bundled .proto file; None if ``name`` is not one."""
     found = _BUILT_IN.fullmatch(name)
     if found is None:
         return None
@@ -113,7 +113,7 @@ def _built_in(name: str) -> bytes | None:
 
 
 def _message_place(value: bytes) -> tuple[tuple[int, ...], int]:
-    """The message type of a value, as indexes from the outermost type on, and where it begins."""
+    """Reads a value's header: the index path of its message type, and the payload's offset."""
     count, at = _varint(value, HEADER_BYTES)
     if count == 0:
         return (0,), at

@@ -20,9 +20,9 @@ from tailer.sources.model import Offsets, TimesUs
 
 Headers = list[tuple[str, str | bytes | None]] | dict[str, str | bytes | None]
 _TIME_MS_MAX: Final = 253_402_300_799_999
-"""The end of the year 9999. Producers can send any number as a time, so later ones are cut."""
+"""The end of the year 9999. Producers can send any number as a time, so later ones are clamped."""
 _HARMLESS: Final = frozenset({KafkaError._PARTITION_EOF, KafkaError.GROUP_AUTHORIZATION_FAILED})
-"""The library looks for the coordinator of its group though it joins none, and reads on without."""
+"""Errors to ignore. The client looks up a group coordinator, but can read without one."""
 
 
 def before_error(messages: Sequence[Message]) -> tuple[Sequence[Message], KafkaError | None]:
@@ -37,7 +37,7 @@ def before_error(messages: Sequence[Message]) -> tuple[Sequence[Message], KafkaE
 
 
 def offsets_of(messages: Sequence[Message]) -> Offsets:
-    """int64, ascending."""
+    """The offsets of the messages (int64, ascending)."""
     return np.fromiter(map(Message.offset, messages), np.int64, len(messages))
 
 
@@ -79,9 +79,10 @@ def columns_of(messages: Sequence[Message], keys: pa.Array | None) -> pa.Table |
 
 
 def _headers_of(messages: Sequence[Message]) -> list[Headers | None]:
-    """The library fails on a name that is not UTF-8, and gives no header of that record.
+    """The headers of each message, with a placeholder if a header name is not UTF-8.
 
-    Such a message must not be asked twice: the second answer is a half-made list.
+    The library raises for such a message. A second call on it would return an incomplete list, so
+    each message is read only once.
     """
     found: list[Headers | None] = []
     remaining = map(Message.headers, messages)
@@ -121,7 +122,7 @@ def _header_text(headers: Headers) -> str:
 
 
 def binary_array(values: Sequence[bytes]) -> pa.Array:
-    """Binary without nulls: one copy of all bytes, and their bounds."""
+    """Builds a binary array without nulls, copying the bytes only once."""
     bounds = np.fromiter(accumulate(map(len, values), initial=0), np.int32, len(values) + 1)
     buffers = [None, pa.py_buffer(bounds), pa.py_buffer(b"".join(values))]
     return pa.Array.from_buffers(pa.binary(), len(values), buffers)

@@ -1,7 +1,7 @@
-"""Reads schemas from a schema registry by their numbers. A number always means the same schema.
+"""Fetches schemas from a schema registry by their ids. An id always refers to the same schema.
 
-The client is imported only when it is needed: with all that it brings, it takes longer than the
-rest of a tailer.
+The client is imported only when needed: with its dependencies, it takes longer to import than the
+rest of the tailer.
 """
 
 from collections.abc import Callable, Iterator
@@ -17,7 +17,7 @@ if TYPE_CHECKING:
 PayloadDecoder = Callable[[bytes], bytes]
 """Turns a value with its header into JSON text. Raises ValueError if it does not fit the schema."""
 HEADER_BYTES: Final = 5
-"""What comes before the payload: a zero byte and the number of the schema."""
+"""The size of the header before the payload: a zero byte and the schema id."""
 _NOT_FOUND: Final = 404
 _REFERENCES_MAX: Final = 1_000
 
@@ -27,7 +27,7 @@ class SchemaUnknown(Exception):
 
 
 class SchemaRegistry:
-    """One registry. Its client caches the answers."""
+    """A caching client for one schema registry."""
 
     def __init__(self, url: str, config_file: str | None, timeout_s: float) -> None:
         """Raises AlderError(INVALID_ARGUMENT) for an invalid login."""
@@ -43,13 +43,13 @@ class SchemaRegistry:
             why = without_login(login.without_secrets(str(error)))
             raise AlderError(
                 Reason.INVALID_ARGUMENT,
-                f"no client for the schema registry {self._url}: {why}",
+                f"can't create a client for the schema registry {self._url}: {why}",
             ) from error
 
     def schema(self, number: int, form: str | None = None) -> "Schema":
         """A schema as its text, or in the format that ``form`` names.
 
-        Raises SchemaUnknown, and AlderError(UNAVAILABLE) where the registry does not answer.
+        Raises SchemaUnknown, and AlderError(UNAVAILABLE) if the registry does not respond.
         """
         return self._asked(f"schema {number}", lambda: self._client.get_schema(number, fmt=form))
 
@@ -99,5 +99,5 @@ class SchemaRegistry:
 
     def _unavailable(self, what: str, why: str) -> AlderError:
         return AlderError(
-            Reason.UNAVAILABLE, f"the schema registry {self._url} does not tell {what}: {why}"
+            Reason.UNAVAILABLE, f"can't fetch {what} from the schema registry {self._url}: {why}"
         )

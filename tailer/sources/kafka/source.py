@@ -50,7 +50,7 @@ _UNKNOWN: Final = -1
 
 
 class KafkaSource(PartitionSource):
-    """One partition. All work is done on a thread of its own, one read after the other."""
+    """Reads one Kafka partition. All reads run in sequence on a dedicated thread."""
 
     finite = False
 
@@ -66,8 +66,8 @@ class KafkaSource(PartitionSource):
     ) -> None:
         """``added_us`` is when the source was added.
 
-        It is 0 for sources of earlier releases, whose records must become what they became then:
-        JSON is not looked at here, and a missing timestamp is 0.
+        It is 0 for sources from earlier releases, whose records must decode as they did then: JSON
+        is not checked here, and a missing timestamp is 0.
         """
         self._clients = clients
         self._url = url
@@ -82,13 +82,13 @@ class KafkaSource(PartitionSource):
             self._format = JsonValues()
         self._added_us = added_us
         self._last_time_us: int | None = None
-        """The time of the last record that this consumer gave."""
+        """The time of the last record that this consumer returned."""
         self._consumer: Consumer | None = None
-        # Where the last batch ended, and whether the consumer goes on there.
+        # Where the last batch ended, and whether the consumer can continue from there.
         self._end, self._leader_epoch = _UNKNOWN, _UNKNOWN
         self._goes_on = False
         self._was_served = False
-        """True once the brokers have given this consumer a record, or said that there is none."""
+        """True once the brokers have returned a record or an end of partition to this consumer."""
 
     async def read(self, offset: int, wait_ms: int, leader_epoch: int = -1) -> RawBatch:
         """The next records from ``offset`` on; waits up to ``wait_ms`` for one."""
@@ -137,18 +137,18 @@ class KafkaSource(PartitionSource):
         return replace(batch, end=end, leader_epoch=epoch)
 
     def _placed(self, offset: int, leader_epoch: int) -> Consumer:
-        """A consumer that goes on at ``offset``.
+        """Returns a consumer positioned at ``offset``.
 
-        Each jump to another offset takes a new consumer, because only its first position is sure to
-        be compared with the leader epoch. If a consumer was refused and is assigned the same
-        position again, the epoch may not be compared.
+        Each seek uses a new consumer, because only a consumer's first position is reliably checked
+        against the leader epoch. If a rejected consumer is assigned the same position again, the
+        check may be skipped.
         """
         if self._consumer is not None and self._goes_on and self._end == offset:
             return self._consumer
         if leader_epoch == _UNKNOWN and self._end == offset:
             leader_epoch = self._leader_epoch
         self._close()
-        # Consumers of brokers that are down would try to connect all the time, each for itself.
+        # Check first: while the brokers are down, every consumer would keep reconnecting.
         self._check_topic()
         self._was_served, self._last_time_us = False, None
         self._consumer = self._clients.consumer(self._url, self._queue_bytes_max)
@@ -172,7 +172,7 @@ class KafkaSource(PartitionSource):
             raise unreadable(
                 self._url,
                 f"the brokers list {len(topic.partitions)} partitions, without partition "
-                f"{self._partition}; it goes on when they list it again",
+                f"{self._partition}; reading resumes when they list it again",
             )
 
     def _batch(self, consumer: Consumer, offset: int, records: Sequence[Message]) -> RawBatch:
@@ -237,9 +237,9 @@ class KafkaSource(PartitionSource):
         if not isinstance(lost, Expired):
             raise AlderError(
                 Reason.OUT_OF_RANGE,
-                f"{what} was cut back: it had been read up to offset {offset}, and not all of "
-                f"that is in its log any more ({trouble.str()}). The collection has records "
-                "that the topic has lost; drop it and create it again",
+                f"{what} was truncated: it had been read up to offset {offset}, and no longer "
+                f"has all of those records ({trouble.str()}). The collection has records "
+                "that the topic has lost; drop the collection and create it again",
             )
         reason = (
             f"offsets {offset} to {lost.begin - 1} of {what} were removed by its retention before "
@@ -249,9 +249,9 @@ class KafkaSource(PartitionSource):
             return loss(offset, lost.begin, reason)
         raise AlderError(
             Reason.OUT_OF_RANGE,
-            f"{reason}; to go on without them, set kafka.lost_records to quarantine for the "
-            "tailers and start them again, or pause the source and seek to earliest; lengthen the "
-            "retention to keep records until they are read",
+            f"{reason}; to continue without them, pause the source and seek to earliest, or set "
+            "kafka.lost_records to quarantine and restart the tailers; a longer retention "
+            "prevents this",
         )
 
     def _close(self) -> None:

@@ -1,8 +1,8 @@
 """Turns values and keys of records into texts: as they are, or with schemas of a registry.
 
-A value that names its schema begins with a zero byte and the schema's number in four bytes
-(Confluent's wire format). A record that can't be decoded is refused alone, with the reason. The
-whole partition waits only if the registry does not answer.
+A value with a schema begins with a zero byte and a four-byte schema id (Confluent's wire format). A
+record that can't be decoded is quarantined with the reason. The whole partition waits only if the
+registry does not respond.
 """
 
 from collections.abc import Callable, Sequence
@@ -28,9 +28,9 @@ NO_SCHEMA_NUMBER: Final = "the record does not begin with the number of a schema
 
 @dataclass(frozen=True, slots=True)
 class Texts:
-    """The text of each value. ``reasons`` says by index why a value has none that counts.
+    """The JSON text of each value, and by index the reason for each rejected value.
 
-    ``schemas`` has what Kafka Connect says of each value, None where nothing is said.
+    ``schemas`` has the Kafka Connect schema of each value; None if no value has one.
     """
 
     texts: Sequence[bytes]
@@ -47,10 +47,10 @@ class ValueFormat(Protocol):
 
 
 class JsonValues:
-    """Values that are JSON texts."""
+    """Passes values through as JSON, without any check."""
 
     def texts(self, values: Sequence[bytes]) -> Texts:
-        """The values themselves."""
+        """Returns the values unchanged."""
         return Texts(values, {})
 
 
@@ -63,7 +63,7 @@ class SchemaValues:
         make: Callable[[SchemaRegistry, int], PayloadDecoder],
         describe: Callable[[SchemaRegistry, int], str] = lambda registry, number: "",
     ) -> None:
-        """``describe`` gives what Kafka Connect says of the values of a schema."""
+        """``describe`` returns the Kafka Connect schema for a schema id."""
         self._registry = registry
         self._make = make
         self._describe = describe
@@ -97,7 +97,7 @@ class SchemaValues:
 
 
 class SchemaKeys:
-    """Decodes keys that name a schema into JSON texts; but a string gets no quotes around it."""
+    """Decodes record keys that use a registry schema into JSON texts. Strings are unquoted."""
 
     def __init__(self, values: ValueFormat) -> None:
         self._values = values

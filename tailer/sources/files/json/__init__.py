@@ -1,1 +1,1 @@
-"""Files of JSON: lines, lists, and documents of several lines."""
+"""Readers for JSON files: JSON lines, arrays, and multi-line documents."""

@@ -1,7 +1,7 @@
-"""Files of JSON documents that take several lines, or stand in a list.
+"""Reads files whose JSON documents span several lines or are elements of an array.
 
-The offset of a record is the number of the document, from 0. What stands between documents and is
-no JSON is a record of its own, in quarantine. Memory is bounded by the limit on a record.
+The offset of a record is the number of the document, from 0. Invalid text between documents counts
+as a record, and goes to quarantine. Memory is bounded by the record size limit.
 """
 
 import re
@@ -35,9 +35,10 @@ def comments_above(head: bytes) -> bytes:
 
 
 def holds_documents(head: bytes) -> bool:
-    """Whether a JSON text that begins like this has other documents than one per line.
+    """Whether a JSON text with this start is something other than one document per line.
 
-    It has if it begins with a list of objects, or with an object that goes on after its line.
+    That is so if it starts with an array of objects, with a multi-line object, or with several
+    objects on one line.
     """
     text = head.strip()
     if text.startswith(b"["):
@@ -50,8 +51,8 @@ def holds_documents(head: bytes) -> bool:
         end = int(edges.places[1])
         goes_on = end > len(line) or line[end:].lstrip().startswith(b"{")
         return goes_on and _is_json(text[:end])
-    # The object is longer than what is known of it. A line that was cut off ends anywhere, and a
-    # whole document follows it.
+    # The first object does not end within ``head``. It may also be a truncated line of JSON lines:
+    # such a line ends anywhere, and is followed by a complete document.
     is_open = line.rstrip().endswith((b"{", b"[", b","))
     return bool(line_feed) and is_open and not _is_json(others.lstrip().partition(b"\n")[0])
 
@@ -76,7 +77,7 @@ class JsonDocuments:
         above: bytes = b"",
         notes: tuple[str, ...] = (),
     ) -> None:
-        """``encoding``: None if the text itself tells it; ``above``: what to leave out first."""
+        """``encoding``: None to detect it. ``above``: leading bytes to skip, such as comments."""
         self.notes = notes
         self._file = file
         self._log_time_us = log_time_us
@@ -101,7 +102,7 @@ class JsonDocuments:
 
 
 class _Pieces:
-    """Cuts blocks into pieces, by turns gaps and documents; keeps the unfinished one."""
+    """Splits blocks into documents and the gaps between them, and buffers the unfinished piece."""
 
     def __init__(self, name: str, log_time_us: int, limits: ReadLimits, line: int) -> None:
         self._name = name
@@ -116,7 +117,7 @@ class _Pieces:
         self._in_list = False
 
     def add(self, block: bytes) -> RawBatch:
-        """The documents that end in this block, and what is wrong between them."""
+        """The documents that end in this block. Invalid text between them is quarantined."""
         begin = self._next
         edges = self._structure.edges(block)
         refused: list[Quarantined] = []
@@ -145,7 +146,7 @@ class _Pieces:
         return self._batch(begin, records, numbers[edges.is_end], refused)
 
     def finish(self, broken: str) -> RawBatch:
-        """What is left at the end of the file, if it is more than the end of a list."""
+        """Quarantines any incomplete or invalid text that is left at the end of the file."""
         begin = self._next
         reason = broken_reason(self._name, broken) if broken else self._end_reason()
         refused = []
@@ -175,7 +176,7 @@ class _Pieces:
         return Quarantined(self._next - 1, reason, prefix, size)
 
     def _wrong_gaps(self, pieces: pa.Array, edges: Edges) -> list[int]:
-        """The gaps that are neither a separator nor the begin or end of a list."""
+        """The indices of gaps that are neither a separator nor the start or end of an array."""
         gaps = np.flatnonzero(~edges.is_end)
         texts = pieces.take(pa.array(gaps)).dictionary_encode()
         separates = [text.strip() in _SEPARATORS for text in texts.dictionary.to_pylist()]

@@ -33,7 +33,7 @@ class JsonLines:
         encoding: str | None = None,
         notes: tuple[str, ...] = (),
     ) -> None:
-        """``encoding``: None if the text itself tells it."""
+        """``encoding``: None to detect it from the text."""
         self.notes = notes
         self._file = file
         self._log_time_us = log_time_us
@@ -43,7 +43,7 @@ class JsonLines:
     def batches(self, offset: int) -> Iterator[RawBatch]:
         """Consecutive batches that cover the file from ``offset`` on; some may lie before it.
 
-        Where a whole block is before it, lines are only counted, which is much faster.
+        In blocks that end before ``offset``, lines are only counted, which is much faster.
         """
         with ByteStream(self._file) as stream:
             splitter = _Splitter(self._file.name, self._limits)
@@ -76,7 +76,7 @@ class JsonLines:
 
 
 class _Splitter:
-    """Cuts blocks into lines; keeps the unfinished one."""
+    """Splits blocks into lines, and buffers the unfinished last line."""
 
     def __init__(self, name: str, limits: ReadLimits) -> None:
         self.next_line = 0
@@ -86,7 +86,7 @@ class _Splitter:
         self._oversize_bytes = 0
 
     def split(self, block: bytes) -> tuple[pa.Array, tuple[Quarantined, ...]]:
-        """The lines (binary) that end in this block, and before them a line that was too long."""
+        """Returns the lines that end in this block, and the quarantined oversized line, if any."""
         refused: tuple[Quarantined, ...] = ()
         if self._oversize_bytes:
             end = block.find(b"\n")
@@ -113,7 +113,7 @@ class _Splitter:
         return True
 
     def finish(self, broken: str) -> tuple[pa.Array, tuple[Quarantined, ...]]:
-        """The last line if it has no line feed; if the file is damaged, the line cut off there."""
+        """Returns an unterminated last line. If the file is damaged, that line is quarantined."""
         if broken:
             size = self._oversize_bytes or len(self._unfinished)
             kept = self._unfinished[: self._limits.prefix_bytes_max]
@@ -144,7 +144,7 @@ class _Splitter:
 
 
 def _lines(text: bytes) -> pa.Array:
-    """The lines of a text (binary) without their ends; after the last one there is no line feed."""
+    """Splits a text into lines without line endings. The text must not end with a line feed."""
     if b"\r" in text:
         text = text.replace(b"\r\n", b"\n").removesuffix(b"\r")
     feeds = np.flatnonzero(np.frombuffer(text, np.uint8) == ord("\n"))

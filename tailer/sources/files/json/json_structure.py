@@ -1,8 +1,8 @@
-"""Finds where the documents of a JSON text begin and end, in text that comes in blocks.
+"""Finds where the documents of a JSON text begin and end, reading it block by block.
 
-Documents are the values with brackets that stand one after the other, and the elements of a list
-that stands at the top. What lies between two of them is a gap. Every step is vectorised, and the
-time is linear in the size of the text, whatever it holds.
+Documents are consecutive bracketed values, or the elements of a top-level array. The text between
+two documents is a gap. Every step is vectorised, and the time is linear in the size of the text for
+every input.
 """
 
 from dataclasses import dataclass
@@ -26,9 +26,9 @@ _MARKS[_QUOTE] = True
 
 @dataclass(frozen=True, slots=True)
 class Edges:
-    """Where documents begin, and where they end (the place after the last byte), by turns.
+    """The alternating start and end positions of documents. Ends are exclusive.
 
-    ``in_list``: whether that document is an element of a list at the top.
+    ``in_list``: whether the document is an element of a top-level array.
     """
 
     places: Places
@@ -36,14 +36,14 @@ class Edges:
     in_list: Flags
 
     def after_first(self) -> "Edges":
-        """All others, for the text that begins at the first one."""
+        """The edges after the first one, with positions relative to the first."""
         return Edges(self.places[1:] - self.places[0], self.is_end[1:], self.in_list[1:])
 
 
 class Structure:
-    """Follows brackets and strings from block to block.
+    """Tracks bracket depth and string state from block to block.
 
-    ``is_lost``: there was a closing bracket too many; from there on no document is found.
+    ``is_lost``: an unmatched closing bracket was seen, after which no document is found.
     """
 
     def __init__(self) -> None:
@@ -76,11 +76,11 @@ class Structure:
         self._depth, self._in_list = int(after[-1]), bool(in_list[-1])
         is_end = steps < 0
         edges = np.where(is_end, after, before) == in_list
-        # The brackets of the list itself stand at depth 0, its elements at depth 1.
+        # The brackets of the array itself are at depth 0, and its elements at depth 1.
         return Edges(places[edges] + is_end[edges], is_end[edges], in_list[edges])
 
     def _brackets(self, data: NDArray[np.uint8]) -> tuple[Places, NDArray[np.uint8]]:
-        """The places of brackets that are not in strings, and which they are."""
+        """The positions and the characters of the brackets outside strings."""
         places = np.flatnonzero(_MARKS[data])
         marks = data[places]
         is_quote = marks == _QUOTE
@@ -94,7 +94,7 @@ class Structure:
         return places[outside], marks[outside]
 
     def _escaped(self, data: NDArray[np.uint8]) -> Places:
-        """The places after an odd number of backslashes."""
+        """The positions of bytes that follow an odd number of backslashes."""
         first = np.zeros(int(self._is_escaped and len(data) > 0), np.int64)
         slashes = np.flatnonzero(data == _BACKSLASH)
         if len(first) and len(slashes) and slashes[0] == 0:

@@ -4,20 +4,20 @@ from datetime import datetime
 
 
 def object_identity(size: int, modified: datetime, tag: str | None) -> str:
-    """The identity for what a store says of an object."""
+    """Builds an object's identity from the metadata that the store returns."""
     return f"{size}:{round(modified.timestamp() * 1_000_000) * 1_000}:{tag or ''}"
 
 
 def is_empty(identity: str) -> bool:
-    """True for an object without bytes, such as those that tools write to stand for folders."""
+    """True for an empty object, such as the folder markers that some tools write."""
     return identity.startswith("0:")
 
 
 def same_version(one: str, other: str) -> bool:
-    """Whether two identities, of objects or of local files, stand for the same bytes.
+    """Whether two identities, of objects or of local files, refer to the same bytes.
 
-    Sizes and tags of objects decide. Their times can't: many stores list milliseconds, but answer
-    HEAD in whole seconds.
+    Objects are compared by size and ETag. Their times are unreliable: many stores return
+    milliseconds in listings, but whole seconds for HEAD.
     """
     if one == other or min(one.count(":"), other.count(":")) < 2:
         return one == other

@@ -1,7 +1,7 @@
-"""Objects whose keys are no paths, such as ``events//a.json``.
+"""Reads objects whose keys are not valid paths, such as ``events//a.json``.
 
-S3 allows them, but obstore can't name them, and fails on a page of a listing that has one. botocore
-can. It is slower to import and to list with, so it is used for these only.
+S3 allows such keys, but obstore can't address them, and fails on a listing page that contains one.
+botocore can, but it is slower to import and to list with, so it is used only for these keys.
 """
 
 import errno
@@ -24,14 +24,14 @@ def is_odd(key: str) -> bool:
 
 
 def identity(bucket: str, key: str) -> str:
-    """Of the newest version. Raises OSError."""
+    """The identity of the object's newest version. Raises OSError."""
     with _os_errors():
         found = _client(bucket).head_object(Bucket=bucket, Key=key)
     return object_identity(found["ContentLength"], found["LastModified"], found.get("ETag"))
 
 
 def read(bucket: str, key: str, tag: str, begin: int, end: int) -> bytes:
-    """Bytes of the version with this tag. Raises OSError, ESTALE if it was replaced."""
+    """Reads a byte range of the version with this ETag. Raises OSError, ESTALE if replaced."""
     wanted = {"Range": f"bytes={begin}-{end - 1}"} | ({"IfMatch": tag} if tag else {})
     with _os_errors():
         return bytes(_client(bucket).get_object(Bucket=bucket, Key=key, **wanted)["Body"].read())
@@ -49,14 +49,14 @@ def list_after(bucket: str, prefix: str, after: str) -> Iterator[tuple[str, str]
 
 @functools.cache
 def _client(bucket: str) -> Any:
-    """A client that takes from the environment what obstore takes."""
+    """A botocore client configured from the same environment variables as obstore."""
     import botocore.config
     import botocore.session
 
     names = ("AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL", "AWS_ENDPOINT")
     endpoint = next(filter(None, map(os.environ.get, names)), None)
     if endpoint and endpoint.startswith("http:") and not _is_on("AWS_ALLOW_HTTP"):
-        raise OSError(errno.EACCES, f"the store of {bucket} has no TLS: set AWS_ALLOW_HTTP=true")
+        raise OSError(errno.EACCES, f"the endpoint of {bucket} has no TLS; set AWS_ALLOW_HTTP=true")
     config = botocore.config.Config(
         signature_version=botocore.UNSIGNED if _is_on("AWS_SKIP_SIGNATURE") else None,
         connect_timeout=5,
@@ -74,7 +74,7 @@ def _is_on(variable: str) -> bool:
 
 @contextmanager
 def _os_errors() -> Iterator[None]:
-    """Of the store's answer only the code is kept, because the rest may tell who asked."""
+    """Converts botocore errors to OSError. Only the code is kept: the rest may name the caller."""
     from botocore.exceptions import BotoCoreError, ClientError
 
     try:
@@ -82,6 +82,8 @@ def _os_errors() -> Iterator[None]:
     except ClientError as error:
         status = error.response["ResponseMetadata"]["HTTPStatusCode"]
         code = error.response.get("Error", {}).get("Code", status)
-        raise OSError(_ERRNOS.get(status, errno.EIO), f"the store answers {code}") from error
+        raise OSError(
+            _ERRNOS.get(status, errno.EIO), f"the object store returned {code}"
+        ) from error
     except BotoCoreError as error:
         raise OSError(errno.EIO, str(error)) from error

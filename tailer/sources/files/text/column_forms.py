@@ -1,4 +1,4 @@
-"""Finds the forms that all values of a column have, from block to block."""
+"""Type inference for one column: finds the formats that all its values match, block by block."""
 
 import re
 from collections.abc import Iterable
@@ -28,7 +28,7 @@ _SHEET_ERRORS: Final = (
     "#NV", "#WERT!", "#BEZUG!", "#ZAHL!",
 )  # fmt: skip
 NULLS: Final = pa.array([*_NO_VALUES, *_SHEET_ERRORS])
-"""What stands for no value in columns that are not of texts."""
+"""The strings that mean NULL in columns that are not text."""
 SIGNS: Final = {POINT, COMMA}
 _SAMPLE_ROWS: Final = 256
 _FLOAT_DIGITS: Final = 17
@@ -39,20 +39,20 @@ _DATE: Final = "^[0-9]{1,4}[-/.][0-9]{1,2}[-/.][0-9]{1,4}(?:[ T].*)?$"
 
 
 class ColumnForms:
-    """The forms that all values of a column have had so far."""
+    """Tracks the formats (:class:`Form`) that all values of a column have matched so far."""
 
     def __init__(
         self, forms: Iterable[Form], nulls: pa.Array = NULLS, undresses: bool = True
     ) -> None:
-        """``undresses``: if values have no form, try them without spaces and units."""
+        """``undresses``: if no format matches, retry without surrounding spaces and units."""
         self.has_values = False
         self.first = ""
         self.example: str | None = None
         """The first value that the remaining forms read differently."""
         self.doubtful = ""
-        """The first value that lost a unit, or a sign that may mean something else."""
+        """The first value from which a unit or an ambiguous sign was removed."""
         self.obstacle = ""
-        """Why a column has no form that looks as if it should have one."""
+        """Why a column that looks numeric or temporal matches no format."""
         self._forms = dict.fromkeys(forms, False)
         self._nulls = nulls
         self._undresses = undresses
@@ -61,8 +61,8 @@ class ColumnForms:
         self._is_sure = False
 
     def add(self, column: pa.ChunkedArray) -> None:
-        """Takes more values, as binary."""
-        # Columns of texts are told by a few rows, and the others need not be looked at.
+        """Narrows the formats with more values, given as a binary column."""
+        # A small sample usually proves that a column is text, and then the rest is skipped.
         for part in (column.slice(0, _SAMPLE_ROWS), column):
             if self._forms or not self.has_values:
                 self._add(part)
@@ -83,7 +83,7 @@ class ColumnForms:
             self.example = _first_difference(self._forms, values)
 
     def readings(self) -> list[Form]:
-        """The forms in the order in which they are preferred."""
+        """The formats that match the column, in order of preference."""
         forms = [form for form, is_proven in self._forms.items() if is_proven or not form.proof]
         if not self._is_undressed:
             return forms
@@ -94,10 +94,10 @@ class ColumnForms:
         return values.combine_chunks() if isinstance(values, pa.ChunkedArray) else values
 
     def _undress(self, dressed: pa.Array) -> tuple[pa.Array, dict[Form, bool]]:
-        """The values without spaces and units, and the forms that they have then."""
+        """Strips spaces and units. Returns the stripped values and the formats that match."""
         found = undressed(dressed)
         if self.has_values and not self._is_undressed:
-            # Values that came before had a form as they were.
+            # Earlier values matched a format without stripping.
             self._is_sure, self._units = True, frozenset({""})
         self._is_undressed = True
         self._is_sure |= found.is_sure
@@ -110,7 +110,7 @@ class ColumnForms:
         return values, self._remaining(values)
 
     def _remaining(self, values: pa.Array) -> dict[Form, bool]:
-        """The forms that these values have, too, and which of them are proven."""
+        """The remaining formats that also match these values, and whether each is confirmed."""
         known: set[Form] = set()
         if INTEGER in self._forms and _are_integers(values):
             known = {INTEGER, *GROUPED_INTEGERS.values()}
@@ -133,7 +133,7 @@ def _of_dressed(form: Form) -> Form:
 
 
 def _are_integers(values: pa.Array) -> bool:
-    """Whether all have the form :data:`INTEGER`; faster than its pattern."""
+    """Whether all values match :data:`INTEGER`. This is faster than its regular expression."""
     if re.fullmatch(INTEGER.pattern, values[0].as_py()) is None:
         return False
     try:
@@ -171,7 +171,7 @@ def _read(values: pa.Array, form: Form) -> "Texts | None":
 
 
 def _first_difference(forms: Iterable[Form], values: pa.Array) -> str | None:
-    """The first value that two of the forms read differently because of what they assume."""
+    """The first value that parses differently depending on the decimal sign or date order."""
     by_assumption = {form.assumes: form for form in forms if form.assumes}
     if len(by_assumption) < 2:
         return None
@@ -183,13 +183,13 @@ def _first_difference(forms: Iterable[Form], values: pa.Array) -> str | None:
 
 
 def _obstacle(values: pa.Array, are_most_known: bool) -> str:
-    """Why values have no form although they look like numbers or times; empty if they don't."""
+    """Explains why values that look like numbers or times match no format; otherwise empty."""
     is_value = pc.match_substring_regex(values, _VALUE)
     if not pc.all(is_value).as_py():
         if not are_most_known and pc.mean(is_value).as_py() < _MOST:
             return ""
         other = values[pc.index(is_value, False).as_py()].as_py()
-        return f"{other[:40]!r} is no number or time, as most others are; correct or empty it"
+        return f"{other[:40]!r} is not a number or time like most others; correct or remove it"
     if not pc.all(pc.match_substring_regex(values, _DATE)).as_py():
         return ""
     shapes = pc.replace_substring_regex(values, "[0-9]+", "0")

@@ -1,8 +1,8 @@
 """Chooses how the columns of a text table are read, by every value that they have.
 
-Each column has the forms that all its values have (:mod:`column_forms`). Some leave open which sign
-the decimals have, or whether day or month comes first. Then the other columns of the file decide,
-and if they don't, a default does, and a note says so.
+Each column has a set of formats that all its values match (:mod:`column_forms`). The decimal sign,
+or the order of day and month, may remain ambiguous. Then the other columns of the file decide. If
+they can't, a default applies, and a note reports that.
 """
 
 import re
@@ -39,7 +39,7 @@ _KINDS: Final = {
 
 
 def forms_for(column: str, options: ReadOptions) -> list[Form]:
-    """The forms that a column may have."""
+    """The candidate formats for a column, given the read options."""
     told = [dated(options.dates)] if options.dates is not None and "%" in options.dates else []
     kinds = _KINDS.get(options.types.get(column, ""))
     if kinds is None:
@@ -49,7 +49,7 @@ def forms_for(column: str, options: ReadOptions) -> list[Form]:
 
 @dataclass(frozen=True, slots=True)
 class Readings:
-    """How each column is read, None for texts; and notes on what was chosen by default."""
+    """The format of each column (None for text), and notes about defaults that were applied."""
 
     forms: Mapping[str, Form | None]
     notes: tuple[str, ...]
@@ -61,10 +61,10 @@ def choose(
     options: ReadOptions,
     texts: Collection[str] = (),
 ) -> Readings:
-    """How to read the columns of a file.
+    """Chooses the format of each column of a file.
 
-    ``delimiter`` is empty if nobody chose it. ``texts`` are the columns that the file itself calls
-    texts: they stay it unless the options say what they hold.
+    ``delimiter`` is empty if the file was a spreadsheet. ``texts`` are the columns that the file
+    itself marks as text: they stay text unless the options give them a type.
     """
     readings = {name: column.readings() for name, column in columns.items() if column.has_values}
     facts = {
@@ -92,9 +92,9 @@ def choose(
 
 @dataclass(frozen=True, slots=True)
 class _Facts:
-    """What tells the decimal sign, and whether the day or the month comes first.
+    """The evidence in a file for its decimal sign and for the order of day and month.
 
-    ``shown`` are the signs and orders that some column of the file can't do without.
+    ``shown`` has the signs and orders that at least one column requires.
     """
 
     delimiter: str
@@ -105,15 +105,15 @@ class _Facts:
     def of(
         cls, readings: Iterable[Sequence[Form]], delimiter: str, options: ReadOptions
     ) -> "_Facts":
-        """What columns with these possible readings tell."""
+        """Collects the evidence from the candidate formats of each column."""
         assumptions = [{form.assumes for form in forms} for forms in readings]
         shown = {assumed for group in assumptions if len(group) == 1 for assumed in group}
         return cls(delimiter, options, shown)
 
     def choose(self, forms: Sequence[Form], example: str | None) -> tuple[Form, str]:
-        """One of the forms, and a note if only a default speaks for it.
+        """Chooses one of the formats, and returns a note too if the choice was only a default.
 
-        ``example`` is a value that they read differently, if there is one.
+        ``example`` is a value that the formats parse differently, if there is one.
         """
         if example is None or len({form.assumes for form in forms}) == 1:
             return forms[0], ""
@@ -124,7 +124,7 @@ class _Facts:
         return form, "" if told else _note_on_default(example, form)
 
     def decimal(self, example: str) -> str:
-        """The decimal sign by an option or other columns; empty if they don't tell it."""
+        """The decimal sign according to the options or other columns; empty if unknown."""
         if self.options.decimal is not None:
             return self.options.decimal
         if self.options.thousands in SIGNS:
@@ -133,11 +133,11 @@ class _Facts:
             return _sign_in(example)
         if len(self.shown & SIGNS) == 1:
             return POINT if POINT in self.shown else COMMA
-        # Where decimals have commas, nobody parts fields with them.
+        # A file with decimal commas would not use the comma as its delimiter.
         return POINT if self.delimiter == COMMA and _sign_in(example) == POINT else ""
 
     def order(self) -> str:
-        """Which comes first, by an option or other columns; empty if they don't tell it."""
+        """Whether day or month comes first, according to options or other columns; or empty."""
         if self.options.dates in {DAY_FIRST, MONTH_FIRST}:
             return DAY if self.options.dates == DAY_FIRST else MONTH
         if len(self.shown & _ORDERS) == 1:
@@ -145,7 +145,7 @@ class _Facts:
         return ""
 
     def default(self, is_date: bool, example: str) -> str:
-        """What is assumed otherwise. Semicolons are written where decimals have commas."""
+        """The default date order or decimal sign. Semicolons suggest a decimal-comma locale."""
         if self.delimiter == ";":
             return DAY if is_date else _sign_in(example)
         return MONTH if is_date else POINT
@@ -166,10 +166,10 @@ def _note_on_default(example: str, form: Form) -> str:
 
 
 def _note_on_values(name: str, column: ColumnForms, form: Form | None, told: str) -> str:
-    """What is doubtful about the reading of a column; empty if nothing is."""
+    """A note about a doubtful interpretation of a column; empty if there is no doubt."""
     if form is None:
         if told != "text":
-            return f"read as text, since some of its values are no {told}"
+            return f"read as text, since some of its values are not a {told}"
         return f"read as text, since {column.obstacle}" if column.obstacle else ""
     if form.kind in _KINDS["number"] and _DATE_NAME.search(name):
         for kind, days in (("date", SHEET_DAYS), ("time", SHEET_TIMES)):
@@ -181,17 +181,17 @@ def _note_on_values(name: str, column: ColumnForms, form: Form | None, told: str
     if not column.doubtful:
         return ""
     value = _value(form, column.doubtful)
-    return f"{column.doubtful} was read as {value}; if it is a text, use types={name}:text"
+    return f"{column.doubtful} was read as {value}; if it is text, use types={name}:text"
 
 
 def _note_on_text(name: str, column: ColumnForms, form: Form | None, is_ambiguous: bool) -> str:
-    """How to read texts as numbers or times, unless queries do it rightly by themselves."""
+    """A note on how to read a text column as numbers or times; empty if queries coerce it."""
     if form is None:
         return _note_on_values(name, column, None, "text")
     if form.kind == pa.string() or (form in EXACT_FORMS and not is_ambiguous):
         return ""
     kind = next(kind for kind, types in _KINDS.items() if form.kind in types)
-    return f"{column.first} is a text in the file; to read it as a {kind}, use types={name}:{kind}"
+    return f"{column.first} is text in the file; to read it as a {kind}, use types={name}:{kind}"
 
 
 def _value(form: Form, text: str) -> object:

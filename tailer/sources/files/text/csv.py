@@ -1,4 +1,4 @@
-"""Text tables: CSV as programs, people and spreadsheets write it.
+"""Reads text tables: CSV as written by programs, people and spreadsheets.
 
 The offset of a record is the number of its row below the header, from 0. Rows with another number
 of fields, or with invalid text, go to quarantine.
@@ -30,7 +30,7 @@ _NOT_UTF_8: Final = (
 
 
 class CsvRows:
-    """Reads a text table: once to find how (:mod:`csv_survey`), then for its rows."""
+    """Reads a text table twice: to infer layout and types (:mod:`csv_survey`), then for rows."""
 
     def __init__(
         self,
@@ -52,7 +52,7 @@ class CsvRows:
 
     @property
     def notes(self) -> tuple[str, ...]:
-        """What was read by a default but may be meant otherwise; known once reading began."""
+        """Warnings about guesses that were made; available once reading has begun."""
         return self._survey.notes if self._survey is not None else ()
 
     def batches(self, offset: int) -> Iterator[RawBatch]:
@@ -84,7 +84,7 @@ class CsvRows:
         yield from self._last(numbers, held, found, broken)
 
     def _pieces(self, blocks: Iterator[pa.Table]) -> Iterator[pa.Table]:
-        """The blocks in parts of the size that readers should give."""
+        """Splits the blocks into pieces within the limits on size and rows of one read."""
         for block in blocks:
             row_bytes = max(1, block.nbytes // max(1, block.num_rows))
             rows = max(1, min(self._limits.size_bytes_max // row_bytes, self._limits.rows_max))
@@ -95,7 +95,7 @@ class CsvRows:
         self, numbers: RowNumbers, cells: pa.Table | None, found: Survey, broken: str
     ) -> Iterator[RawBatch]:
         if broken and cells is not None and not numbers.ends_refused(cells.num_rows):
-            # The file broke off inside of this row, which may look whole.
+            # The file is truncated inside this row, although the row may look complete.
             cut_row = cells.slice(cells.num_rows - 1)
             cells = cells.slice(0, cells.num_rows - 1)
         else:
@@ -132,7 +132,7 @@ class CsvRows:
 
 
 def _damaged(cells: pa.Table) -> NDArray[np.bool_]:
-    """The rows in which something could not be decoded."""
+    """A mask of the rows that contain bytes that are invalid in the file's encoding."""
     bad = np.zeros(cells.num_rows, np.bool_)
     for column in cells.columns:
         texts = column.cast(pa.string())

@@ -22,7 +22,7 @@ _FIRST_ROW_NUMBER: Final = 1
 
 
 class RowNumbers:
-    """Numbers the rows of a file: those that the parser gives and those that it refuses."""
+    """Assigns offsets to the rows of a file, both parsed rows and rejected ones."""
 
     def __init__(self) -> None:
         self.next_row = 0
@@ -44,9 +44,9 @@ class RowNumbers:
     def number(
         self, rows: int, last: bool, prefix_bytes_max: int
     ) -> tuple[NDArray[np.int64], list[Quarantined]]:
-        """The offsets of the next good rows, and the refused rows before and between them.
+        """Returns the offsets of the next good rows, and the rejected rows before and among them.
 
-        With ``last``, the refused rows after them, too. Lines of nothing but spaces are no records.
+        With ``last``, it also returns the rejected rows after them. Blank lines are not records.
         """
         offsets = self._offsets(rows)
         self.good_rows += rows
@@ -106,14 +106,14 @@ def read_cells(
         for block in reader:
             yield _without_padding(pa.Table.from_batches([block]), layout)
     finally:
-        # A thread of pyarrow reads ahead. If it still did when Python ends, the process would be
-        # aborted.
+        # A pyarrow thread reads ahead. If it is still running when Python exits, the process
+        # aborts.
         del reader
         is_released.wait(_RELEASE_S_MAX)
 
 
 class _Handed:
-    """All that pyarrow calls; it is gone when no thread of pyarrow needs it any more."""
+    """The callbacks given to pyarrow. Its finalizer signals that pyarrow's threads are done."""
 
     closed = False
 
@@ -124,13 +124,13 @@ class _Handed:
         self._refuse = refuse
 
     def read(self, size: int) -> "_Block":
-        """The next bytes, which hold this object as long as pyarrow has them."""
+        """Returns the next bytes, which keep this object alive while pyarrow holds them."""
         block = np.frombuffer(self._read(size), np.uint8).view(_Block)
         block.owner = self
         return block
 
     def refuse(self, row: pcsv.InvalidRow) -> str:
-        """A method, so that whoever holds it holds this object."""
+        """Forwards a rejected row. As a bound method, it keeps this object alive."""
         return self._refuse(row)
 
 

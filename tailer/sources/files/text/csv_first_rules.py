@@ -1,8 +1,7 @@
-"""How CSV files are read that were registered by the first rules (:data:`formats.RULES`).
+"""Reads CSV files that were registered under version 0 of :data:`formats.RULES`.
 
-Collections have their rows, and a shard that is built again must get the same ones. So these files
-keep what was known then: UTF-8, a header in the first line, numbers and dates as programs write
-them.
+A rebuilt shard must get the same rows that the collection already has. So these files keep the old
+behaviour: UTF-8, a header in the first line, and only machine-style numbers and dates.
 """
 
 import re

@@ -1,7 +1,7 @@
-"""Finds how a text table is to be read, by reading all of it once.
+"""Infers the layout and column types of a text table, in a first pass over the whole file.
 
-What is found depends on the file alone. So a column has one type in all batches, in whatever sizes
-they are read.
+The result depends only on the file. So a column has the same type in all batches, whatever their
+size.
 """
 
 import contextlib
@@ -34,10 +34,10 @@ _TABBED: Final = {".tsv", ".tab"}
 class Survey:
     """How a file is to be read.
 
-    ``is_damaged``: some of the text could not be decoded. ``forms`` has the columns of the result,
-    None for texts. ``rows`` is the number of good rows up to the last one with a value, because
-    spreadsheets write empty ones below it. ``nulls`` are the values that stand for none in columns
-    that are not of texts. ``notes`` say what was chosen by default and may be meant otherwise.
+    ``is_damaged``: some of the text could not be decoded. ``forms`` has the format of each result
+    column, None for text. ``rows`` is the number of good rows up to the last one with a value,
+    because spreadsheets write empty rows after it. ``nulls`` are the strings that mean NULL in
+    columns that are not text. ``notes`` are warnings about guesses.
     """
 
     encoding: str | None
@@ -71,7 +71,7 @@ def _survey(
     options: ReadOptions,
     texts: Collection[str] | None,
 ) -> tuple[Survey, bool]:
-    """Also whether the encoding was not known, and is Windows-1252."""
+    """Surveys the file in one encoding. Also returns whether it turned out to be Windows-1252."""
     layout = _layout(file, encoding, options)
     columns = {name: ColumnForms(forms_for(name, options)) for name in layout.names}
     with Utf8Stream(file, encoding, layout.escapes_quotes) as stream:
@@ -90,7 +90,7 @@ def _survey(
 def read_columns(
     stream: Utf8Stream, layout: Layout, limits: ReadLimits, columns: Mapping[str, ColumnForms]
 ) -> tuple[int, pa.Table | None]:
-    """Shows all values to their columns.
+    """Feeds all values of the file to the type inference of their columns.
 
     Returns the number of good rows up to the last one with a value, and this row.
     """
@@ -107,7 +107,7 @@ def read_columns(
 
 
 def _readable(blocks: Iterator[pa.Table]) -> Iterator[pa.Table]:
-    """The blocks before damage, if there is any: reading meets it again and states it."""
+    """Yields the blocks up to the first damage. The second pass reports the damage."""
     with contextlib.suppress(pa.ArrowException):
         yield from blocks
 
@@ -122,18 +122,18 @@ def _layout(file: StoredFile, encoding: str | None, options: ReadOptions) -> Lay
 
 
 def _head(file: StoredFile, encoding: str | None, is_escaped: bool) -> tuple[bytes, bool]:
-    """How a text begins, and whether that is all of it."""
+    """The first bytes of the text, and whether they are the whole file."""
     with Utf8Stream(file, encoding, is_escaped) as stream:
         head = stream.read(HEAD_BYTES)
         return head, len(head) < HEAD_BYTES and not stream.broken
 
 
 def _note_on_total(row: pa.Table | None) -> Iterator[str]:
-    """A note if the last row seems to add up the others."""
+    """Yields a note if the last row looks like a row of totals."""
     cells = [column[0].as_py() for column in row.columns] if row is not None else []
     first = next((cell.decode(errors="replace") for cell in cells if cell), "")
     if _TOTAL.fullmatch(first):
         yield (
             f"the last row begins with {first!r} and was read like the others; "
-            "if it adds them up, delete it"
+            "if it is a row of totals, delete it"
         )

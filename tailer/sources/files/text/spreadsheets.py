@@ -1,8 +1,8 @@
-"""Spreadsheets of Excel and LibreOffice: a sheet is written as a text table, and read like one.
+"""Reads Excel and LibreOffice spreadsheets, by converting a sheet to CSV and reading that.
 
-So a title above the header is found in the same way. Cells that hold text stay text, unless all of
-the sheet is text, as some programs write it. Rows without any value are left out. The whole sheet
-has to be in memory.
+So titles above the header are detected as in CSV files. Text cells stay text, unless the whole
+sheet is text, as some programs write it. Empty rows are skipped. The whole sheet must fit in
+memory.
 """
 
 import csv
@@ -27,7 +27,7 @@ if TYPE_CHECKING:
     from python_calamine import CalamineSheet, CalamineWorkbook
 
 SIZE_BYTES_MAX: Final = 512 << 20
-"""Of a spreadsheet without its compression."""
+"""The limit on the uncompressed size of a spreadsheet."""
 _ROWS_AT_ONCE: Final = 1_000
 _EXACT_INTEGERS: Final = 2**53
 _NO_VALUES: Final = frozenset(NULLS.to_pylist())
@@ -52,7 +52,7 @@ class SpreadsheetRows:
 
     @property
     def notes(self) -> tuple[str, ...]:
-        """What was read by a default but may be meant otherwise; known once reading began."""
+        """Warnings about guesses that were made; available once reading has begun."""
         return self._notes
 
     def batches(self, offset: int) -> Iterator[RawBatch]:
@@ -80,7 +80,7 @@ class _SheetText:
     text: bytes
 
     def identity(self) -> str:
-        """It never changes."""
+        """The sheet's name serves as identity, because the text never changes."""
         return self.name
 
     def open(self) -> pa.NativeFile:
@@ -89,8 +89,8 @@ class _SheetText:
 
 
 def _workbook(file: StoredFile) -> "CalamineWorkbook":
-    """Raises SpreadsheetError, and OSError if the file can't be reached."""
-    # Only those who read spreadsheets wait for this import.
+    """Loads a workbook. Raises SpreadsheetError, and OSError if the file can't be reached."""
+    # Imported here, so that only readers of spreadsheets pay for the import.
     from python_calamine import CalamineError, PasswordError, load_workbook
 
     with file.open() as opened:
@@ -118,7 +118,7 @@ def _check_size(size_bytes: int) -> None:
 
 
 def _chosen_sheet(workbook: "CalamineWorkbook", wanted: str | None) -> tuple["CalamineSheet", str]:
-    """The sheet, and a note that names others. Raises SpreadsheetError."""
+    """Returns the sheet to read, and a note that lists the others. Raises SpreadsheetError."""
     names = workbook.sheet_names
     if wanted is not None:
         if wanted in names:
@@ -142,19 +142,19 @@ def _listed(names: Sequence[str]) -> str:
 
 @dataclass(slots=True)
 class _Column:
-    """What the cells of a column hold. ``last_text``: the last row with a text that is a value."""
+    """What a column's cells hold: any time of day, and the last row with non-null text."""
 
     has_clock: bool = False
     last_text: int = -1
 
 
 class _Written:
-    """A sheet as CSV. Where a column has both days and times, all of it are times."""
+    """A sheet converted to CSV. A column with both dates and timestamps becomes timestamps."""
 
     def __init__(self, sheet: "CalamineSheet", options: ReadOptions) -> None:
         self._sheet = sheet
         self._options = options
-        # Numbers are written as texts of the same sheet are to be read.
+        # Write numbers with the decimal sign that is used to parse the sheet's text cells.
         self._decimal = options.decimal or ("," if options.thousands == "." else ".")
         self._columns = [_Column() for _ in range(sheet.total_width + 1)]
         self._is_typed = False
@@ -162,7 +162,7 @@ class _Written:
         self.text = self._write()
 
     def options(self) -> ReadOptions:
-        """How the text is to be read."""
+        """The read options for the generated CSV."""
         skip = None if self._options.skip is None else 0
         return replace(self._options, encoding="utf-8", delimiter=",", skip=skip)
 
@@ -181,7 +181,7 @@ class _Written:
         )
 
     def _rows(self) -> Iterator[Sequence[Sequence[object]]]:
-        """The rows with a value, some at a time."""
+        """Yields the non-empty rows in blocks."""
         rows = islice(self._sheet.iter_rows(), self._options.skip or 0, None)
         while block := list(islice(rows, _ROWS_AT_ONCE)):
             yield [row for row in block if any(cell != "" for cell in row)]
@@ -208,7 +208,7 @@ class _Written:
         return target.getvalue()
 
     def _text(self, cell: object, column: _Column) -> str:
-        """A cell as text tables have it."""
+        """Formats a cell as a CSV field."""
         if isinstance(cell, float):
             is_whole = cell.is_integer() and abs(cell) < _EXACT_INTEGERS
             return str(int(cell)) if is_whole else _written(cell).replace(".", self._decimal)
@@ -223,7 +223,7 @@ class _Written:
 
 
 def _written(number: float) -> str:
-    """A number with a point that can't be taken for one between thousands."""
+    """Formats a float so that its decimal point can't be mistaken for a thousands separator."""
     digits, exponent, power = str(number).partition("e")
     has_three = len(digits.partition(".")[2]) == 3
     return f"{digits}{'0' * has_three}{exponent}{power}"

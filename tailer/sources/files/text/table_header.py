@@ -1,4 +1,4 @@
-"""Tells by the first rows of a table which of them has the names of the columns, if any.
+"""Finds the header row, if there is one, among the first rows of a table.
 
 People write titles, comments and empty rows above the names, and units below them. Programs may
 write no names at all.
@@ -19,16 +19,16 @@ _NUMBER: Final = re.compile(NUMBER)
 _UNITS: Final = re.compile(rf"[\[(]?{UNIT}(?:/{UNIT})?[\])]?")
 _NO_VALUE: Final = {"", "-"}
 _COMMENTS: Final = ("#", "//", "```")
-"""How lines begin that programs and chats write above a table."""
+"""The prefixes of comment lines that programs and chat tools write above a table."""
 _TITLED_COLUMNS: Final = 3
-"""Below a title that has no delimiters. Two columns could be texts that have a comma each."""
+"""The fewest columns under a title without delimiters. Two could be sentences with a comma."""
 
 
 @dataclass(frozen=True, slots=True)
 class Header:
-    """``names`` is the row with the names, None if there is none; ``values`` the first row below.
+    """The index of the header row (``names``, None if absent) and of the first data row.
 
-    ``notes`` say what was chosen and may be meant otherwise.
+    ``notes`` are warnings about guesses.
     """
 
     names: int | None
@@ -37,11 +37,11 @@ class Header:
 
 
 def find_header(rows: Sequence[Row]) -> Header:
-    """Where the names are in the first rows of a table; there is at least one row."""
+    """Locates the header among the first rows of a table. ``rows`` must not be empty."""
     names = _names_row(rows)
     if names == 0 and (value := _value_in_names(rows[0], rows[1:])):
         note = (
-            f"the first row was read as values, since {value!r} is no name of a column; "
+            f"the first row was read as values, since {value!r} is not a column name; "
             "if it is one, use header=yes"
         )
         return Header(None, 0, (note,))
@@ -53,7 +53,7 @@ def find_header(rows: Sequence[Row]) -> Header:
             "if that is the header, use skip=0"
         )
     elif len(rows) > 1 and all(map(is_value, filter(str.strip, rows[0]))):
-        notes.append("the first row has the names, though all are numbers; if not, use header=no")
+        notes.append("the first row is all numbers; if it is not the header, use header=no")
     unit = _unit_below(rows[names + 1 :])
     if unit:
         notes.append(
@@ -78,7 +78,7 @@ def filled(row: Row) -> int:
 
 
 def commonest(widths: Sequence[int]) -> int:
-    """The commonest width; of several the greatest."""
+    """The most common width; on a tie, the largest."""
     counts = Counter(widths)
     return max(counts, key=lambda width: (counts[width], width), default=0)
 
@@ -95,7 +95,7 @@ def _names_row(rows: Sequence[Row]) -> int:
 
 
 def _is_title(rows: Sequence[Row], index: int) -> bool:
-    """Whether a table of texts begins at a row, and not with the first one."""
+    """Whether the rows before ``index`` are a title, in a table that has only text."""
     if all(row[0].startswith(_COMMENTS) for row in rows[:index]):
         return True
     if filled(rows[0]) > 1:
@@ -103,7 +103,7 @@ def _is_title(rows: Sequence[Row], index: int) -> bool:
     width = len(rows[index])
     table = rows[index:-1] if filled(rows[-1]) <= 1 else rows[index:]
     is_even = len(table) > 1 and all(len(row) == width for row in table)
-    # In one column of texts, commas are followed by spaces.
+    # In a single column of prose, commas are followed by spaces.
     is_text = any(cell.startswith(" ") for row in table for cell in row[1:])
     return len(rows[0]) == width or (width >= _TITLED_COLUMNS and is_even and not is_text)
 
@@ -114,10 +114,10 @@ def _are_names(cells: Row) -> bool:
 
 
 def _value_in_names(first: Row, below: Sequence[Row]) -> str:
-    """A value of the first row that shows that it has no names; empty if it may have.
+    """Returns a cell that shows that the first row is data; empty if it may be a header.
 
-    It has names if a word stands above values, or a date above numbers. Columns may also be called
-    by years, or be numbered.
+    The row is a header if a word is above values, or a date is above numbers. Column names may also
+    be years or consecutive numbers.
     """
     if not any(map(is_value, first)):
         return ""
@@ -140,7 +140,7 @@ def _value_in_names(first: Row, below: Sequence[Row]) -> str:
 
 
 def _unit_below(rows: Sequence[Row]) -> str:
-    """A unit in the first of these rows, if it has nothing but units of the columns below it."""
+    """If the first row holds only the units of the columns below it, returns one of the units."""
     if len(rows) < 3:
         return ""
     units = {place: cell.strip() for place, cell in enumerate(rows[0]) if cell.strip()}

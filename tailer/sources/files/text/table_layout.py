@@ -1,7 +1,6 @@
-"""Finds where the table stands in a text file: its delimiter, its header, and its first row.
+"""Finds the layout of a text table: its delimiter, its header, and its first data row.
 
-Everything is found in the beginning of the file, of a fixed size, so that it never depends on how
-the file is read.
+Only a fixed-size prefix of the file is examined, so the result never depends on read sizes.
 """
 
 import csv
@@ -22,19 +21,19 @@ _DELIMITERS: Final = {",": "comma", ";": "semicolon", "\t": "tab", "|": "pipe"}
 _MOST: Final = 0.9
 _LINE: Final = re.compile(r"[^\r\n]*(?:\r\n|\r|\n)|[^\r\n]+")
 _ESCAPED_QUOTE: Final = re.compile(rb'(?:^|[,;\t|])"[^"\r\n]*\\"[^",;\t|\r\n]', re.MULTILINE)
-"""The first quote within a quoted field. If it ended the field, a delimiter would follow."""
+"""Matches a backslash-escaped quote in a quoted field: no delimiter follows the quote."""
 _EXCEL_HINT: Final = re.compile(r"sep=([^\r\n])(?:\r\n|\r|\n)", re.IGNORECASE)
 _QUOTED: Final = r'"(?:[^"]|"")*"'
 
 
 @dataclass(frozen=True, slots=True)
 class Layout:
-    """``begin`` is where the first row after the header begins, in bytes of UTF-8.
+    """The delimiter, column names and quoting of a text table.
 
-    ``unnamed`` are the columns whose name the header does not have; ``padded`` are those with a
-    space before it. ``quotes_all``: even the names are quoted, so a quoted empty field is no value.
-    ``escapes_quotes`` is what :class:`Utf8Stream` has to know. ``notes`` say what was chosen and
-    may be meant otherwise.
+    ``begin`` is the UTF-8 byte offset of the first data row. ``unnamed`` are the columns without a
+    name in the header; ``padded`` are those whose name follows a space. ``quotes_all``: even the
+    names are quoted, so a quoted empty field is NULL. ``escapes_quotes`` is passed to
+    :class:`Utf8Stream`. ``notes`` are warnings about guesses.
     """
 
     delimiter: str
@@ -79,7 +78,7 @@ def escapes_quotes(head: bytes) -> bool:
 
 
 def unique_names(cells: Sequence[str]) -> tuple[str, ...]:
-    """A name for each column, since some have none, or that of another."""
+    """A unique name for each column; empty and duplicate names get the column's index."""
     names: dict[str, None] = {}
     for index, cell in enumerate(cells):
         name = cell or f"column{index}"
@@ -90,7 +89,7 @@ def unique_names(cells: Sequence[str]) -> tuple[str, ...]:
 
 
 class _Table:
-    """The beginning of a file, as one delimiter parts it."""
+    """The start of a file, parsed with one candidate delimiter."""
 
     def __init__(
         self, text: str, begin: int, is_whole: bool, delimiter: str, options: ReadOptions
@@ -104,7 +103,7 @@ class _Table:
         self._cells = self._named()
 
     def rank(self) -> tuple[bool, float, float, int]:
-        """Greater if the delimiter suits the rows better: they fit the header, and have values."""
+        """A sort key that is higher when more rows match the header and more cells hold values."""
         width = len(self._cells)
         fits = [row for row in self._below if len(row) == width]
         share = len(fits) / len(self._below) if self._below else 1.0
@@ -143,11 +142,11 @@ class _Table:
         return Header(0, 1) if found.names is None and options.header else found
 
     def _end(self, row: int) -> int:
-        """Where the rows before this one end."""
+        """The position in the text at which the rows before ``row`` end."""
         return self.rows[row - 1][1] if row else self._begin
 
     def _named(self) -> list[str]:
-        """The header, and empty names for the fields without values that rows have beyond it."""
+        """The header cells, padded with empty names if rows have extra, always empty fields."""
         usual = commonest([len(row) for row in self._below])
         if self._header.names is None:
             return [""] * usual
@@ -166,19 +165,19 @@ class _Table:
 
 
 def _other_delimiter(layout: Layout, tables: Sequence[_Table]) -> Iterator[str]:
-    """A note if all is one column, although a sign parts nearly all rows."""
+    """Yields a note if the table has one column, but another delimiter splits nearly all rows."""
     for table in tables if len(layout.names) == 1 else ():
         if table.delimiter != layout.delimiter and table.parts_rows():
             sign = _DELIMITERS[table.delimiter]
             yield (
-                f"all was read as one column, though there is a {sign} in nearly every row; "
-                f"if it parts columns, use delimiter={sign}"
+                f"the file was read as one column, though nearly every row has a {sign}; "
+                f"if it separates columns, use delimiter={sign}"
             )
             return
 
 
 def _rows(text: str, begin: int, is_whole: bool, delimiter: str) -> Iterator[tuple[list[str], int]]:
-    """The rows that are not empty lines, and where each ends; none that may be cut off."""
+    """Yields each non-empty row with its end position, except a row that may be truncated."""
     end = begin
 
     def lines() -> Iterator[str]:
@@ -192,5 +191,5 @@ def _rows(text: str, begin: int, is_whole: bool, delimiter: str) -> Iterator[tup
             if cells and (is_whole or end < len(text)):
                 yield cells, end
     except csv.Error:
-        # A field is longer than the module reads, as after a quote that nothing ends.
+        # A field exceeds the csv module's size limit, for example after an unclosed quote.
         return

@@ -1,6 +1,6 @@
-"""Reads both forms of Arrow IPC: files, whose runs are record batches, and streams, as one run.
+"""Reads both Arrow IPC formats: a file has one run per record batch, and a stream is one run.
 
-A file whose end is missing is read like a stream, which gives all batches before the cut.
+A truncated file is read like a stream, which returns all batches before the truncation.
 """
 
 from collections.abc import Iterator
@@ -16,11 +16,11 @@ from tailer.sources.model import ReadLimits
 
 _MAGIC: Final = b"ARROW1"
 _HEAD_BYTES: Final = 8
-"""A file begins with the magic bytes and padding, and goes on like a stream."""
+"""A file starts with magic bytes and padding of this size, followed by the stream format."""
 
 
 def arrow_runs(file: StoredFile, limits: ReadLimits) -> Iterator[Run]:
-    """The record batches as they were written: writers make them small enough."""
+    """Yields the record batches as written, assuming that the writer kept them small."""
     with ByteStream(file) as stream:
         is_file = stream.read(len(_MAGIC)) == _MAGIC
     if not is_file:
@@ -36,7 +36,7 @@ def arrow_runs(file: StoredFile, limits: ReadLimits) -> Iterator[Run]:
 
 
 def _file_reader(opened: pa.NativeFile) -> pa.RecordBatchFileReader | None:
-    """None if the file's end is damaged."""
+    """Opens an Arrow IPC file; returns None if its footer is damaged."""
     try:
         return pa.ipc.open_file(opened)
     except pa.ArrowInvalid:

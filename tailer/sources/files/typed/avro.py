@@ -36,13 +36,13 @@ _DAMAGE: Final = (
     fastavro.schema.SchemaParseException,
     fastavro.schema.UnknownType,
 )
-"""What the reader raises for bytes that it does not understand."""
+"""The exceptions that fastavro raises for invalid data."""
 
 
 def avro_runs(file: StoredFile, limits: ReadLimits, *, all_values: bool = True) -> Iterator[Run]:
-    """All rows, in the blocks in which they were written.
+    """Yields the whole file as one run, which is read block by block.
 
-    Without ``all_values`` a time beyond those of Python counts as damage, and NaN in JSON is null.
+    Without ``all_values``, a time outside Python's range counts as damage, and NaN in JSON is null.
     """
     yield Run(None, partial(_read, file, all_values))
 

@@ -1,6 +1,6 @@
-"""Reads a block of Avro that has a time, date or duration beyond those of Python.
+"""Reads an Avro block that has a time, date or duration outside Python's range.
 
-Such a value stays the number or the bytes that the file has. Arrow makes a time of the number.
+Such a value is returned as the raw number or bytes. Arrow later converts the number to a time.
 """
 
 import json
@@ -20,7 +20,7 @@ _TIMES: Final = {
     "local-timestamp-millis": "long",
     "local-timestamp-micros": "long",
 }
-"""Logical types, and the types that hold them."""
+"""The underlying Avro type of each logical type."""
 
 
 def read_far_block(block: Any, schema_text: str) -> list[object]:
@@ -31,7 +31,7 @@ def read_far_block(block: Any, schema_text: str) -> list[object]:
 
 
 def _lenient(schema: dict[str, Any]) -> dict[str, Any]:
-    """Gives a time a logical type of our own, so that other users of fastavro see no change."""
+    """Gives time fields a private logical type, so that other users of fastavro are unaffected."""
     logical = schema.get("logicalType")
     if logical not in _TIMES or (name := f"{_TIMES[logical]}-{logical}") not in LOGICAL_READERS:
         return schema

@@ -40,7 +40,7 @@ def row_type(schema: object) -> pa.StructType:
 
 
 def _type(schema: object, named: dict[str, object], inside: frozenset[str]) -> pa.DataType:
-    """``named`` has the types defined so far, ``inside`` the names of the types around this one.
+    """Converts an Avro schema. ``named`` has the types defined so far, ``inside`` the enclosing.
 
     The reader has already added namespaces to names.
     """
@@ -82,7 +82,7 @@ def _type(schema: object, named: dict[str, object], inside: frozenset[str]) -> p
 
 
 def _union(branches: list[object], named: dict[str, object], inside: frozenset[str]) -> pa.DataType:
-    """The one type beside null."""
+    """The type of a union with at most one non-null branch. Raises UntypedError for others."""
     others = [branch for branch in branches if branch != "null"]
     if len(others) > 1:
         raise UntypedError

@@ -16,9 +16,9 @@ T = TypeVar("T")
 
 
 def orc_runs(file: StoredFile, limits: ReadLimits, *, far_times: bool = True) -> Iterator[Run]:
-    """The stripes. How many rows a stripe has is known only after it is read.
+    """Yields one run per stripe. A stripe's row count is known only after it is read.
 
-    ``far_times``: times that nanoseconds don't reach are read; otherwise they count as damage.
+    With ``far_times``, times outside the nanosecond range are read; otherwise they are damage.
     """
     with file.open() as opened:
         watched = _Watched(opened)
@@ -41,8 +41,9 @@ def _read(
 
 
 class _Watched(io.RawIOBase):
-    """Remembers why a file could not be read: the ORC reader hides it behind an error of its own,
-    which looks like damage.
+    """Wraps a file and remembers I/O errors.
+
+    The ORC reader replaces them by its own error, which would look like a damaged file.
     """
 
     def __init__(self, file: pa.NativeFile) -> None:
@@ -58,7 +59,7 @@ class _Watched(io.RawIOBase):
             raise self._failure or error from error
 
     def read(self, size: int = -1) -> bytes:
-        """The next bytes. Keeps an error of the disk, which the ORC reader would hide."""
+        """Reads the next bytes, and remembers an I/O error, which the ORC reader would hide."""
         try:
             data: bytes = self._file.read(size)
         except OSError as error:
@@ -67,19 +68,15 @@ class _Watched(io.RawIOBase):
         return data
 
     def readable(self) -> bool:
-        """Always true."""
         return True
 
     def seekable(self) -> bool:
-        """Always true."""
         return True
 
     def seek(self, offset: int, whence: int = io.SEEK_SET) -> int:
-        """Moves there."""
         place: int = self._file.seek(offset, whence)
         return place
 
     def tell(self) -> int:
-        """Where the next read begins."""
         place: int = self._file.tell()
         return place

@@ -1,7 +1,7 @@
 """Reads a stripe of ORC that has a time outside the years 1677 to 2262, such as 9999-12-31.
 
-pyarrow reads ORC's times as nanoseconds only, and refuses such a stripe. The columns that it
-refuses are read by pyorc, with microseconds. That goes value by value, so it reads no others.
+pyarrow reads ORC times only as nanoseconds, and rejects such a stripe. The rejected columns are
+read by pyorc, in microseconds. pyorc reads value by value, so it is used only for these columns.
 """
 
 from typing import BinaryIO, Final
@@ -17,12 +17,12 @@ _ROWS_AT_ONCE: Final = 65_536
 class _Microseconds(TimestampConverter):
     @staticmethod
     def from_orc(seconds: int, nanoseconds: int, timezone: object) -> int:  # type: ignore[override]
-        """A number, because a datetime ends with the year 9999."""
+        """Returns microseconds as a number, because a datetime ends with the year 9999."""
         return seconds * 1_000_000 + nanoseconds // 1_000
 
 
 def read_far_stripe(file: BinaryIO, stripes: orc.ORCFile, index: int) -> pa.RecordBatch:
-    """Raises pa.ArrowException and OSError."""
+    """Reads one stripe, with pyorc where pyarrow fails. Raises pa.ArrowException and OSError."""
     columns = []
     for place, field in enumerate(stripes.schema):
         try:

@@ -1,8 +1,8 @@
 """Reads Parquet files; each row group is one run of rows, and reading can begin at any of them.
 
-Old writers keep times as INT96, which reaches further than the nanoseconds that Arrow makes of it:
-9999-12-31 would become a day in 1816. A row group with such a time is read with microseconds, but
-for files whose rows were indexed otherwise.
+Old writers store times as INT96, which has a wider range than the nanoseconds that Arrow converts
+it to: 9999-12-31 would become a day in 1816. A row group with such a time is read in microseconds,
+except in files that were registered under earlier reading rules.
 """
 
 from collections.abc import Iterator
@@ -19,13 +19,13 @@ from tailer.sources.files.typed.typed_files import Run
 from tailer.sources.model import ReadLimits
 
 _NANOSECONDS_US: Final = (1 << 63) // 1_000
-"""How far times in nanoseconds reach from 1970, in microseconds."""
+"""The largest distance from 1970 that a nanosecond timestamp can hold, in microseconds."""
 
 
 def parquet_runs(file: StoredFile, limits: ReadLimits, *, far_times: bool = True) -> Iterator[Run]:
-    """The row groups; checksums of pages are verified where there are any.
+    """Yields one run per row group. Page checksums are verified if the file has them.
 
-    ``far_times``: times that nanoseconds don't reach are read as they are.
+    With ``far_times``, times outside the nanosecond range are read correctly.
     """
     with ExitStack() as stack:
         opened = partial(pq.ParquetFile, page_checksum_verification=True)
@@ -57,7 +57,7 @@ def _read(
 
 
 def _is_far(column: pa.Array) -> bool:
-    """True if a time in it, at any depth, is out of the reach of nanoseconds."""
+    """True if the column has a time, at any depth, outside the nanosecond range."""
     if pa.types.is_struct(column.type):
         return any(map(_is_far, column.flatten()))
     if not pa.types.is_timestamp(column.type):

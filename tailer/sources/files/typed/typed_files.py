@@ -39,7 +39,7 @@ Runs = Callable[[StoredFile, ReadLimits], Iterator[Run]]
 
 
 class TableRows:
-    """Reads a file run by run."""
+    """Reads a Parquet, Arrow, ORC or Avro file, one :class:`Run` at a time."""
 
     notes: Final = ()
 
