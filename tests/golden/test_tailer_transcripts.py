@@ -14,13 +14,13 @@ FILES = sorted((Path(__file__).parent / "tailer_core").glob("*.txt"))
 
 
 class Machine:
-    """Runs the commands of a transcript; one machine per file."""
+    """Runs the commands of one transcript file against one state machine."""
 
     def __init__(self) -> None:
         self._state: state_machine.PartitionState | None = None
 
     def run(self, name: str, arguments: Mapping[str, str]) -> str:
-        """The effects of an event, a line each."""
+        """Applies an event, and returns its effects, one per line."""
         if name == "start":
             self._state, effects = state_machine.start(self._map(arguments), 1_000)
         else:

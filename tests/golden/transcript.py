@@ -14,7 +14,7 @@ Run = Callable[[str, Mapping[str, str]], str]
 
 @dataclass(frozen=True)
 class Block:
-    """A comment above it, a command with its arguments, and what it should print."""
+    """One block of a transcript: a comment, a command with arguments, and the expected output."""
 
     comment: str
     command: str

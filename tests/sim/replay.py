@@ -8,7 +8,7 @@ from sim_world import World
 
 
 def main() -> int:
-    """The exit code: 1 if an invariant is broken."""
+    """Runs the seed, and returns exit code 1 if an invariant is violated."""
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--seed", type=int, required=True)
     world = World(parser.parse_args().seed)

@@ -1,7 +1,7 @@
 """Virtual time and a network without guarantees, both drawn from one seed.
 
-Nothing here or above knows the real clock; the only source of choice is ``Schedule.random``, so a
-seed is a whole run. The trace has one line per thing that happened, in order.
+The simulation never reads the real clock, and its only source of randomness is ``Schedule.random``,
+so a seed determines a whole run. The trace has one line per event, in order.
 """
 
 import hashlib
@@ -13,7 +13,7 @@ Action = Callable[[], None]
 
 
 class Schedule:
-    """Actions in the order of their virtual time (whole ticks), those of one tick as they came."""
+    """Runs actions in order of virtual time (ticks), and in FIFO order within a tick."""
 
     def __init__(self, seed: int) -> None:
         self.random = Random(seed)
@@ -40,12 +40,12 @@ class Schedule:
         self.trace.append(f"{self.now:5d} {line}")
 
     def trace_hash(self) -> str:
-        """What two equal runs have in common."""
+        """A digest of the trace, which is equal for identical runs."""
         return hashlib.sha256("\n".join(self.trace).encode()).hexdigest()
 
 
 class Network:
-    """Delivers messages late, twice, out of order, or never; while ``faulty``."""
+    """A network that delays, duplicates, reorders and drops messages while ``faulty`` is set."""
 
     def __init__(self, schedule: Schedule) -> None:
         self._schedule = schedule
@@ -55,7 +55,7 @@ class Network:
         self._delay_max = schedule.random.choice((3, 12, 60))
 
     def send(self, deliver: Action) -> None:
-        """Sends a message whose arrival is ``deliver``."""
+        """Sends a message; ``deliver`` is called when it arrives."""
         random = self._schedule.random
         if not self.faulty:
             self._schedule.after(random.randint(1, 3), deliver)

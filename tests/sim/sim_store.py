@@ -1,4 +1,4 @@
-"""The model of the log, and leaves that keep shards by the real leaf's decision."""
+"""A simulated log, and simulated leaves that accept pushes by the real leaf's rules."""
 
 from collections.abc import Callable
 from dataclasses import dataclass, field
@@ -52,7 +52,7 @@ class Log:
     def __init__(self, partitions: int, shards: int) -> None:
         self.partitions: list[list[Record]] = [[] for _ in range(partitions)]
         self.slots = [range(*ends) for ends in split_evenly(shards)]
-        """Of every shard that there ever was, by its number."""
+        """The slots of every shard that ever existed, by shard number."""
         self._count = 0
 
     def append(self, partition: int) -> None:
@@ -75,13 +75,13 @@ class Log:
         ]
 
     def ends(self) -> PositionVector:
-        """The position behind the last record."""
+        """The offset after the last record."""
         return PositionVector({(SOURCE, n): len(r) for n, r in enumerate(self.partitions)})
 
 
 @dataclass(frozen=True, slots=True)
 class Commit:
-    """Rows and position in one write, as the store has them after it."""
+    """The state of a shard's rows and positions after one atomic write."""
 
     state: AcceptanceState
     rows: dict[int, tuple[Record, ...]]
@@ -89,7 +89,7 @@ class Commit:
 
 @dataclass(slots=True)
 class ShardStore:
-    """Commits since the last sync may be lost from the end on; ``commits[0]`` is durable."""
+    """A shard's commits. ``commits[0]`` is durable; a crash may lose any suffix of the rest."""
 
     commits: list[Commit] = field(
         default_factory=lambda: [Commit(AcceptanceState(COLLECTION_ID, 0), {})]
@@ -129,7 +129,7 @@ class Leaf:
         self._stores: dict[int, ShardStore] = {}
 
     def take_assignment(self, assignment: int) -> None:
-        """Hears of an assignment, maybe of an old one."""
+        """Receives an assignment number, which may be stale."""
         self.assignment = max(self.assignment, assignment)
 
     def take_map(self, shard_map: Map) -> None:
@@ -145,7 +145,7 @@ class Leaf:
                 self._stores.setdefault(shard, ShardStore())
 
     def apply(self, push: PushMessage) -> dict[int, Decision] | None:
-        """The answer to a push; None while the leaf is down."""
+        """Applies a push and returns the response; None while the leaf is down."""
         if not self.up:
             return None
         return {shard: self._apply(push, shard, begin, rows) for shard, begin, rows in push.slices}
@@ -181,7 +181,7 @@ class Leaf:
         return decision
 
     def _check_assignment(self, push: PushMessage, shard: int) -> None:
-        """Once a tailer has fed a partition, none that had it before does anything to it."""
+        """Checks that no previous owner writes to a partition after its new owner has."""
         newest = self._newest.get((shard, push.partition), 0)
         if push.assignment < max(newest, self.assignment):
             raise Violation(
@@ -191,7 +191,7 @@ class Leaf:
         self._newest[shard, push.partition] = push.assignment
 
     def check(self, shard: int) -> None:
-        """I2: a shard holds the log's prefix up to its position: nothing twice, no hole."""
+        """Checks I2: a shard holds exactly the log's prefix up to its position."""
         commit = self._stores[shard].now
         for partition in range(len(self._log.partitions)):
             end = commit.state.positions[SOURCE, partition]
@@ -206,7 +206,7 @@ class Leaf:
         return {shard: store.now.state.positions for shard, store in self._stores.items()}
 
     def execute(self, shards: list[int], vector: PositionVector) -> list[Record] | None:
-        """Rows of shards inside the cut; None where it can't answer for all of them."""
+        """The rows of the shards within the cut; None if the leaf can't serve all of them."""
         found: list[Record] = []
         positions = self.positions() or {}
         for shard in shards:
@@ -223,7 +223,7 @@ class Leaf:
                 del store.commits[:-1]
 
     def crash(self) -> None:
-        """Goes down; each shard loses some of the commits that were not durable."""
+        """Crashes the leaf; each shard loses some of its commits that were not durable."""
         self.up = False
         for shard, store in self._stores.items():
             kept = self._schedule.random.randint(1, len(store.commits))

@@ -17,7 +17,7 @@ SPREAD_MAX = 24
 
 
 class Tailer:
-    """One incarnation of one partition's tailer; after :meth:`stop` it does nothing any more."""
+    """One run of a tailer for one partition. It is inert after :meth:`stop`."""
 
     def __init__(
         self,
@@ -42,17 +42,17 @@ class Tailer:
         self.add_apart(shard_map.joining)
 
     def stop(self) -> None:
-        """Crashes; what it sent is still on its way."""
+        """Crashes the tailer. Messages that it has sent are still delivered."""
         self.lanes.clear()
 
     def take_assignment(self, assignment: int) -> None:
-        """The partition is its own by this assignment, too."""
+        """Confirms that the tailer still owns the partition under this assignment."""
         self.assignment = max(self.assignment, assignment)
         for lane in list(self.lanes):
             lane.check_assignment()
 
     def take_map(self, shard_map: Map) -> None:
-        """Hears of a shard map, maybe of an old one."""
+        """Receives a shard map, which may be stale."""
         if self.lanes and shard_map.revision > self.map.revision:
             before, self.map, fed = self.map, shard_map, shard_map.fed.replicas
             self.lanes = [lane for lane in self.lanes if lane.replicas & fed]
@@ -71,7 +71,7 @@ class Tailer:
 
 
 class Lane:
-    """One state machine; it does nothing once its tailer no longer lists it."""
+    """One lane's state machine. It is inert once its tailer has removed it."""
 
     def __init__(self, tailer: Tailer, replicas: Replicas, released: Release | None = None) -> None:
         self._tailer = tailer
@@ -175,7 +175,7 @@ class Lane:
         self._schedule.after(random.randint(1, 6), look)
 
     def _take(self, effect: state_machine.Read, read: state_machine.Range) -> None:
-        """Records arrive, maybe of a read that was replaced meanwhile."""
+        """Delivers the result of a read, which may have been superseded."""
         self._held[read] = self._log.partitions[self._partition][read.begin : read.end]
         is_at_end = read.end == len(self._log.partitions[self._partition])
         self._reads_at_end = self._reads_at_end + 1 if is_at_end else 0

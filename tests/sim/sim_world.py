@@ -22,12 +22,12 @@ Answered = Callable[[PositionVector], None]
 
 
 def _ignore(vector: PositionVector) -> None:
-    """Nobody waits for this answer."""
+    """A callback for a response that is ignored."""
 
 
 @dataclass(frozen=True, slots=True)
 class Rules:
-    """What is simulated; a test puts a broken rule in its place to see runs fail."""
+    """The rules of a simulation. A test substitutes a broken rule to check that runs then fail."""
 
     decide: Decide = decide
     choose_cut: ChooseCut = choose_cut
@@ -35,7 +35,7 @@ class Rules:
 
 
 class World:
-    """Everything, in one thread and in virtual time."""
+    """The whole simulated cluster, running in one thread and in virtual time."""
 
     def __init__(self, seed: int, rules: Rules | None = None) -> None:
         rules = rules or Rules()
@@ -126,7 +126,7 @@ class World:
             self._start_tailer(name, partition)
 
     def _share_anew(self) -> None:
-        """Each partition is one tailer's, a running one's where there is one; others hear later."""
+        """Assigns each partition to a tailer, preferably a running one. Others learn it later."""
         random = self.schedule.random
         self._assignment += 1
         told = self._assignment
@@ -144,7 +144,7 @@ class World:
                 self._start_tailer("t0", partition)
 
     def _hear(self, key: tuple[str, int], tailer: Tailer, assignment: int) -> None:
-        """A tailer goes on with its partition, or finds that it has lost it."""
+        """Delivers an assignment to a tailer, which either keeps its partition or loses it."""
         if self._tailers.get(key) is not tailer:
             return
         if not self.network.faulty or self.schedule.random.random() < 0.5:
@@ -191,7 +191,7 @@ class World:
             self._publish(Map(0, now.epoch + 1, now.fed.replicas - self._replaced))
 
     def _some_operation(self) -> tuple[list[int], Iterable[int]]:
-        """Shards, and those that take their place."""
+        """Chooses shards to replace, and their replacements."""
         random, slots = self.schedule.random, self.log.slots
         shards = sorted({one.shard for one in self._map.serving}, key=lambda n: slots[n].start)
         old, first = [random.choice(shards)], len(slots)
@@ -210,7 +210,7 @@ class World:
         self.leaves[replica.leaf].open(replica.shard, at)
 
     def _publish(self, shard_map: Map) -> None:
-        """All hear of it later."""
+        """Publishes a catalog revision, which reaches each node after a delay."""
         random = self.schedule.random
         told = self._map = replace(shard_map, revision=self._map.revision + 1)
         self.schedule.note(f"epoch {told.epoch}: {sorted(told.serving)} + {sorted(told.joining)}")
@@ -256,7 +256,7 @@ class World:
         return chosen
 
     def _query(self, shard_map: Map, answered: Answered = _ignore) -> None:
-        """Asks positions, chooses the cut, and reads it."""
+        """Runs a query: requests positions, chooses the cut, and reads it."""
         chosen = self._chosen(shard_map)
         waiting = dict.fromkeys(chosen)
         vectors: dict[int, PositionVector] = {}
@@ -304,7 +304,7 @@ class World:
             self.network.send(lambda leaf=self.leaves[name]: ask(leaf))
 
     def _check_answer(self, vector: PositionVector, rows: list[Record]) -> None:
-        """I4: the answer is the log's prefix at the cut, now and whenever it is asked again."""
+        """Checks I4: the result is the log's prefix at the cut, also when the query is repeated."""
         answer = sorted(rows, key=lambda record: (record.partition, record.offset))
         self.schedule.note(f"query at {sorted(vector.offsets.items())}: {len(answer)} rows")
         if answer != self.log.at(vector):

@@ -1,7 +1,7 @@
-"""Query processes follow a real shard over a way that loses, delays, repeats and reorders.
+"""Query processes follow a real shard over a channel that drops, delays, repeats and reorders.
 
-Whatever arrives, a follower holds exactly one of the editions that were published, never an earlier
-one than before, and the newest once the way is sound.
+A follower always holds exactly one of the published snapshot versions, never goes back to an
+earlier one, and reaches the newest once the channel is reliable.
 """
 
 import gc
@@ -22,7 +22,7 @@ STEPS = 30
 
 
 class Way:
-    """A follower, what its publisher remembers of it, and the updates between the two."""
+    """A follower, its publisher's state for it, and the updates in flight between them."""
 
     def __init__(self, name):
         self.shards = FollowedShards(LinkedSegments(name, PageCache(1 << 16)))
@@ -35,7 +35,7 @@ class Way:
         self.sent = newest
 
     def deliver(self, place, again=False):
-        """Tells what kind of update it was."""
+        """Delivers an update, and returns its kind."""
         update = pickle.loads(self.under_way[place] if again else self.under_way.pop(place))
         before = self.shards.version
         self.shards.take(update)

@@ -69,7 +69,7 @@ def test_every_seed_keeps_the_invariants(pytestconfig: pytest.Config) -> None:
     assert answered > 2 * seeds
 
 
-def test_a_seed_is_a_whole_run() -> None:
+def test_a_seed_determines_the_whole_run() -> None:
     hashes = []
     for _ in range(2):
         world = World(17)

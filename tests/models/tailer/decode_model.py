@@ -1,4 +1,4 @@
-"""A plain, slow model of the decoder: one document at a time, json and recursion."""
+"""A simple, slow reference decoder that handles one document at a time with ``json``."""
 
 import json
 import math
@@ -49,7 +49,7 @@ def decode_model(document: bytes | None, limits: DecodeLimits | None = None) -> 
 
 
 def decoded_rows(decoded: Decoded) -> dict[int, Cells]:
-    """What the decoder gave, in the model's form: cells by index of input row."""
+    """Converts the decoder's output to the model's form: cells by input row."""
     rows: dict[int, Cells] = {int(row): {} for row in decoded.kept}
     for name in decoded.batch.column_names:
         values = decoded.batch[name].to_pylist()
@@ -62,7 +62,7 @@ def decoded_rows(decoded: Decoded) -> dict[int, Cells]:
 
 
 def comparable(name: str, value: object) -> object:
-    """A value by meaning where its text is free (json), by bits where == is too kind (floats)."""
+    """Makes a value comparable: JSON by its parsed value, and floats by their bits."""
     tag = name.partition(":")[0]
     if tag in {"json", "list<null>"}:
         return _meaning(

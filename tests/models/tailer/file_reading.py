@@ -1,4 +1,4 @@
-"""Files read as partitions: their rows, what was refused, and where they end."""
+"""Helpers that read a file as a partition, and collect its rows, quarantine and end offset."""
 
 import asyncio
 from concurrent.futures import ThreadPoolExecutor

@@ -1,7 +1,7 @@
-"""A store on loopback with the habits that S3Proxy lacks.
+"""A mock object store on loopback, with behaviour that S3Proxy lacks.
 
-Like MinIO and Ceph it lists times in milliseconds and answers HEAD in seconds. Like S3 it takes any
-text for a key. It checks no signatures.
+Like MinIO and Ceph, it returns milliseconds in listings and whole seconds for HEAD. Like S3, it
+accepts any string as a key. It checks no signatures.
 """
 
 import hashlib
@@ -18,7 +18,7 @@ def tag_of(data: bytes) -> str:
 
 
 class S3Model(ThreadingHTTPServer):
-    """Has the same ``objects`` in every bucket."""
+    """Serves the same ``objects`` in every bucket."""
 
     def __init__(self) -> None:
         super().__init__(("127.0.0.1", 0), _Handler)

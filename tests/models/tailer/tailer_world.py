@@ -1,4 +1,4 @@
-"""Tailers between a log, a catalog and leaves that are small models in memory."""
+"""Real tailers, connected to in-memory fakes of the log, the catalog and the leaves."""
 
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable
@@ -41,7 +41,7 @@ class FakeLog:
         self.reads = 0
         self.topic_id = "topic-1"
         self.gone = 0
-        """So many reads that wait for records find no topic."""
+        """The number of waiting reads that fail because the topic is not found."""
         self._grown = asyncio.Event()
 
     def add(self, *values: bytes | Record, partition: int = 0) -> None:
@@ -94,7 +94,7 @@ class StoredShard:
 
 
 class FakeLeaf:
-    """Shards in memory, with the real leaf's decision."""
+    """In-memory shards that accept pushes by the same rules as a real leaf."""
 
     def __init__(self, epoch: int, shards: list[int]) -> None:
         self.epoch = epoch
@@ -170,7 +170,7 @@ class FakeLeaf:
         )
 
     async def _work(self, timeout_s: float | None) -> None:
-        """Takes a moment, or, while it is stopped, until it is set going or nobody waits."""
+        """Yields to the event loop. While stopped, blocks until resumed or timed out."""
         await asyncio.sleep(0)
         if self.stopped is not None:
             try:
@@ -180,7 +180,7 @@ class FakeLeaf:
                 raise AlderError(Reason.DEADLINE, "no answer in time") from error
 
     def lose_last_pushes(self, count: int) -> None:
-        """What a crash does: the last commits that were not synced are gone."""
+        """Simulates a crash, which loses the last commits that were not synced."""
         for shard in self.shards.values():
             for _ in range(min(count, len(shard.pushes))):
                 state, shard.rows, shard.quarantine = shard.pushes.pop()
@@ -204,7 +204,7 @@ class FakeDirectory:
 
 
 class FakeCatalog:
-    """Follower and catalog at once."""
+    """A fake that serves as both the catalog and its follower."""
 
     def __init__(self, collection: Collection, tailers: list[str]) -> None:
         role = catalog_pb2.NODE_ROLE_TAILER

@@ -1,4 +1,4 @@
-"""A tailer with many idle partitions: it asks little, and still finds losses and tells the lag."""
+"""A tailer with many idle partitions makes few calls, but still finds losses and reports lag."""
 
 import asyncio
 import time
@@ -35,7 +35,7 @@ class Idle:
         self.compared += 1
 
 
-def test_collections_are_compared_in_turns_and_all_after_a_leaf_started_again() -> None:
+def test_collections_are_audited_in_turns_and_all_after_a_leaf_restart() -> None:
     async def main() -> None:
         world = World(leaves=1)
         audit = Audit(FakeDirectory(world.leaves), 1.0)
@@ -72,14 +72,14 @@ def test_only_collections_that_changed_reach_a_tailer_as_changed() -> None:
     assert changed(a, assignment=1) == {1: a}
 
 
-def test_reads_wait_the_longer_the_more_partitions_there_are() -> None:
+def test_reads_wait_longer_when_there_are_more_partitions() -> None:
     workload = Workload(TailerSettings(read_wait_ms=1_000))
     for lanes, wait_ms in ((4, 1_000), (10 * EMPTY_READS_MAX, 10_000), (10**6, WAIT_MS_MAX)):
         workload.log_lanes = lanes
         assert workload.log_wait_ms() == wait_ms
 
 
-def test_a_long_wait_for_records_is_no_lag(tmp_path: Path, monkeypatch) -> None:
+def test_a_long_wait_for_records_is_not_lag(tmp_path: Path, monkeypatch) -> None:
     monkeypatch.setattr(Workload, "log_wait_ms", lambda _: WAIT_MS_MAX)
 
     async def scenario(log: EmbeddedLog) -> None:
@@ -107,7 +107,7 @@ def test_a_long_wait_for_records_is_no_lag(tmp_path: Path, monkeypatch) -> None:
 
 
 async def complete_at_s(tailer: Tailer) -> float:
-    """When a shard without any record had all of them, by the lag that the tailer tells."""
+    """The time at which an empty shard was last up to date, by the tailer's lag report."""
     [told] = (await tailer.describe(tailer_pb2.DescribeTailerRequest())).partitions
     lag = lag_us(0, told.ends, 0, 0)
     return 0.0 if lag is None else time.monotonic() - lag / 1e6

@@ -1,4 +1,4 @@
-"""The tailer as a whole: what it reads is on its shards once, whatever fails on the way."""
+"""The whole tailer: every record reaches its shard exactly once, whatever fails."""
 
 import asyncio
 import gzip
@@ -35,7 +35,7 @@ def documents(begin: int, end: int) -> list[bytes]:
 
 
 def put(path: Path, data: bytes) -> None:
-    """As a whole: a tailer that looks meanwhile finds no file that is shorter."""
+    """Writes a file atomically, so that a tailer never sees it partly written."""
     written = path.parent.with_suffix(".written")
     written.write_bytes(data)
     written.rename(path)
@@ -91,14 +91,14 @@ def test_single_appends_arrive_one_by_one() -> None:
                 entry = (await progress(tailers))["log", 0]
                 return entry.next_offset, entry.end_offset, entry.records
 
-            # The leaves are there a moment before the tailer has heard of it.
+            # The leaves have the rows shortly before the tailer gets their response.
             await until(lambda: equals(numbers(), (20, 20, 20)))
         assert len(world.rows()) == 20
 
     run(main)
 
 
-def test_lost_answers_and_lost_suffixes_neither_lose_nor_repeat_a_row() -> None:
+def test_lost_responses_and_lost_suffixes_neither_lose_nor_repeat_a_row() -> None:
     async def main() -> None:
         world = World(shards=4)
         small = replace(FAST, batch_rows_max=300)
@@ -118,7 +118,7 @@ def test_lost_answers_and_lost_suffixes_neither_lose_nor_repeat_a_row() -> None:
     run(main)
 
 
-def test_a_leaf_that_is_down_is_waited_for_and_named() -> None:
+def test_a_leaf_that_is_down_is_waited_for_and_reported() -> None:
     async def main() -> None:
         world = World()
         async with world.running() as tailers:
@@ -130,7 +130,7 @@ def test_a_leaf_that_is_down_is_waited_for_and_named() -> None:
             async def error() -> str:
                 return (await progress(tailers))["log", 0].error
 
-            await until(lambda: contains(error(), "leaf leaf1 takes no rows: down"))
+            await until(lambda: contains(error(), "can't push rows to leaf leaf1: down"))
             world.leaves["leaf1"].down = False
             await until(lambda: world.reached("log", 0, 20))
             await until(lambda: equals(error(), ""))
@@ -157,7 +157,7 @@ def test_two_tailers_on_one_partition_write_each_row_once() -> None:
     run(main)
 
 
-def test_a_tailer_of_an_older_assignment_is_refused_until_it_hears_of_the_newer() -> None:
+def test_a_tailer_with_an_older_assignment_is_refused_until_it_gets_the_newer() -> None:
     async def main() -> None:
         world = World()
         world.catalog.set(assignment=4)
@@ -257,7 +257,7 @@ def test_bad_records_are_in_quarantine_with_their_offset() -> None:
     run(main)
 
 
-def test_truncated_offsets_are_stated_not_passed_over() -> None:
+def test_expired_offsets_are_quarantined_if_the_setting_allows_it() -> None:
     async def main() -> None:
         world = World()
         world.log.add(*documents(0, 10))
@@ -272,7 +272,7 @@ def test_truncated_offsets_are_stated_not_passed_over() -> None:
     run(main)
 
 
-def test_a_defect_stops_one_partition_only_and_is_visible(
+def test_a_bug_stops_only_one_partition_and_is_reported(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     whole = RowBuilder.build
@@ -462,7 +462,7 @@ def test_a_changed_file_is_read_again_as_a_partition_of_its_own_by_setting(tmp_p
             async def states() -> dict[tuple[str, int], str]:
                 return {key: part.error for key, part in (await progress(tailers)).items()}
 
-            # The generation before is not read any more, and is no error.
+            # The previous version of the file is no longer read, and causes no error.
             await until(lambda: equals(states(), {("log", 0): "", ("file1", 1): ""}))
         found = sorted((str(row["born"]), row["int:n"]) for row in world.rows())
         assert found == [*(("file1/0", n) for n in (1, 2)), *(("file1/1", n) for n in (3, 4, 5))]
@@ -479,7 +479,7 @@ class MissingFile:
     def close(self) -> None: ...
 
 
-def test_a_file_that_cannot_be_read_leaves_its_place_to_others() -> None:
+def test_an_unreadable_file_does_not_block_other_files() -> None:
     async def main() -> None:
         gate = asyncio.Semaphore(1)
         with ThreadPoolExecutor(1) as pool:
@@ -493,7 +493,7 @@ def test_a_file_that_cannot_be_read_leaves_its_place_to_others() -> None:
     run(main)
 
 
-def test_a_paused_source_stays_where_it_is_and_what_is_skipped_is_passed() -> None:
+def test_a_paused_source_keeps_its_position_and_skipped_ranges_are_not_read() -> None:
     async def main() -> None:
         world = World(partitions=1)
 
@@ -523,7 +523,7 @@ def test_a_paused_source_stays_where_it_is_and_what_is_skipped_is_passed() -> No
             change(False, SkippedRange(10, 15))
             await until(lambda: equals(told(), (False, 30)))
             assert sorted(row["_offset"] for row in world.rows()) == [*range(10), *range(15, 30)]
-            # A tailer that sees the seek and the end of the pause at once begins anew, too.
+            # A tailer that sees the seek and the resume in one snapshot also restarts its reader.
             change(False, SkippedRange(10, 15), SkippedRange(30, 35))
             world.log.add(*(b'{"n": %d}' % n for n in range(30, 40)))
             await until(lambda: equals(told(), (False, 40)))

@@ -53,7 +53,9 @@ def one(value: object, name: str, **schema: object) -> str:
         (f"{TIME}Timestamp", "soon", '"soon"'),
     ],
 )
-def test_times_are_texts_and_what_is_none_stays(name: str, value: object, expected: str) -> None:
+def test_times_become_strings_and_invalid_values_are_unchanged(
+    name: str, value: object, expected: str
+) -> None:
     assert one(value, name) == expected
 
 

@@ -1,4 +1,4 @@
-"""The decoder's verdicts and columns on chosen input, hostile and odd, cold and warm."""
+"""The decoder's results for hand-picked invalid and unusual input, before and after warm-up."""
 
 import json
 from decimal import Decimal
@@ -28,7 +28,7 @@ def warm(*documents: str, limits: DecodeLimits | None = None) -> JsonDecoder:
 
 
 def reason(document: bytes | str | None, decoder: JsonDecoder | None = None) -> str:
-    """Why a document is rejected; the documents around it must be kept."""
+    """Returns why a document is rejected, and checks that its neighbours are kept."""
     decoded = decode('{"a":1}', document, '{"a":2}', decoder=decoder)
     assert decoded.rejected.rows.tolist() == [1]
     assert decoded.kept.tolist() == [0, 2]
@@ -100,7 +100,7 @@ REJECTED = [
 
 
 @pytest.mark.parametrize(("document", "expected"), REJECTED)
-def test_bad_input_is_rejected_with_its_reason_and_nothing_else_is(
+def test_only_bad_input_is_rejected_and_it_has_a_reason(
     document: bytes | str | None, expected: str
 ) -> None:
     assert reason(document).startswith(expected)
@@ -120,7 +120,7 @@ def test_a_line_beyond_the_size_limit_is_rejected_unread() -> None:
     )
 
 
-def test_brackets_inside_strings_are_no_depth() -> None:
+def test_brackets_inside_strings_do_not_count_as_nesting() -> None:
     text = "[{" * 500 + '\\"' + "[{" * 500
     decoded = decode('{"a":"' + text + '"}')
     assert columns(decoded) == {"string:a": [text.replace('\\"', '"')]}
@@ -181,7 +181,7 @@ def test_numbers_keep_every_digit() -> None:
             assert columns(decode(f'{{"n":{text}}}', decoder=decoder)) == {f"{tag}:n": [value]}
 
 
-def test_lists() -> None:
+def test_lists_are_typed_by_their_elements() -> None:
     values = {
         "[1,null,2]": ("list<int>", [1, None, 2]),
         "[9223372036854775807]": ("list<int>", [2**63 - 1]),
@@ -204,7 +204,7 @@ def test_lists() -> None:
             assert columns(decode(f'{{"l":{text}}}', decoder=decoder)) == {f"{tag}:l": [value]}
 
 
-def test_odd_keys_have_each_their_own_path() -> None:
+def test_unusual_keys_get_distinct_paths() -> None:
     document = json.dumps(
         {"a": 1, "A": 2, "": 3, "x.y": 4, "x": {"y": 5}, "_id": 6, "b\\": 7, "\0": 8, "select": 9}
     )
@@ -320,7 +320,7 @@ def test_many_distinct_keys_keep_every_value() -> None:
     assert decoded.batch["int:k2999"].to_pylist()[2999] == 2999
 
 
-def test_every_arrow_form_of_text_gives_the_same() -> None:
+def test_all_arrow_string_types_decode_identically() -> None:
     texts = ['{"a":1}', None, '{"a":"é"}']
     expected = {"int:a": [1, None], "string:a": [None, "é"]}
     for kind in (pa.string(), pa.large_string(), pa.binary(), pa.large_binary()):

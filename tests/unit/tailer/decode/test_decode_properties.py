@@ -11,7 +11,7 @@ from tailer.decode import Decoded, JsonDecoder
 
 @st.composite
 def spoilt(draw: st.DrawFn) -> bytes:
-    """A document with some bytes put in or taken out, most often not legal any more."""
+    """A document with some bytes inserted or removed, which usually makes it invalid."""
     text = draw(documents())
     at = draw(st.integers(0, len(text)))
     added = draw(
@@ -59,7 +59,7 @@ def test_cold_and_warm_decoders_agree_with_the_model(batch: list[bytes]) -> None
     check(decoder.decode(binary(batch)), batch)
 
 
-def test_a_refused_document_that_the_engine_cuts_within_a_character() -> None:
+def test_a_rejected_document_whose_duckdb_error_splits_a_character() -> None:
     batch = [
         b'{"a":{}}',
         b'\n\t{\n\t"a"\n\t:\n\t{\n\t\n\t}\n\t,\n\t"a.b"\n\t:\n\t{\n\t\n\t}\n\t,\n\t"\xc3\xa9"'
@@ -94,7 +94,7 @@ def test_batch_boundaries_change_nothing(batch: list[bytes], data: st.DataObject
 
 
 def _texts(decoded: Decoded) -> dict[int, dict[str, str] | str]:
-    """Everything about each row, texts to the letter."""
+    """The complete result for each row, with exact texts."""
     rows: dict[int, dict[str, str] | str] = dict(
         zip(decoded.rejected.rows.tolist(), decoded.rejected.reasons, strict=True)
     )
@@ -104,6 +104,6 @@ def _texts(decoded: Decoded) -> dict[int, dict[str, str] | str]:
     return rows
 
 
-def test_the_comparison_tells_types_apart() -> None:
+def test_the_comparison_distinguishes_types() -> None:
     assert comparable("float:a", 0.0) != comparable("float:a", -0.0)
     assert decode_model(b'{"a":"5"}') != decode_model(b'{"a":5}') != decode_model(b'{"a":5.0}')

@@ -1,4 +1,4 @@
-"""Documents of known shapes against the model: what fits is decoded as a parser would, no more."""
+"""Decoding by shape gives the same result as the model, and accepts only matching documents."""
 
 import json
 
@@ -29,7 +29,7 @@ SCALARS = st.one_of(
 
 
 def values_like(kind: str) -> st.SearchStrategy[str]:
-    """Texts of values of one kind mostly, so that many documents have one shape."""
+    """JSON values that are mostly of one kind, so that many documents share a shape."""
     usual = {
         "text": st.sampled_from(['"a"', '""', '"some longer text, with: all {sorts} [of] it"']),
         "number": st.sampled_from(["0", "7", "-12", "123456789012345678", "1.5", "-0.25"]),
@@ -75,7 +75,7 @@ def binary(batch: list[bytes]) -> pa.Array:
 
 
 MANY, FEW = 1, 1000
-"""Rows from which on a batch is compared as a whole; fewer are matched one by one."""
+"""The batch size from which rows are matched as a whole batch instead of one by one."""
 
 
 @settings(max_examples=80)
@@ -92,7 +92,7 @@ LEARNED = b'{"a":"x","b":{"c":1},"t":["u","v"],"o":[{"k":"w","n":[true,7,null]}]
 
 
 def known(document: bytes, rows_min: int) -> Shapes:
-    """What is learned of a document that was decoded twice."""
+    """The shapes that are learned from decoding a document twice."""
     structure = Structure(100, ["a", "b.c", "t", "o", "e", "z"])
     shapes = Shapes(structure, Engine(), rows_min)
     for _ in range(2):
@@ -101,7 +101,7 @@ def known(document: bytes, rows_min: int) -> Shapes:
 
 
 def fitting(shapes: Shapes, batch: list[bytes]) -> list[int]:
-    """The rows that were decoded by their shapes; what they gave is right."""
+    """Returns the rows that were decoded by shape, and checks their values."""
     part = shapes.decode(binary(batch))
     found = decoded_rows(Decoded(pa.table(part.columns), part.rows, rejected_rows({}), False))
     assert found == {row: decode_model(batch[row]) for row in part.rows.tolist()}
@@ -121,7 +121,7 @@ def test_documents_that_differ_in_values_only_have_one_shape(rows_min: int) -> N
 
 @pytest.mark.parametrize("rows_min", [MANY, FEW])
 @pytest.mark.parametrize("learned", [LEARNED, LEARNED + b"\n", LEARNED + b"\r\n"])
-def test_the_end_of_a_line_is_no_part_of_a_shape(learned: bytes, rows_min: int) -> None:
+def test_a_line_ending_is_not_part_of_a_shape(learned: bytes, rows_min: int) -> None:
     batch = [LEARNED + b"\n", b"\n", LEARNED, LEARNED + b"\r\n", b"\r\n", LEARNED + b"\n}"]
     assert fitting(known(learned, rows_min), batch) == [0, 2, 3]
 
@@ -154,7 +154,7 @@ def test_the_end_of_a_line_is_no_part_of_a_shape(learned: bytes, rows_min: int) 
         (b'{"a"', b' {"a"'),
     ],
 )
-def test_what_differs_in_more_is_left_to_a_parser(
+def test_documents_that_differ_beyond_values_are_left_to_a_parser(
     before: bytes, after: bytes, rows_min: int
 ) -> None:
     assert LEARNED.count(before) == 1
@@ -182,7 +182,7 @@ def test_what_differs_in_more_is_left_to_a_parser(
         b'{"a"',
     ],
 )
-def test_what_a_shape_cannot_hold_has_none(document: bytes) -> None:
+def test_unsupported_documents_have_no_shape(document: bytes) -> None:
     assert shape_of(document, Structure(100, ["a", "b.c", "o", "e"]).root) is None
 
 
@@ -196,7 +196,7 @@ def test_the_shapes_that_fit_least_are_forgotten() -> None:
         assert fitting(shapes, [*batch, document]) == list(range(101))
 
 
-def test_shapes_that_few_rows_had_once_make_room_for_others() -> None:
+def test_rarely_matched_shapes_are_evicted() -> None:
     shapes = known(LEARNED, FEW)
     often = [b'{"t":[' + b",".join([b'"x"'] * count) + b"]}" for count in range(1, SHAPES_MAX)]
     for document in often * 2:

@@ -1,4 +1,4 @@
-"""The first look at the bytes against the scan, and paths read as text against the model."""
+"""Compares the fast first pass with the full scan, and paths read as text with the model."""
 
 import json
 
@@ -30,7 +30,7 @@ _SEPARATORS = st.sampled_from([(",", ":"), (", ", ": "), (" , ", " : "), (",", "
 
 @st.composite
 def simple(draw: st.DrawFn) -> bytes:
-    """Documents without a backslash, as encoders spell them."""
+    """Documents without a backslash, formatted as common encoders format them."""
     separators = draw(_SEPARATORS)
     text = json.dumps(draw(_OBJECTS), separators=separators, ensure_ascii=False)
     return text.encode()
@@ -53,7 +53,7 @@ def test_plain_rows_are_counted_as_the_scan_counts_them(batch: list[bytes]) -> N
         assert seen.quotes[row] == legal[row].count(b'"') + 2 * nulls
 
 
-def test_common_spellings_are_plain() -> None:
+def test_common_json_formatting_is_plain() -> None:
     event = {"a": "x:y, {z}", "b": [1, None, {"c": None}], "d": {"e": None, "f": "ü"}}
     texts = [
         json.dumps(event, separators=separators, ensure_ascii=False).encode()

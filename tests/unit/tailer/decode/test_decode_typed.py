@@ -117,12 +117,12 @@ def test_names_that_differ_in_case_and_odd_names_are_kept_apart() -> None:
     assert documents(table).to_pylist() == ['{"a":1,"A":2,"":3,"q\\"":4}']
 
 
-def test_what_cannot_be_kept_is_refused_with_what_to_do() -> None:
-    with pytest.raises(AlderError, match=r"'d' is of type duration.*convert it") as unsupported:
+def test_unsupported_columns_are_refused_with_advice() -> None:
+    with pytest.raises(AlderError, match=r"'d' has the type duration.*convert it") as unsupported:
         decode_table(pa.table({"d": pa.array([1], pa.duration("s"))}))
     assert unsupported.value.reason is Reason.UNSUPPORTED
     twice = pa.Table.from_arrays([pa.array([1]), pa.array([2])], ["a", "a"])
-    with pytest.raises(AlderError, match="'a' comes twice"):
+    with pytest.raises(AlderError, match="'a' occurs twice"):
         decode_table(twice)
 
 
@@ -164,7 +164,7 @@ def test_the_text_of_a_row_does_not_depend_on_the_rows_beside_it() -> None:
     assert json.loads(whole[0])["odd"] == {"f": [1e20, "NaN"]}
 
 
-def test_what_a_map_holds_is_spelt_as_it_is_elsewhere() -> None:
+def test_map_values_are_formatted_like_other_values() -> None:
     for values, _, texts in CASES:
         if pa.types.is_floating(values.type) or pa.types.is_time(values.type):
             continue

@@ -1,4 +1,4 @@
-"""The decoder tells each path once: with the first row that has it, and its place there."""
+"""The decoder reports each new path once, with its first row and its order in that row."""
 
 import json
 
@@ -25,7 +25,7 @@ def leaves(parent: str, document: dict[str, object]) -> list[str]:
 
 
 def told(documents: list[dict[str, object]], known: set[str]) -> list[NewPath]:
-    """What the decoder has to tell of a batch."""
+    """The new paths that the decoder should report for a batch."""
     found = []
     for row, document in enumerate(documents):
         for place, path in enumerate(leaves("", document)):
@@ -37,7 +37,7 @@ def told(documents: list[dict[str, object]], known: set[str]) -> list[NewPath]:
 
 @settings(max_examples=60)
 @given(st.lists(DOCUMENTS, min_size=1, max_size=4), st.integers(1, 50), st.booleans())
-def test_each_path_is_told_with_its_first_row(
+def test_each_path_is_reported_with_its_first_row(
     batches: list[list[dict[str, object]]], fast_rows_min: int, is_restarted: bool
 ) -> None:
     before = set("abc") if is_restarted else set()
@@ -58,7 +58,7 @@ def test_a_new_path_is_found_among_thousands_of_rows() -> None:
     assert decoded.first_seen == (NewPath("a", 0, 0), NewPath("b", 0, 1), NewPath("late", 4_321, 1))
 
 
-def test_a_typed_table_tells_its_columns_once_without_values_too() -> None:
+def test_a_typed_table_reports_each_column_once_even_if_all_null() -> None:
     table = pa.table({"z": [1], "empty": pa.nulls(1), "a": [{"y": 1, "x": None}]})
     decoder = TableDecoder()
     names = [one.path for one in decoder.decode(table).first_seen]

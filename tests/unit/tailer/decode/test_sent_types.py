@@ -1,4 +1,4 @@
-"""Types told beside JSON documents: what is of its type gets it, all else stays as JSON says."""
+"""Declared types: a value that fits gets its declared type, and others keep their JSON type."""
 
 import datetime as dt
 import json
@@ -65,7 +65,7 @@ def typed(documents: list[str], types: list[str | None]) -> pa.Table:
 
 
 @pytest.mark.parametrize(("tag", "value", "expected"), CASES, ids=str)
-def test_a_value_that_is_of_its_type_gets_it(tag: str, value: str, expected: object) -> None:
+def test_a_value_that_fits_gets_its_declared_type(tag: str, value: str, expected: object) -> None:
     document = f'{{"o":{{"v":{value}}}}}'
     plain = typed([document], [None])
     columns = typed([document], [json.dumps({"o.v": tag, "o": "date", "none": tag})])
@@ -76,7 +76,7 @@ def test_a_value_that_is_of_its_type_gets_it(tag: str, value: str, expected: obj
         assert columns.to_pydict() == {f"{stored}:o.v": [expected]}
 
 
-def test_an_object_that_is_one_value_has_no_fields() -> None:
+def test_an_object_declared_as_json_has_no_member_columns() -> None:
     documents = pa.array(['{"n":1,"m":{"a":1,"b":null}}', '{"m":{"c":{"d":2}}}', '{"m":{"a":3}}'])
     types = pa.array(['{"m":"json"}', '{"m":"json"}', None])
     decoded = with_sent_types(JsonDecoder().decode(documents), documents, types, ENGINE)

@@ -1,4 +1,4 @@
-"""A leaf that does not answer holds back nobody, costs no memory, and catches up by itself."""
+"""An unresponsive leaf delays no other leaf, costs no memory, and catches up automatically."""
 
 import asyncio
 from dataclasses import replace
@@ -37,7 +37,7 @@ def add(world: World, begin: int, end: int) -> None:
     world.log.add(*(b'{"n": %d, "text": "%s"}' % (n, b"x" * 400) for n in range(begin, end)))
 
 
-def test_others_go_on_without_a_stopped_leaf_and_it_is_fed_from_where_it_stands() -> None:
+def test_other_leaves_continue_without_a_stopped_leaf_which_resumes_at_its_position() -> None:
     async def main() -> None:
         world = World(shards=4, leaves=2, shard_by_path="n")
         async with world.running(SETTINGS) as tailers:
@@ -80,7 +80,7 @@ def test_others_go_on_without_a_stopped_leaf_and_it_is_fed_from_where_it_stands(
     asyncio.run(main())
 
 
-def test_a_leaf_that_is_gone_from_the_start_holds_nobody_back() -> None:
+def test_a_leaf_that_is_down_from_the_start_delays_no_other() -> None:
     async def main() -> None:
         world = World(shards=2, leaves=2, partitions=2)
         world.leaves["leaf1"].down = True
@@ -94,7 +94,7 @@ def test_a_leaf_that_is_gone_from_the_start_holds_nobody_back() -> None:
     asyncio.run(main())
 
 
-def test_when_all_are_silent_nobody_waits_for_another_one() -> None:
+def test_a_lane_is_not_split_when_all_its_leaves_are_unresponsive() -> None:
     async def main() -> None:
         world = World(shards=2, leaves=2)
         leaves = list(world.leaves.values())
@@ -119,7 +119,7 @@ def test_when_all_are_silent_nobody_waits_for_another_one() -> None:
     st.frozensets(st.sampled_from("abcd"), min_size=1),
     st.dictionaries(st.sampled_from("abcd"), st.floats(0, 10)),
 )
-def test_somebody_always_stays(leaves: frozenset[str], silent_s: dict[str, float]) -> None:
+def test_a_lane_always_keeps_a_replica(leaves: frozenset[str], silent_s: dict[str, float]) -> None:
     lane = ShardMap(1, frozenset(ReplicaId(*one) for one in enumerate(leaves)))
     slow = {one.leaf for one in falling_behind(lane, silent_s, 2.0)}
     assert slow < leaves

@@ -1,4 +1,4 @@
-"""What a tailer says about its problems: once for each source and cause, and only while true."""
+"""A tailer reports each problem once per source and cause, and only while it lasts."""
 
 import asyncio
 import logging
@@ -79,7 +79,9 @@ def test_idle_partitions_recover_without_a_record(caplog: pytest.LogCaptureFixtu
     assert ended.endswith(began)
 
 
-def test_creating_and_dropping_a_collection_is_no_news(caplog: pytest.LogCaptureFixture) -> None:
+def test_creating_and_dropping_a_collection_logs_no_problem(
+    caplog: pytest.LogCaptureFixture,
+) -> None:
     caplog.set_level(logging.INFO, "tailer")
 
     async def main() -> None:

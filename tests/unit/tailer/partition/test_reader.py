@@ -38,7 +38,7 @@ def reader_of(source: PartitionSource, executor: ThreadPoolExecutor) -> Partitio
     return PartitionReader(source, make, executor, lambda: 0, asyncio.Semaphore(1))
 
 
-def test_new_fields_are_told_again_to_who_lost_them() -> None:
+def test_new_fields_are_reported_again_to_a_replica_that_lost_them() -> None:
     async def told(offsets: list[int]) -> list[list[str]]:
         with ThreadPoolExecutor(1) as executor:
             reader = reader_of(Records(), executor)
@@ -50,7 +50,7 @@ def test_new_fields_are_told_again_to_who_lost_them() -> None:
 
 
 class Stream:
-    """A source to which records come one at a time; it gives all that are there."""
+    """A source that receives records one at a time, and returns all that it has."""
 
     finite = False
     end = 0
@@ -62,13 +62,15 @@ class Stream:
         return RawBatch(offset, self.end, records, offsets, offsets, source_end=self.end)
 
 
-def test_only_several_appends_in_one_read_make_the_rest_long() -> None:
+def test_the_read_interval_is_long_only_after_several_appends_in_one_read() -> None:
     one, several = np.asarray([7, 8, 9]), np.asarray([7, 8, 900])
     assert tick_s(one, 0.001) == tick_s(one[:0], 0.001) < TICK_S_MAX
     assert tick_s(several, 0.001) == tick_s(one, 1.0) == TICK_S_MAX
 
 
-def test_records_gather_while_a_partition_rests_at_its_end(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_records_are_batched_between_reads_at_the_end_of_a_partition(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     stream = Stream()
     # On a slow machine preparing alone would take the whole tick.
     monkeypatch.setattr("tailer.partition.reader.tick_s", lambda *_: 3600.0)

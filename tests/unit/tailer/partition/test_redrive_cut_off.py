@@ -1,4 +1,4 @@
-"""A redrive that is cut off between any two of its steps: nothing is lost or there twice."""
+"""A redrive that is interrupted between any two steps loses and duplicates nothing."""
 
 import asyncio
 import json
@@ -43,7 +43,7 @@ VALUES = [json.dumps({"k": f"k{n}", "n": n}).encode() for n in range(RECORDS)]
 
 
 class Records:
-    """The source, which has all of them."""
+    """A source that has all the records."""
 
     finite = False
 
@@ -58,7 +58,7 @@ class Records:
 
 
 class CutOff:
-    """A leaf that is reached for so many more shards, and is a directory of itself."""
+    """A leaf that becomes unreachable after a number of shards. It is also its own directory."""
 
     def __init__(self, leaf: Leaf, shards_left: int, step: int = 1) -> None:
         self._leaf = leaf
@@ -85,7 +85,7 @@ class CutOff:
 
 
 def homes() -> dict[int, list[int]]:
-    """The offsets by the shard in whose quarantine they are."""
+    """The offsets, grouped by the shard whose quarantine holds them."""
     slots = slots_of_offsets("log", 0, np.arange(RECORDS, dtype=np.int64))
     places = shard_indexes(slots, [end for _, end in split_evenly(SHARDS)])
     found: dict[int, list[int]] = defaultdict(list)
@@ -137,7 +137,7 @@ async def waiting_in(leaf: Leaf) -> set[int]:
 
 @pytest.mark.parametrize("step", [1, -1])
 @pytest.mark.parametrize("shards_reached", range(SHARDS + 1))
-def test_a_redrive_that_is_cut_off_is_completed_by_the_next(
+def test_an_interrupted_redrive_is_completed_by_the_next(
     tmp_path: Path, shards_reached: int, step: int
 ) -> None:
     async def main() -> None:
@@ -160,7 +160,7 @@ def test_a_redrive_that_is_cut_off_is_completed_by_the_next(
     asyncio.run(main())
 
 
-def test_a_record_waits_on_every_replica_until_all_have_its_row(tmp_path: Path) -> None:
+def test_a_record_stays_quarantined_on_every_replica_until_all_have_its_row(tmp_path: Path) -> None:
     async def main() -> None:
         shards = tuple(replace(one, other_leaves=("other",)) for one in COLLECTION.shards)
         collection = replace(COLLECTION, shards=shards)

@@ -1,4 +1,4 @@
-"""Every replica gets the rows of its slots, and none waits for another or goes back with it."""
+"""Every replica gets the rows of its slots, and a slow or reset replica delays no other."""
 
 import asyncio
 from collections.abc import AsyncIterator
@@ -120,14 +120,14 @@ def test_a_split_feeds_old_and_new_shards_and_the_common_lane_reads_nothing_twic
     asyncio.run(main())
 
 
-def test_a_leaf_that_refuses_leaves_at_once_is_named_and_comes_back_behind() -> None:
+def test_a_failing_leaf_is_released_at_once_is_reported_and_catches_up() -> None:
     async def main() -> None:
         async with replicated() as world:
             world.leaves["b"].down = True
             await world.fill(410, "a")
             await world.tells(lambda told: told.next_offset == 410 and told.replica_error)
             told = await world.told()
-            assert "leaf b takes no rows: down" in told.replica_error
+            assert "can't push rows to leaf b: down" in told.replica_error
             assert told.error == ""
             world.leaves["b"].lose_last_pushes(2)
             world.leaves["b"].down = False
@@ -140,7 +140,7 @@ def test_a_leaf_that_refuses_leaves_at_once_is_named_and_comes_back_behind() -> 
     asyncio.run(main())
 
 
-def test_a_replica_does_not_pass_over_records_that_only_its_peer_has() -> None:
+def test_a_replica_does_not_skip_records_that_only_its_peer_has() -> None:
     async def main() -> None:
         async with replicated() as world:
             world.leaves["b"].down = True
@@ -186,7 +186,7 @@ def test_a_new_replica_gets_a_finished_file_and_a_paused_source_as_far_as_others
     asyncio.run(main())
 
 
-def test_a_leaf_with_a_full_disk_keeps_no_files_from_being_read(tmp_path: Path) -> None:
+def test_a_leaf_with_a_full_disk_does_not_block_file_reads(tmp_path: Path) -> None:
     async def main() -> None:
         async with replicated(url=f"file://{tmp_path}/*.jsonl") as world:
             world.leaves["b"].apply = AsyncMock(side_effect=AlderError(Reason.UNAVAILABLE, "full"))
@@ -199,7 +199,7 @@ def test_a_leaf_with_a_full_disk_keeps_no_files_from_being_read(tmp_path: Path) 
     asyncio.run(main())
 
 
-def test_files_that_wait_for_a_dead_leaf_keep_no_others_from_being_read(tmp_path: Path) -> None:
+def test_files_that_wait_for_a_dead_leaf_do_not_block_other_files(tmp_path: Path) -> None:
     async def main() -> None:
         async with replicated(url=f"file://{tmp_path}/*.jsonl") as world:
             a, b = world.leaves["a"], world.leaves["b"]
@@ -260,7 +260,7 @@ def test_lanes_merge_where_they_meet_or_if_waiting_once_costs_less() -> None:
     assert not grouping.next_merge([lane("a", 500, reads_at_end=0), lane("b", 300)])
 
 
-def test_a_silent_leaf_is_left_sooner_if_others_serve_its_shards() -> None:
+def test_an_unresponsive_leaf_is_released_sooner_if_others_serve_its_shards() -> None:
     a, b = ReplicaId(0, "a"), ReplicaId(0, "b")
     both = ShardMap(1, frozenset({a, b}))
     assert grouping.falling_behind(both, {"b": 2.0}, 5.0) == {b}

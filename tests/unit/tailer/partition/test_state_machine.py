@@ -68,7 +68,7 @@ def all_applied(push: Push) -> Pushed:
     return Pushed(push.number, results)
 
 
-def test_it_asks_then_reads_from_the_lowest_position() -> None:
+def test_a_lane_requests_positions_then_reads_from_the_lowest() -> None:
     state, effects = running({0: 7, 1: 5, 2: 9})
     assert reads(effects) == [5]
     assert state.next_offset == 5
@@ -87,7 +87,7 @@ def test_a_range_goes_to_each_leaf_with_the_shards_behind_it_and_the_next_is_rea
     assert state.ranges == (Range(5, 10), Range(10, 20))
 
 
-def test_the_next_range_follows_once_every_leaf_has_answered() -> None:
+def test_the_next_range_follows_once_every_leaf_has_responded() -> None:
     state, _ = running({0: 0, 1: 0, 2: 0})
     state, effects = read(state, 10)
     first, second = pushes(effects)
@@ -125,7 +125,7 @@ def test_a_shard_inside_the_range_gets_the_rest_of_it() -> None:
     assert push.slices == (Slice(2, 15),)
 
 
-def test_shards_past_the_range_are_left_out_and_past_all_ranges_are_read_on_from() -> None:
+def test_shards_past_a_range_are_skipped_and_reading_continues_at_their_position() -> None:
     state, _ = running({0: 10, 1: 10, 2: 10})
     state, effects = read(state, 20)
     first, second = pushes(effects)
@@ -136,7 +136,7 @@ def test_shards_past_the_range_are_left_out_and_past_all_ranges_are_read_on_from
     assert reads(effects) == [30]
 
 
-def test_a_failed_push_waits_longer_each_time_then_asks_and_keeps_what_was_read() -> None:
+def test_a_failed_push_backs_off_requests_positions_and_keeps_its_ranges() -> None:
     state, _ = running({0: 0, 1: 0, 2: 0})
     state, effects = read(state, 10)
     for failures in (1, 2, 3):
@@ -170,7 +170,7 @@ def test_a_stale_epoch_is_waited_out_and_what_was_read_goes_to_the_new_leaf() ->
     assert (push.leaf, push.range) == ("b", Range(0, 10))
 
 
-def test_a_new_epoch_asks_and_reads_nothing() -> None:
+def test_a_new_epoch_causes_no_position_request_and_no_read() -> None:
     state, _ = running({0: 10, 1: 10, 2: 10})
     assert step(state, MapChanged(replace(TWO_LEAVES, epoch=2)))[1] == []
 
@@ -189,7 +189,7 @@ def test_a_mismatch_that_names_the_offset_sent_does_not_spin() -> None:
     assert effects == [released({0: 0, 1: 0})]
 
 
-def test_an_answer_without_a_shard_releases_it() -> None:
+def test_a_response_without_a_shard_releases_that_shard() -> None:
     state, _ = running({0: 0, 1: 0, 2: 10})
     state, effects = read(state, 10)
     (push,) = pushes(effects)
@@ -197,7 +197,7 @@ def test_an_answer_without_a_shard_releases_it() -> None:
     assert effects == [released({1: 0})]
 
 
-def test_another_identity_stops_it_for_ever() -> None:
+def test_a_changed_source_identity_stops_the_lane_permanently() -> None:
     state, _ = running({0: 0, 1: 0, 2: 10})
     state, effects = read(state, 10)
     (push,) = pushes(effects)
@@ -209,13 +209,13 @@ def test_another_identity_stops_it_for_ever() -> None:
     assert step(state, MapChanged(TWO_LEAVES)) == (state, [])
 
 
-def test_a_source_that_refuses_stops_it() -> None:
+def test_a_permanently_unreadable_source_stops_the_lane() -> None:
     state, _ = running({0: 0, 1: 0, 2: 0})
     state, effects = step(state, Refused("gone"))
     assert (state.phase, state.error, effects) == (Phase.STOPPED, "gone", [])
 
 
-def test_late_and_repeated_answers_change_nothing() -> None:
+def test_late_and_repeated_responses_change_nothing() -> None:
     state, _ = running({0: 0, 1: 0, 2: 0})
     asked = state.sequence
     state, effects = read(state, 10)
@@ -252,14 +252,14 @@ def test_an_idle_partition_sends_again_what_a_leaf_lost() -> None:
     assert push.slices == (Slice(0, 3),)
 
 
-def test_it_waits_for_a_leaf_that_has_not_opened_a_shard() -> None:
+def test_a_lane_waits_for_a_leaf_that_has_not_opened_a_shard() -> None:
     state, effects = running({})
     assert [type(effect) for effect in effects] == [Wait]
     assert "shard 0" in state.error
     assert running({0: 0, 1: 0})[1][0] == Release({REPLICAS[2]}, {})
 
 
-def test_a_leaf_that_does_not_tell_positions_is_asked_again() -> None:
+def test_a_failed_position_request_is_retried() -> None:
     state, (ask,) = state_machine.start(TWO_LEAVES, 100)
     assert isinstance(ask, Ask)
     state, (wait,) = step(state, AskFailed(ask.number, "down"))

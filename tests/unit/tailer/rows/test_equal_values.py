@@ -1,4 +1,4 @@
-"""Equal JSON values have equal texts, and others have not."""
+"""Equal JSON values have equal canonical texts, and different values have different texts."""
 
 import json
 from decimal import Decimal
@@ -29,7 +29,7 @@ VALUES = st.recursive(
 
 
 def written(value: object, turned: bool) -> str:
-    """JSON in one of two spellings: order of members, white space and form of numbers."""
+    """Writes JSON in one of two styles, which differ in member order, spaces and number format."""
     if isinstance(value, dict):
         members = [f"{json.dumps(k)}:{written(v, turned)}" for k, v in value.items()]
         return "{" + (" , " if turned else ",").join(reversed(members) if turned else members) + "}"
@@ -42,7 +42,7 @@ def written(value: object, turned: bool) -> str:
 
 @settings(max_examples=150, deadline=None, derandomize=True)
 @given(VALUES)
-def test_spelling_changes_nothing(value: object) -> None:
+def test_formatting_does_not_change_the_canonical_text(value: object) -> None:
     texts = [written(value, turned) for turned in (False, True)]
     first, second = map(equal_text, texts)
     assert first == second
@@ -77,7 +77,7 @@ def test_strings_differ_from_numbers_where_they_have_to() -> None:
     assert value_at(["k"], documents, ENGINE).to_pylist() == ['"1"', "1", '"a\\"b"']
 
 
-def test_only_texts_that_are_objects_or_lists_are_written_anew() -> None:
+def test_only_texts_that_are_objects_or_lists_are_rewritten() -> None:
     texts = ['{"b": 1, "a": 2}', "{3F25-04E0}", "[2, 1.0]", "1.0", "{}", None, "[x", " x"]
     expected = ['{"a":2,"b":1}', "{3F25-04E0}", "[2,1]", "1.0", "{}", None, "[x", " x"]
     assert nested_alike(pa.array(texts)).to_pylist() == expected

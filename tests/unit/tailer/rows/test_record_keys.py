@@ -38,7 +38,9 @@ def test_a_tombstone_names_a_key_or_goes_to_quarantine() -> None:
         ("'own' AS _key, _key AS again", '{"_key":"own","again":"own"}'),
     ],
 )
-def test_transformations_read_them_unless_they_use_the_names(select: str, document: str) -> None:
+def test_transformations_can_read_key_and_headers_unless_they_reuse_the_names(
+    select: str, document: str
+) -> None:
     settings = CollectionSettings(transform_sql=f"SELECT {select} FROM _input")
     rows = built(Collection("c", 1, settings=settings), b"{}", ["k"])
     assert rows.table["_doc"].to_pylist() == [document]

@@ -58,7 +58,7 @@ def build(batch: RawBatch, **options: object) -> Rows:
     return rows
 
 
-def test_new_fields_are_told_but_not_those_of_refused_documents() -> None:
+def test_new_fields_are_reported_except_those_of_rejected_documents() -> None:
     batch = raw(b'{"bad":1}', b'{"k":"a","n":null}', b'{"k":"b","o":{"x":1},"bad":2}', begin=7)
     rows = build(batch, key="k")
     assert {path: (one.offset, one.place) for path, one in rows.first_seen.items()} == {
@@ -188,7 +188,7 @@ def test_rows_with_one_key_go_to_one_shard_whatever_path_decides() -> None:
         assert slot == expected
 
 
-def test_deletes_keep_their_place_and_go_where_their_key_goes() -> None:
+def test_deletes_keep_their_order_and_are_routed_by_their_key() -> None:
     batch = raw(
         b'{"id":"a","t":1}', b"", b'{"id":"b","t":2}', b"", keys=[b"", b"a", b"", b""], begin=10
     )
@@ -289,7 +289,7 @@ def test_routing_gives_every_row_to_its_shard_in_order(slots: list[int], count: 
 
 @settings(max_examples=25)
 @given(st.lists(st.integers(0, 30), min_size=1, max_size=20), st.data())
-def test_rows_do_not_depend_on_how_the_log_was_cut(ids: list[int], data: st.DataObject) -> None:
+def test_rows_do_not_depend_on_batch_boundaries(ids: list[int], data: st.DataObject) -> None:
     values = [json.dumps({"id": n or None, "t": n * 10, "v": "x"}).encode() for n in ids]
     whole = build(raw(*values), key="id", time="t")
     cuts = sorted(data.draw(st.sets(st.integers(1, len(values)), max_size=3)) | {len(values)})

@@ -1,4 +1,4 @@
-"""What the versions of the rules make of the same records: key, slot, event time and deletion."""
+"""The key, slot, event time and deletion that each rules version derives from a record."""
 
 import json
 from dataclasses import replace
@@ -40,7 +40,7 @@ def column(rows: Rows, name: str) -> list[object]:
 
 
 @pytest.mark.parametrize("rules", RULES)
-def test_keys(rules: int) -> None:
+def test_keys_by_rules_version(rules: int) -> None:
     records = [
         b'{"k":{"b":2,"a":1}}', b'{"k":{"a":1.0,"b":2}}', b'{"k":1}', b'{"k":1.0}', b'{"k":"1.0"}',
     ]  # fmt: skip
@@ -74,7 +74,7 @@ def test_event_times_also_of_merged_documents(rules: int) -> None:
 
 
 @pytest.mark.parametrize("rules", RULES)
-def test_deletions(rules: int) -> None:
+def test_deletions_by_rules_version(rules: int) -> None:
     flags = [True, "true", "True", 1, 1.0, "1", False, "false", 0, "0", 2, "yes", None, [True]]
     collection = Collection(
         "c", 1, "k", settings=CollectionSettings(deleted_path="gone"), rules=rules
@@ -86,7 +86,7 @@ def test_deletions(rules: int) -> None:
 
 
 @pytest.mark.parametrize("rules", RULES)
-def test_versions(rules: int) -> None:
+def test_document_versions_by_rules_version(rules: int) -> None:
     collection = Collection("c", 1, "k", settings=CollectionSettings(version_path="v"), rules=rules)
     versions = [7, "12345678", "1970-01-01", "1.5"]
     rows = built(collection, *({"k": 1, "v": version} for version in versions))

@@ -49,7 +49,7 @@ NO_TIMES = [
 ]  # fmt: skip
 
 
-def test_times_are_read_in_their_usual_forms_whatever_stands_beside_them() -> None:
+def test_common_time_formats_are_parsed_regardless_of_other_rows() -> None:
     texts = [*FORMS, *NO_TIMES, None]
     expected = [round((SECOND + later) * 1e6) for later in FORMS.values()]
     expected += [None] * (len(NO_TIMES) + 1)
@@ -58,7 +58,7 @@ def test_times_are_read_in_their_usual_forms_whatever_stands_beside_them() -> No
     assert alone == expected
 
 
-def test_numbers_are_left_out_where_they_are_no_epochs() -> None:
+def test_numbers_are_not_times_when_epochs_are_disabled() -> None:
     found = times_in_texts(pa.array(["1716199868", "1.5", "2024-05"]), ENGINE, with_epochs=False)
     assert found.to_pylist() == [None, None, 1_714_521_600_000_000]
 
@@ -84,7 +84,7 @@ WRITERS = {
     ),
     minutes=st.integers(-14 * 60, 14 * 60),
 )
-def test_what_is_written_is_read(form: str, moments: list[datetime], minutes: int) -> None:
+def test_formatted_times_are_parsed_back(form: str, moments: list[datetime], minutes: int) -> None:
     zoned = [moment.replace(tzinfo=timezone(timedelta(minutes=minutes))) for moment in moments]
     texts = [WRITERS[form](moment) for moment in zoned]
     expected = [int(moment.timestamp()) * 1_000_000 for moment in zoned]
@@ -93,7 +93,7 @@ def test_what_is_written_is_read(form: str, moments: list[datetime], minutes: in
 
 @settings(max_examples=60, deadline=None, derandomize=True)
 @given(st.lists(st.text(st.sampled_from("0129-+:.,TZ aGMn/e[]"), max_size=24), max_size=8))
-def test_any_text_is_read_by_itself(texts: list[str]) -> None:
+def test_each_text_is_parsed_independently(texts: list[str]) -> None:
     together = times_in_texts(pa.array(texts, pa.string()), ENGINE).to_pylist()
     alone = [times_in_texts(pa.array([text]), ENGINE)[0].as_py() for text in texts]
     assert together == alone

@@ -1,4 +1,4 @@
-"""Rows of transformed records: the same however they are cut, and nothing is lost on the way."""
+"""Transformed rows don't depend on batch boundaries, and no record is lost."""
 
 import itertools
 import json
@@ -95,7 +95,7 @@ def refused_of(parts: list[Rows]) -> list[dict[str, object]]:
     return [entry for part in parts for entry in part.quarantine.to_pylist()]
 
 
-def test_a_record_becomes_the_same_however_batches_are_cut() -> None:
+def test_a_record_becomes_the_same_rows_in_any_batching() -> None:
     raw = raw_of(RECORDS)
     whole = built(raw, [])
     assert rows_of(whole) == [
@@ -116,7 +116,7 @@ def test_a_record_becomes_the_same_however_batches_are_cut() -> None:
         assert refused_of(parts) == refused
 
 
-def test_keys_are_those_of_the_documents_made_and_deletions_pass() -> None:
+def test_keys_come_from_transformed_documents_and_deletions_pass_through() -> None:
     keys: list[bytes | None] = [None] * len(RECORDS)
     keys[8] = b"a"
     (rows,) = built(raw_of(RECORDS, keys), [], "k")
@@ -145,10 +145,10 @@ def test_typed_records_are_transformed_as_documents() -> None:
     ],
     ids=["as it came", "key", "merge", "envelope", "transformed"],
 )
-def test_types_that_were_told_hold_for_documents_as_they_came(
+def test_declared_types_apply_only_to_untransformed_documents(
     key: str, settings: CollectionSettings, column: str | None
 ) -> None:
-    """A new document is made of JSON: its dates are texts, however it is told of the old one."""
+    """A transformed document is plain JSON: its dates are strings, whatever was declared."""
     row = {"k": "a", "day": "2026-01-31"}
     records = [json.dumps(row | {"op": "c", "after": row}).encode(), b"{", b"", b'{"k":"b"}']
     told = '{"day":"date","after.day":"date"}'
@@ -168,7 +168,7 @@ def test_types_that_were_told_hold_for_documents_as_they_came(
     assert found == ({(0, column), (4, column)} if column else set())
 
 
-def test_what_is_chosen_of_a_batch_stays_together() -> None:
+def test_filtering_a_batch_keeps_its_columns_aligned() -> None:
     raw = replace(
         raw_of([b"a", b"b", b"c"], [b"x", None, b"z"]), columns=pa.table({"c": [1, 2, 3]})
     )
@@ -233,7 +233,7 @@ def test_a_record_becomes_all_of_its_documents_or_none() -> None:
 
 
 @pytest.mark.parametrize("key", ["", "k"])
-def test_a_shard_has_the_same_documents_however_batches_are_cut(tmp_path: Path, key: str) -> None:
+def test_a_shard_has_the_same_documents_in_any_batching(tmp_path: Path, key: str) -> None:
     found = []
     chance = random.Random(5)
     for run in range(4):

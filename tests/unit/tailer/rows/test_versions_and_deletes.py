@@ -53,7 +53,7 @@ def envelope(op: str, **fields: object) -> dict[str, object]:
     return {"op": op, "before": None, "after": None, "source": {"lsn": 7}, **fields}
 
 
-def test_versions_are_integers_or_times_and_what_has_none_is_set_aside() -> None:
+def test_versions_are_integers_or_times_and_records_without_one_are_quarantined() -> None:
     spec = RowSpec("log", 0, "id", version_path="m.v")
     values = [5, -3, "2024-01-01T00:00:00Z", "2024-01-01T01:00:00+01:00", 1.5, "x", None, 1 << 70]
     records = [(text({"id": "k", "m": {"v": value}}), None) for value in values]
@@ -66,7 +66,7 @@ def test_versions_are_integers_or_times_and_what_has_none_is_set_aside() -> None
 
 
 @pytest.mark.parametrize("fields_max", [4_000, 1])
-def test_a_flag_deletes_and_leaves_the_version(fields_max: int) -> None:
+def test_a_deletion_flag_keeps_the_version(fields_max: int) -> None:
     spec = RowSpec("log", 0, "id", version_path="v", deleted_path="gone")
     flags: list[object] = [True, False, "true", 1, None]
     records = [(text({"id": "k", "v": 1, "gone": flag}), None) for flag in flags]
@@ -127,7 +127,7 @@ BROKEN: dict[str, tuple[object, str]] = {
 }
 
 
-def test_broken_envelopes_are_set_aside_with_what_to_do() -> None:
+def test_broken_envelopes_are_quarantined_with_advice() -> None:
     good = (text(envelope("c", after={"id": 1})), None)
     records = [(value, None) for value, _ in BROKEN.values()]
     rows = built(ENVELOPES, good, *records, good)

@@ -1,4 +1,4 @@
-"""A zip archive with one file stands for that file."""
+"""A zip archive with one file is read as that file."""
 
 import json
 import zipfile
@@ -45,7 +45,7 @@ def test_every_format_can_be_packed(tmp_path: Path, executor: ThreadPoolExecutor
         assert read_all(source(path, executor))[0] == [(0, {"n": 1}), (1, {"n": 2})]
 
 
-def test_other_archives_are_refused_with_a_way_out(
+def test_other_archives_are_refused_with_advice(
     tmp_path: Path, executor: ThreadPoolExecutor
 ) -> None:
     whole = packed(tmp_path / "c.zip", a_dot_jsonl=b"{}").read_bytes()
@@ -60,7 +60,9 @@ def test_other_archives_are_refused_with_a_way_out(
         assert words in refused[0].reason
 
 
-def test_damage_inside_gives_all_before(tmp_path: Path, executor: ThreadPoolExecutor) -> None:
+def test_a_damaged_archive_returns_the_rows_before_the_damage(
+    tmp_path: Path, executor: ThreadPoolExecutor
+) -> None:
     path = packed(tmp_path / "a.zip", a_dot_jsonl="\n".join(LINES).encode())
     content = bytearray(path.read_bytes())
     content[len(content) // 2] ^= 0xFF

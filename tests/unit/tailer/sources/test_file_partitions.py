@@ -1,4 +1,4 @@
-"""Files as partitions: every row once, at its number; what can't be read is stated."""
+"""Files as partitions: every row is read once at its offset, and damage is reported."""
 
 import asyncio
 import datetime
@@ -63,7 +63,9 @@ def test_json_lines(
         assert (refused, end) == ([], 500)
 
 
-def test_reading_goes_back_when_asked(tmp_path: Path, executor: ThreadPoolExecutor) -> None:
+def test_reading_can_restart_at_an_earlier_offset(
+    tmp_path: Path, executor: ThreadPoolExecutor
+) -> None:
     path = compressed(tmp_path / "a.jsonl", b"\n".join(b'{"n":%d}' % n for n in range(1_000)))
     subject = source(path, executor)
     everything = read_all(subject)
@@ -160,7 +162,7 @@ def test_lines_do_not_depend_on_where_reading_begins(
 
 
 @pytest.mark.parametrize("suffix", [".gz", ".zst"])
-def test_a_cut_file_gives_all_that_can_be_read(
+def test_a_truncated_file_returns_all_readable_rows(
     tmp_path: Path, executor: ThreadPoolExecutor, suffix: str
 ) -> None:
     random = np.random.default_rng(3)
@@ -181,7 +183,7 @@ def test_a_cut_file_gives_all_that_can_be_read(
     assert read_all(source(path, executor, limits), count + 1) == ([], [], count + 1)
 
 
-def test_the_content_tells_whether_a_file_is_compressed(
+def test_compression_is_detected_from_the_content(
     tmp_path: Path, executor: ThreadPoolExecutor
 ) -> None:
     line = b'{"n":1}\n'
@@ -268,13 +270,15 @@ def test_bad_csv_rows_are_refused_at_their_number(
         assert end == max(7, offset)
 
 
-def test_csv_header_names_stay_apart(tmp_path: Path, executor: ThreadPoolExecutor) -> None:
+def test_duplicate_csv_header_names_are_made_unique(
+    tmp_path: Path, executor: ThreadPoolExecutor
+) -> None:
     path = compressed(tmp_path / "a.csv", b"x,x,,select\n1,2,3,4\n")
     rows, _, _ = read_all(source(path, executor))
     assert rows == [(0, {"x": 1, "x_1": 2, "column2": 3, "select": 4})]
 
 
-def test_a_cut_csv_does_not_pass_off_half_a_value(
+def test_a_truncated_csv_does_not_return_a_partial_value(
     tmp_path: Path, executor: ThreadPoolExecutor
 ) -> None:
     lines = [b"%d,%d" % (n, n * 7919 % 1_000_003) for n in range(100_000)]

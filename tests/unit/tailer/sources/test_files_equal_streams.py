@@ -1,8 +1,8 @@
-"""Batch equals live: the same events give the same rows and digests in whatever file they come.
+"""The same events give the same rows and digests, whether streamed or read from any file format.
 
 Events are read as JSON lines, as a stream appends them, and as typed rows of every format, in
-batches and row groups of random sizes. (An empty list alone differs: what it is a list of, only a
-typed file can say.)
+batches and row groups of random sizes. Only an empty list differs, because only a typed file
+records its element type.
 """
 
 import asyncio

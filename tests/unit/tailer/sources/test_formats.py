@@ -1,4 +1,4 @@
-"""How a file begins decides how it is read, where its name does not."""
+"""A file's first bytes determine its format if its name does not."""
 
 import asyncio
 import json
@@ -57,7 +57,7 @@ def test_json_is_read_as_it_was_saved(
         assert rows_of(path, executor) == ROWS
 
 
-def test_an_encoding_that_no_mark_tells_is_an_option(
+def test_an_undetectable_encoding_can_be_set_by_option(
     tmp_path: Path, executor: ThreadPoolExecutor
 ) -> None:
     path = tmp_path / "a.jsonl"
@@ -71,7 +71,7 @@ def test_an_encoding_that_no_mark_tells_is_an_option(
         assert reader.notes == (WINDOWS_NOTE,)
 
 
-def test_some_damaged_letters_are_no_encoding() -> None:
+def test_a_few_damaged_characters_do_not_change_the_encoding() -> None:
     damaged = "Müller".encode("cp1252")
     assert begins_as_windows(damaged, is_whole=True)
     assert not begins_as_windows(damaged, is_whole=False)
@@ -88,7 +88,7 @@ def test_comments_above_json_are_left_out(tmp_path: Path, above: str) -> None:
     batches = list(reader.batches(0))
     texts = [text for batch in batches for text in batch.records.to_pylist()]
     assert [json.loads(text) for text in texts] == ROWS
-    assert "which is no JSON and was left out" in reader.notes[0]
+    assert "which is not JSON and was left out" in reader.notes[0]
     (refused,) = [entry for batch in batches for entry in batch.quarantined]
     assert f"line {above.count(chr(10)) + 9} of" in refused.reason
 

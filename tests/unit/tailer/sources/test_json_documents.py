@@ -1,4 +1,4 @@
-"""JSON files whose documents take several lines or stand in a list."""
+"""JSON files whose documents span several lines or are elements of an array."""
 
 import gzip
 import json
@@ -90,7 +90,7 @@ def test_every_document_is_found(
         ("[]", [], {}),
     ],
 )
-def test_what_is_wrong_is_named_with_its_place(
+def test_invalid_json_is_reported_with_its_line(
     tmp_path: Path, text: str, documents: list[int], reasons: dict[int, str]
 ) -> None:
     path = tmp_path / "a.json"
@@ -103,7 +103,7 @@ def test_what_is_wrong_is_named_with_its_place(
             assert reasons[one.offset].replace("PATH", str(path)) in one.reason
 
 
-def test_a_document_that_is_too_long_costs_only_itself(tmp_path: Path) -> None:
+def test_an_oversized_document_does_not_affect_others(tmp_path: Path) -> None:
     path = tmp_path / "a.json"
     long = json.dumps({"long": "x" * 5_000})
     path.write_text(f'[{{"a": 1}},\n{long},\n{{"a": 2}}]')
@@ -114,7 +114,7 @@ def test_a_document_that_is_too_long_costs_only_itself(tmp_path: Path) -> None:
     assert f"{len(long)} bytes exceeds the limit" in entry.reason
 
 
-def test_a_file_that_is_cut_off_gives_all_before(tmp_path: Path) -> None:
+def test_a_truncated_file_returns_the_documents_before_the_cut(tmp_path: Path) -> None:
     rows = [{"n": n, "text": "x" * (n % 70)} for n in range(20_000)]
     packed = gzip.compress(json.dumps(rows, indent=1).encode())
     path = tmp_path / "a.json.gz"
@@ -147,5 +147,7 @@ def test_a_file_that_is_cut_off_gives_all_before(tmp_path: Path) -> None:
         ("", False),
     ],
 )
-def test_how_a_file_begins_tells_lines_from_documents(head: str, expected: bool) -> None:
+def test_the_start_of_a_file_distinguishes_json_lines_from_documents(
+    head: str, expected: bool
+) -> None:
     assert holds_documents(head.encode()) is expected

@@ -1,4 +1,4 @@
-"""The log as a source: the columns of an answer become a batch, cut records go to quarantine."""
+"""The log as a source: a response becomes a batch, and oversized records go to quarantine."""
 
 import asyncio
 from concurrent.futures import ThreadPoolExecutor
@@ -26,7 +26,7 @@ def batch_of(*records: Record, offset: int = 7, rows_max: int = 100) -> RawBatch
 
 
 class AskedLog:
-    """A log without records that keeps what it was asked."""
+    """An empty log that records the size limit of each read."""
 
     def __init__(self) -> None:
         self.asked_bytes: list[int] = []
@@ -38,7 +38,7 @@ class AskedLog:
         return log_pb2.ReadResponse(offset=request.offset, end_offset=request.offset)
 
 
-def test_many_busy_partitions_read_less_at_once_and_hold_no_more_together() -> None:
+def test_busy_partitions_share_one_read_ahead_limit() -> None:
     settings = TailerSettings()
     busy = [1]
     partition = SourcePartition(0)
@@ -88,7 +88,7 @@ def test_types_stay_with_their_records() -> None:
     assert later.types.to_pylist() == [told]
 
 
-def test_cut_records_are_in_quarantine_and_nowhere_else() -> None:
+def test_oversized_records_are_only_in_quarantine() -> None:
     batch = batch_of(
         Record(b"a", timestamp_us=1),
         Record(b"beginning", b"k", original_size_bytes=5_000, timestamp_us=2),

@@ -1,4 +1,4 @@
-"""A rare value costs no row of a file, but files keep the rules that they were registered by."""
+"""Extreme values lose no rows, except in files registered under earlier reading rules."""
 
 import datetime as dt
 import math
@@ -36,7 +36,7 @@ def avro(folder: Path, kind: object, values: list[object]) -> Path:
     return folder / "a.avro"
 
 
-def test_far_times_of_orc(tmp_path: Path) -> None:
+def test_orc_times_outside_the_nanosecond_range(tmp_path: Path) -> None:
     near, kind = dt.datetime(2024, 5, 20, 10, 11, 8, 7), pa.timestamp("us")
     values = [near] * 5 + [dt.datetime.max, None, dt.datetime(1, 1, 2, 0, 0, 0, 5000)] + [near] * 4
     table = pa.table(
@@ -56,7 +56,7 @@ def test_far_times_of_orc(tmp_path: Path) -> None:
     assert [one.offset for one in batches(path, 1)[-1].quarantined] == [4]
 
 
-def test_far_times_of_avro(tmp_path: Path) -> None:
+def test_avro_times_outside_the_python_range(tmp_path: Path) -> None:
     values = [0, 253_402_300_800_000, 2**63 - 1, 5]
     path = avro(tmp_path, MILLIS, values)
     [batch] = batches(path)
@@ -86,6 +86,8 @@ def test_nan_in_a_union_of_avro(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("text", ["größe,b\n1,2\n".encode("cp1252"), "größe,b\r1,2\r".encode()])
-def test_a_header_of_windows_and_line_ends_of_an_old_mac(tmp_path: Path, text: bytes) -> None:
+def test_a_windows_1252_header_with_carriage_return_line_endings(
+    tmp_path: Path, text: bytes
+) -> None:
     (tmp_path / "a.csv").write_bytes(text)
     assert rows(tmp_path / "a.csv") == [{"größe": 1, "b": 2}]

@@ -30,7 +30,7 @@ Bucket = tuple[str, dict[str, bytes]]
 
 @pytest.fixture
 def bucket(monkeypatch: pytest.MonkeyPatch) -> Iterator[Bucket]:
-    """Its URL and its objects."""
+    """Starts a mock store, and returns its URL and its objects."""
     for name in [name for name in os.environ if name.startswith("AWS_")]:
         monkeypatch.delenv(name)
     with S3Model() as store:
@@ -54,10 +54,10 @@ def documents(files: dict[str, str]) -> list[object]:
 
 
 @pytest.mark.parametrize("key", ["e/a.json", "e//a.json"])
-def test_tag_and_size_tell_whether_an_object_has_changed(bucket: Bucket, key: str) -> None:
+def test_etag_and_size_determine_whether_an_object_has_changed(bucket: Bucket, key: str) -> None:
     url, objects = bucket
     objects[key] = b'{"n":1}'
-    # As catalogs have it: the time is that of the rows, so it has to stay as it is.
+    # The stored identity must not change, because its time is the time of the rows.
     name, identity = f"{url}/{key}", f"7:{LISTED_NS}:{tag_of(objects[key])}"
     assert list_files(f"{url}/e/*.json", 100).files == {name: identity}
     assert documents({name: identity}) == documents(list_files(name, 100).files) == [{"n": 1}]
@@ -70,7 +70,7 @@ def test_tag_and_size_tell_whether_an_object_has_changed(bucket: Bucket, key: st
         documents({name: identity})
 
 
-def test_markers_of_folders_are_no_files(bucket: Bucket) -> None:
+def test_folder_markers_are_not_files(bucket: Bucket) -> None:
     url, objects = bucket
     objects |= {"e/": b"", "e/a.json": b'{"n":1}', "e/sub/": b"", "e/_SUCCESS": b""}
     for pattern in ("e", "e/", "e/*", "**"):
@@ -94,7 +94,7 @@ def test_every_key_is_found_and_read(bucket: Bucket, monkeypatch: pytest.MonkeyP
     assert documents(list_files(f"{url}//e//*.json", 100).files) == [{}]
 
 
-def test_versions() -> None:
+def test_identities_are_compared_by_version() -> None:
     assert same_version('7:1:"a"', "7:9000000000:a")
     assert not same_version("7:1:a", "8:1:a")
     assert same_version("7:1789000000:", "7:1000000000:")
@@ -110,7 +110,7 @@ def test_a_store_without_credentials_says_what_to_set(monkeypatch: pytest.Monkey
         list(list_objects("a-bucket-without-credentials", ""))
 
 
-def test_the_same_bytes_with_another_time_are_no_news(bucket: Bucket) -> None:
+def test_the_same_bytes_with_another_time_are_not_a_change(bucket: Bucket) -> None:
     url, objects = bucket
     objects |= {"same.json": b"{}", "other.json": b"[]"}
     identity = f"2:5:{tag_of(b'{}')}"

@@ -1,4 +1,4 @@
-"""A partition without its skipped ranges: every other record once, and no offset left out."""
+"""Reading with skipped ranges returns every other record once, and covers every offset."""
 
 import asyncio
 
@@ -15,7 +15,7 @@ END = 60
 
 
 class Numbers(PartitionSource):
-    """The records 0 to 59 but for some that there are not; every seventh is refused."""
+    """A source with the offsets 0 to 59, some of them absent; every seventh is rejected."""
 
     finite = False
 

@@ -117,8 +117,8 @@ def test_options_read_texts_and_leave_numbers_alone(
         ]
 
 
-def test_numbers_that_are_texts_are_said(tmp_path: Path, executor: ThreadPoolExecutor) -> None:
-    """Queries would take 1.200 for a bit more than one."""
+def test_numbers_stored_as_text_get_a_note(tmp_path: Path, executor: ThreadPoolExecutor) -> None:
+    """Queries would coerce the text 1.200 to 1.2."""
     rows = [["n", "count", "price", "zip"], [1.234, "1.200", "1.234,5", "80010"]]
     path = saved(tmp_path / "a.xlsx", Data=rows)
     reader = choose_format(LocalFile(str(path)), 0, LIMITS)
@@ -136,14 +136,14 @@ def test_numbers_that_are_texts_are_said(tmp_path: Path, executor: ThreadPoolExe
     ]
 
 
-def test_a_text_among_numbers_is_said(tmp_path: Path) -> None:
+def test_text_among_numbers_gets_a_note(tmp_path: Path) -> None:
     path = saved(tmp_path / "a.xlsx", Data=[["n"], *[[n] for n in range(9)], ["about 9"]])
     reader = choose_format(LocalFile(str(path)), 0, LIMITS)
     assert sum(len(batch.records) for batch in reader.batches(0)) == 10
-    assert "since 'about 9' is no number or time" in reader.notes[0]
+    assert "since 'about 9' is not a number or time" in reader.notes[0]
 
 
-def test_a_sheet_can_be_named_and_others_are_told(
+def test_a_sheet_can_be_chosen_and_other_sheets_get_a_note(
     tmp_path: Path, executor: ThreadPoolExecutor
 ) -> None:
     path = saved(tmp_path / "a.xlsx", Cover=[], Data=TABLE, More=[["n"], [1]])
@@ -155,7 +155,7 @@ def test_a_sheet_can_be_named_and_others_are_told(
     assert reader.notes == ("sheet 'Data' was read; for 'Cover', 'More' use sheet=NAME",)
 
 
-def test_what_can_not_be_read_is_refused_with_a_way_out(
+def test_unreadable_spreadsheets_are_refused_with_advice(
     tmp_path: Path, executor: ThreadPoolExecutor, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     path = saved(tmp_path / "a.xlsx", Data=TABLE)

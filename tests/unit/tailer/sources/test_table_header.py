@@ -1,4 +1,4 @@
-"""Which of the first rows has the names, and what is said about the others."""
+"""Detection of the header row, and the notes about rows that are skipped."""
 
 from pathlib import Path
 
@@ -51,7 +51,7 @@ def test_numbers_can_be_names(tmp_path: Path, text: str, names: tuple[str, ...])
     assert subject.notes == ()
 
 
-def test_names_without_a_word_are_said(tmp_path: Path) -> None:
+def test_a_header_of_only_numbers_gets_a_note(tmp_path: Path) -> None:
     text = "1,2,3\n7,8,9\n"
     names, rows, note = table(tmp_path / "a.csv", text)
     assert (names, rows) == (("1", "2", "3"), [(7, 8, 9)])
@@ -64,12 +64,12 @@ def test_a_table_may_have_no_names(tmp_path: Path) -> None:
     rows = [(7, "Fulda", 2.5), (9, "Soest", 3.5)]
     names, found, note = table(tmp_path / "a.csv", text)
     assert (names, found) == (NUMBERED, rows)
-    assert "'7' is no name of a column; if it is one, use header=yes" in note
+    assert "'7' is not a column name; if it is one, use header=yes" in note
     assert table(tmp_path / "a.csv", text, header="no") == (NUMBERED, rows, "")
     assert table(tmp_path / "a.csv", text, header="yes") == (("7", "Fulda", "2.5"), rows[1:], "")
 
 
-def test_units_below_the_names_are_no_row(tmp_path: Path) -> None:
+def test_a_row_of_units_below_the_header_is_skipped(tmp_path: Path) -> None:
     text = "city,way,price\n,km,€\nFulda,7,2.5\nSoest,9,3.5\n"
     names, rows, note = table(tmp_path / "a.csv", text)
     assert (names, rows) == (("city", "way", "price"), [("Fulda", 7, 2.5), ("Soest", 9, 3.5)])
@@ -80,14 +80,14 @@ def test_units_below_the_names_are_no_row(tmp_path: Path) -> None:
         assert len(table(tmp_path / "a.csv", text.replace(",km,€", other))[1]) == 3
 
 
-def test_one_column_of_texts_with_commas_is_said(tmp_path: Path) -> None:
+def test_a_single_column_with_commas_gets_a_note(tmp_path: Path) -> None:
     text = "name\nMeyer, Eva\nWolf, Jan\n"
     names, rows, note = table(tmp_path / "a.csv", text)
     assert (names, rows) == (("name",), [("Meyer, Eva",), ("Wolf, Jan",)])
-    assert note.endswith("if it parts columns, use delimiter=comma")
+    assert note.endswith("if it separates columns, use delimiter=comma")
 
 
-def test_a_row_of_totals_is_said(tmp_path: Path) -> None:
+def test_a_row_of_totals_gets_a_note(tmp_path: Path) -> None:
     text = "city,n\nFulda,1\nSoest,2\nTotal,3\n"
     assert "'Total' and was read like the others" in table(tmp_path / "a.csv", text)[2]
     assert table(tmp_path / "a.csv", text.replace("Total", "Totnes"))[2] == ""

@@ -71,12 +71,12 @@ def test_texts_come_back_as_they_were_written(table: list[tuple[str, ...]]) -> N
         tuple(cell or None for cell in row) for row in rows
     ]
     assert refused == []
-    assert all("is no number or time, as most others are" in note for note in notes)
+    assert all("is not a number or time like most others" in note for note in notes)
 
 
 @EXAMPLES
 @given(st.lists(CELLS, min_size=1, max_size=12), st.integers(1, 11))
-def test_a_columns_forms_do_not_depend_on_how_it_is_cut(values: list[str], cut: int) -> None:
+def test_column_formats_do_not_depend_on_block_boundaries(values: list[str], cut: int) -> None:
     column = pa.chunked_array([pa.array([value.encode() for value in values])])
     whole, parts = ColumnForms(FORMS), ColumnForms(FORMS)
     whole.add(column)

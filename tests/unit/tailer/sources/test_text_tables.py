@@ -143,7 +143,7 @@ def column(tmp_path: Path, values: list[str], delimiter: str, **options: str) ->
         (['="08001"', '="1"'], ["08001", "1"]),
     ],
 )
-def test_local_spellings_are_values(
+def test_localised_formats_are_parsed(
     tmp_path: Path, values: list[str], expected: list[object]
 ) -> None:
     assert column(tmp_path, values, ";") == expected
@@ -172,7 +172,7 @@ def test_local_spellings_are_values(
         ["1.2.10", "1.11.12"],
     ],
 )
-def test_what_is_no_number_or_date_in_all_rows_stays_as_it_is(
+def test_a_column_stays_text_unless_all_rows_are_numbers_or_dates(
     tmp_path: Path, values: list[str]
 ) -> None:
     assert column(tmp_path, values, ";") == values
@@ -191,7 +191,7 @@ DAYS = [dt.date(2026, 1, 2), dt.date(2026, 2, 1)]
         ("t;n\na;02/01/2026\n", DAYS[0], "the day first", "dates=month-first", DAYS[1]),
     ],
 )
-def test_what_is_ambiguous_is_read_by_a_default_and_said(
+def test_ambiguous_values_use_a_default_and_get_a_note(
     tmp_path: Path, text: str, value: object, said: str, option: str, other: object
 ) -> None:
     rows, notes = table(tmp_path, text)
@@ -203,7 +203,7 @@ def test_what_is_ambiguous_is_read_by_a_default_and_said(
     assert table(tmp_path, text, **{name: told}) == ([{"t": "a", "n": other}], ())
 
 
-def test_other_columns_settle_what_one_leaves_open(tmp_path: Path) -> None:
+def test_other_columns_resolve_an_ambiguous_column(tmp_path: Path) -> None:
     text = "a;b;c;d\n1.234;0,5;01/02/2026;31/12/2026\n"
     rows, notes = table(tmp_path, text)
     assert rows == [{"a": 1234, "b": 0.5, "c": dt.date(2026, 2, 1), "d": dt.date(2026, 12, 31)}]
@@ -217,14 +217,14 @@ def test_other_columns_settle_what_one_leaves_open(tmp_path: Path) -> None:
         (
             ["12 kg", "3.5 kg"],
             [12.0, 3.5],
-            "12 kg was read as 12.0; if it is a text, use types=c:text",
+            "12 kg was read as 12.0; if it is text, use types=c:text",
         ),
-        (["(3)", "4"], [-3, 4], "(3) was read as -3; if it is a text, use types=c:text"),
-        ([*"1234", "about 5"], [*"1234", "about 5"], "since 'about 5' is no number or time"),
+        (["(3)", "4"], [-3, 4], "(3) was read as -3; if it is text, use types=c:text"),
+        ([*"1234", "about 5"], [*"1234", "about 5"], "since 'about 5' is not a number or time"),
         (["2026-01-31", "1.2.2026"], ["2026-01-31", "1.2.2026"], "write all in one way"),
     ],
 )
-def test_what_is_doubtful_in_a_column_is_said(
+def test_doubtful_values_get_a_note(
     tmp_path: Path, values: list[str], expected: list[object], said: str
 ) -> None:
     rows, notes = table(tmp_path, "\n".join(["c,d", *(f"{value},x" for value in values)]))
@@ -233,7 +233,7 @@ def test_what_is_doubtful_in_a_column_is_said(
     assert said in notes[0]
 
 
-def test_days_of_spreadsheets_are_dates_if_it_is_said(tmp_path: Path) -> None:
+def test_serial_dates_are_dates_if_an_option_says_so(tmp_path: Path) -> None:
     text = "day,n\n46023,1\n46024,2\n"
     rows, (note,) = table(tmp_path, text)
     assert [row["day"] for row in rows] == [46023, 46024]
@@ -243,7 +243,7 @@ def test_days_of_spreadsheets_are_dates_if_it_is_said(tmp_path: Path) -> None:
 
 
 def test_quotes_in_fields_may_follow_a_backslash(tmp_path: Path) -> None:
-    """Wherever a block ends, and also beside backslashes that stand for themselves."""
+    """This holds at any block boundary, and next to literal backslashes."""
     values = ['a "b" c', "C:\\", '\\"', "\\\\"] * 300
     escaped = [value.replace("\\", "\\\\").replace('"', '\\"') for value in values]
     text = "".join(f'"{value}",{n}\n' for n, value in enumerate(escaped))
@@ -258,7 +258,7 @@ def test_quotes_in_fields_may_follow_a_backslash(tmp_path: Path) -> None:
 
 
 def test_rows_that_are_damaged_are_refused_with_their_bytes(tmp_path: Path) -> None:
-    """Also where the number of fields is wrong: the parser itself forgets such rows."""
+    """This includes rows with a wrong number of fields, which the parser itself drops."""
     path = tmp_path / "a.csv"
     path.write_bytes("id,v\n1,é\n2,è\n".encode() + b"3,\xe9\n4,\xe9,\n5,x\n")
     (batch,) = CsvRows(LocalFile(str(path)), 0, LIMITS).batches(0)
@@ -285,8 +285,8 @@ def test_files_that_were_registered_by_the_first_rules_keep_their_rows(
     assert batch.records.to_pylist() == rows
 
 
-def test_batches_have_the_size_that_is_wanted(tmp_path: Path) -> None:
-    """Whoever reads them may make an object of each row."""
+def test_batches_respect_the_size_limits(tmp_path: Path) -> None:
+    """The limits matter because a consumer may create an object for each row."""
     (tmp_path / "a.csv").write_text("n,t\n" + "".join(f"{n},x\n" for n in range(250)) + "1,2,3\n")
     limits = replace(LIMITS, size_bytes_max=1 << 20)
     batches = list(CsvRows(LocalFile(str(tmp_path / "a.csv")), 0, limits).batches(0))
@@ -295,8 +295,8 @@ def test_batches_have_the_size_that_is_wanted(tmp_path: Path) -> None:
     assert [entry.offset for entry in batches[-1].quarantined] == [250]
 
 
-def test_pyarrow_holds_nothing_of_a_table_that_was_left(tmp_path: Path) -> None:
-    """Its threads would abort the process if they still called Python at its end."""
+def test_pyarrow_releases_a_table_that_was_not_read_to_the_end(tmp_path: Path) -> None:
+    """The threads of pyarrow would abort the process if they called Python during exit."""
     path = tmp_path / "a.csv"
     path.write_text("n,text\n" + f"1,{'x' * 100}\n" * 30_000)
     for wanted in (1, 100):

@@ -1,4 +1,4 @@
-"""Files of typed rows: every format gives the same rows, and what is damaged is stated."""
+"""Typed files: every format gives the same rows, and damage is reported."""
 
 import asyncio
 import datetime as dt
@@ -123,7 +123,7 @@ def test_avro_codecs(tmp_path: Path, executor: ThreadPoolExecutor, codec: str) -
 
 
 @pytest.mark.parametrize("name", WRITERS)
-def test_a_cut_file_gives_what_can_be_read_and_says_where_it_ends(
+def test_a_truncated_file_returns_its_readable_rows_and_reports_the_cut(
     tmp_path: Path, executor: ThreadPoolExecutor, name: str
 ) -> None:
     WRITERS[name](tmp_path / name)
@@ -164,7 +164,7 @@ def read_raw(subject: FileSource) -> tuple[int, int, int]:
 
 
 class FlakyBytes(io.BytesIO):
-    """Bytes that can't be read any more after some reads, as from a store that goes down."""
+    """A file that fails after some reads, like an object in a store that goes down."""
 
     def __init__(self, data: bytes, reads: int) -> None:
         super().__init__(data)
@@ -191,7 +191,7 @@ class FlakyFile:
 
 
 @pytest.mark.parametrize("name", [*WRITERS, "a.jsonl.gz", "a.csv.gz", "a.jsonl"])
-def test_a_store_that_fails_is_no_damage(tmp_path: Path, name: str) -> None:
+def test_a_store_failure_is_not_treated_as_damage(tmp_path: Path, name: str) -> None:
     path = tmp_path / name
     if name in WRITERS:
         WRITERS[name](path)
@@ -210,7 +210,7 @@ def test_a_store_that_fails_is_no_damage(tmp_path: Path, name: str) -> None:
 
 
 def attempt(file: FlakyFile) -> tuple[int | None, list[RawBatch]]:
-    """What went wrong, and what was read before it did."""
+    """Returns the error, and what was read before it occurred."""
     batches: list[RawBatch] = []
     try:
         for batch in choose_format(file, 0, WIDE).batches(0):
@@ -221,7 +221,7 @@ def attempt(file: FlakyFile) -> tuple[int | None, list[RawBatch]]:
 
 
 @pytest.mark.parametrize("name", WRITERS)
-def test_damaged_bytes_never_end_the_process_and_are_never_passed_over(
+def test_damaged_bytes_never_crash_the_process_and_are_never_skipped_silently(
     tmp_path: Path, executor: ThreadPoolExecutor, name: str
 ) -> None:
     WRITERS[name](tmp_path / name)
@@ -369,7 +369,7 @@ def test_old_times_of_parquet_reach_beyond_nanoseconds(
     }
 
 
-def test_avro_durations_cost_no_row(tmp_path: Path, executor: ThreadPoolExecutor) -> None:
+def test_avro_durations_lose_no_row(tmp_path: Path, executor: ThreadPoolExecutor) -> None:
     length = {"type": "fixed", "name": "D", "size": 12, "logicalType": "duration"}
     money = {"type": "bytes", "logicalType": "decimal", "precision": 20, "scale": 10}
     fields = [{"name": "d", "type": length}, {"name": "money", "type": money}]
@@ -384,7 +384,7 @@ def test_avro_durations_cost_no_row(tmp_path: Path, executor: ThreadPoolExecutor
     assert (refused, end) == ([], 2)
 
 
-def test_a_file_cut_while_it_is_read_is_refused_as_changed(
+def test_a_file_truncated_while_it_is_read_is_refused_as_changed(
     tmp_path: Path, executor: ThreadPoolExecutor
 ) -> None:
     path = tmp_path / "a.parquet"

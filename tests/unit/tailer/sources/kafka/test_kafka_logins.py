@@ -63,7 +63,7 @@ def test_a_wrong_login_is_an_error_that_says_where(tmp_path: Path, line: str, wh
         clients.consumer(URL, 1 << 20)
 
 
-def test_a_secret_in_the_wrong_place_is_not_told(tmp_path: Path) -> None:
+def test_a_misplaced_secret_is_not_revealed(tmp_path: Path) -> None:
     (tmp_path / "secret").write_text("hunter2")
     config = write(tmp_path / "kafka.toml", f'"security.protocol" = "file:{tmp_path}/secret"')
     with pytest.raises(AlderError) as caught:
@@ -72,6 +72,6 @@ def test_a_secret_in_the_wrong_place_is_not_told(tmp_path: Path) -> None:
     assert "security.protocol" in caught.value.message
 
 
-def test_what_to_do_about_lost_records_is_one_of_two() -> None:
+def test_lost_records_accepts_only_its_two_values() -> None:
     with pytest.raises(AlderError, match="stop or quarantine, not 'skip'"):
         KafkaSettings(lost_records="skip")

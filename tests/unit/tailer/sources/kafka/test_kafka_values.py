@@ -1,4 +1,4 @@
-"""Avro and Protobuf values to JSON, by schemas of a registry that is asked over HTTP."""
+"""Avro and Protobuf values become JSON, with schemas fetched from a registry over HTTP."""
 
 import base64
 import datetime
@@ -100,7 +100,7 @@ VALUE: dict[str, object] = {
 }
 
 
-def test_avro_values_keep_what_they_are(registry: RegisteredSchemas) -> None:
+def test_avro_values_are_converted_losslessly(registry: RegisteredSchemas) -> None:
     number = registry.add(json.dumps(EVENT), "AVRO")
     subject = reader(registry, "avro")
     value = framed(number, avro(EVENT, VALUE))
@@ -126,7 +126,9 @@ def test_avro_values_keep_what_they_are(registry: RegisteredSchemas) -> None:
     assert documents(found) == [document, None, document]
 
 
-def test_avro_schemas_say_what_columns_of_a_database_are(registry: RegisteredSchemas) -> None:
+def test_avro_schemas_carry_the_logical_types_of_database_columns(
+    registry: RegisteredSchemas,
+) -> None:
     day = {"type": "int", "connect.version": 1, "connect.name": "io.debezium.time.Date"}
     money = {
         "type": "bytes",
@@ -183,7 +185,9 @@ def test_avro_schemas_refer_to_others_and_change(registry: RegisteredSchemas) ->
     assert documents(found) == [{"inner": {"n": 3}}, {"other": "x"}] * 2
 
 
-def test_what_is_not_of_its_schema_is_refused_alone(registry: RegisteredSchemas) -> None:
+def test_a_value_that_does_not_match_its_schema_is_rejected_alone(
+    registry: RegisteredSchemas,
+) -> None:
     number = registry.add(json.dumps(EVENT), "AVRO")
     good = framed(number, avro(EVENT, VALUE))
     bad = [
@@ -208,7 +212,7 @@ def test_what_is_not_of_its_schema_is_refused_alone(registry: RegisteredSchemas)
 
 @settings(max_examples=200)
 @given(st.binary(max_size=60))
-def test_no_bytes_break_a_decoder(
+def test_arbitrary_bytes_do_not_crash_a_decoder(
     registry: RegisteredSchemas, decoders: list[tuple[ValueFormat, int]], payload: bytes
 ) -> None:
     for subject, number in decoders:
@@ -217,7 +221,7 @@ def test_no_bytes_break_a_decoder(
         assert all(isinstance(one, dict) for one in documents(found) if one is not None)
 
 
-def test_keys_by_a_schema_are_texts_as_others_are(registry: RegisteredSchemas) -> None:
+def test_keys_with_a_schema_decode_like_plain_keys(registry: RegisteredSchemas) -> None:
     record = {"type": "record", "name": "K", "fields": [{"name": "a", "type": "long"}]}
     numbers = [registry.add(json.dumps(schema), "AVRO") for schema in (record, "string", "long")]
     url = TopicUrl("a:9092", "t", "avro", registry.url, keys="schema")
@@ -234,13 +238,13 @@ def test_keys_by_a_schema_are_texts_as_others_are(registry: RegisteredSchemas) -
     assert reasons == {4: "the record's key: the record does not begin with the number of a schema"}
 
 
-def test_a_registry_that_does_not_answer_holds_up_and_loses_nothing() -> None:
+def test_an_unavailable_registry_stalls_reading_and_loses_nothing() -> None:
     with registry_server() as gone:
         url = gone.url.replace("//", "//user:secret@")
     subject = KafkaClients(KafkaSettings(timeout_s=1.0)).formats(
         TopicUrl("a:9092", "t", "avro", url)
     )[0]
-    with pytest.raises(AlderError, match="does not tell schema 1") as caught:
+    with pytest.raises(AlderError, match="can't fetch schema 1 from") as caught:
         subject.texts([framed(1, b"x")])
     assert caught.value.reason is Reason.UNAVAILABLE
     assert "secret" not in caught.value.message
@@ -284,7 +288,7 @@ def proto_file() -> descriptor_pb2.FileDescriptorProto:
     return file
 
 
-def test_protobuf_values_keep_what_they_are(registry: RegisteredSchemas) -> None:
+def test_protobuf_values_are_converted_losslessly(registry: RegisteredSchemas) -> None:
     file = proto_file()
     text = base64.b64encode(file.SerializeToString()).decode()
     number = registry.add(text, "PROTOBUF")

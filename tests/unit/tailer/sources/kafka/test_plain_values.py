@@ -46,7 +46,7 @@ CASES: dict[str, dict[bytes, bytes | str]] = {
         b"\xff|1": "UTF-8",
     },
 }
-"""By format: values, each with its document, or with words of the reason why it is refused."""
+"""By format: values, each with its document or with part of its quarantine reason."""
 
 
 @cache

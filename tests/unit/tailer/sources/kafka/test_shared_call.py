@@ -1,4 +1,4 @@
-"""What threads share of a call to brokers, and what a partition costs while they are down."""
+"""Threads share calls to the brokers, and a partition stays cheap while they are down."""
 
 import asyncio
 import threading
@@ -27,7 +27,7 @@ class CountingCondition(threading.Condition):
 
 
 @pytest.mark.parametrize("fails", [False, True])
-def test_who_comes_during_a_call_shares_its_failure_but_not_its_answer(fails: bool) -> None:
+def test_a_caller_that_joins_a_call_shares_its_failure_but_not_its_result(fails: bool) -> None:
     shared: SharedCall[int] = SharedCall()
     changed = shared._changed = CountingCondition()
     calls: list[None] = []
