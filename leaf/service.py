@@ -42,9 +42,9 @@ from leaf.node.copying.source_scrub import SourceScrub
 from leaf.node.copying.staging import Staging
 from leaf.node.maintenance import Maintenance
 from leaf.node.open_shards import Follower, ShardKey, Shards
-from leaf.node.patrol import Patrol
 from leaf.node.refill import Refills
 from leaf.node.repair import Repair
+from leaf.node.scrubber import Scrubber
 from leaf.node.threads import uninterrupted
 from leaf.node.view_partials import ViewPartialsBuilder
 from leaf.node.warmup import warm_up
@@ -134,7 +134,7 @@ class Leaf:
         self._repair = Repair(
             shards, self._copier, history, threads, settings.repair_retry_s, changed
         )
-        self._patrol = Patrol(
+        self._scrubber = Scrubber(
             shards, self._repair, self._copier, history, self._copy_threads, settings
         )
         suspect = self._repair.suspect
@@ -197,9 +197,9 @@ class Leaf:
             asyncio.create_task(self._maintenance.run_forever(), name="leaf-maintenance"),
             asyncio.create_task(self._refills.run_forever(), name="leaf-refills"),
             asyncio.create_task(self._view_partials.run_forever(), name="leaf-view-partials"),
-            asyncio.create_task(self._patrol.scrub_forever(), name="leaf-scrub"),
-            asyncio.create_task(self._patrol.scrub_copies_forever(), name="leaf-scrub-copies"),
-            asyncio.create_task(self._patrol.replace_forever(), name="leaf-replace"),
+            asyncio.create_task(self._scrubber.scrub_forever(), name="leaf-scrub"),
+            asyncio.create_task(self._scrubber.scrub_copies_forever(), name="leaf-scrub-copies"),
+            asyncio.create_task(self._scrubber.replace_forever(), name="leaf-replace"),
         ]
         if self._uploads:
             self._tasks.append(asyncio.create_task(self._uploads.run_forever(), name="leaf-upload"))
@@ -306,7 +306,7 @@ class Leaf:
     ) -> quarantine_pb2.LeafRedriveResponse:
         """Applies records that were quarantined, and reports those that were refused again."""
         self._readiness.check_open()
-        self._maintenance.check_disk_room()
+        self._maintenance.check_disk_space()
         with self._copies.redriving():
             return await self._quarantine.redrive(request)
 

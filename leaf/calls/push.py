@@ -55,13 +55,13 @@ class PushCalls:
         """Applies a push. Raises UNAVAILABLE if disk or live tail is full, and shard errors."""
         keys = [(request.collection_id, part.shard) for part in request.shards]
         self._readiness.check_open()
-        self._maintenance.check_disk_room()
+        self._maintenance.check_disk_space()
         await self._readiness.wait_for(
             lambda: self._readiness.knows_epoch(request) and not any(map(self._is_opening, keys)),
             self._settings.follow_wait_s,
         )
         with LATENCIES.timing(Timed.PUSH_WAIT):
-            await self._wait_for_room(keys)
+            await self._wait_for_tail_space(keys)
         with LATENCIES.timing(Timed.PUSH_APPLY):
             response = await self._apply(request, keys)
         self._readiness.changed()
@@ -104,10 +104,10 @@ class PushCalls:
             finally:
                 epochs.remove(epoch)
 
-    async def _wait_for_room(self, keys: Sequence[ShardKey]) -> None:
+    async def _wait_for_tail_space(self, keys: Sequence[ShardKey]) -> None:
         """Applies backpressure: delays a push while live tails grow faster than sealing."""
         if not await self._readiness.wait_for(
-            lambda: self._maintenance.has_tail_room(keys), self._settings.room_wait_s
+            lambda: self._maintenance.has_tail_space(keys), self._settings.room_wait_s
         ):
             raise AlderError(
                 Reason.UNAVAILABLE,

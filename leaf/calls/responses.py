@@ -9,6 +9,7 @@ from alder.catalog.schema import Schema
 from alder.contract.arrow_ipc import chunks, to_bytes
 from alder.contract.fragment_answer import FragmentAnswer
 from alder.errors import AlderError
+from alder.runtime.lru import CacheUsage
 from alder.v1 import common_pb2, leaf_pb2
 from leaf.node.open_shards import ShardKey
 from leaf.node.served import ServedShard
@@ -16,7 +17,6 @@ from leaf.query.model import FragmentResult
 from leaf.query.shard_read import horizon_of
 from leaf.rows.digests import to_hex
 from leaf.rows.row_ids import cut_ends
-from leaf.segment.page_cache import CacheUsage
 from leaf.shard.shard import Shard
 from leaf.snapshot.selection import parts_of, select_alive
 from leaf.snapshot.view import ShardView

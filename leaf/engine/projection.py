@@ -74,7 +74,7 @@ def projection(
     needed = dict.fromkeys(
         name for binding, tags in reads for name in _needed(binding, tags, keyed)
     )
-    stored = [name for name in needed if name not in _FROM_BIRTHS]
+    stored = [name for name in needed if name not in _FROM_ROW_IDS]
     needs = ColumnNeeds(
         tuple(dict.fromkeys([*stored, *watched])),
         source="_source" in needed,
@@ -171,7 +171,7 @@ def _overflowed(binding: leaf_pb2.ColumnBinding, document: str) -> str:
 
 
 _ID: Final = ("_source", "_partition", "_offset", ORDINAL)
-_FROM_BIRTHS: Final = frozenset({*_ID, CAUSES})
+_FROM_ROW_IDS: Final = frozenset({*_ID, CAUSES})
 _OVERFLOWED: Final[Mapping[str, tuple[str | None, str]]] = {
     "VARCHAR": ("'VARCHAR'", "({value} ->> '$')"),
     "BIGINT": ("'BIGINT', 'UBIGINT'", "{value}::{type}"),

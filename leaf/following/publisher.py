@@ -36,7 +36,7 @@ class Publisher:
         self._address = address
         self._shards = shards
         self._revision = revision
-        self._edition = Edition()
+        self._snapshot = Edition()
         self._published = Signal()
 
     async def start(self) -> None:
@@ -51,11 +51,11 @@ class Publisher:
         """Stops listening and closes all connections."""
         self._serving.cancel()
         await asyncio.wait([self._serving])
-        self._edition = Edition()
+        self._snapshot = Edition()
 
     def publish(self) -> int:
         """Creates a new snapshot version if anything has changed. Returns the newest version."""
-        last, revision = self._edition, self._revision()
+        last, revision = self._snapshot, self._revision()
         shards = chosen(self._shards(), last.shards)
         if (
             revision != last.revision
@@ -64,9 +64,9 @@ class Publisher:
         ):
             # The monotonic clock is system-wide, so versions keep growing after this process
             # restarts.
-            self._edition = Edition(max(time.monotonic_ns(), last.version + 1), revision, shards)
+            self._snapshot = Edition(max(time.monotonic_ns(), last.version + 1), revision, shards)
             self._published.notify()
-        return self._edition.version
+        return self._snapshot.version
 
     async def _serve(self, listener: socket.socket) -> None:
         with listener:
@@ -91,8 +91,8 @@ class Publisher:
         with connection, suppress(OSError):
             while True:
                 request: UpdateRequest = await wire.receive(connection)
-                if request.version == self._edition.version:
+                if request.version == self._snapshot.version:
                     await self._published.wait()
-                newest = self._edition
+                newest = self._snapshot
                 await wire.send(connection, update_for(request, sent, newest))
                 sent = newest

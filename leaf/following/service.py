@@ -78,9 +78,9 @@ class FollowingLeaves:
             await asyncio.to_thread(threads.shutdown)
         self._tools.engine.close()
 
-    def leaf(self, applying: LeafClient) -> LeafClient:
+    def leaf(self, writer_leaf: LeafClient) -> LeafClient:
         """Wraps the client of a writer-process leaf, to serve queries locally if possible."""
-        return cast(LeafClient, _FollowingLeaf(self, applying))
+        return cast(LeafClient, _FollowingLeaf(self, writer_leaf))
 
     def has(self, collection_id: int, numbers: Sequence[int]) -> bool:
         """True if this process has all of the given shards."""
@@ -107,19 +107,19 @@ class FollowingLeaves:
 class _FollowingLeaf:
     shares_memory = True
 
-    def __init__(self, here: FollowingLeaves, applying: LeafClient) -> None:
+    def __init__(self, here: FollowingLeaves, writer_leaf: LeafClient) -> None:
         self._here = here
-        self._applying = applying
+        self._writer_leaf = writer_leaf
 
     def __getattr__(self, method: str) -> Any:
-        return getattr(self._applying, method)
+        return getattr(self._writer_leaf, method)
 
     async def positions(
         self, request: leaf_pb2.PositionsRequest, timeout_s: float | None = None
     ) -> leaf_pb2.PositionsResponse:
         if request.shards and self._here.has(request.collection_id, request.shards):
             return await self._here.calls.positions(request, timeout_s)
-        return await self._applying.positions(request, timeout_s)
+        return await self._writer_leaf.positions(request, timeout_s)
 
     async def answer(
         self,
@@ -139,12 +139,12 @@ class _FollowingLeaf:
             else:
                 here.load_stored_partials(*own)
                 return answer
-        return await self._applying.answer(request, take, timeout_s)
+        return await self._writer_leaf.answer(request, take, timeout_s)
 
     async def describe(
         self, request: leaf_pb2.DescribeLeafRequest, timeout_s: float | None = None
     ) -> leaf_pb2.DescribeLeafResponse:
-        described = await self._applying.describe(request, timeout_s)
+        described = await self._writer_leaf.describe(request, timeout_s)
         own = {cache.name: cache for cache in self._here.caches()}
         for cache in described.caches:
             cache.CopyFrom(own.get(cache.name, cache))

@@ -42,13 +42,13 @@ class Subscriber:
         self._updated = Signal()
         self._connected = False
         self._silent_s = 0.0
-        self._heard_s = self._retried_s = time.monotonic()
+        self._last_update_s = self._retried_s = time.monotonic()
 
     @property
     def stale_s(self) -> float:
         """Seconds since the last update if the writer process is down or hangs; otherwise 0."""
         lives = self._connected and self._silent_s < SILENT_S
-        return 0.0 if lives else time.monotonic() - self._heard_s
+        return 0.0 if lives else time.monotonic() - self._last_update_s
 
     async def reach(self, version: int) -> None:
         """Waits until the shards reach ``version`` or become stale.
@@ -105,7 +105,7 @@ class Subscriber:
             await asyncio.to_thread(self._shards.take, update)
         else:
             self._shards.take(update)
-        self._connected, self._silent_s, self._heard_s = True, 0.0, time.monotonic()
+        self._connected, self._silent_s, self._last_update_s = True, 0.0, time.monotonic()
         self._updated.notify()
         self._changed()
         if opens_files:  # Usually a live tail has just been sealed into a segment.

@@ -19,7 +19,7 @@ def string_parts(values: pa.Array) -> tuple[NDArray[np.int64], NDArray[np.uint8]
     return _offsets(values, offsets_buffer), data
 
 
-def texts_at(values: pa.Array, places: Sequence[int]) -> list[bytes]:
+def strings_at(values: pa.Array, places: Sequence[int]) -> list[bytes]:
     """The strings at the given positions of an array without nulls, as bytes. Raises IndexError."""
     if not places:
         return []
@@ -29,7 +29,7 @@ def texts_at(values: pa.Array, places: Sequence[int]) -> list[bytes]:
     distinct = set(places)
     if 2 * len(distinct) < len(places):
         few = list(distinct)
-        by_place = dict(zip(few, texts_at(values, few), strict=True))
+        by_place = dict(zip(few, strings_at(values, few), strict=True))
         return [by_place[place] for place in places]
     offsets, texts = memoryview(offsets_data).cast("i")[values.offset :], memoryview(data or b"")
     return [texts[offsets[place] : offsets[place + 1]].tobytes() for place in places]

@@ -118,7 +118,9 @@ class Template:
         column is missing.
         """
         parts = [
-            pa.scalar(part) if isinstance(part, str) else _SPELLED[part.style](columns[part.column])
+            pa.scalar(part)
+            if isinstance(part, str)
+            else _FORMATTERS[part.style](columns[part.column])
             for part in self.parts
         ]
         if not any(isinstance(part, Slot) for part in self.parts):
@@ -135,7 +137,7 @@ class Template:
         parts: list[Iterable[bytes]] = [
             repeat(part, rows)
             if isinstance(part, bytes)
-            else _spelled_bytes(part.style, *columns[part.column])
+            else _formatted_bytes(part.style, *columns[part.column])
             for part in self._encoded
         ]
         return [b"".join(pieces) for pieces in zip(*parts, strict=True)]
@@ -349,7 +351,7 @@ def _numbers(values: pa.Array, between: str) -> pa.Array:
     return pc.binary_join_element_wise("[", pc.binary_join(texts, between), "]", "")
 
 
-_SPELLED: Final[Mapping[Style, Callable[[pa.Array], pa.Array]]] = {
+_FORMATTERS: Final[Mapping[Style, Callable[[pa.Array], pa.Array]]] = {
     Style.PLAIN: _text,
     Style.ESCAPED: lambda values: _escaped(_text(values)),
     Style.NUMBER: _number,
@@ -365,7 +367,7 @@ _SPELLED: Final[Mapping[Style, Callable[[pa.Array], pa.Array]]] = {
 }
 
 
-def _spelled_bytes(style: Style, kind: pa.DataType, values: Sequence[Value]) -> Sequence[bytes]:
+def _formatted_bytes(style: Style, kind: pa.DataType, values: Sequence[Value]) -> Sequence[bytes]:
     """Formats values as JSON: common types in plain Python, other types through Arrow."""
     if kind == pa.string() and style in {Style.PLAIN, Style.ESCAPED, Style.TEXT}:
         texts = [value for value in values if isinstance(value, bytes)]
@@ -375,5 +377,5 @@ def _spelled_bytes(style: Style, kind: pa.DataType, values: Sequence[Value]) -> 
         return [b"%d" % value for value in values if isinstance(value, int)]
     elif kind == pa.bool_() and style is Style.NUMBER:
         return [b"true" if value else b"false" for value in values if value is not None]
-    spelled = _SPELLED[style](pa.array(values, kind))
+    spelled = _FORMATTERS[style](pa.array(values, kind))
     return [text.encode() for text in spelled.to_pylist() if text is not None]

@@ -47,15 +47,15 @@ class GrowingArray:
 class _GrowingBuffer:
     def __init__(self) -> None:
         self.size_bytes = 0
-        self._room = np.empty(0, dtype=np.uint8)
+        self._memory = np.empty(0, dtype=np.uint8)
 
     def extend(self, numbers: NDArray[np.integer]) -> pa.Buffer:
         """Appends the bytes of the numbers, and returns a buffer with the whole content."""
         begin, end = self.size_bytes, self.size_bytes + numbers.nbytes
-        if end > len(self._room):
-            room = np.empty(end + end // 8, dtype=np.uint8)
-            room[:begin] = self._room[:begin]
-            self._room = room
-        self._room[begin:end] = numbers.view(np.uint8)
+        if end > len(self._memory):
+            memory = np.empty(end + end // 8, dtype=np.uint8)
+            memory[:begin] = self._memory[:begin]
+            self._memory = memory
+        self._memory[begin:end] = numbers.view(np.uint8)
         self.size_bytes = end
-        return pa.py_buffer(self._room[:end])
+        return pa.py_buffer(self._memory[:end])

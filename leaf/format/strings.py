@@ -13,7 +13,7 @@ import numpy as np
 import pyarrow as pa
 from numpy.typing import NDArray
 
-from leaf.format.buffers import offsets_buffer, string_array, string_parts
+from leaf.format.buffers import offsets_buffer, string_parts
 
 FIXED_BYTES_MAX: Final = 256
 _HEADER: Final = struct.Struct(">BH")
@@ -33,12 +33,6 @@ def encode_strings(values: pa.Array) -> bytes:
         return _encode_fixed(data.reshape(len(values), longest))
     width = next(width for width in _WIDTHS if longest < 1 << 8 * width)
     return _HEADER.pack(width, 0) + lengths.astype(f"<u{width}").tobytes() + data.tobytes()
-
-
-def decode_strings(body: memoryview, kind: pa.DataType, count: int) -> pa.Array:
-    """The inverse of :func:`encode_strings` for ``count`` values. Raises ValueError."""
-    lengths, data = decode_parts(body, count)
-    return string_array(kind, lengths, data)
 
 
 def decode_parts(body: memoryview, count: int) -> tuple[NDArray[np.int64], Bytes]:

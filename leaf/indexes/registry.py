@@ -28,9 +28,9 @@ from leaf.indexes.terms import Terms
 from leaf.indexes.text import Text
 
 _HASHES: Final = Hashes()
-_BESIDE: Final[Mapping[str, PartwiseKind]] = {kind.index: kind for kind in (Text(), Geo())}
+_ADDITIONAL: Final[Mapping[str, PartwiseKind]] = {kind.index: kind for kind in (Text(), Geo())}
 """Kinds that are built in addition to the default one."""
-_ALL: Final[tuple[IndexKind, ...]] = (Terms(), _HASHES, Sorted(), *_BESIDE.values())
+_ALL: Final[tuple[IndexKind, ...]] = (Terms(), _HASHES, Sorted(), *_ADDITIONAL.values())
 KINDS: Final[Mapping[Index, IndexKind]] = {kind.index: kind for kind in _ALL}
 _FOR_STRINGS: Final = (Index.TERMS, Index.HASHES)
 _BY_TAG: Final[Mapping[str, tuple[Index, ...]]] = {
@@ -47,7 +47,7 @@ Indexed = tuple[tuple[IndexMeta, ...], tuple[Block, ...]]
 
 def indexed(column: Column, wanted: str = AUTO) -> Indexed:
     """Builds all indexes of a column; ``wanted`` is the kind from the collection's settings."""
-    beside = _BESIDE.get(wanted)
+    beside = _ADDITIONAL.get(wanted)
     if beside is not None:
         metas, blocks = indexed(column)
         built = beside.build(column, NO_OPTIONS)
@@ -69,11 +69,11 @@ def has_index(tag: str) -> bool:
 
 def partwise(tag: str, wanted: str = AUTO) -> PartwiseKind | None:
     """The index kind that can be built in ranges of rows for this type; None if there is none."""
-    beside = _BESIDE.get(wanted)
+    beside = _ADDITIONAL.get(wanted)
     if beside is not None and tag in beside.tags:
         return beside
     can = tag in _HASHES.tags and (tag != "int" or wanted != AUTO)
-    return _HASHES if can and wanted in {AUTO, Index.HASHES, Index.TERMS, *_BESIDE} else None
+    return _HASHES if can and wanted in {AUTO, Index.HASHES, Index.TERMS, *_ADDITIONAL} else None
 
 
 def _candidates(tag: str, wanted: str) -> tuple[Index, ...]:

@@ -77,7 +77,7 @@ class Maintenance:
         while True:
             await self.measure_free_disk()
             await asyncio.sleep(self._settings.sync_interval_s)
-            await self._tend_shards()
+            await self._maintain_shards()
             if self._sealed and self._clock() - self._gave_back_s >= GIVE_BACK_S:
                 self._sealed, self._gave_back_s = False, self._clock()
                 await loop.run_in_executor(self._threads, give_back_memory)
@@ -93,7 +93,7 @@ class Maintenance:
             logger.warning("%s", problem or "the leaf's disk has free space again; accepting rows")
         self._disk_problem = problem
 
-    def check_disk_room(self) -> None:
+    def check_disk_space(self) -> None:
         """Raises AlderError(UNAVAILABLE) while the disk has too little free space for pushes."""
         if self._disk_problem:
             raise AlderError(Reason.UNAVAILABLE, self._disk_problem)
@@ -112,7 +112,7 @@ class Maintenance:
             "automatically"
         )
 
-    def has_tail_room(self, keys: Iterable[ShardKey]) -> bool:
+    def has_tail_space(self, keys: Iterable[ShardKey]) -> bool:
         """False while a push to these shards must wait until live tails are sealed.
 
         All live tails of a leaf share one limit. Once it is reached, only shards with less than an
@@ -150,7 +150,7 @@ class Maintenance:
             await asyncio.wait(running)
         self._merge_thread.shutdown()
 
-    async def _tend_shards(self) -> None:
+    async def _maintain_shards(self) -> None:
         for key in self._next_round():
             shard = self._shards.get(key)
             if shard is None:

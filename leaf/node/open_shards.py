@@ -28,12 +28,12 @@ from alder.cluster.source_history import History, WholeHistory
 from alder.contract.health import State
 from alder.contract.interfaces import MakeDocumentColumns
 from alder.errors import AlderError, Reason
+from alder.runtime.lru import CacheUsage
 from alder.runtime.store.failures import store_failure
 from leaf.node.placement import Placement
 from leaf.node.placement import ShardKey as ShardKey
 from leaf.node.replica_directory import beyond_repair
 from leaf.node.replica_stores import ReplicaStores
-from leaf.segment.page_cache import CacheUsage
 from leaf.settings import LeafSettings
 from leaf.shard.shard import Shard
 
@@ -88,7 +88,7 @@ class Shards:
         self._drops: dict[ShardKey, asyncio.Task[None]] = {}
         self._deleted: set[ShardKey] = set()
         self._changing = asyncio.Lock()
-        self._answered_in: dict[ShardKey, int] = {}
+        self._served_in: dict[ShardKey, int] = {}
         """The newest generation in which each shard may have served; new shards are absent."""
 
     @property
@@ -168,7 +168,7 @@ class Shards:
                 node = snapshot.nodes.get(self._node_id)
                 last = 0 if node is None else node.generation
                 stores.generation = last + 1
-                self._answered_in = dict.fromkeys(now.fed, last)
+                self._served_in = dict.fromkeys(now.fed, last)
             self._deleted &= now.dropped.keys()
             self._unbuilt = set(filter(now.joins, self._unbuilt))
             self._drop_undeleted()
@@ -176,7 +176,7 @@ class Shards:
                 if key not in now.fed or stores.origins.contradict(
                     earlier.snapshot.origins, key[0]
                 ):
-                    self._answered_in.pop(key, None)
+                    self._served_in.pop(key, None)
                     await self._close(self._open.pop(key))
                     look = True
             if earlier.snapshot.origins == Origins() != stores.origins:
@@ -256,7 +256,7 @@ class Shards:
         if collection is None:
             return
         path = self._stores.path(collection, key[1])
-        last = self._answered_in.get(key, 0)
+        last = self._served_in.get(key, 0)
         try:
             try:
                 shard = await self._on_thread(partial(open_function, path, collection, last))
@@ -273,7 +273,7 @@ class Shards:
             )
             return
         self._refusals.pop(key, None)
-        self._answered_in[key] = self.generation
+        self._served_in[key] = self.generation
         self._open[key] = _OpenShard(shard)
 
     async def _check_history(self, path: Path, collection: Collection, error: AlderError) -> None:

@@ -48,7 +48,7 @@ def check_origin(path: Path, origin: int) -> None:
 
     An ``origin`` of 0 comes from a controller that does not track origins.
     """
-    if origin and not _is_rest_of(noted_origin(path), str(origin)):
+    if origin and not _origin_matches(noted_origin(path), str(origin)):
         raise AlderError(
             Reason.UNAVAILABLE,
             f"{path} has the rows of a collection of another catalog, and is left unchanged; "
@@ -79,7 +79,7 @@ def check_partitions(path: Path, read: Mapping[PartitionKey, str], collection: C
             )
 
 
-def _is_rest_of(noted: str, origin: str) -> bool:
+def _origin_matches(noted: str, origin: str) -> bool:
     """True if the recorded origin matches, allowing for truncation or one damaged digit.
 
     This applies to long origins only: two random ones are never that similar.

@@ -77,7 +77,7 @@ class ReplicaStores:
         past = past_of(path)
         successor = self._create_shard(replica_directory.new_successor(path), collection)
         try:
-            successor.completeness.go_on_from(past)
+            successor.completeness.inherit_target(past)
         finally:
             successor.close()
         replica_directory.delete(path)

@@ -14,6 +14,7 @@ from functools import partial
 
 from alder.catalog.model import Snapshot
 from alder.errors import AlderError, Reason
+from alder.runtime.lru import CacheUsage
 from alder.v1 import leaf_pb2
 from leaf.engine.duckdb_pool import Cancellation
 from leaf.node.open_shards import Follower, ShardKey, Shards
@@ -21,7 +22,6 @@ from leaf.query.engine_scan import segment_partial
 from leaf.query.executor import run_fragment
 from leaf.query.model import FragmentMode, FragmentTools
 from leaf.query.shard_read import horizon_of
-from leaf.segment.page_cache import CacheUsage
 from leaf.settings import LeafSettings
 from leaf.shard.shard import Shard
 from leaf.snapshot.selection import select_alive
@@ -65,7 +65,7 @@ class ViewPartialsBuilder:
         while True:
             self._woken.clear()
             for key in self._shards.all():
-                await self._tend(key)
+                await self._maintain(key)
             try:
                 async with asyncio.timeout(self._settings.accelerate_every_s):
                     await self._woken.wait()
@@ -77,7 +77,7 @@ class ViewPartialsBuilder:
         self._cancellation.cancel()
         await asyncio.to_thread(self._thread.shutdown)
 
-    async def _tend(self, key: ShardKey) -> None:
+    async def _maintain(self, key: ShardKey) -> None:
         with self._shards.using([key]) as shards:
             for shard in shards.values():
                 if not shard.partial_store.kept:
@@ -117,10 +117,10 @@ class ViewPartialsBuilder:
                         raise
                     logger.info("the view %s must be planned again: %s", one.view, error)
                     continue
-                if not stored.put(name, selected, table, self._room_bytes()):
+                if not stored.put(name, selected, table, self._free_bytes()):
                     return
 
-    def _room_bytes(self) -> int:
+    def _free_bytes(self) -> int:
         usage = self.usage()
         return usage.size_bytes_max - usage.size_bytes
 

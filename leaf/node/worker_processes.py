@@ -95,7 +95,7 @@ class WorkerProcesses:
         with merge_pool() as executor:
             yield _ProcessCompute(executor, self._stopping, wanted)
 
-    async def run_aside(self, call: Callable[[], T], threads: Executor) -> T:
+    async def run_in_background(self, call: Callable[[], T], threads: Executor) -> T:
         """Runs long work in its own process, which is killed if the caller is cancelled.
 
         Raises the errors of the call, and AlderError(UNAVAILABLE) if the process died.

@@ -220,7 +220,7 @@ def _take_stored_partials(
                 tables.append(table)
         shard.tasks = rest
         if shard.kept and shard.stored is not None:
-            shard.stored.asked_cold(name)
+            shard.stored.note_cold_read(name)
     return tables
 
 

@@ -56,7 +56,7 @@ class KeyCopier:
             if row_id < by
         }
         """Maps each version after the child's positions to the version that it replaced."""
-        self._taken_back: dict[int, dict[bytes, _Earlier]] = {}
+        self._rolled_back: dict[int, dict[bytes, _Earlier]] = {}
         """For each stream, the keys that changed after the child's positions."""
 
     def copy(self, rows: RowIds) -> None:
@@ -76,7 +76,7 @@ class KeyCopier:
             self._copy_documents(stream)
 
     def _inherited(self, by_key: Mapping[bytes, bytes]) -> dict[bytes, bytes]:
-        return dict(compress(by_key.items(), self._parent.hands_down(slots_of_keys(by_key))))
+        return dict(compress(by_key.items(), self._parent.inherited_mask(slots_of_keys(by_key))))
 
     def _copy_entries(self, chunk: Mapping[bytes, bytes]) -> RowIds:
         """Copies the key map entries that belong to the child. Returns their row ids."""
@@ -84,7 +84,7 @@ class KeyCopier:
         keys = list(entries)
         versions, owners = key_map.all_versions(list(entries.values()))
         for owner in np.unique(owners[~self._parent.in_cut(versions[:, ROW_ID])]).tolist():
-            if earlier := self._take_back(keys[owner], entries.pop(keys[owner])):
+            if earlier := self._roll_back(keys[owner], entries.pop(keys[owner])):
                 entries[keys[owner]] = earlier
         versions, _ = key_map.all_versions(list(entries.values()))
         lasts = versions[:, ROW_ID].copy()
@@ -94,7 +94,7 @@ class KeyCopier:
         self._writer.put(keyspace.KEYS, _with_versions(entries, versions))
         return lasts
 
-    def _take_back(self, key: bytes, entry: bytes) -> bytes:
+    def _roll_back(self, key: bytes, entry: bytes) -> bytes:
         """Rolls a key map entry back to the child's positions."""
         parent, lasts = self._parent, key_map.decode(entry)
         can_expire = parent.view.log_time.retain_us > 0 or len(lasts) > 1
@@ -105,7 +105,7 @@ class KeyCopier:
                 version = self._replaced.get(version.row_id)
             if version is not last:
                 found = _Earlier(version, can_expire and parent.rows_removed > 0)
-                self._taken_back.setdefault(stream, {})[key] = found
+                self._rolled_back.setdefault(stream, {})[key] = found
             if version is not None:
                 earlier[stream] = version
         return key_map.encode(earlier)
@@ -113,10 +113,10 @@ class KeyCopier:
     def _copy_documents(self, stream: int) -> None:
         """Copies the current documents that a stream's next merge patches will apply to."""
         old, new = name_prefix(stream), name_prefix(int(self._parent.numbers[stream]))
-        taken_back = self._taken_back.get(stream, {})
+        rolled_back = self._rolled_back.get(stream, {})
         for chunk in self._parent.chunks(keyspace.LIVING, old):
             values = self._inherited({name[len(old) :]: value for name, value in chunk.items()})
-            changed = {key: taken_back[key] for key in values.keys() & taken_back.keys()}
+            changed = {key: rolled_back[key] for key in values.keys() & rolled_back.keys()}
             wanted = [one.version.row_id for one in changed.values() if one.version]
             texts = _documents(self._parent.view, wanted) if wanted else {}
             values |= {key: _document(one, texts).value() for key, one in changed.items()}

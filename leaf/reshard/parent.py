@@ -68,7 +68,7 @@ class Parent:
         """Converts the parent's row ids to the child's row ids."""
         return self.numbers[streams_of(row_ids)] << PLACE_BITS | places_of(row_ids)
 
-    def hands_down(self, slots: Slots) -> Mask:
+    def inherited_mask(self, slots: Slots) -> Mask:
         """True for each slot that the child inherits. Raises INTERNAL if one isn't the parent's."""
         if not _within(slots, self.slots).all():
             raise AlderError(

@@ -39,8 +39,8 @@ def copy_quarantine(parent: Parent, finder: SlotFinder, writer: ChildWriter) -> 
         for chunk in parent.chunks(keyspace.QUARANTINE, keyspace.quarantine_prefix(stream)):
             records = [keyspace.decode_quarantined(named, *entry) for entry in chunk.items()]
             offsets = np.asarray([record.offset for record in records], dtype=np.int64)
-            slots = _homes(parent, finder, records, slots_of_offsets(*key, offsets))
-            mine = parent.hands_down(slots) & (offsets < parent.child.at[key])
+            slots = _record_slots(parent, finder, records, slots_of_offsets(*key, offsets))
+            mine = parent.inherited_mask(slots) & (offsets < parent.child.at[key])
             kept = offsets[mine].tolist()
             keys = (keyspace.quarantine_key(number, offset) for offset in kept)
             values = compress(chunk.values(), mine)
@@ -56,7 +56,7 @@ def copy_quarantine(parent: Parent, finder: SlotFinder, writer: ChildWriter) -> 
             writer.quarantined += len(kept) - len(dropped)
 
 
-def _homes(
+def _record_slots(
     parent: Parent,
     finder: SlotFinder,
     records: Sequence[common_pb2.QuarantinedRecord],

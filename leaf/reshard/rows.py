@@ -26,7 +26,7 @@ def copy_rows(parent: Parent, finder: SlotFinder, writer: ChildWriter) -> RowIds
         row_ids = table.column("_birth").to_numpy()
         mine = parent.in_cut(row_ids)
         if parent.inherited != parent.slots:
-            mine &= parent.hands_down(finder.of_rows(view.streams, table))
+            mine &= parent.inherited_mask(finder.of_rows(view.streams, table))
         if view.counters.rows_late:
             late = _came_late(view.log_time, table)
             late_unseen -= int(late.sum())

@@ -71,14 +71,14 @@ class SegmentBlocks:
             raise AlderError(Reason.CORRUPT, f"{self.what('a block')} is missing")
         return blocks
 
-    def at_hand(self, key: bytes) -> object | None:
+    def get_cached(self, key: bytes) -> object | None:
         """The value cached for this segment under ``key``; None on a miss."""
         found = self._cache.get(self._names + key)
         if found is not None:
             note_cached(self.scope)
         return found
 
-    def all_at_hand(self, keys: Sequence[bytes]) -> list[object | None]:
+    def get_all_cached(self, keys: Sequence[bytes]) -> list[object | None]:
         """The values cached for this segment under each key, with None for each miss."""
         names = self._names
         found = self._cache.get_all([names + key for key in keys])
@@ -91,7 +91,7 @@ class SegmentBlocks:
 
     def cached(self, key: bytes, load: Callable[[], T], size_bytes: Callable[[T], int]) -> T:
         """The value cached under ``key``; on a miss, calls ``load`` and caches its result."""
-        found = self.at_hand(key)
+        found = self.get_cached(key)
         if found is not None:
             return cast(T, found)
         made = load()

@@ -14,7 +14,7 @@ import numpy as np
 import pyarrow as pa
 from numpy.typing import NDArray
 
-from leaf.format.buffers import texts_at
+from leaf.format.buffers import strings_at
 from leaf.format.frame import unframed
 from leaf.format.page_lookup import PageLookup, Value
 from leaf.format.pages import (
@@ -69,7 +69,7 @@ class ColumnPages:
         meta = self._columns[name]
         numbers = range(len(meta.zones)) if wanted is None else wanted
         terms = self._blocks.terms(name, meta) if meta.coded else None
-        arrays = [self._blocks.at_hand(_zone_key(meta, zone)) for zone in numbers]
+        arrays = [self._blocks.get_cached(_zone_key(meta, zone)) for zone in numbers]
         places = [place for place, array in enumerate(arrays) if array is None]
         missing = [numbers[place] for place in places]
         for place, stored in zip(places, self._zones_as_stored(name, missing), strict=True):
@@ -200,7 +200,7 @@ class ColumnPages:
     ) -> list[PageLookup] | list[PageLookup | None]:
         """The page for each key, from the cache or the store; None where the key is None."""
         stored = [key for key in keys if key is not None]
-        cached = self._blocks.all_at_hand(stored)
+        cached = self._blocks.get_all_cached(stored)
         lookups = [one for one in cached if isinstance(one, PageLookup)]
         if len(lookups) < len(stored):
             lookups = self._read_lookups(named, stored, cached)
@@ -287,7 +287,7 @@ def _values(pages: _Pages) -> list[Value]:
 
 def _texts(terms: pa.Array, codes: Sequence[Value]) -> list[Value]:
     """Looks up codes in a dictionary; a null code gives None. Raises IndexError."""
-    texts = iter(texts_at(terms, [code for code in codes if isinstance(code, int)]))
+    texts = iter(strings_at(terms, [code for code in codes if isinstance(code, int)]))
     return [None if code is None else next(texts) for code in codes]
 
 

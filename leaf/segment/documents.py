@@ -75,7 +75,7 @@ class DocumentReader:
         first = int(rows[0]) // BLOCK_ROWS * BLOCK_ROWS
         begins = range(first, int(rows[-1]) + 1, BLOCK_ROWS)
         keys = [b"documents:%d" % begin for begin in begins]
-        blocks = [self._blocks.at_hand(key) for key in keys]
+        blocks = [self._blocks.get_cached(key) for key in keys]
         if any(block is None for block in blocks):
             end = min(begins[-1] + BLOCK_ROWS, self._columns[TEMPLATES].rows)
             made = self._few(np.arange(first, end))

@@ -8,7 +8,6 @@ import itertools
 from collections.abc import Callable, Hashable
 from typing import TypeVar, cast
 
-from alder.runtime.lru import CacheUsage as CacheUsage
 from alder.runtime.lru import Recent
 
 T = TypeVar("T")

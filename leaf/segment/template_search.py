@@ -91,7 +91,7 @@ class _Search:
             if values[rows[0].item()].is_valid:
                 columns.setdefault(split_column_name(name)[1], []).append(name)
         for _ in range(TRIES_MAX):
-            if len(rows) < GROUP_ROWS_MIN or not self._room():
+            if len(rows) < GROUP_ROWS_MIN or not self._within_limits():
                 return
             template = template_of(self._documents[rows[0].item()].as_py(), columns)
             sample = rows[:: max(1, len(rows) // SAMPLE_ROWS)]
@@ -105,7 +105,7 @@ class _Search:
             self._numbers[rows[equal]] = number
             rows = rows[~equal]
 
-    def _room(self) -> bool:
+    def _within_limits(self) -> bool:
         """True while the limits on the number and size of templates allow another one."""
         return len(self._templates) < TEMPLATES_MAX and self._bytes < TEMPLATES_BYTES_MAX
 

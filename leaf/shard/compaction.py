@@ -43,7 +43,7 @@ class Compaction:
         self._rest_s = settings.merge_rest_s
         self._clock = clock
         self._rows_born = replica.view.counters.rows_born
-        self._born_s = clock()
+        self._last_row_s = clock()
         self._settled: tuple[object, ...] | None = None
         """The last state that was found to need no compaction, however much time passes."""
 
@@ -150,5 +150,5 @@ class Compaction:
         """True if no new rows were seen for a while. Only calls of this method observe rows."""
         rows_born = self._replica.view.counters.rows_born
         if rows_born != self._rows_born:
-            self._rows_born, self._born_s = rows_born, self._clock()
-        return self._clock() - self._born_s >= self._rest_s
+            self._rows_born, self._last_row_s = rows_born, self._clock()
+        return self._clock() - self._last_row_s >= self._rest_s

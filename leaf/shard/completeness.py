@@ -74,19 +74,19 @@ class Completeness:
         ``last`` is the newest generation in which a replica of this shard may have served queries,
         or 0 for none. Raises AlderError(UNAVAILABLE) if the store can't be written.
         """
-        sound = self._generation >= last
+        intact = self._generation >= last
         batch = self._replica.store.batch()
         batch.put(keyspace.META, keyspace.GENERATION_KEY, b"%d" % generation)
         with self._replica.lock:
             since = self.refill_since
-            if not sound and since is None:
+            if not intact and since is None:
                 since = self._replica.view.positions
                 batch.put(keyspace.META, keyspace.REFILL_KEY, keyspace.encode_positions(since))
             self._replica.commit(batch)
             self._generation, self.refill_since = generation, since
-        return sound
+        return intact
 
-    def go_on_from(self, past: Past) -> None:
+    def inherit_target(self, past: Past) -> None:
         """Gives an empty replica the catch-up target of the damaged replica that it replaces.
 
         Raises AlderError(UNAVAILABLE) if the store can't be written.

@@ -90,7 +90,7 @@ class Scrub:
         except AlderError as error:
             yield f"the live tail of shard {self._name}: {_corrupt(error)}"
 
-    def _is_sound(self, entry: SegmentEntry, columns: Mapping[str, ColumnMeta]) -> bool:
+    def _is_intact(self, entry: SegmentEntry, columns: Mapping[str, ColumnMeta]) -> bool:
         """Checks a segment by checksums and total size only, which is faster than by block."""
         blocks = size_bytes = 0
         try:
@@ -138,32 +138,32 @@ class Scrub:
         except AlderError as error:
             yield _corrupt(error)
             return
-        if self._is_sound(entry, columns):
+        if self._is_intact(entry, columns):
             return
         named = _Names(columns)
         found: set[bytes] = set()
-        size_bytes, sound = 0, True
+        size_bytes, intact = 0, True
         for block, value in self._scanned(prefix):
             found.add(block)
             size_bytes += len(value)
             if damage := self._damage(value, f"{named.of(block)} in {what}"):
-                sound = False
+                intact = False
                 yield damage
         # A store scan ends at the first unreadable block, so read the remaining ones individually.
         for block in sorted(_needed(columns) - found):
-            told = f"{named.of(block)} in {what}"
+            label = f"{named.of(block)} in {what}"
             family = keyspace.COLUMNS if parts_of(block)[1] in _OF_COLUMNS else keyspace.POSTINGS
             try:
                 single = self._store.get(family, prefix + block)
             except AlderError as error:
-                sound = False
-                yield f"{told} can't be read: {_corrupt(error)}"
+                intact = False
+                yield f"{label} can't be read: {_corrupt(error)}"
                 continue
             size_bytes += len(single or b"")
-            if damage := self._damage(single, told):
-                sound = False
+            if damage := self._damage(single, label):
+                intact = False
                 yield damage
-        if sound and size_bytes != entry.size_bytes:
+        if intact and size_bytes != entry.size_bytes:
             # Some index blocks are optional, so only the total size reveals that one is lost.
             yield f"a block of {what} is missing"
 
@@ -176,14 +176,14 @@ class Scrub:
             except AlderError as error:
                 _corrupt(error)
 
-    def _damage(self, value: bytes | None, told: str) -> str:
+    def _damage(self, value: bytes | None, label: str) -> str:
         if value is None:
-            return f"{told} is missing"
+            return f"{label} is missing"
         self._check()
         self.blocks += 1
         self.size_bytes += len(value)
         try:
-            check_frame(value, told)
+            check_frame(value, label)
         except AlderError as error:
             return _corrupt(error)
         return ""

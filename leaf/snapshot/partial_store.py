@@ -166,13 +166,13 @@ class PartialStore:
             self._entries[key] = _Entry(digest, len(data))
         return True
 
-    def asked_cold(self, name: bytes) -> None:
+    def note_cold_read(self, name: bytes) -> None:
         """Records that a query read this fragment's partials from disk, not from memory."""
         with self._lock:
             self._cold.add(name)
 
     def take_cold(self) -> list[leaf_pb2.KeptFragment]:
-        """Returns and resets the fragments that :meth:`asked_cold` has recorded."""
+        """Returns and resets the fragments that :meth:`note_cold_read` has recorded."""
         with self._lock:
             names, self._cold = self._cold, set()
             return [self._kept[name] for name in names if name in self._kept]

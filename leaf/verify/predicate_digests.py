@@ -35,7 +35,7 @@ CONDITIONS_MAX: Final = 256
 _NAMES: Final = ("_source", "_partition", "_offset")
 _TYPES: Final = ("VARCHAR", "INTEGER", "BIGINT")
 _CHOSEN: Final = ("s", "p", "o")
-_UNANSWERABLE: Final = frozenset(
+_NOT_EVALUABLE: Final = frozenset(
     {Reason.SCHEMA_CHANGED, Reason.WRONG_TYPE, Reason.INVALID_ARGUMENT, Reason.LIMIT}
 )
 """Errors that mean a condition can't be evaluated, e.g. for changed types or too many rows."""
@@ -85,7 +85,7 @@ class PredicateDigests:
         try:
             mine = self._row_ids(self._matching(fragment))
         except AlderError as error:
-            if error.reason not in _UNANSWERABLE:
+            if error.reason not in _NOT_EVALUABLE:
                 raise
             return proof_pb2.ProbeAnswer(refused=error.message)
         streams = self.view.streams

@@ -156,10 +156,10 @@ class RangeReader:
         self._ends = cut_ends(view.streams, at)
         self._floor_ends = cut_ends(view.streams, floor.positions)
         self._oldest_us = floor.oldest_us
-        self._dead_at_floor = self._victims(
+        self._dead_at_floor = self._deleted_rows(
             lambda block: before(block.deleted_by, self._floor_ends)
         )
-        self._dead_at_cut = self._victims(lambda block: before(block.deleted_by, self._ends))
+        self._dead_at_cut = self._deleted_rows(lambda block: before(block.deleted_by, self._ends))
         self._dead_rows_read = [np.empty(0, dtype=np.int64)]
         self._range_lookup = RangeLookup(view.streams, ranges)
         self.report = RangeReport([RangeSums() for _ in ranges])
@@ -175,7 +175,7 @@ class RangeReader:
             self._read_quarantine(place, one, quarantine)
         return self.report
 
-    def _victims(self, chosen: Callable[[TombstoneBlock], Mask]) -> RowIds:
+    def _deleted_rows(self, chosen: Callable[[TombstoneBlock], Mask]) -> RowIds:
         """The sorted, distinct ids of the rows that the ``chosen`` tombstones delete."""
         found = [block.deleted[chosen(block)] for block in self._view.tombstones.blocks]
         return np.unique(np.concatenate([np.empty(0, dtype=np.int64), *found]))

@@ -36,7 +36,7 @@ from leaf.settings import LeafSettings
 logger = logging.getLogger(__name__)
 TRANSFERS_MAX: Final = 3
 """How many copies a leaf fetches and checks at once. More would only slow its queries."""
-ASK_SOURCES_S: Final = 0.5
+SOURCES_TIMEOUT_S: Final = 0.5
 """How long to wait for sources to report their oldest offsets. After that, the copy is scrubbed."""
 STORED: Final = ("the newest stored checkpoint", "the stored checkpoint before the newest")
 
@@ -117,7 +117,7 @@ class Build:
             if isinstance(path, BaseException):
                 raise path
             if path is None:
-                self.check_hope(one.shard, one.leaves)
+                self.check_possible(one.shard, one.leaves)
                 return None
             slots[path] = range(one.slot_begin, one.slot_end)
         target = await self.stack.enter_async_context(tools.staging.directory())
@@ -126,7 +126,9 @@ class Build:
         self.tell(f"is being built from shard {' and '.join(str(one.shard) for one in parents)}")
         try:
             with tools.staging.room(self._fetched_bytes):
-                await tools.workers.run_aside(partial(build_shard, *arguments), tools.threads)
+                await tools.workers.run_in_background(
+                    partial(build_shard, *arguments), tools.threads
+                )
         except AlderError as error:
             if error.reason in (Reason.UNAVAILABLE, Reason.OVERLOADED):
                 raise
@@ -134,7 +136,7 @@ class Build:
         await self._adopt(target, behind=False)
         return target
 
-    def check_hope(self, shard: int, leaves: Sequence[str]) -> None:
+    def check_possible(self, shard: int, leaves: Sequence[str]) -> None:
         """Raises Impossible if all these leaves have a damaged copy. A down leaf may return."""
         if all((leaf, shard) in self.damaged for leaf in leaves):
             raise Impossible(
@@ -176,14 +178,14 @@ class Build:
             await self._check_history(reported)
         try:
             async with tools.transfers:
-                later, sound = await self._scrub_can_wait(shard), False
+                later, intact = await self._scrub_can_wait(shard), False
                 if leaf == tools.node_id:
                     await self._link(peer.key, target)
                 else:
                     with tools.staging.room(report.disk_bytes):
                         tell = self._progress(leaf)
-                        sound = await peer.fetch(target, report.disk_bytes, tell, scrub=not later)
-                scrub = not (later or sound)
+                        intact = await peer.fetch(target, report.disk_bytes, tell, scrub=not later)
+                scrub = not (later or intact)
                 positions = await self._adopt(target, behind=self.replaces, scrub=scrub)
             if not positions.reaches(reported):
                 raise AlderError(Reason.UNAVAILABLE, "it has lost rows in the meantime")
@@ -203,7 +205,7 @@ class Build:
         placement = self.tools.shards.placement
         if not self.replaces and shard == self.key[1] and placement.misses_a_peer(self.key):
             with suppress(AlderError, TimeoutError):
-                async with asyncio.timeout(ASK_SOURCES_S):
+                async with asyncio.timeout(SOURCES_TIMEOUT_S):
                     return not await self.tools.history.missing(self.collection)
         return False
 

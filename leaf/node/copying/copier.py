@@ -148,11 +148,11 @@ class Copier:
         if path := await build.from_peers(number, peers):
             return path
         serves = any(one.shard == number for one in build.collection.shards)
-        sound = (leaf for leaf in peers if (leaf, number) not in build.damaged)
-        if serves and not (patient and any(map(placement.is_live, sound))):
+        intact = (leaf for leaf in peers if (leaf, number) not in build.damaged)
+        if serves and not (patient and any(map(placement.is_live, intact))):
             path = await build.from_store() or await build.from_log()
         if path is None:
-            build.check_hope(number, peers)
+            build.check_possible(number, peers)
         return path
 
     async def _replace(self, key: ShardKey, beyond: PositionVector | None) -> bool:

@@ -29,7 +29,7 @@ class SourceScrub:
             return ""
         self._busy, stop = True, Cancellation()
         try:
-            call = partial(_is_sound, checkpoint, stop.check)
+            call = partial(_is_intact, checkpoint, stop.check)
             return FORMATS if await interruptible(self.threads, call, stop, None) else ""
         except (AlderError, OSError):
             return ""
@@ -37,7 +37,7 @@ class SourceScrub:
             self._busy = False
 
 
-def _is_sound(checkpoint: Path, check: Callable[[], None]) -> bool:
+def _is_intact(checkpoint: Path, check: Callable[[], None]) -> bool:
     for shard in sorted(checkpoint.glob("*/*")):
         # Opening a store writes a file, which must not end up among the files being sent.
         (links := shard / "scrubbed").mkdir()

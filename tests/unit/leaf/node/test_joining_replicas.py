@@ -181,7 +181,7 @@ async def test_a_new_shard_is_made_once_and_then_copied(leaves: Leaves) -> None:
     leaves.begin = leaves.end
     await leaves.start("c", seal_executor=None)
     low, high = on("a", shard=1, slots=range(2048)), on("c", shard=2, slots=range(2048, 4096))
-    with patch.object(leaves.leaf("b")._workers, "run_aside", side_effect=AssertionError):
+    with patch.object(leaves.leaf("b")._workers, "run_in_background", side_effect=AssertionError):
         leaves.place("a", low, high, replace(low, leaf="b"))
         assert agree(await leaves.complete("a", 1), await leaves.complete("b", 1))
     assert not (await leaves.wait("c", lambda one: one.failure or one.open, 2)).failure

@@ -66,7 +66,7 @@ async def test_a_busy_source_declines_and_a_scrub_ends_with_its_call(leaves: Lea
             check()
 
     async with held(leaves) as messages:
-        with patch("leaf.node.copying.source_scrub._is_sound", endless):
+        with patch("leaf.node.copying.source_scrub._is_intact", endless):
             await anext(messages)
             await anext(messages)
             await asyncio.to_thread(begun.wait)

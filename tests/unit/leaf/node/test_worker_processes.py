@@ -47,7 +47,7 @@ def test_a_background_process_is_killed_when_its_caller_is_cancelled(tmp_path: P
 
     async def cancel() -> None:
         workers = WorkerProcesses(1, tmp_path)
-        task = asyncio.create_task(workers.run_aside(endless, ThreadPoolExecutor(1)))
+        task = asyncio.create_task(workers.run_in_background(endless, ThreadPoolExecutor(1)))
         await until(begun.exists)
         task.cancel()
         await asyncio.wait([task])
@@ -62,4 +62,6 @@ def test_no_worker_imports_pandas(tmp_path: Path) -> None:
     workers = WorkerProcesses(1, tmp_path)
     with workers.merging() as compute, seal_pool(1) as sealing:
         assert compute(loaded) == sealing.submit(loaded).result() == {"leaf.segment.builder"}
-    assert asyncio.run(workers.run_aside(loaded, ThreadPoolExecutor(1))) == {"leaf.segment.builder"}
+    assert asyncio.run(workers.run_in_background(loaded, ThreadPoolExecutor(1))) == {
+        "leaf.segment.builder"
+    }

@@ -229,7 +229,7 @@ def damage(directory: Path) -> None:
 
 STEPS = {
     "the past is read": (replica_stores, "past_of"),
-    "the new one knows how far": (Completeness, "go_on_from"),
+    "the new one knows how far": (Completeness, "inherit_target"),
     "the old one is deleted": (replica_directory, "delete"),
     "the new one is in its place": (replica_directory, "install_successor"),
     "the new one is open": (Completeness, "open_in"),

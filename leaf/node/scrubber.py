@@ -25,12 +25,12 @@ from leaf.shard.shard import Shard
 
 SCRUB_WORK_S: Final = 0.001
 SCRUB_REST_S: Final = 0.02
-ASKED_PER_ROUND: Final = 8
+CHECKED_PER_ROUND: Final = 8
 """How many replicas per round are compared with their sources, to keep an idle leaf cheap."""
 
 
 @dataclass(slots=True)
-class Patrol:
+class Scrubber:
     """Scrubs a leaf's replicas and replaces those that need it. Runs on the event loop."""
 
     shards: Shards
@@ -66,7 +66,7 @@ class Patrol:
             self.copier.follow()  # Retries replicas whose directory was not accessible before.
             keys = list(filter(self.copier.has_sources, self.shards.owned()))
             turns = self._turns or keys
-            asked, self._turns = turns[:ASKED_PER_ROUND], turns[ASKED_PER_ROUND:]
+            asked, self._turns = turns[:CHECKED_PER_ROUND], turns[CHECKED_PER_ROUND:]
             replacements = [
                 self.copier.replace(key) if damaged else self._replace_if_behind(key)
                 for key in keys
