@@ -145,7 +145,7 @@ def number_of(key: bytes) -> int:
 
 
 def stream_key(stream: int) -> bytes:
-    """The key of a stream's record."""
+    """The store key of a stream's record, which holds the position in one partition."""
     return STREAM_PREFIX + _U32.pack(stream)
 
 
@@ -175,7 +175,7 @@ def settled_place(key: bytes) -> tuple[int, int]:
 
 
 def encode_stream(record: StreamRecord) -> bytes:
-    """The stored form of a stream's record."""
+    """Serializes a stream's record, which holds the position in one partition."""
     return orjson.dumps(
         {
             "source": record.source,
@@ -203,7 +203,7 @@ def decode_stream(data: bytes) -> StreamRecord:
 
 
 def encode_counters(counters: Counters) -> bytes:
-    """The stored form of the counters."""
+    """Serializes a shard's counters."""
     return _COUNTERS.pack(
         counters.block_next,
         counters.rows_born,
@@ -227,7 +227,7 @@ def decode_counters(data: bytes) -> Counters:
 
 
 def encode_manifest(manifest: Manifest) -> bytes:
-    """The stored form of the manifest."""
+    """Serializes a shard's segment manifest."""
     return orjson.dumps(asdict(manifest))
 
 

@@ -42,7 +42,7 @@ NONE: Final = 2
 
 
 def encode_page(values: pa.Array) -> bytes:
-    """The stored form of a page."""
+    """Encodes values as one page, with its frame."""
     return framed(encode_values(values))
 
 

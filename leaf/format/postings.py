@@ -89,7 +89,7 @@ def is_dense(count: int, rows_count: int) -> bool:
 
 
 def are_dense(offsets: NDArray[np.uint32], rows_count: int) -> NDArray[np.bool_]:
-    """For each term whether it is dense."""
+    """For each term, whether it has so many rows that it is also stored as a bitmap."""
     counts = offsets[1:].astype(np.int64) - offsets[:-1]
     dense: NDArray[np.bool_] = counts >= _dense_min(rows_count)
     return dense

@@ -84,7 +84,7 @@ class ColumnMeta:
 
     @property
     def values(self) -> int:
-        """Number of rows that have a value."""
+        """The number of non-null values in the column."""
         return sum(zone.rows - zone.nulls for zone in self.zones)
 
     @property

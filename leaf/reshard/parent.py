@@ -61,7 +61,7 @@ class Parent:
         return self.view.counters.rows_born - self.view.rows_stored
 
     def in_cut(self, row_ids: RowIds) -> Mask:
-        """True for the row ids before the child's positions."""
+        """True for the row ids that lie before the child's starting positions."""
         return before(row_ids, self.ends)
 
     def renumbered(self, row_ids: RowIds) -> RowIds:

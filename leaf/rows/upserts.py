@@ -144,7 +144,7 @@ class _Resolver:
         lasts[version.stream] = version
 
     def tombstones(self) -> TombstoneBlock:
-        """All tombstones so far."""
+        """The tombstones that the versions added so far have produced."""
         return TombstoneBlock.of_rows(self._found)
 
     def _place(

@@ -48,14 +48,14 @@ Pages = tuple[tuple[Zone, ...], tuple[Block, ...]]
 
 @dataclass(frozen=True, slots=True)
 class SealedSegment:
-    """All blocks of a segment."""
+    """A newly built segment: its row count and all its blocks."""
 
     rows: int
     blocks: tuple[Block, ...]
 
     @property
     def size_bytes(self) -> int:
-        """Bytes of all blocks."""
+        """The total size of the segment's blocks."""
         return sum(len(block.value) for block in self.blocks)
 
 

@@ -310,7 +310,7 @@ def _code_type(terms_count: int) -> type[np.integer]:
 
 
 def _rows_of(meta: ColumnMeta, page: int) -> slice:
-    """The rows of a page."""
+    """The slice of the column's rows that a page holds."""
     begin = page * meta.page_rows
     return slice(begin, begin + meta.rows_of_page(page))
 

@@ -334,7 +334,7 @@ class Shard:
             return self.view.positions
 
     def size_bytes(self) -> int:
-        """Bytes on disk."""
+        """The size of the shard's files on disk."""
         return self._replica.store.size_bytes()
 
     def close(self) -> None:

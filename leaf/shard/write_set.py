@@ -47,12 +47,12 @@ class PushWrite:
     quarantined: pa.Table
 
     def put(self, batch: Batch) -> None:
-        """Writes everything into a batch."""
+        """Adds the block of rows and all metadata of the push to a batch."""
         batch.put(keyspace.TAIL, keyspace.number_key(self.number), self.block.encode())
         self.put_without_rows(batch)
 
     def put_without_rows(self, batch: Batch) -> None:
-        """Writes everything but the block of rows."""
+        """Adds the metadata of the push to a batch, without the block of rows."""
         stream = self.block.stream
         batch.put(keyspace.META, keyspace.stream_key(stream), keyspace.encode_stream(self.record))
         batch.put(keyspace.META, keyspace.COUNTERS_KEY, keyspace.encode_counters(self.counters))

@@ -44,7 +44,7 @@ class ColumnNeeds:
 
     @property
     def row_ids(self) -> bool:
-        """True if row ids must be read."""
+        """True if any needed column is computed from row ids."""
         return self.source or self.partition or self.offset or self.ordinal or self.causes
 
     def schema(self) -> pa.Schema:
@@ -176,7 +176,7 @@ def row_ids_of(selected: SelectedRows) -> Rows:
 
 
 def parts_of(view: ShardView) -> tuple[MemtableChunk | Segment, ...]:
-    """All parts of a shard, segments first."""
+    """All parts of a shard: its segments, then the chunks of its live tail."""
     return (*view.segments, *view.tail)
 
 

@@ -78,7 +78,7 @@ class Floor:
 
     @classmethod
     def of(cls, view: ShardView) -> "Floor":
-        """The floor of a shard's own history."""
+        """Computes where a shard's own retained history starts."""
         ends = view.log_time.floor()
         offsets = view.streams.offsets_of(ends).tolist()
         positions = PositionVector(dict(zip(view.streams, offsets, strict=False)))
@@ -269,7 +269,7 @@ class RangeReader:
             yield self.report.sums[place], count, digest
 
     def _read_tombstones(self) -> None:
-        """Adds the tombstones of rows that are compared.
+        """Adds the tombstones of the compared rows to the report.
 
         Tombstones of other rows may have been removed from one replica and not from the other.
         """
