@@ -1,1 +1,1 @@
-"""The aggregator tier: SQL in, fragments to the leaves, partial results finished, Arrow out."""
+"""The aggregator tier: plans SQL, sends fragments to the leaves and combines their results."""

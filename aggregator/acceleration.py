@@ -1,8 +1,8 @@
-"""Accelerated views: tells leaves which partial aggregates to keep for them.
+"""Accelerated views: sends leaves the fragments whose partial aggregates they should store.
 
-The fragments of a view depend on the schemas of its collections, so they are planned here like
-those of a query. Leaves are told again after each change of the catalog, and from time to time in
-case a schema has changed or a leaf is new. Telling them twice changes nothing.
+A view's fragments depend on the schemas of its collections, so they are planned here like those of
+a query. They are sent again after each catalog change, and periodically in case a schema has
+changed or a leaf is new. Sending them twice has no effect.
 """
 
 import logging
@@ -35,14 +35,14 @@ SPARE_S_MAX: Final = 1.0
 
 @dataclass(frozen=True, slots=True)
 class Progress:
-    """Pairs of a sealed segment and a fragment of the view: those that are ready, and all."""
+    """How far leaves have accelerated a view, counted in (sealed segment, fragment) pairs."""
 
     segments_ready: int = 0
     segments_total: int = 0
 
 
 class Accelerator:
-    """Plans accelerated views and informs leaves. Its methods belong to one event loop."""
+    """Plans accelerated views and sends their fragments to leaves. Use from one event loop only."""
 
     def __init__(
         self, queries: Queries, directory: NodeDirectory, follower: CatalogFollower
@@ -52,7 +52,7 @@ class Accelerator:
         self._follower = follower
 
     async def run_forever(self) -> None:
-        """Keeps leaves informed until it is cancelled."""
+        """Periodically sends the fragments of all accelerated views to leaves, until cancelled."""
         while True:
             for view in list(self._follower.snapshot.definitions.values()):
                 if view.is_view and view.accelerate:
@@ -63,18 +63,18 @@ class Accelerator:
             await self._follower.wait_until(_newer_than(self._follower.snapshot), TELL_EVERY_S)
 
     async def check(self, view: Definition, left_s: float) -> None:
-        """Raises AlderError(UNSUPPORTED) if a view has no partial aggregates to keep."""
+        """Raises AlderError(UNSUPPORTED) if the view has no partial aggregates to store."""
         prepared = await self._prepared(view, left_s)
         if not any(_fragments(prepared).values()):
             raise AlderError(
                 Reason.UNSUPPORTED,
-                f"the view {view.name} can't be accelerated: only aggregates whose partial results "
-                "can be put together are kept, and no part of it is one over a single collection; "
-                "EXPLAIN tells the class of what it reads",
+                f"the view {view.name} can't be accelerated: it has no aggregates over a single "
+                "collection whose partial results can be combined; EXPLAIN shows the plan class "
+                "of each read",
             )
 
     async def keep(self, view: Definition, left_s: float) -> Progress:
-        """Lets leaves keep the partials of the newest version, and returns their progress."""
+        """Requests that leaves store the partials of the newest version. Returns their progress."""
         revision, number = self._follower.snapshot.revision, view.newest.number
         prepared = await self._prepared(view, left_s)
         calls = []
@@ -86,7 +86,8 @@ class Accelerator:
                 request.kept.add(
                     view=view.name, version=number, revision=revision, fragment=fragment
                 )
-            # Any replica may answer later, so all are told; those of one route are counted.
+            # Any replica may serve a later query, so all get the request. Progress is counted for
+            # only one replica of each shard.
             counted = routed.shards_by_leaf()
             whole = self._follower.collection(routed.name, routed.collection_id)
             others = {one.leaf for one in whole.fed_replicas()} - counted.keys()
@@ -109,7 +110,7 @@ class Accelerator:
     async def _tell(
         self, request: leaf_pb2.KeepPartialsRequest, leaf: str, left_s: float
     ) -> Progress:
-        """A leaf that is away is told the next time."""
+        """Sends the request and ignores failure: a leaf that is down gets it in the next round."""
         with suppress(AlderError):
             await self._ask(request, leaf, [], left_s)
         return Progress()
@@ -119,7 +120,8 @@ class Accelerator:
         request = query_pb2.ExecuteRequest()
         run = Run("accelerate", request, sql, time.monotonic() + left_s, rights=UNRESTRICTED)
         if view.newest.publisher is not None:
-            # Planning a PIVOT reads rows, and whoever may define a name can store any text.
+            # Use the publisher's privileges: planning a PIVOT reads rows, and a user with the
+            # define privilege can store any SQL text.
             publisher = self._follower.snapshot.access.rights_of(view.newest.publisher)
             grants = publisher.grants | {Grant(Right.QUERY, view.name)}
             run.rights = replace(publisher, grants=grants)
@@ -132,7 +134,7 @@ def _newer_than(seen: Snapshot) -> Callable[[Snapshot], bool]:
 
 
 def _fragments(prepared: Prepared) -> dict[str, list[leaf_pb2.Fragment]]:
-    """The fragments of a plan whose partials can be kept, by collection as named in the plan."""
+    """The plan's fragments whose partials can be stored, by the plan's collection name."""
     found: dict[str, list[leaf_pb2.Fragment]] = {}
     for read in prepared.plan.reads:
         kept = found.setdefault(read.collection, [])

@@ -1,4 +1,4 @@
-"""``alder verify``: passes calls about a shard on to a leaf that serves it."""
+"""Forwards the requests of ``alder verify`` to a leaf that serves the shard."""
 
 from collections.abc import Awaitable, Callable
 from typing import TypeVar
@@ -14,7 +14,7 @@ Request = proof_pb2.DigestRequest | proof_pb2.ProbeRequest | proof_pb2.CheckStor
 
 
 class Prover:
-    """Implements :class:`alder.contract.interfaces.ProofClient` for the shards of all leaves."""
+    """Serves verification requests for any shard by forwarding them to one of its replicas."""
 
     def __init__(self, queries: Queries, directory: NodeDirectory) -> None:
         self._queries = queries
@@ -23,23 +23,26 @@ class Prover:
     async def digest(
         self, request: proof_pb2.DigestRequest, timeout_s: float | None = None
     ) -> proof_pb2.DigestResponse:
-        """Digests of what a shard stores; see proof.proto."""
+        """Returns digests of the data that a shard stores; see proof.proto."""
         return await self._ask(request, lambda leaf: leaf.digest(request, timeout_s))
 
     async def probe(
         self, request: proof_pb2.ProbeRequest, timeout_s: float | None = None
     ) -> proof_pb2.ProbeResponse:
-        """Which rows of a shard meet conditions; see proof.proto."""
+        """Returns which rows of a shard meet the given conditions; see proof.proto."""
         return await self._ask(request, lambda leaf: leaf.probe(request, timeout_s))
 
     async def check_stored(
         self, request: proof_pb2.CheckStoredRequest, timeout_s: float | None = None
     ) -> proof_pb2.CheckStoredResponse:
-        """Reads all that a shard stores; see proof.proto."""
+        """Reads all stored data of a shard to detect damage; see proof.proto."""
         return await self._ask(request, lambda leaf: leaf.check_stored(request, timeout_s))
 
     async def _ask(self, request: Request, call: Callable[[ProofClient], Awaitable[T]]) -> T:
-        """Asks the next replica if one is away. Damage is a finding, so it is not passed over."""
+        """Calls a replica, or the next one if it is down.
+
+        Other errors, such as damage, are raised.
+        """
         *first, last = await self._leaves(request)
         for leaf in first:
             try:
@@ -50,7 +53,10 @@ class Prover:
         return await call(self._directory.prover(last))
 
     async def _leaves(self, request: Request) -> list[str]:
-        """Raises AlderError: UNKNOWN_COLLECTION, INVALID_ARGUMENT if there is no such replica."""
+        """The leaves to try, best first.
+
+        Raises AlderError: UNKNOWN_COLLECTION, or INVALID_ARGUMENT if there is no such replica.
+        """
         collection = await self._queries.collection(request.collection)
         scatter = self._queries.scatter
         for shard in collection.shards:
@@ -64,6 +70,6 @@ class Prover:
         where = f" on {request.leaf}" if request.leaf else ""
         raise AlderError(
             Reason.INVALID_ARGUMENT,
-            f"{request.collection} has no shard {request.shard}{where}, or is another one by now; "
-            "look at its shards again",
+            f"{request.collection} has no shard {request.shard}{where}, or the collection was "
+            "replaced; list its shards again",
         )

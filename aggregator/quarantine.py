@@ -1,7 +1,7 @@
-"""Lists, redrives and drops the quarantined records of a collection over all of its leaves.
+"""Lists, redrives and drops the quarantined records of a collection across all of its leaves.
 
-Each call handles one page, so that its size and time are limited; a client continues after the last
-record that it got. If a call fails, the pages before it are done.
+Each call handles one page, which limits its size and duration. A client continues after the last
+record that it received. If a call fails, the earlier pages stay processed.
 """
 
 from collections.abc import Iterable, Mapping, Sequence
@@ -37,7 +37,7 @@ class Quarantine:
     timeout_s: float
 
     async def page(self, request: quarantine_pb2.QuarantineRequest) -> list[Record]:
-        """The records of a page. Raises AlderError if no replica of a shard answers."""
+        """Returns one page of records. Raises AlderError if no replica of a shard responds."""
         return await self.queries.on_replicas(
             self.collection.name,
             self.timeout_s,
@@ -47,22 +47,23 @@ class Quarantine:
     async def redrive(
         self, request: quarantine_pb2.QuarantineRequest
     ) -> quarantine_pb2.RedriveResponse:
-        """Lets a tailer redrive the records of a page.
+        """Has a tailer read and decode one page of quarantined records again.
 
-        Raises AlderError: INVALID_ARGUMENT for dropped records, UNAVAILABLE without a tailer.
+        Raises AlderError: INVALID_ARGUMENT for dropped records, UNAVAILABLE if no tailer runs.
         """
         if request.dropped:
             raise AlderError(
-                Reason.INVALID_ARGUMENT, "a dropped record is never redriven; append it again"
+                Reason.INVALID_ARGUMENT, "dropped records can't be redriven; append them again"
             )
-        # Of all replicas, so that a redrive that broke off half way can be repeated.
+        # List all replicas, so that an interrupted redrive can be repeated.
         positions = list(map(_position, await self._page(self.collection, request)))
         if not positions:
             return quarantine_pb2.RedriveResponse()
         tailers = self.snapshot.live_nodes(catalog_pb2.NODE_ROLE_TAILER)
         if not tailers:
             raise AlderError(
-                Reason.UNAVAILABLE, "no tailer is running, and only a tailer reads records again"
+                Reason.UNAVAILABLE,
+                "records can't be redriven because no tailer is running; start one",
             )
         asked = quarantine_pb2.TailerRedriveRequest(
             collection=self.collection.name,
@@ -74,16 +75,16 @@ class Quarantine:
     async def drop(
         self, request: quarantine_pb2.QuarantineRequest
     ) -> quarantine_pb2.DropQuarantinedResponse:
-        """Drops the records of a page from all replicas.
+        """Drops one page of quarantined records from all replicas.
 
-        A drop is not in the log, so a replica that missed it would keep the records. Raises
-        AlderError(UNAVAILABLE) while one is away or being built.
+        A drop is not recorded in the log, so a replica that missed it would keep the records.
+        Therefore raises AlderError(UNAVAILABLE) while any replica is down or being built.
         """
         if request.dropped:
             return quarantine_pb2.DropQuarantinedResponse()
         by_leaf = self._fed()
         await self._check_ready(by_leaf, [])
-        # Of all replicas, so that a drop that broke off half way can be repeated.
+        # List all replicas, so that an interrupted drop can be repeated.
         positions = list(map(_position, await self._page(self.collection, request)))
         if not positions:
             return quarantine_pb2.DropQuarantinedResponse()
@@ -117,7 +118,7 @@ class Quarantine:
         return _in_order(record for answer in found for record in answer)[:count]
 
     def _fed(self) -> dict[str, list[int]]:
-        """The shards that each leaf keeps open."""
+        """The open shards of each leaf. Raises AlderError(UNAVAILABLE) if one is being built."""
         by_leaf: dict[str, list[int]] = {}
         for one in self.collection.fed_replicas():
             if one.state is ReplicaState.JOINING:
@@ -128,7 +129,10 @@ class Quarantine:
     async def _check_ready(
         self, by_leaf: Mapping[str, list[int]], records: Sequence[quarantine_pb2.RecordPosition]
     ) -> None:
-        """Raises unless all replicas answer, and have read these records, which are in order."""
+        """Raises AlderError(UNAVAILABLE) unless all replicas respond and have read these records.
+
+        ``records`` must be sorted.
+        """
         wanted = PositionVector({(one.source, one.partition): one.offset + 1 for one in records})
         wait_s = min(self.timeout_s / 4, READY_S_MAX)
 
@@ -149,7 +153,7 @@ class Quarantine:
                 if one.incomplete:
                     raise _not_now(leaf, f"shard {one.shard} {one.incomplete}")
             if not answer.reached:
-                raise _not_now(leaf, "it has not read them yet")
+                raise _not_now(leaf, "it has not read these records yet")
 
         await gather([ask(*one) for one in by_leaf.items()])
 
@@ -157,13 +161,13 @@ class Quarantine:
 def _not_now(leaf: str, why: str, command: str = "alder status") -> AlderError:
     return AlderError(
         Reason.UNAVAILABLE,
-        f"records are dropped from all replicas at once, and leaf {leaf} is not ready ({why}); "
-        f"see `{command}`, and try again later",
+        f"records must be dropped from all replicas together, but leaf {leaf} is not ready "
+        f"({why}); see `{command}`, and try again later",
     )
 
 
 def _in_order(records: Iterable[T]) -> list[T]:
-    """Each record once, though several replicas have it."""
+    """Sorts records by position and removes the duplicates that come from several replicas."""
     by_position = {(one.source, one.partition, one.offset): one for one in records}
     return [by_position[key] for key in sorted(by_position)]
 

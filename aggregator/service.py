@@ -1,4 +1,4 @@
-"""The aggregator: answers SQL with the help of the leaves."""
+"""The aggregator's service: runs SQL statements over the data on the leaves."""
 
 import asyncio
 import itertools
@@ -41,8 +41,11 @@ from alder.v1 import common_pb2, quarantine_pb2, query_pb2
 
 __all__ = ["Aggregator", "AggregatorSettings"]
 LEAVES_SHARE: Final = 0.95
-"""How much of a query's time may pass while it waits for leaves. gRPC rounds a client's timeout up
-by a few percent on the way, so a later error that names the leaf would find the client gone."""
+"""The fraction of a query's timeout that it may spend waiting for leaves.
+
+gRPC rounds a client's timeout up by a few percent in transit. Without this margin, the client would
+give up before it receives the error that names the slow leaf.
+"""
 _QUERY_ID: Final = re.compile(r"[A-Za-z0-9_-]{0,64}")
 
 
@@ -63,10 +66,10 @@ class Aggregator:
         wall_clock_us: Callable[[], int] = lambda: time.time_ns() // 1000,
         new_query_id: Callable[[], str] | None = None,
     ) -> None:
-        """``spill``: a directory for data that does not fit into memory; emptied at the start.
+        """``spill``: a directory for data that does not fit into memory; emptied at startup.
 
-        ``siblings``: the aggregators in the other query processes of the same server.
-        ``cluster``: who places replicas; without it their number can't be changed here.
+        ``siblings``: the aggregators in the other query processes of the same server. ``cluster``:
+        the service that places replicas; without it, SET REPLICAS is refused.
         """
         self._follower = follower
         self._directory = directory
@@ -88,7 +91,7 @@ class Aggregator:
         self._background: list[asyncio.Task[None]] = []
 
     async def start(self) -> None:
-        """Warms up the engines, so that the first query is not slower than later ones."""
+        """Warms up the engines so that the first query is not slow, and starts background tasks."""
         await self._queries.start()
         self._background = [
             asyncio.create_task(self._accelerator.run_forever(), name="aggregator-acceleration"),
@@ -104,7 +107,7 @@ class Aggregator:
         await self._queries.close()
 
     def revision_in_use(self) -> int:
-        """The oldest revision of the catalog by which a query may still ask leaves."""
+        """The oldest catalog revision that a running query may still use to call leaves."""
         asking = (one for one in self._running.all() if one.progress.stage is not Stage.SENDING)
         revisions = (one.progress.revision for one in asking)
         return min(revisions, default=self._follower.snapshot.revision)
@@ -112,7 +115,7 @@ class Aggregator:
     async def execute(
         self, request: query_pb2.ExecuteRequest, timeout_s: float | None = None
     ) -> AsyncGenerator[query_pb2.ExecuteResponse, None]:
-        """Runs a SELECT, command or saved query; gives pieces of an Arrow stream, then a trailer.
+        """Runs a SELECT, command or saved query. Yields pieces of an Arrow stream, then a trailer.
 
         Each Arrow field has its SQL type under the metadata key ``alder.type``. JSON and VARIANT
         are sent as JSON text, HUGEINT as decimal128(38, 0).
@@ -157,7 +160,7 @@ class Aggregator:
     async def describe_statement(
         self, request: query_pb2.DescribeStatementRequest, timeout_s: float | None = None
     ) -> query_pb2.DescribeStatementResponse:
-        """The columns and the types of parameters of a statement. Nothing is run or changed."""
+        """Returns a statement's result columns and parameter types, without running it."""
         check_size(request.sql)
         limit_s = self._limit(timeout_s)
         asked = query_pb2.ExecuteRequest(sql=request.sql, parameters=request.parameters)
@@ -173,7 +176,7 @@ class Aggregator:
     async def describe_collection(
         self, request: query_pb2.DescribeCollectionRequest, timeout_s: float | None = None
     ) -> query_pb2.DescribeCollectionResponse:
-        """A collection, with its fields as SQL sees them if the caller may query it."""
+        """Returns a collection's settings, and its SQL columns if the caller may query it."""
         caller = IDENTITY.get()
         rights.require_any(caller, TableName.decode(request.name).name, self._follower.snapshot)
         found = await status.described(self._queries, request.name, self._limit(timeout_s))
@@ -184,7 +187,7 @@ class Aggregator:
     async def list_quarantine(
         self, request: quarantine_pb2.QuarantineRequest, timeout_s: float | None = None
     ) -> AsyncIterator[common_pb2.QuarantinedRecord]:
-        """A page of the records that could not be decoded, by source, partition and offset."""
+        """Yields one page of the records that could not be decoded, sorted by position."""
         quarantine = await self._quarantine(request, timeout_s)
         for record in await quarantine.page(request):
             yield record
@@ -192,19 +195,19 @@ class Aggregator:
     async def redrive_quarantine(
         self, request: quarantine_pb2.QuarantineRequest, timeout_s: float | None = None
     ) -> quarantine_pb2.RedriveResponse:
-        """Applies a page of records again, which may be decodable by now."""
+        """Decodes one page of quarantined records again, and applies those that now succeed."""
         return await (await self._quarantine(request, timeout_s)).redrive(request)
 
     async def drop_quarantined(
         self, request: quarantine_pb2.QuarantineRequest, timeout_s: float | None = None
     ) -> quarantine_pb2.DropQuarantinedResponse:
-        """Drops a page of records."""
+        """Drops one page of quarantined records."""
         return await (await self._quarantine(request, timeout_s)).drop(request)
 
     async def status(
         self, request: query_pb2.StatusRequest, timeout_s: float | None = None
     ) -> query_pb2.StatusResponse:
-        """The catalog, and the reports of all nodes that answer."""
+        """Returns the catalog and the reports of all nodes that respond."""
         limit_s = min(self._limit(timeout_s), 5.0)
         snapshot, now_us = self._follower.snapshot, self._wall_clock_us()
         return await status.status(
@@ -214,14 +217,14 @@ class Aggregator:
     async def list_queries(
         self, request: query_pb2.ListQueriesRequest, timeout_s: float | None = None
     ) -> query_pb2.ListQueriesResponse:
-        """The queries that run here."""
+        """Lists the queries that are running on this server, or only in this process."""
         listed = self._running.of_process if request.this_process else self._running.of_server
         return query_pb2.ListQueriesResponse(queries=await listed(request.query_id))
 
     async def cancel_query(
         self, request: query_pb2.CancelQueryRequest, timeout_s: float | None = None
     ) -> query_pb2.CancelQueryResponse:
-        """Ends a query. Raises AlderError(INVALID_ARGUMENT) if none of that id runs here."""
+        """Cancels a query. Raises AlderError(INVALID_ARGUMENT) if it is not running here."""
         if request.this_process:
             self._running.cancel(request.query_id)
         else:
@@ -243,12 +246,13 @@ class Aggregator:
         given = request.query_id
         if not _QUERY_ID.fullmatch(given):
             raise AlderError(
-                Reason.INVALID_ARGUMENT, "a query_id has up to 64 letters, digits, '-' and '_'"
+                Reason.INVALID_ARGUMENT,
+                "invalid query_id; use at most 64 letters, digits, '-' and '_'",
             )
         return given if given and given not in self._running else self._new_query_id()
 
     def _command(self, request: query_pb2.ExecuteRequest) -> Command | None:
-        """None for a SELECT. Raises AlderError: SYNTAX, FORBIDDEN."""
+        """The request's command; None for a SELECT. Raises AlderError: SYNTAX, FORBIDDEN."""
         if request.HasField("saved_query"):
             return execute_request(request)
         command = None if self._queries.knows(request.sql) else command_of(request.sql)
@@ -257,14 +261,17 @@ class Aggregator:
         return command
 
     def _needs_no_place(self, sql: str, command: Command | None) -> bool:
-        """True for what costs so little that it runs without admission."""
+        """True if the statement is so cheap that it bypasses admission control."""
         return self._queries.is_cached(sql) if command is None else command.always_runs
 
     def _limit(self, timeout_s: float | None) -> float:
         return self._settings.timeout_s_default if timeout_s is None else timeout_s
 
     async def _answer_at(self, place: Place | None, run: Run, command: Command | None) -> Answer:
-        """Waits for the place to run at, then answers. Sending the answer needs no place."""
+        """Waits for an admission slot, then runs the statement.
+
+        The slot is freed before sending.
+        """
         if place is None:
             return await self._answer(run, command)
         asked_s = time.monotonic()
@@ -280,7 +287,8 @@ class Aggregator:
             return answer
 
         with place:
-            # Other commands may change something, so they can't be tried and run again.
+            # Other commands may have side effects, so they must not be started on trial and then
+            # run again.
             if not isinstance(command, Execute | None):
                 await place.turn()
             return await place.run(attempt)
@@ -294,7 +302,7 @@ class Aggregator:
 def _too_late() -> AlderError:
     return AlderError(
         Reason.DEADLINE,
-        "the deadline passed before the answer was complete; ask with a longer timeout",
+        "the deadline passed before the result was complete; try again with a longer timeout",
     )
 
 
@@ -307,13 +315,17 @@ def _observe(run: Run, asked_s: float, begun_s: float) -> None:
 
 
 def _query_ids() -> Callable[[], str]:
-    """Makes ids that no other aggregator makes: 64 random bits, then a counter."""
+    """Returns a generator of globally unique query ids: 64 random bits, then a counter."""
     begin, numbers = uuid.uuid4().hex[:16], itertools.count()
     return lambda: f"{begin}{next(numbers):016x}"
 
 
 def _trailer(run: Run, answer: Answer) -> query_pb2.ExecuteTrailer:
-    """What was read is not told to one who borrows rights: it counts hidden rows."""
+    """Builds the trailer of a result.
+
+    Scan statistics count hidden rows, so they are left out if the query used a publisher's
+    privileges.
+    """
     return query_pb2.ExecuteTrailer(
         query_id=run.query_id,
         collections=() if run.lent_by else answer.reads,

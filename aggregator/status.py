@@ -1,4 +1,4 @@
-"""Answers about the fields of a collection and the state of the cluster."""
+"""Builds the responses that describe a collection's fields and the state of the cluster."""
 
 import asyncio
 import time
@@ -50,7 +50,7 @@ async def described(
 
 @dataclass(frozen=True, slots=True)
 class _Asking:
-    """Asks nodes to describe themselves; None stands for one that does not answer in time."""
+    """Requests status reports from nodes. The report is None if a node does not respond in time."""
 
     snapshot: Snapshot
     directory: NodeDirectory
@@ -74,7 +74,10 @@ class _Asking:
     async def controller(
         self, cluster: ClusterClient | None
     ) -> cluster_pb2.DescribeClusterResponse:
-        """Empty without an answer: the problem of each log then names the controller."""
+        """The controller's report, or an empty one if it does not respond.
+
+        In that case each collection's log problem already reports that the controller is down.
+        """
         request = cluster_pb2.DescribeClusterRequest(
             only_problems=True, with_machine=self.with_machines
         )
@@ -84,7 +87,10 @@ class _Asking:
         return answer or cluster_pb2.DescribeClusterResponse()
 
     def _has_machine(self, node_id: str) -> bool:
-        """A node without an address is in the controller's process."""
+        """True if the node should report its machine.
+
+        A node without an address runs in the controller's process, which reports for it.
+        """
         node = self.snapshot.nodes.get(node_id)
         return self.with_machines and bool(node and node.address)
 
@@ -110,9 +116,9 @@ async def status(
     now_us: int,
     timeout_s: float,
 ) -> query_pb2.StatusResponse:
-    """The state of the cluster; lists nodes that don't answer in time.
+    """Collects the state of the cluster, and lists the nodes that don't respond in time.
 
-    ``now_us``: the current time, from which the age of waiting records is computed.
+    ``now_us``: the current time, used to compute the age of records that are not applied yet.
     """
     leaf_ids = [node.node_id for node in snapshot.live_nodes(catalog_pb2.NODE_ROLE_LEAF)]
     owners = {leaf for one in snapshot.collections.values() for leaf in one.shards_by_leaf()}
@@ -139,7 +145,7 @@ async def status(
     lags = []
     for collection, end in zip(collections, ends, strict=True):
         lags += _lags(collection, by_leaf, working, end, now_us)
-    # A copy that is being built has the log of the collection that serves.
+    # A rebuild shares the log of the collection that it will replace.
     of_logs = {
         one.log_topic: end.problem
         for one, end in zip(collections, ends, strict=True)
@@ -162,7 +168,7 @@ async def status(
 
 
 def _unfed(tailers: list[tailer_pb2.DescribeTailerResponse]) -> list[common_pb2.Problem]:
-    """For each collection, one of the replicas that take no rows while others do."""
+    """One problem for each collection in which a replica accepts no rows while others do."""
     reports = (one for tailer in tailers for one in tailer.partitions if one.replica_error)
     return [
         problem_of(name, "a replica", AlderError(Reason.UNAVAILABLE, why))
@@ -171,7 +177,7 @@ def _unfed(tailers: list[tailer_pb2.DescribeTailerResponse]) -> list[common_pb2.
 
 
 def _machines(own: common_pb2.Machine | None, answers: list[Described]) -> list[common_pb2.Machine]:
-    """One for each node. Of a server with query processes, that of the applying one."""
+    """One machine report per node. For a server with query processes, the writer process's."""
     told = [own, *(answer.machine for answer in answers)]
     return list({one.node: one for one in told if one and one.time_us}.values())
 
@@ -179,7 +185,7 @@ def _machines(own: common_pb2.Machine | None, answers: list[Described]) -> list[
 async def log_ends(
     log: LogClient, collection: Collection, timeout_s: float
 ) -> dict[PartitionKey, int]:
-    """The next offset of each log partition; empty if the log does not answer."""
+    """The end offset of each log partition; empty if the log does not respond."""
     bounds = (await _offsets(log, collection, timeout_s)).partitions
     return {(LOG_SOURCE, entry.partition): entry.end_offset for entry in bounds}
 
@@ -187,16 +193,16 @@ async def log_ends(
 async def _offsets(
     log: LogClient, collection: Collection, timeout_s: float
 ) -> log_pb2.OffsetsResponse:
-    """What the log answers; if it does not, an answer that has only the problem."""
+    """The offsets of a collection's log. On failure, the response contains only the problem."""
     topic = collection.log_topic
     try:
         async with asyncio.timeout(timeout_s):
             return await log.offsets(log_pb2.OffsetsRequest(topic=topic), timeout_s=timeout_s)
     except TimeoutError:
-        failure = AlderError(Reason.DEADLINE, "the controller did not answer in time")
+        failure = AlderError(Reason.DEADLINE, "the controller did not respond in time")
     except AlderError as error:
         if error.reason is Reason.UNKNOWN_COLLECTION:
-            return log_pb2.OffsetsResponse()  # It is being dropped.
+            return log_pb2.OffsetsResponse()  # The collection is being dropped.
         failure = error
     return log_pb2.OffsetsResponse(problem=problem_of(topic, LOG_PART, failure))
 
@@ -208,7 +214,7 @@ def _lags(
     log_ends: log_pb2.OffsetsResponse,
     now_us: int,
 ) -> list[query_pb2.SourceLag]:
-    # Any serving replica may answer the next query, so the slowest counts.
+    # Any serving replica may get the next query, so the slowest one counts.
     serving = collection.shards_by_leaf()
     vectors = [
         PositionVector.from_proto(shard.positions)
@@ -236,8 +242,9 @@ def _lags(
         report = reports.get((source, partition), tailer_pb2.PartitionProgress())
         position, end = at[source, partition], ends.get((source, partition), -1)
         lag_us = lag_of(position, report, now_us)
-        # The end of the log was read just now, while reports of tailers may be older. Shards may
-        # have been asked a moment later, so only the log can tell that it is really behind them.
+        # The log's end was read just now, while tailer reports may be older. Shards may have
+        # responded a moment later and so be ahead of that end. Assume a rollback only if the log
+        # itself reports a problem.
         if source == LOG_SOURCE and 0 <= end <= position:
             went_back = end < position and log_ends.HasField("problem")
             end, lag_us = (-1, None) if went_back else (end, 0)

@@ -1,1 +1,1 @@
-"""Statements that are no SELECT: each is a module with its syntax and what it does."""
+"""Commands, which are the statements other than SELECT. Each module parses and runs some."""

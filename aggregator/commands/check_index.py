@@ -21,7 +21,7 @@ _VERDICTS: Final = {
 
 @dataclass(frozen=True, slots=True)
 class CheckIndex:
-    """Checks the indexes of a collection; each run looks for other values."""
+    """Checks the indexes of a collection. Each run probes different values."""
 
     always_runs: ClassVar[bool] = False
     result: ClassVar[Columns] = [
@@ -31,7 +31,7 @@ class CheckIndex:
     name: str
 
     async def run(self, run: Run, server: Server) -> Answer:
-        """One row per shard and access path."""
+        """Returns one row per shard and access path."""
         queries = server.queries
         seed = zlib.crc32(run.query_id.encode())
         found = await queries.on_replicas(
@@ -54,7 +54,7 @@ class CheckIndex:
 
 
 def parse(sql: str, first: Sequence[Token]) -> CheckIndex | None:
-    """The command in a text; None if it is something else."""
+    """Parses CHECK INDEX; returns None for other statements."""
     match [token.word for token in first]:
         case ["CHECK", "INDEX", *_]:
             reader = reader_after(sql, "CHECK INDEX", "CHECK INDEX NAME")

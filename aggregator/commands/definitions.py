@@ -1,7 +1,7 @@
-"""What views and saved queries share: the beginning of CREATE, changes of the catalog, and DROP.
+"""Code shared by views and saved queries: parsing CREATE, updating the catalog, and DROP.
 
-A command that changes the catalog returns once this aggregator has the new version of the catalog,
-so whoever asked for the change sees it in the next statement.
+A command that changes the catalog returns only when this aggregator has the new catalog revision,
+so the client sees the change in its next statement.
 """
 
 from collections.abc import Mapping, Sequence
@@ -26,7 +26,7 @@ _KINDS: Final[Mapping[str, catalog_pb2.DefinitionKind]] = {
 
 @dataclass(frozen=True, slots=True)
 class Creation:
-    """``CREATE [OR REPLACE] VIEW|QUERY [IF NOT EXISTS] NAME``: what is to be created."""
+    """The start of a CREATE statement: ``CREATE [OR REPLACE] VIEW|QUERY [IF NOT EXISTS] NAME``."""
 
     kind: catalog_pb2.DefinitionKind
     name: str
@@ -37,7 +37,10 @@ class Creation:
     def parse(
         cls, sql: str, first: Sequence[Token], what: str, form: str
     ) -> "tuple[Creation, TokenReader] | None":
-        """The creation of a ``what``, and the words after its name; None for other statements."""
+        """Parses the start of a CREATE for ``what``, which is VIEW or QUERY.
+
+        Returns it with a reader positioned after the name, or None for other statements.
+        """
         begin = [token.word for token in first]
         if begin[:2] != ["CREATE", what] and begin[:4] != ["CREATE", "OR", "REPLACE", what]:
             return None
@@ -48,7 +51,7 @@ class Creation:
         return cls(_KINDS[what], reader.name(), or_replace, if_not_exists), reader
 
     async def define(self, run: Run, server: Server, version: Version) -> Answer:
-        """Stores a version of the definition. One row: name and version. Raises AlderError."""
+        """Stores a new version, and returns one row with its name and number. Raises AlderError."""
         request = catalog_pb2.DefineRequest(
             name=self.name,
             kind=self.kind,
@@ -63,7 +66,7 @@ class Creation:
 
 @dataclass(frozen=True, slots=True)
 class Drop:
-    """``DROP VIEW|QUERY [IF EXISTS] NAME``: drops all versions, unless another view reads it."""
+    """``DROP VIEW|QUERY [IF EXISTS] NAME``: drops all versions. Fails if a view reads it."""
 
     always_runs: ClassVar[bool] = True
     result: ClassVar[Columns] = [("name", "VARCHAR")]
@@ -72,7 +75,7 @@ class Drop:
     if_exists: bool
 
     async def run(self, run: Run, server: Server) -> Answer:
-        """One row: the name."""
+        """Returns one row with the dropped name."""
         request = catalog_pb2.UndefineRequest(
             name=self.name, kind=_KINDS[self.what], if_exists=self.if_exists
         )
@@ -82,7 +85,7 @@ class Drop:
 
 
 def parse(sql: str, first: Sequence[Token]) -> Command | None:
-    """The DROP in a text; None for other statements."""
+    """Parses DROP VIEW and DROP QUERY; returns None for other statements."""
     match [token.word for token in first]:
         case ["DROP", "VIEW" | "QUERY" as what, *_]:
             reader = reader_after(sql, f"DROP {what}", f"DROP {what} [IF EXISTS] NAME")
@@ -94,21 +97,23 @@ def parse(sql: str, first: Sequence[Token]) -> Command | None:
 
 
 def select_text(reader: TokenReader) -> str:
-    """The SELECT after AS, the last part of a CREATE. Raises AlderError for several statements."""
+    """Consumes ``AS`` and returns the SELECT after it. Raises AlderError if there are several."""
     reader.expect("AS")
     found = statements(reader.rest())
     if len(found) != 1:
         raise AlderError(
-            Reason.UNSUPPORTED, f"a definition is one SELECT, not {len(found)} statements"
+            Reason.UNSUPPORTED,
+            f"a view or saved query must be one SELECT, not {len(found)} statements",
         )
     return found[0]
 
 
 async def wait_for_revision(server: Server, run: Run, revision: int) -> None:
-    """Waits until this aggregator has that version of the catalog. Raises AlderError(DEADLINE)."""
+    """Waits until this aggregator has that catalog revision. Raises AlderError(DEADLINE)."""
     left_s = server.queries.left_s(run)
     if not await server.follower.wait_until(lambda known: known.revision >= revision, left_s):
         raise AlderError(
             Reason.DEADLINE,
-            "the change was made, but is not seen by this server yet; ask again in a moment",
+            "the change was stored, but this server has not received it yet; wait a moment "
+            "before you use it",
         )

@@ -1,4 +1,7 @@
-"""``SHOW TABLES`` and ``DESCRIBE NAME``: the collections, and the columns of one or of a view."""
+"""``SHOW TABLES`` lists the collections.
+
+``DESCRIBE NAME`` lists a collection's or view's columns.
+"""
 
 from collections.abc import Sequence
 from dataclasses import dataclass
@@ -25,7 +28,7 @@ class ShowTables:
     ]  # fmt: skip
 
     async def run(self, run: Run, server: Server) -> Answer:
-        """One row per collection; a path that is not set is NULL."""
+        """Returns one row per collection. A path that is not configured is NULL."""
         rows = [
             (
                 one.name,
@@ -52,7 +55,7 @@ class Describe:
     name: str
 
     async def run(self, run: Run, server: Server) -> Answer:
-        """One row per column; of a collection, those of the documents come first."""
+        """Returns one row per column. For a collection, the system columns come last."""
         if await server.queries.views([self.name]):
             run.sql = f"SELECT * FROM {quote(self.name)}"
             schema = await server.queries.columns(run)
@@ -66,7 +69,7 @@ class Describe:
 
 
 def parse(sql: str, first: Sequence[Token]) -> Command | None:
-    """The command in a text; None if it is none of this module, such as DESCRIBE of a SELECT."""
+    """Parses SHOW TABLES and DESCRIBE NAME; returns None otherwise, also for DESCRIBE SELECT."""
     match [token.word for token in first]:
         case ["SHOW", "TABLES" | "COLLECTIONS" as what, *_]:
             reader_after(sql, f"SHOW {what}").end()

@@ -1,9 +1,9 @@
-"""``DIFF (query) BETWEEN POSITION 'a' AND 'b'``: how an answer changed between two positions.
+"""``DIFF (query) BETWEEN POSITION 'a' AND 'b'``: how a result changed between two positions.
 
-Rows that only the answer at ``a`` has are `removed`, rows that only the one at ``b`` has are
-`added`. A row that one answer has n times more often than the other is given n times. Each comes
-with the log records that caused the change. :mod:`aggregator.planning.diff_plan` makes the queries;
-the engine compares their results here.
+Rows that are only in the result at ``a`` are `removed`; rows that are only in the result at ``b``
+are `added`. If one result has n more copies of a row than the other, the row is returned n times.
+Each row lists the log records that caused the change. :mod:`aggregator.planning.diff_plan` builds
+the queries, and this module compares their results in DuckDB.
 """
 
 import dataclasses
@@ -42,7 +42,7 @@ _UNKNOWN: Final = "NULL::VARCHAR[]"
 
 @dataclass(frozen=True, slots=True)
 class Diff:
-    """Compares the answers of a query at two cuts, which are texts of positions."""
+    """Compares a query's results at two cuts, which are given as position strings."""
 
     always_runs: ClassVar[bool] = False
     result: ClassVar[Columns] = [("_change", "VARCHAR"), ("_offsets", "VARCHAR[]")]
@@ -51,7 +51,7 @@ class Diff:
     later: str
 
     async def run(self, run: Run, server: Server) -> Answer:
-        """The columns of the query, then ``_change`` and ``_offsets``."""
+        """Returns the changed rows: the query's columns, then ``_change`` and ``_offsets``."""
         query = dataclasses.replace(run, sql=self.sql)
         node = await server.queries.literal_tree(query)
         if query.lent_by:
@@ -87,7 +87,7 @@ class Diff:
 
 
 def parse(sql: str, first: Sequence[Token]) -> Diff | None:
-    """The command in a text; None if it is something else."""
+    """Parses DIFF; returns None for other statements."""
     if [token.word or token.text for token in first[:2]] != ["DIFF", "("]:
         return None
     reader = reader_after(sql, "DIFF", _FORM)
@@ -102,12 +102,12 @@ def parse(sql: str, first: Sequence[Token]) -> Diff | None:
 
 
 def _positions(text: str) -> str:
-    """Positions, sorted and without blanks. Raises AlderError(INVALID_ARGUMENT)."""
+    """Normalizes a position string: sorted, without spaces. Raises AlderError(INVALID_ARGUMENT)."""
     return vectors_text(vectors_of_text(text))
 
 
 async def _names(node: tree.Node, run: Run, server: Server) -> Names | None:
-    """The names of columns if a query reads one collection and nothing else; None otherwise."""
+    """The fields of the collection if the query reads exactly one table; None otherwise."""
     if not reads_one_table(node):
         return None
     name = node["from_table"]["table_name"]
@@ -116,7 +116,7 @@ async def _names(node: tree.Node, run: Run, server: Server) -> Names | None:
 
 @dataclass(slots=True)
 class _QueryRunner:
-    """Runs the queries of one command, and adds up what they read and their times."""
+    """Runs the queries of one DIFF, and sums their scan statistics and times."""
 
     run: Run
     server: Server
@@ -124,7 +124,7 @@ class _QueryRunner:
     references: list[query_pb2.ReferenceRead] = field(default_factory=list)
 
     async def rows(self, node: tree.Node) -> pa.Table:
-        """The result of a query."""
+        """Runs the query in this syntax tree and returns its result."""
         sql = await self.server.queries.with_parser(lambda parser: parser.to_sql(node))
         request = query_pb2.ExecuteRequest()
         copy_switches(self.run.request, request)
@@ -148,7 +148,7 @@ class _QueryRunner:
         earlier: pa.Table,
         causes: pa.Table | None = None,
     ) -> Answer:
-        """Runs one of the comparing statements below; columns are named as those of ``later``."""
+        """Runs SQL from :func:`_rows` or :func:`_groups`. Columns are named as in ``later``."""
         keys = 0 if causes is None else causes.num_columns - 1
         inputs = [
             _input("later", later, columns, keys),
@@ -166,7 +166,7 @@ class _QueryRunner:
 
 
 def _input(name: str, table: pa.Table, columns: int, keys: int) -> Input:
-    """An input whose columns are called c0, c1, ..., then k0, k1, ... (group keys), then causes."""
+    """An engine input with columns renamed to c0, c1, ..., k0, k1, ... (group keys), causes."""
     names = [*(f"c{n}" for n in range(columns)), *(f"k{n}" for n in range(keys)), "causes"]
     names = names[: table.num_columns]
     types = [(entry.metadata or {}).get(SQL_TYPE_KEY, b"").decode() for entry in table.schema]
@@ -178,7 +178,7 @@ def _listed(letter: str, count: int) -> list[str]:
 
 
 def _rows(columns: int, offsets: str) -> str:
-    """SQL that compares rows; ``offsets`` is the expression for the causes of each."""
+    """SQL that compares two results row by row. ``offsets`` computes the causes of each row."""
     names = ", ".join(_listed("c", columns))
     counted = (
         f"SELECT {names}, sum(sign) AS more, {_CHANGE} AS change, {offsets} AS offsets "
@@ -188,9 +188,9 @@ def _rows(columns: int, offsets: str) -> str:
 
 
 def _groups(columns: int, keys: int, independent: bool) -> str:
-    """SQL that compares groups, with the causes of all their rows.
+    """SQL that compares two grouped results, and lists the causes from all rows of each group.
 
-    ``independent``: groups without a changed row are left out, since none depends on another.
+    ``independent``: no group depends on another, so groups without a changed row are left out.
     """
     names, by = ", ".join(_listed("c", columns)), _listed("k", keys)
     all_names = ", ".join([*by, names])
@@ -207,7 +207,7 @@ def _groups(columns: int, keys: int, independent: bool) -> str:
 
 
 def _repeated(counted: str, names: str, order: str) -> str:
-    """SQL that gives each row as often as the counts differ."""
+    """SQL that repeats each changed row by the difference between its counts in the two results."""
     return (
         f"SELECT {names}, change, offsets FROM ({counted}) AS found, "
         f"LATERAL range(abs(more)::BIGINT) AS times ORDER BY {order}"

@@ -1,7 +1,7 @@
-"""Describes a statement without running it: the types of its parameters, and its columns.
+"""Describes a statement without running it: its parameter types and its result columns.
 
-Parameters become literals when a statement is planned, so an example of its type stands in for each
-one that has no value yet.
+Planning turns parameters into literals. So each parameter without a value is replaced by an example
+value of its type.
 """
 
 from collections.abc import Mapping
@@ -28,10 +28,10 @@ from alder.v1 import query_pb2
 from alder.v1.query_pb2 import Parameter
 
 PROBES_MAX: Final = 64
-"""Different expressions whose type is looked up for one statement; each has to be planned."""
+"""The most expressions per statement whose type is looked up. Each one has to be planned."""
 _NULL: Final = Parameter(null_value=True)
 _TEXT: Final = Parameter(string_value="day")
-"""It also does as a part of a date, a format, a pattern and a text query."""
+"""An example string that is also valid as a date part, a format, a pattern and a text query."""
 _EXAMPLES: Final = {
     "": _TEXT,
     "VARCHAR": _TEXT,
@@ -44,20 +44,23 @@ _EXAMPLES: Final = {
     POLYGON: Parameter(string_value="POLYGON((0 0, 1 0, 1 1, 0 0))"),
 }
 _WIDER: Final = {"INTEGER": "BIGINT", "DECIMAL": "DOUBLE", "JSON": "", NULL_TYPE: ""}
-"""What may stand beside a value of a type. Text can be compared with values of mixed types."""
+"""Maps an expression's type to the type of a parameter that is used with it.
+
+An empty type means unknown. Such a parameter is sent as text, which compares with mixed types.
+"""
 _MISFITS: Final = frozenset(
     {
         Reason.WRONG_TYPE, Reason.INVALID_ARGUMENT, Reason.OUT_OF_RANGE, Reason.LIMIT,
         Reason.UNSUPPORTED, Reason.UNKNOWN_COLUMN, Reason.UNKNOWN_COLLECTION, Reason.SYNTAX,
     }
 )  # fmt: skip
-"""Errors that an example may have caused, or taking an expression out of its statement."""
+"""Errors that may be caused by an example value, or by planning an expression on its own."""
 
 
 async def described(
     run: Run, command: Command | None, server: Server
 ) -> query_pb2.DescribeStatementResponse:
-    """Raises the AlderError that planning the statement would raise."""
+    """Describes a SELECT or command. Raises the AlderError that planning it would raise."""
     run, queries = replace(run), server.queries
     types: Mapping[str, str] = {}
     fields: list[pa.Field] = []
@@ -93,7 +96,7 @@ class _Select:
         self._probed: dict[str, str] = {}
 
     async def described(self) -> tuple[dict[str, str], list[pa.Field]]:
-        """The types of the parameters by name, and the columns."""
+        """Returns the parameter types by name, and the result columns."""
         statement = (await self._queries.statement(self._run.sql)).statement
         given = parameters.only(self._run.request.parameters, statement.parameters)
         self._given = {one.name: one for one in given}
@@ -115,7 +118,7 @@ class _Select:
         return wider if element == found else f"{wider or 'VARCHAR'}[]"
 
     async def _probe(self, query: tree.Node) -> str:
-        """The type of the column of a query; "" if it can't stand alone."""
+        """The type of a query's only column; "" if the query can't be planned on its own."""
         if len(self._probed) >= PROBES_MAX:
             return ""
         sql = await self._queries.with_parser(partial(Parser.to_sql, query=query))

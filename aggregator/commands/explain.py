@@ -1,4 +1,4 @@
-"""``EXPLAIN SELECT ...`` shows the plan; ``EXPLAIN ANALYZE`` runs it and shows what it took."""
+"""``EXPLAIN SELECT ...`` shows the plan. ``EXPLAIN ANALYZE`` also runs it and shows its costs."""
 
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
@@ -20,7 +20,7 @@ LOG_ENDS_TIMEOUT_S: Final = 1.0
 
 @dataclass(frozen=True, slots=True)
 class Explain:
-    """Explains a SELECT or an EXECUTE; ``analyze``: runs it, too."""
+    """Explains a SELECT or an EXECUTE. With ``analyze``, it also runs the query."""
 
     always_runs: ClassVar[bool] = False
     result: ClassVar[Columns] = [("plan", "VARCHAR")]
@@ -28,7 +28,7 @@ class Explain:
     analyze: bool
 
     async def run(self, run: Run, server: Server) -> Answer:
-        """One row per line of the report."""
+        """Returns one row per line of the report."""
         run.sql = self.sql
         saved = parse_execute(self.sql, list(islice(tokens(self.sql), TOKENS_MAX)))
         if saved is not None:
@@ -48,7 +48,7 @@ class Explain:
 
 
 def parse(sql: str, first: Sequence[Token]) -> Explain | None:
-    """The command in a text; None if it is something else."""
+    """Parses EXPLAIN; returns None for other statements."""
     match [token.word for token in first]:
         case ["EXPLAIN", "ANALYZE" | "ANALYSE", *_]:
             return Explain(blanked(sql, first[1].end), True)
@@ -58,7 +58,10 @@ def parse(sql: str, first: Sequence[Token]) -> Explain | None:
 
 
 def _check_nothing_hidden(run: Run) -> None:
-    """A plan shows the conditions and columns of views, and counts the rows that they hide."""
+    """Refuses EXPLAIN if the query uses a publisher's privileges.
+
+    A plan shows the conditions and columns of views, and counts the rows that they hide.
+    """
     if run.lent_by:
         raise not_lent("EXPLAIN", run.lent_by)
 
@@ -68,7 +71,7 @@ def _answer(lines: Sequence[str]) -> Answer:
 
 
 async def _log_ends(server: Server, answered: Answered) -> explain_report.Ends:
-    """Where the logs of the collections end now, to tell how far the answer is behind."""
+    """The current end offsets of the collections' logs, for reporting the result's lag."""
     return {
         key: await status.log_ends(server.log, collection, LOG_ENDS_TIMEOUT_S)
         for key, collection in answered.prepared.at.by_id().items()

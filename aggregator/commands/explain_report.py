@@ -1,7 +1,7 @@
-"""The report of EXPLAIN: a plan as a tree of lines; with ANALYZE also what leaves and shards did.
+"""Formats the report of EXPLAIN: the plan as a tree, with ANALYZE also per-shard statistics.
 
-The report uses the names of the user. Names that the planner made up are replaced in the syntax
-tree, not in the text, so that literals which look like them stay as they are.
+The report shows the user's names. Names that the planner generated are replaced in the syntax tree
+rather than in the SQL text, so that literals which look like such names are not changed.
 """
 
 import re
@@ -28,16 +28,16 @@ from alder.errors import AlderError
 from alder.v1 import leaf_pb2
 
 Ends = Mapping[int, Mapping[PartitionKey, int]]
-"""The next offset of the log by collection id and partition, where it is known."""
+"""The log's end offsets by collection id and partition, where they are known."""
 
 PLAN_CLASSES: Final[Mapping[PlanClass, str]] = {
     PlanClass.PARTIALS: "leaves send partial aggregates of one collection, which combine here",
     PlanClass.ROWS: "leaves filter, order and limit the rows of one collection",
-    PlanClass.GATHER: "leaves send what each read asks for; the statement runs here",
+    PlanClass.GATHER: "leaves send the data for each read; the statement runs here",
 }
 READ_CLASSES: Final[Mapping[PlanClass, str]] = {
     PlanClass.PARTIALS: "partial aggregates, a row per group",
-    PlanClass.ROWS: "rows, the best ones where there is a limit",
+    PlanClass.ROWS: "rows, only the top-N if there is a limit",
     PlanClass.GATHER: "filtered rows with the needed columns",
 }
 TEXT_CHARACTERS_MAX: Final = 4_000
@@ -63,19 +63,19 @@ _TABLE_NAMES: Final = {"__groups": "grouped", "__row": "one"}
 
 @dataclass(slots=True)
 class Branch:
-    """A line, and the lines below it."""
+    """A node of the report's tree: one line of text and its child nodes."""
 
     text: str
     inside: "list[Branch]" = field(default_factory=list)
 
     def add(self, text: str) -> "Branch":
-        """Adds a line below this one."""
+        """Adds a child line and returns its node."""
         branch = Branch(text)
         self.inside.append(branch)
         return branch
 
     def lines(self) -> list[str]:
-        """The tree as printable lines."""
+        """Draws the tree as printable lines."""
         found = [_one_line(self.text)]
         for branch in self.inside:
             last = branch is self.inside[-1]
@@ -86,7 +86,7 @@ class Branch:
 
 
 def planned(prepared: Prepared, parser: Parser) -> list[str]:
-    """The report of a plan."""
+    """The EXPLAIN report of a plan that has not run."""
     root = _root(prepared.plan)
     names = _Names(prepared.plan, parser)
     _add_joins(root, prepared.plan, names)
@@ -97,7 +97,7 @@ def planned(prepared: Prepared, parser: Parser) -> list[str]:
 
 
 def analyzed(run: Run, answered: Answered, ends: Ends, parser: Parser) -> list[str]:
-    """The report of a plan that was run."""
+    """The EXPLAIN ANALYZE report of a plan that has run."""
     prepared = answered.prepared
     root = _root(prepared.plan)
     total_us = run.plan_us + run.scatter_us + run.finish_us
@@ -118,7 +118,7 @@ def analyzed(run: Run, answered: Answered, ends: Ends, parser: Parser) -> list[s
         for line in answer.notes:
             branch.add(line)
         if answer.input_bytes:
-            branch.add(f"went along: {_count(answer.input_bytes, 'byte')}")
+            branch.add(f"sent to the leaves: {_count(answer.input_bytes, 'byte')}")
         _add_missing(branch, collection, prepared.at.missing.get(key, {}))
         _add_leaves(branch, answer)
     root.add(f"finish: {names.finish_sql()}")
@@ -130,10 +130,10 @@ def _root(plan: Plan) -> Branch:
 
 
 def _add_joins(root: Branch, plan: Plan, names: "_Names") -> None:
-    """The join strategies that are possible; which one is used depends on counts of rows."""
+    """Lists the possible join strategies. Row counts at run time decide which one is used."""
     if not plan.reductions and not plan.broadcasts and not plan.colocated:
         return
-    joins = root.add("joins: as counts of rows tell when it runs")
+    joins = root.add("joins: chosen by row counts at run time")
     reads = {read.table: read for read in plan.reads}
     for one in plan.reductions:
         target, source = names.label(reads[one.target]), names.label(reads[one.source])
@@ -161,11 +161,11 @@ def _add_read(root: Branch, read: Read, collection: Collection, names: "_Names")
     branch.add(f"class {read.read_class.label}: {READ_CLASSES[read.read_class]}")
     if read.whole_key and leaves > 1:
         path = collection.key_path or collection.shard_by_path
-        branch.add(f"groups: sharded by {path}, so those with one are on one leaf each")
+        branch.add(f"groups: sharded by {path}, so each group with a non-null key is on one leaf")
     elif read.search is not None and leaves > 1:
-        branch.add(f"groups: the first {read.search.rows} of each leaf, then those missing")
+        branch.add(f"groups: the top {read.search.rows} of each leaf, then the missing candidates")
     elif read.distinct_column:
-        branch.add("groups: distinct values, of sealed segments only where they changed")
+        branch.add("groups: distinct values; those of sealed segments are sent only if changed")
     columns = [f"{column.path} {column.sql_type}" for column in read.fragment.columns]
     branch.add(f"columns: {', '.join(columns) or 'none'}")
     sql, conditions = names.fragment(read, collection.name)
@@ -187,13 +187,13 @@ def _add_cut(
     beyond = sum(max(offset - at[key], 0) for key, offset in ends.items())
     behind = f"{beyond} behind the log's end" if ends else "the log's end is not known"
     branch.add(f"cut: {at if at.offsets else 'nothing yet'}")
-    branch.add(f"lag: {ahead} records behind the shard that is furthest, {behind}")
+    branch.add(f"lag: {ahead} records behind the most advanced shard, {behind}")
 
 
 def _add_missing(branch: Branch, collection: Collection, missing: Mapping[int, Missing]) -> None:
     if missing:
         inside = branch.add(
-            f"not in the answer: {_count(len(missing), 'shard')}; it stands for "
+            f"not in the result: {_count(len(missing), 'shard')}; it covers "
             f"{100 * share_of(collection):.1f} % of {collection.name}"
         )
         for number, one in sorted(missing.items()):
@@ -223,15 +223,15 @@ def _leaf_line(entry: LeafAnswer) -> str:
         else entry.leaf
     )
     return (
-        f"leaf {leaf}: {_ms(entry.elapsed_us)} there, {_ms(entry.waited_us)} until its "
-        f"answer was here; {sent} {_count(entry.rows, 'row')}, {_count(entry.size_bytes, 'byte')}"
+        f"leaf {leaf}: {_ms(entry.elapsed_us)} on the leaf, {_ms(entry.waited_us)} round trip; "
+        f"{sent} {_count(entry.rows, 'row')}, {_count(entry.size_bytes, 'byte')}"
     )
 
 
 def shard_line(scan: leaf_pb2.ShardScan) -> str:
-    """The line about one shard's work for a fragment."""
+    """The report line that describes one shard's work for a fragment."""
     by = ", ".join(scan.access_paths)
-    candidates = f"{scan.rows_candidate} candidates by {by}" if by else "no index narrowed"
+    candidates = f"{scan.rows_candidate} candidates by {by}" if by else "no index used"
     line = (
         f"shard {scan.shard}: {_count(scan.rows_total, 'row')} in the cut, {candidates}, "
         f"{scan.rows_scanned} read; {scan.segments_pruned} of "
@@ -256,7 +256,7 @@ def _term(term: leaf_pb2.Term) -> str:
 
 
 class _Names:
-    """Prints the SQL of a plan with the names of the user."""
+    """Prints the SQL of a plan with the user's names in place of generated ones."""
 
     def __init__(self, plan: Plan, parser: Parser) -> None:
         self._plan = plan
@@ -269,15 +269,15 @@ class _Names:
         }
 
     def label(self, read: Read) -> str:
-        """The name of a read in the report."""
+        """The name under which the report shows a read."""
         return self._labels[read.table]
 
     def fragment(self, read: Read, collection: str) -> tuple[str, list[str]]:
-        """The SQL of a fragment, and its conditions."""
+        """Returns the SQL of a read's fragment, and the conditions of its WHERE."""
         return self._printed(read.fragment.sql, {pushdown.ROWS: collection})
 
     def finish_sql(self) -> str:
-        """The SQL that runs over the gathered tables."""
+        """The SQL that the aggregator runs over the tables that leaves return."""
         return self._printed(self._plan.sql, {})[0]
 
     def _printed(self, sql: str, more: Mapping[str, str]) -> tuple[str, list[str]]:
@@ -289,7 +289,7 @@ class _Names:
             texts = [self._parser.expression_text(entry) for entry in conditions]
             return self._parser.to_sql(renamed), texts
         except (AlderError, RecursionError, duckdb.Error):
-            # A statement that is too large to be parsed again is shown with the names of the plan.
+            # If a statement is too large to parse again, show it with the generated names.
             return sql, []
 
     def _node(self, node: tree.Node, tables: Mapping[str, str]) -> tree.Node:
@@ -330,7 +330,7 @@ def _labels(plan: Plan) -> dict[str, str]:
 
 
 def _aliases(node: tree.Node, labels: Mapping[str, str]) -> dict[str, str]:
-    """The aliases of the gathered tables, also of those inside a subquery made for USING."""
+    """Maps the aliases of gathered tables to labels, also in the subqueries generated for USING."""
     found: dict[str, str] = {}
     for part in tree.walk(node):
         source = part
@@ -343,14 +343,14 @@ def _aliases(node: tree.Node, labels: Mapping[str, str]) -> dict[str, str]:
 
 
 def _innermost(query: tree.Node) -> tree.Node:
-    """The SELECT that reads a table, inside of subqueries."""
+    """Descends through subqueries in FROM to the SELECT that reads a table."""
     while query.get("from_table", {}).get("type") == "SUBQUERY":
         query = query["from_table"]["subquery"]["node"]
     return query
 
 
 def _plain(name: str) -> str:
-    """A readable name for a key or state of the plan; other names stay."""
+    """A readable name for a generated column, such as a group key. Other names are unchanged."""
     made_up = _MADE_UP.match(name)
     return f"{_KINDS[made_up[1]]}{made_up[2]}" if made_up else name
 

@@ -1,4 +1,4 @@
-"""The interface of commands: statements that are no SELECT."""
+"""The interface of commands, which are the statements other than SELECT."""
 
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
@@ -18,7 +18,7 @@ from alder.sql.tokens import Token
 from alder.v1 import query_pb2
 
 Columns = Sequence[tuple[str, str]]
-"""Names and SQL types."""
+"""The name and SQL type of each result column."""
 _ARROW_TYPES: Final = {
     "VARCHAR": pa.string(),
     "VARCHAR[]": pa.list_(pa.string()),
@@ -44,7 +44,7 @@ class Server:
 
 @dataclass(frozen=True, slots=True)
 class Answer:
-    """The result of a command; the fields after ``rows`` are of the query that it ran, if any."""
+    """The result of a command. The fields after ``rows`` describe the query that it ran, if any."""
 
     rows: pa.Table
     plan_class: str = ""
@@ -53,7 +53,7 @@ class Answer:
 
     @classmethod
     def of_rows(cls, columns: Columns, rows: Iterable[Sequence[object]]) -> "Answer":
-        """Rows under columns given by name and SQL type."""
+        """Builds a result from Python rows and the names and SQL types of its columns."""
         fields = [
             pa.field(name, _ARROW_TYPES[sql_type], metadata={SQL_TYPE_KEY: sql_type.encode()})
             for name, sql_type in columns
@@ -67,31 +67,32 @@ class Answer:
 
     @classmethod
     def of_query(cls, answered: Answered) -> "Answer":
-        """The result of a query."""
+        """Wraps the result and scan statistics of a query."""
         plan_class = answered.prepared.plan.plan_class
         return cls(answered.result, plan_class, answered.reads(), answered.references())
 
 
 class Command(Protocol):
-    """A statement that is no SELECT.
+    """A statement other than SELECT.
 
-    ``always_runs``: it runs no query, so it needs no admission, however busy the server is.
+    ``always_runs``: the command runs no query, so it bypasses admission control even on a busy
+    server.
     """
 
     always_runs: ClassVar[bool]
 
     @property
     def result(self) -> Columns:
-        """The columns that it gives, after those of its query if it gives the rows of one."""
+        """The command's own result columns. They follow the columns of its query, if it has one."""
         ...
 
     async def run(self, run: Run, server: Server) -> Answer:
-        """Executes it; adds the times of the queries that it runs to ``run``. Raises AlderError."""
+        """Executes the command, and adds the times of its queries to ``run``. Raises AlderError."""
         ...
 
 
 Parse = Callable[[str, Sequence[Token]], Command | None]
-"""Reads a command from a text and its first tokens; None if the text is something else.
+"""Parses a command from its SQL text and first tokens; returns None for other statements.
 
-Raises AlderError(SYNTAX) for a command with an error in it.
+Raises AlderError(SYNTAX) if the statement is this command but is malformed.
 """

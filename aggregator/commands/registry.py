@@ -1,4 +1,4 @@
-"""Finds the command in a text. Other texts go to the engine's parser, which accepts only SELECT."""
+"""Recognises commands. All other statements go to DuckDB's parser and must be a SELECT."""
 
 from collections.abc import Sequence
 from itertools import islice
@@ -33,6 +33,6 @@ _PARSERS: Final[Sequence[Parse]] = (
 
 
 def command_of(sql: str) -> Command | None:
-    """The command in a text; None if there is none. Raises AlderError(SYNTAX) for a wrong one."""
+    """Parses a command; None if the text is not one. Raises AlderError(SYNTAX) if malformed."""
     first = list(islice(tokens(sql), TOKENS_MAX))
     return next(filter(None, (parse(sql, first) for parse in _PARSERS)), None)

@@ -1,4 +1,4 @@
-"""``ALTER COLLECTION NAME SET REPLICAS N``: how many replicas each shard is to have."""
+"""``ALTER COLLECTION NAME SET REPLICAS N``: sets the number of replicas per shard."""
 
 import re
 from collections.abc import Sequence
@@ -19,7 +19,7 @@ _COUNT: Final = re.compile(r"[1-9][0-9]{0,8}")
 
 @dataclass(frozen=True, slots=True)
 class SetReplicas:
-    """Sets the number. The controller adds or drops replicas in the background."""
+    """Sets the replica count. The controller then adds or drops replicas in the background."""
 
     always_runs: ClassVar[bool] = True
     result: ClassVar[Columns] = [("name", "VARCHAR"), ("replicas", "INTEGER")]
@@ -27,10 +27,11 @@ class SetReplicas:
     replicas: int
 
     async def run(self, run: Run, server: Server) -> Answer:
-        """One row: the name and the number."""
+        """Returns one row with the collection's name and its new replica count."""
         if server.cluster is None:
             raise AlderError(
-                Reason.UNSUPPORTED, "this server keeps one replica of each shard; start a cluster"
+                Reason.UNSUPPORTED,
+                "a standalone server has only one replica of each shard; start a cluster for more",
             )
         name = (await server.queries.collection(self.name)).name
         request = cluster_pb2.SetReplicasRequest(collection=name, replicas=self.replicas)
@@ -40,7 +41,7 @@ class SetReplicas:
 
 
 def parse(sql: str, first: Sequence[Token]) -> SetReplicas | None:
-    """The command in a text; None if it is something else."""
+    """Parses ALTER COLLECTION; returns None for other statements."""
     if [token.word for token in first[:2]] != ["ALTER", "COLLECTION"]:
         return None
     reader = reader_after(sql, "ALTER COLLECTION", _FORM)
@@ -49,6 +50,8 @@ def parse(sql: str, first: Sequence[Token]) -> SetReplicas | None:
     reader.accept("=")
     count = reader.take().text
     if not _COUNT.fullmatch(count):
-        raise AlderError(Reason.SYNTAX, f"write {_FORM}, where N is a number such as 1, 2 or 3")
+        raise AlderError(
+            Reason.SYNTAX, f"invalid replica count; write {_FORM}, where N is a positive integer"
+        )
     reader.end()
     return SetReplicas(name, int(count))

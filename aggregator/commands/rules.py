@@ -1,4 +1,4 @@
-"""The rights that each command needs. A SELECT inside of one is checked like any other."""
+"""The privileges that each command needs. A SELECT inside a command is checked like any query."""
 
 from aggregator.commands.check_index import CheckIndex
 from aggregator.commands.definitions import Drop
@@ -19,7 +19,7 @@ from alder.rpc.caller import note_names
 
 
 def check_rights(command: Command, caller: Identity, snapshot: Snapshot) -> None:
-    """Raises AlderError(FORBIDDEN). A command without a rule is refused to all."""
+    """Raises AlderError(FORBIDDEN) if the caller lacks a privilege or the command has no rule."""
     for right, written in _needs(command):
         name = TableName.decode(written).name
         note_names([rights.resolved(name, snapshot)])
@@ -29,11 +29,11 @@ def check_rights(command: Command, caller: Identity, snapshot: Snapshot) -> None
 def _needs(command: Command) -> list[tuple[Right, str]]:
     match command:
         case ShowTables() | ShowViews() | ShowCreateView() | ShowSavedQueries():
-            return []  # They leave out what the caller may not see.
+            return []  # These list only what the caller may see.
         case ShowQueries() | Cancel():
-            return []  # Only operators find the queries of others.
+            return []  # Only operators see the queries of other users.
         case Explain() | Diff() | Execute():
-            return []  # They are checked as the query that they run.
+            return []  # The query that these run is checked instead.
         case Describe(name=name):
             return [(Right.QUERY, name)]
         case CreateView(creation=creation) | CreateQuery(creation=creation):
@@ -43,7 +43,10 @@ def _needs(command: Command) -> list[tuple[Right, str]]:
         case SetReplicas(name=name):
             return [(Right.OPERATE, name)]
         case CheckIndex(name=name):
-            return [(Right.OPERATE, name), (Right.QUERY, name)]  # Findings name values.
+            return [(Right.OPERATE, name), (Right.QUERY, name)]  # Findings show values.
         case ShowQuarantined() | Release():
             return [(Right.OPERATE, ALL)]
-    raise AlderError(Reason.FORBIDDEN, f"there is no rule for {type(command).__name__}")
+    raise AlderError(
+        Reason.FORBIDDEN,
+        f"the command {type(command).__name__} is refused because it has no privilege rule",
+    )

@@ -1,4 +1,4 @@
-"""Commands about running queries and refused statements.
+"""Commands that manage running queries and quarantined statements.
 
 ``SHOW QUERIES``, ``CANCEL 'ID'``, ``SHOW QUARANTINED STATEMENTS``, ``RELEASE 'ID'``.
 """
@@ -17,13 +17,13 @@ from alder.sql.tokens import Token
 
 @dataclass(frozen=True, slots=True)
 class ShowQueries:
-    """Lists the queries that run on this server, the oldest first, itself included."""
+    """Lists the queries running on this server, oldest first, including this one."""
 
     always_runs: ClassVar[bool] = True
 
     @property
     def result(self) -> Columns:
-        """A server with authentication also tells the user."""
+        """The result columns. ``user`` is included only if authentication is on."""
         return [
             ("query_id", "VARCHAR"), ("stage", "VARCHAR"), ("started", "TIMESTAMP"),
             ("client", "VARCHAR"), ("rows_gathered", "BIGINT"), ("bytes_gathered", "BIGINT"),
@@ -31,7 +31,7 @@ class ShowQueries:
         ]  # fmt: skip
 
     async def run(self, run: Run, server: Server) -> Answer:
-        """One row per query."""
+        """Returns one row per running query."""
         rows = [
             (
                 one.query_id,
@@ -50,21 +50,21 @@ class ShowQueries:
 
 @dataclass(frozen=True, slots=True)
 class Cancel:
-    """Ends a query that runs on this server, and the work of leaves for it."""
+    """Cancels a query that is running on this server, including its work on the leaves."""
 
     always_runs: ClassVar[bool] = True
     result: ClassVar[Columns] = [("cancelled", "VARCHAR")]
     query_id: str
 
     async def run(self, run: Run, server: Server) -> Answer:
-        """One row: the id of the query."""
+        """Returns one row with the id of the cancelled query."""
         await server.running.cancel_on_server(self.query_id)
         return Answer.of_rows(self.result, [(self.query_id,)])
 
 
 @dataclass(frozen=True, slots=True)
 class ShowQuarantined:
-    """Lists the statements that are refused because leaves died while they ran them."""
+    """Lists the statements that are refused because leaves crashed while running them."""
 
     always_runs: ClassVar[bool] = True
     result: ClassVar[Columns] = [
@@ -73,7 +73,10 @@ class ShowQuarantined:
     ]  # fmt: skip
 
     async def run(self, run: Run, server: Server) -> Answer:
-        """One row per statement; with ``seconds_left`` 0 the next query like it runs as a trial."""
+        """Returns one row per statement.
+
+        At ``seconds_left`` 0, its next run is allowed as a trial.
+        """
         now_s = time.monotonic()
         rows = [
             (
@@ -89,20 +92,23 @@ class ShowQuarantined:
 
 @dataclass(frozen=True, slots=True)
 class Release:
-    """Lets a refused statement run again; ``statement`` is its id in the list and the refusal."""
+    """Allows a quarantined statement to run again.
+
+    ``statement`` is the id that SHOW QUARANTINED STATEMENTS and the error message show.
+    """
 
     always_runs: ClassVar[bool] = True
     result: ClassVar[Columns] = [("released", "VARCHAR")]
     statement: str
 
     async def run(self, run: Run, server: Server) -> Answer:
-        """One row: the id of the statement."""
+        """Returns one row with the id of the released statement."""
         server.queries.poison_statements.release(self.statement)
         return Answer.of_rows(self.result, [(self.statement,)])
 
 
 def parse(sql: str, first: Sequence[Token]) -> Command | None:
-    """The command in a text; None if it is none of this module."""
+    """Parses the commands of this module; returns None for other statements."""
     match [token.word for token in first]:
         case ["SHOW", "QUERIES", *_]:
             reader_after(sql, "SHOW QUERIES").end()

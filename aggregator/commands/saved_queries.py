@@ -1,7 +1,7 @@
-"""Commands about saved queries: CREATE QUERY, EXECUTE and SHOW SAVED QUERIES.
+"""Commands for saved queries: CREATE QUERY, EXECUTE and SHOW SAVED QUERIES.
 
-Values of a call are read by the engine's parser and become parameters of the request. So no text of
-a call ever becomes part of a statement.
+DuckDB's parser reads the arguments of EXECUTE, and they become parameters of the request. So an
+argument is never inserted into a statement as SQL text.
 """
 
 from collections.abc import Sequence
@@ -25,7 +25,7 @@ from alder.sql.tokens import Token
 from alder.v1 import query_pb2
 
 CATALOG_WAIT_S: Final = 0.3
-"""How long a query that is not known is waited for: another server may just have saved it."""
+"""How long to wait for an unknown saved query, which another server may just have created."""
 _CREATE_FORM: Final = (
     "CREATE [OR REPLACE] QUERY [IF NOT EXISTS] NAME [(PARAMETER [:= LITERAL], ...)] AS SELECT ..."
 )
@@ -36,9 +36,10 @@ _NO_ARGUMENTS: Final = "SELECT called()"
 
 @dataclass(frozen=True, slots=True)
 class CreateQuery:
-    """Defines a version of a saved query; ``parameters`` is the text between its brackets.
+    """Creates a version of a saved query. ``parameters`` is the SQL text of its parameter list.
 
-    To check the SELECT, it is planned with the defaults, and NULL for parameters without one.
+    The SELECT is checked by planning it with the defaults, and NULL for parameters without a
+    default.
     """
 
     always_runs: ClassVar[bool] = False
@@ -48,7 +49,7 @@ class CreateQuery:
     sql: str
 
     async def run(self, run: Run, server: Server) -> Answer:
-        """One row: name and version."""
+        """Returns one row with the name and the new version number."""
         parameters = await server.queries.with_parser(self._parameters)
         statement = await server.queries.statement(self.sql)
         self._check_parameters([one.name for one in parameters], statement.statement.parameters)
@@ -70,8 +71,8 @@ class CreateQuery:
         unknown = sorted(used - set(names))
         unused = sorted(set(names) - used)
         if twice or unknown or unused:
-            wrong = [f"{name} is named twice" for name in twice]
-            wrong += [f"${name} is no parameter of {self.creation.name}" for name in unknown]
+            wrong = [f"the parameter {name} is declared twice" for name in twice]
+            wrong += [f"${name} is not a parameter of {self.creation.name}" for name in unknown]
             wrong += [f"the SELECT does not use ${name}" for name in unused]
             raise AlderError(Reason.INVALID_ARGUMENT, "; ".join(wrong))
 
@@ -85,17 +86,17 @@ class CreateQuery:
                 raise
             raise AlderError(
                 error.reason,
-                f"{error.message} (checked with NULL for {', '.join(without)}; a default would be "
-                "used instead)",
+                f"{error.message} (checked with NULL for {', '.join(without)}; declare a default "
+                "to check with that instead)",
             ) from error
 
 
 @dataclass(frozen=True, slots=True)
 class Execute:
-    """Runs a saved query; ``version`` None is the newest.
+    """Runs a saved query. If ``version`` is None, it runs the newest version.
 
-    Its values are ``arguments``, the text between the brackets of a call, or ``parameters`` of a
-    request. Values without a name are in the order of the query's parameters.
+    The values come from ``arguments``, the SQL text between the parentheses of EXECUTE, or from the
+    ``parameters`` of a request. Unnamed values are assigned to the query's parameters in order.
     """
 
     always_runs: ClassVar[bool] = False
@@ -106,13 +107,13 @@ class Execute:
     parameters: tuple[query_pb2.Parameter, ...] = ()
 
     async def run(self, run: Run, server: Server) -> Answer:
-        """The rows of the saved query."""
+        """Runs the saved query and returns its rows."""
         await self.prepare(run, server)
         return Answer.of_query(await server.queries.answer(run))
 
     async def prepare(self, run: Run, server: Server) -> None:
-        """Puts the saved query's statement and values into ``run``. Raises AlderError."""
-        run.rights = IDENTITY.get()  # An earlier trial may have borrowed others.
+        """Puts the saved query's SQL and parameter values into ``run``. Raises AlderError."""
+        run.rights = IDENTITY.get()  # An earlier attempt may have set the publisher's.
         query = await _find(self.name, run, server)
         version = query.version(self.version)
         if version is None:
@@ -147,7 +148,7 @@ class ShowSavedQueries:
     ]  # fmt: skip
 
     async def run(self, run: Run, server: Server) -> Answer:
-        """One row per saved query."""
+        """Returns one row per saved query."""
         rows = [
             (
                 one.name,
@@ -162,7 +163,7 @@ class ShowSavedQueries:
 
 
 def parse(sql: str, first: Sequence[Token]) -> Command | None:
-    """The command in a text; None if it is none of this module."""
+    """Parses the commands of this module; returns None for other statements."""
     if [token.word for token in first[:3]] == ["SHOW", "SAVED", "QUERIES"]:
         reader_after(sql, "SHOW SAVED QUERIES").end()
         return ShowSavedQueries()
@@ -174,7 +175,7 @@ def parse(sql: str, first: Sequence[Token]) -> Command | None:
 
 
 def parse_execute(sql: str, first: Sequence[Token]) -> Execute | None:
-    """The EXECUTE in a text; None for other statements."""
+    """Parses EXECUTE; returns None for other statements."""
     if not first or first[0].word != "EXECUTE":
         return None
     reader = reader_after(sql, "EXECUTE", _EXECUTE_FORM)
@@ -185,10 +186,11 @@ def parse_execute(sql: str, first: Sequence[Token]) -> Execute | None:
 
 
 def execute_request(request: query_pb2.ExecuteRequest) -> Execute:
-    """The saved query that a request names. Raises AlderError if it has a statement as well."""
+    """The command for a request that names a saved query. Raises AlderError if it has SQL too."""
     if request.sql:
         raise AlderError(
-            Reason.INVALID_ARGUMENT, "a request has a statement or names a saved query, not both"
+            Reason.INVALID_ARGUMENT,
+            "a request must not have both SQL text and the name of a saved query",
         )
     wanted = request.saved_query
     return Execute(wanted.name, wanted.version or None, parameters=tuple(request.parameters))
@@ -201,7 +203,7 @@ def example_request(parser: Parser, version: Version) -> query_pb2.ExecuteReques
 
 
 async def _find(name: str, run: Run, server: Server) -> Definition:
-    """The saved query of a name in any case. Raises AlderError: FORBIDDEN, UNKNOWN_COLLECTION."""
+    """Looks up a saved query, ignoring case. Raises AlderError: FORBIDDEN, UNKNOWN_COLLECTION."""
     note_names([rights.resolved(name, server.follower.snapshot)])
     rights.require(run.rights, Right.QUERY, name, server.follower.snapshot)
     await server.follower.wait_until(lambda known: _lookup(name, known) is not None, CATALOG_WAIT_S)
@@ -231,17 +233,19 @@ def _parameter_name(parser: Parser, expression: tree.Node) -> str:
     parts = expression.get("column_names", [])
     if len(parts) != 1:
         text = parser.expression_text(expression)[:60]
-        raise AlderError(Reason.SYNTAX, f"{text!r} names no parameter; write {_CREATE_FORM}")
+        raise AlderError(Reason.SYNTAX, f"{text!r} is not a parameter name; write {_CREATE_FORM}")
     return str(parts[0])
 
 
 def _arguments(parser: Parser, text: str) -> list[tuple[str, tree.Node]]:
-    """The arguments in the text between the brackets of a call: names ("" for none), expressions.
+    """Parses an argument list into (name, expression) pairs. An unnamed argument has name "".
 
-    Raises AlderError(SYNTAX) for anything but arguments.
+    Raises AlderError(SYNTAX) if the text is anything other than an argument list.
     """
     wrong = AlderError(
-        Reason.SYNTAX, f"({text[:60]}) can't be read; write values between commas, or NAME := VALUE"
+        Reason.SYNTAX,
+        f"({text[:60]}) is not a valid argument list; separate values with commas, or write "
+        "NAME := VALUE",
     )
     try:
         node = parser.parse(f"SELECT called({text})").node
@@ -258,9 +262,9 @@ def _arguments(parser: Parser, text: str) -> list[tuple[str, tree.Node]]:
 
 
 def _value(parser: Parser, literal: tree.Node, name: str = "") -> query_pb2.Parameter:
-    """The value of a literal. Raises AlderError(SYNTAX) for any other expression.
+    """Converts a literal to a parameter. Raises AlderError(SYNTAX) for any other expression.
 
-    Literals are numbers, texts in quotes, TRUE, FALSE, NULL, DATE '...' and TIMESTAMP '...'.
+    Literals are numbers, strings in quotes, TRUE, FALSE, NULL, DATE '...' and TIMESTAMP '...'.
     """
     found = query_pb2.Parameter(name=name)
     match tree.literal(literal):
@@ -277,9 +281,9 @@ def _value(parser: Parser, literal: tree.Node, name: str = "") -> query_pb2.Para
             if moment_us is None:
                 raise AlderError(
                     Reason.SYNTAX,
-                    f"{parser.expression_text(literal)[:60]!r} is no literal; write a number, "
-                    "'text', TRUE, FALSE, NULL, DATE '2026-01-31' or "
-                    "TIMESTAMP '2026-01-31 12:00:00'",
+                    f"{parser.expression_text(literal)[:60]!r} is not a literal; write a number, "
+                    "'text', TRUE, FALSE, NULL, DATE '2026-01-31' or TIMESTAMP '2026-01-31 "
+                    "12:00:00'",
                 )
             if literal["type_expr"]["type_name"] == "DATE":
                 found.date_value = moment_us // _DAY_US
@@ -289,16 +293,17 @@ def _value(parser: Parser, literal: tree.Node, name: str = "") -> query_pb2.Para
 
 
 def _default(parser: Parser, sql: str, name: str) -> query_pb2.Parameter:
-    """The value of a parameter's default. Raises AlderError(SYNTAX) if it is no literal."""
+    """Converts a parameter's default to its value. Raises AlderError(SYNTAX) for a non-literal."""
     return _value(parser, parser.parse(f"SELECT {sql}").node["select_list"][0], name)
 
 
 def _bound(
     parser: Parser, query: Definition, version: Version, given: Sequence[query_pb2.Parameter]
 ) -> list[query_pb2.Parameter]:
-    """A value for each parameter of a saved query: the given one, or else the default.
+    """Assigns each parameter of a saved query its given value, or else its default.
 
-    Raises AlderError(INVALID_ARGUMENT) for a value without a parameter, or the reverse.
+    Raises AlderError(INVALID_ARGUMENT) for a value without a parameter or a parameter without a
+    value.
     """
     names = [entry.name for entry in version.parameters]
     signature = f"{query.name}({', '.join(names)})"
@@ -309,13 +314,13 @@ def _bound(
         if not name:
             if unnamed == len(names):
                 raise AlderError(
-                    Reason.INVALID_ARGUMENT, f"more values than parameters are given: {signature}"
+                    Reason.INVALID_ARGUMENT, f"too many values are given for {signature}"
                 )
             name = names[unnamed]
             unnamed += 1
         if name not in names:
             raise AlderError(
-                Reason.INVALID_ARGUMENT, f"there is no parameter {name!r}: {signature}"
+                Reason.INVALID_ARGUMENT, f"there is no parameter {name!r} in {signature}"
             )
         if name in values:
             raise AlderError(Reason.INVALID_ARGUMENT, f"two values are given for {name!r}")
@@ -335,7 +340,7 @@ def _bound(
 
 
 def _moment_us(parser: Parser, literal: tree.Node) -> int | None:
-    """Microseconds since 1970 of a literal DATE or TIMESTAMP; None for any other expression."""
+    """A DATE or TIMESTAMP literal in microseconds since 1970; None for any other expression."""
     if literal.get("type") != "OPERATOR_CAST" or literal["try_cast"]:
         return None
     text = tree.literal(literal["child"])

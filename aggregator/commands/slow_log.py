@@ -1,4 +1,4 @@
-"""The slow-query log: the report of EXPLAIN for each statement that took long, however it ended."""
+"""The slow-query log: logs the EXPLAIN report of each slow statement, even if it failed."""
 
 import asyncio
 import logging
@@ -19,12 +19,15 @@ logger = logging.getLogger(__name__)
 SQL_CHARACTERS_MAX: Final = 4_000
 LINES_MAX: Final = 100
 PENDING_MAX: Final = 16
-"""Reports that may wait for the parser, each with its rows. Further entries have no plan."""
+"""The most reports that may wait for the parser, since each holds its query's rows in memory.
+
+Beyond this limit, slow queries are logged without a plan.
+"""
 Report = Callable[[Parser], list[str]]
 
 
 class SlowLog:
-    """Reports are made beside the query, which does not wait for them."""
+    """Logs slow queries in background tasks, so that the queries don't wait for their reports."""
 
     def __init__(self, queries: Queries, slow_s: float) -> None:
         self._queries = queries
@@ -32,7 +35,11 @@ class SlowLog:
         self._pending: set[asyncio.Task[None]] = set()
 
     def ended(self, run: Run) -> None:
-        """For a statement that has its answer or has failed; a slow reader makes none slow."""
+        """Logs the statement if it was slow.
+
+        Call this when the result is ready or the statement has failed, so that the time a client
+        takes to read the result is not counted.
+        """
         answered, run.answered = run.answered, None
         if (took_s := time.monotonic() - run.begun_s) < self._slow_s:
             return
@@ -49,7 +56,7 @@ class SlowLog:
         task.add_done_callback(self._pending.discard)
 
     async def close(self) -> None:
-        """Writes what is left."""
+        """Waits until all pending entries are logged."""
         await asyncio.gather(*self._pending, return_exceptions=True)
 
     async def _write(self, run: Run, took_s: float, report: Report | None) -> None:

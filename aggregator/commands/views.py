@@ -1,4 +1,4 @@
-"""Commands about views: CREATE VIEW, ALTER VIEW, SHOW VIEWS and SHOW CREATE VIEW."""
+"""Commands for views: CREATE VIEW, ALTER VIEW, SHOW VIEWS and SHOW CREATE VIEW."""
 
 from collections import Counter
 from collections.abc import Sequence
@@ -24,7 +24,7 @@ _ALTER_FORM: Final = "ALTER VIEW NAME SET (accelerate = true) or (accelerate = f
 
 @dataclass(frozen=True, slots=True)
 class CreateView:
-    """Defines a version of a view; ``columns`` are names for its first columns."""
+    """Creates a version of a view. ``columns`` renames its first columns."""
 
     always_runs: ClassVar[bool] = False
     result: ClassVar[Columns] = DEFINED
@@ -33,13 +33,13 @@ class CreateView:
     sql: str
 
     async def run(self, run: Run, server: Server) -> Answer:
-        """One row: name and version."""
+        """Returns one row with the name and the new version number."""
         run.sql = self.sql
         statement = await server.queries.statement(self.sql)
         if statement.statement.parameters:
             raise AlderError(
                 Reason.INVALID_ARGUMENT,
-                "a view has no parameters; write CREATE QUERY for a statement that has some",
+                "a view can't have parameters; use CREATE QUERY instead",
             )
         version, schema = await server.queries.bound(run, Version(0, self.sql, self.columns))
         self._check_names(schema.names)
@@ -57,14 +57,14 @@ class CreateView:
         if twice:
             raise AlderError(
                 Reason.INVALID_ARGUMENT,
-                f"the view {self.creation.name} would have several columns {twice[0]}; "
-                "give them different names with AS",
+                f"the view {self.creation.name} would have several columns named {twice[0]}; give "
+                "them different names with AS",
             )
 
 
 @dataclass(frozen=True, slots=True)
 class AlterView:
-    """Turns acceleration of a view on or off: whether leaves keep its partial aggregates."""
+    """Turns a view's acceleration on or off, which is whether leaves store its partials."""
 
     always_runs: ClassVar[bool] = False
     result: ClassVar[Columns] = [("name", "VARCHAR"), ("accelerated", "BOOLEAN")]
@@ -72,12 +72,13 @@ class AlterView:
     accelerate: bool
 
     async def run(self, run: Run, server: Server) -> Answer:
-        """One row: the name, and whether it is accelerated. Leaves compute in the background."""
+        """Returns one row with the name and the new setting. Leaves compute in the background."""
         await server.queries.views([self.name])
         view = views.view_of(self.name, server.follower.snapshot)
         if view is None:
             raise AlderError(
-                Reason.UNKNOWN_COLLECTION, f"{self.name} is a collection; only views are altered"
+                Reason.UNKNOWN_COLLECTION,
+                f"{self.name} is a collection; ALTER VIEW works only on views",
             )
         if self.accelerate:
             await server.accelerator.check(view, server.queries.left_s(run))
@@ -91,7 +92,7 @@ class AlterView:
 
 @dataclass(frozen=True, slots=True)
 class ShowViews:
-    """Lists the newest version of each view, and how far leaves have accelerated it."""
+    """Lists the newest version of each view, with the progress of its acceleration."""
 
     always_runs: ClassVar[bool] = True
     result: ClassVar[Columns] = [
@@ -101,7 +102,7 @@ class ShowViews:
     ]  # fmt: skip
 
     async def run(self, run: Run, server: Server) -> Answer:
-        """One row per view."""
+        """Returns one row per view."""
         rows = []
         for _, one in sorted(server.follower.snapshot.definitions.items()):
             if one.is_view and run.rights.sees(one.name):
@@ -115,19 +116,20 @@ class ShowViews:
 
 @dataclass(frozen=True, slots=True)
 class ShowCreateView:
-    """Gives the statement that creates a view, or a version of it named as ``v@2``."""
+    """Shows the CREATE statement of a view, or of a version such as ``v@2``."""
 
     always_runs: ClassVar[bool] = True
     result: ClassVar[Columns] = [("name", "VARCHAR"), ("version", "INTEGER"), ("sql", "VARCHAR")]
     name: str
 
     async def run(self, run: Run, server: Server) -> Answer:
-        """One row: name, version, statement."""
+        """Returns one row with the name, the version number and the statement."""
         rights.require_any(run.rights, TableName.decode(self.name).name, server.follower.snapshot)
         found = (await server.queries.views([self.name])).get(self.name)
         if found is None:
             raise AlderError(
-                Reason.UNKNOWN_COLLECTION, f"{self.name} is a collection, which no statement makes"
+                Reason.UNKNOWN_COLLECTION,
+                f"{self.name} is a collection, not a view; use DESCRIBE to see its columns",
             )
         version = found.version
         if not rights.may_see_text(run.rights, found.name, version):
@@ -138,7 +140,7 @@ class ShowCreateView:
 
 
 def parse(sql: str, first: Sequence[Token]) -> Command | None:
-    """The command in a text; None if it is none of this module."""
+    """Parses the commands of this module; returns None for other statements."""
     match [token.word for token in first]:
         case ["SHOW", "VIEWS", *_]:
             reader_after(sql, "SHOW VIEWS").end()
@@ -167,7 +169,7 @@ def _alter_view(sql: str) -> AlterView:
 async def _progress(
     view: Definition, server: Server, left_s: float
 ) -> tuple[int | None, int | None]:
-    """Segments whose partials are ready, and all; None while a leaf does not answer."""
+    """The numbers of ready and of all segments; None if not accelerated or a leaf is down."""
     if not view.accelerate:
         return None, None
     try:

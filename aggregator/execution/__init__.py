@@ -1,1 +1,1 @@
-"""A plan on its way: cut, scatter, gather, finish."""
+"""Query execution: select a cut, send fragments to the leaves, gather and combine the results."""

@@ -1,10 +1,10 @@
-"""``AS OF``: which cut of a collection's log a position or a time names.
+"""``AS OF``: converts a position or a time to a cut of a collection's sources.
 
-A position names a cut itself. A time names, in each partition of the log, all records before the
-first later one. The log gave out the times, so it knows that offset, and the same time means the
-same cut for everyone once the log is past it. A time that is still to come is waited for. All
-records of a file have the time of the file; of a file that belongs to the cut, as much is read as
-has been applied.
+A position is a cut already. A time selects, in each log partition, all records before the first
+record with a later timestamp. The log assigns the timestamps, so it can look up that offset, and
+once the log is past a time, that time means the same cut for every query. A query for a future time
+waits. All records of a file have the file's timestamp; a file that belongs to the cut is read as
+far as it has been applied.
 """
 
 import asyncio
@@ -27,10 +27,10 @@ _US_PER_S: Final = 1_000_000
 
 @dataclass(frozen=True, slots=True)
 class AsOfCut:
-    """The cut that an AS OF names.
+    """The cut that an AS OF clause selects.
 
-    ``files``: partitions of files that belong to the cut, as far as they have been applied.
-    ``except_at``: a second cut; rows that are alive there as well are left out (for DIFF).
+    ``files``: the file partitions that belong to the cut, as far as they have been applied.
+    ``except_at``: a second cut, for DIFF; rows that also exist at that cut are left out.
     """
 
     positions: PositionVector
@@ -39,21 +39,21 @@ class AsOfCut:
 
     @property
     def reached(self) -> PositionVector:
-        """The positions that shards must have reached before they can answer."""
+        """The positions that shards must reach before they can serve this cut."""
         return self.positions if self.except_at is None else self.positions.merged(self.except_at)
 
     def resolve(self, reached: PositionVector) -> PositionVector:
-        """The positions to read at, where ``reached`` are those that all shards have reached."""
+        """The positions to read at, given the positions that all shards have ``reached``."""
         return self.positions.merged(PositionVector({key: reached[key] for key in self.files}))
 
 
 async def as_of_cut(
     as_of: AsOf, collection: Collection, log: LogClient, deadline_s: float
 ) -> AsOfCut:
-    """Finds the cut of a collection that AS OF names; ``deadline_s`` is of the monotonic clock.
+    """Finds the cut that AS OF selects in a collection. ``deadline_s`` is a monotonic time.
 
-    Raises AlderError: INVALID_ARGUMENT for a text that names no cut, DEADLINE for a time that is
-    still to come at the deadline, OUT_OF_RANGE for a time before the begin of the log.
+    Raises AlderError: INVALID_ARGUMENT for an invalid position or time, DEADLINE for a time that is
+    later than the deadline, OUT_OF_RANGE for a time before the start of the log.
     """
     if as_of.kind == POSITION:
         except_at = None
@@ -74,16 +74,16 @@ async def as_of_cut(
 
 
 def positions_of(vectors: Mapping[str, PositionVector], collection: Collection) -> PositionVector:
-    """Picks the positions of one collection from those by collection.
+    """Selects one collection's positions from a mapping by collection name.
 
-    Raises AlderError(INVALID_ARGUMENT) if there are none, or they name an unknown partition.
+    Raises AlderError(INVALID_ARGUMENT) if they are missing or name an unknown partition.
     """
     found = vectors.get(collection.name, vectors.get(EVERY_COLLECTION))
     if found is None:
         raise AlderError(
             Reason.INVALID_ARGUMENT,
-            f"the positions are those of {', '.join(sorted(vectors))}, and {collection.name} is "
-            f"read, too; add {collection.name}=... to them, with a ; between",
+            f"positions are given for {', '.join(sorted(vectors))}, but the query also reads "
+            f"{collection.name}; add {collection.name}=..., separated by a semicolon",
         )
     known = {
         (source.name, entry.partition)
@@ -95,7 +95,7 @@ def positions_of(vectors: Mapping[str, PositionVector], collection: Collection) 
             raise AlderError(
                 Reason.INVALID_ARGUMENT,
                 f"{collection.name} has no partition {key[0]}/{key[1]}; take the positions from a "
-                "result or token of this collection",
+                "result or a position token of this collection",
             )
     return found
 
@@ -115,21 +115,21 @@ async def _log_positions(
         if ahead_s > deadline_s - time.monotonic():
             raise AlderError(
                 Reason.DEADLINE,
-                f"the time that {collection.name} is to be read at is {ahead_s:.1f} s ahead of its "
-                "log; ask for an earlier one, or with a longer timeout",
+                f"the AS OF time for {collection.name} is {ahead_s:.1f} s ahead of its log; use "
+                "an earlier time or a longer timeout",
             )
         await asyncio.sleep(ahead_s)
 
 
 def _microseconds(text: str) -> int:
-    """Microseconds since 1970 UTC of a time in ISO 8601; UTC is assumed without an offset."""
+    """Parses an ISO 8601 time into microseconds since 1970 UTC. Without an offset it is in UTC."""
     try:
         moment = datetime.fromisoformat(text.strip())
     except ValueError as error:
         raise AlderError(
             Reason.INVALID_ARGUMENT,
-            f"{text[:80]!r} is no time; write AS OF TIMESTAMP '2026-01-31 12:00:00.123456', in UTC "
-            "or with an offset as +02:00",
+            f"{text[:80]!r} is not a valid time; write AS OF TIMESTAMP '2026-01-31 "
+            "12:00:00.123456', in UTC or with an offset such as +02:00",
         ) from error
     zoned = moment if moment.tzinfo is not None else moment.replace(tzinfo=UTC)
     passed = zoned - _EPOCH
@@ -137,5 +137,5 @@ def _microseconds(text: str) -> int:
 
 
 def _file_time_us(identity: str) -> int:
-    """The time that the tailer gives to all records of a file."""
+    """The timestamp that the tailer assigns to all records of a file."""
     return int(identity.partition(":")[2] or 0) // 1_000

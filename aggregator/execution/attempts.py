@@ -1,4 +1,4 @@
-"""Runs a query again: on other replicas, by a newer shard map or schema, or with fewer shards."""
+"""Retries a query: on other replicas, with a newer shard map or schema, or with fewer shards."""
 
 import asyncio
 import logging
@@ -18,14 +18,14 @@ from alder.errors import AlderError, Reason
 logger = logging.getLogger(__name__)
 T = TypeVar("T")
 CATALOG_WAIT_S: Final = 0.02
-"""Times the number of the attempt: how long to wait for the catalog that a leaf seems to have."""
+"""How long to wait for a newer catalog that a leaf seems to have; multiplied by the attempt."""
 RECONNECT_S: Final = 0.1
 RECONNECTS_MAX: Final = 30
-"""Together longer than gRPC waits before it connects again."""
+"""Chosen so that all reconnect delays together exceed gRPC's reconnect backoff."""
 
 
 class Attempts:
-    """Decides what follows a failure. Belongs to one event loop."""
+    """Decides whether and how to retry a failed query. Use from one event loop only."""
 
     def __init__(
         self,
@@ -47,9 +47,10 @@ class Attempts:
         deadline_s: float,
         attempt: Callable[[Mapping[str, Collection]], Awaitable[T]],
     ) -> T:
-        """The result of the first attempt that succeeds; each gets the newest collections.
+        """Returns the result of the first successful attempt. Each one uses the newest catalog.
 
-        The death of a leaf is not held against a statement that other replicas then answer.
+        A leaf crash does not count toward quarantining the statement if other replicas then
+        complete it.
         """
         refreshed = deadly = reconnects = 0
         reconnects_max = 1 if coverage.policy.tolerant else RECONNECTS_MAX
@@ -63,7 +64,7 @@ class Attempts:
                 deadly += len(coverage.died) > dead
                 by_id = {one.collection_id: one for one in collections.values()}
                 if await self._refreshed(error, by_id, coverage, refreshed + 1):
-                    logger.info("a query is planned again: %s", error)
+                    logger.info("planning a query again after an error: %s", error)
                     refreshed += 1
                 elif not isinstance(error, LeafError):
                     self._blame(sql, coverage)
@@ -86,7 +87,10 @@ class Attempts:
     async def _refreshed(
         self, error: AlderError, by_id: Mapping[int, Collection], coverage: Coverage, number: int
     ) -> bool:
-        """True if the error may come from an old schema or shard map, and a newer one is due."""
+        """True if a stale schema or shard map may have caused the error, so that a retry can help.
+
+        May wait briefly for a newer catalog.
+        """
         if number >= decisions.ATTEMPTS_MAX or error.reason is Reason.DEADLINE:
             return False
         if error.reason is Reason.SCHEMA_CHANGED:
@@ -105,10 +109,11 @@ class Attempts:
         return not spared and await self._metadata.moved(collection, 0.0)
 
     def _readmitted(self, collection: Collection, coverage: Coverage) -> bool:
-        """True if each shard without a replica gets one back whose leaf is said to run.
+        """Readmits unreachable leaves that the catalog lists as live.
 
-        When leaves restart one after the other, the next may stop before the circuit and the
-        connection of the one before have recovered.
+        Does so, and returns True, only if every missing shard regains a replica that way. In a
+        rolling restart, the next leaf may stop before the circuit breaker and the connection of the
+        previous one have recovered.
         """
         missing = coverage.of(collection)
         live = set(filter(self._metadata.is_live, coverage.unreachable))

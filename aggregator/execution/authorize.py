@@ -1,6 +1,6 @@
-"""Checks the rights of a query and puts its views in place.
+"""Checks the privileges that a query needs, and expands its views.
 
-That happens for each query anew, before any cached plan or result is looked at.
+This happens for every query, before any cached plan or result is used.
 """
 
 from collections.abc import Iterable, Set
@@ -19,20 +19,25 @@ from alder.rpc.caller import IDENTITY, note_names
 
 @dataclass(frozen=True, slots=True)
 class Authorized:
-    """A statement without views, and the names of the collections that it may read; None: all."""
+    """A statement with its views expanded, and the collections that it may read (None for all)."""
 
     statement: ParsedStatement
     collections: Set[str] | None = None
 
     def check(self, collections: Iterable[Collection]) -> None:
-        """Raises AlderError(FORBIDDEN) if a name has come to mean another collection."""
+        """Raises AlderError(FORBIDDEN) if a name now resolves to an unchecked collection."""
         allowed = self.collections
         if allowed is not None and any(one.name not in allowed for one in collections):
-            raise AlderError(Reason.FORBIDDEN, "a collection was replaced meanwhile; ask again")
+            raise AlderError(
+                Reason.FORBIDDEN, "a collection was replaced during the query; try again"
+            )
 
 
 async def authorized(run: Run, plans: PlanCache, metadata: Metadata) -> Authorized:
-    """Raises AlderError: FORBIDDEN, and what parsing and looking up names raise."""
+    """Parses a query, checks its privileges and expands its views.
+
+    Raises AlderError: FORBIDDEN, and the errors of parsing and name lookup.
+    """
     parsed = await (plans.statement(run.sql) if run.node is None else plans.of_tree(run.node))
     if run.version is not None and run.version.tables:
         parsed = await plans.marked(parsed, run.version)
@@ -45,7 +50,7 @@ async def authorized(run: Run, plans: PlanCache, metadata: Metadata) -> Authoriz
         rights.require(run.rights, Right.QUERY, table.name, metadata.snapshot)
     pinned = await _views(run, parsed, metadata)
     snapshot = metadata.snapshot
-    # The text counts, not what a version says that it reads: any client can write that.
+    # Check the tables in each view's SQL text, not its stored `reads`, which any client can forge.
     reads = {
         key: views.tables_of(view.version, (await plans.statement(view.version.sql)).tables)
         for key, view in pinned.items()

@@ -1,7 +1,7 @@
 """Selects the cut of a query: the shards and positions that it reads, and their schema (I4, I6).
 
-Leaves send schema and positions in one answer. So the planner knows every field of the rows in the
-cut, and a new field needs no second attempt.
+Leaves send their schema and positions in one response. So the planner knows every field of the rows
+in the cut, and a new field never causes a retry.
 """
 
 import math
@@ -29,12 +29,12 @@ from alder.errors import AlderError
 from alder.v1 import query_pb2
 
 CATCH_UP_S_MAX: Final = 5.0
-"""How long a query waits for a replica that is behind an earlier answer."""
+"""How long a query waits for a replica that is behind the cut of an earlier result."""
 LAG_S_MAX: Final = 1.0
 
 
 class CutSelector:
-    """Asks leaves for their positions and selects the cut. Belongs to one event loop."""
+    """Requests the leaves' positions and selects the cut. Use from one event loop only."""
 
     def __init__(
         self,
@@ -45,7 +45,7 @@ class CutSelector:
         wall_clock_us: Callable[[], int],
         lag_sources: Callable[[], LagSources],
     ) -> None:
-        """``lag_sources`` gives the log and the tailers that are alive now."""
+        """``lag_sources`` returns the log and the tailers that are currently live."""
         self._scatter = scatter
         self._log = log
         self._poison_statements = poison_statements
@@ -54,10 +54,10 @@ class CutSelector:
         self._lag_sources = lag_sources
 
     async def select(self, run: Run, collections: Mapping[str, Collection]) -> Cut:
-        """The cut for a query of these collections, which are by name as written.
+        """Selects the cut for a query. ``collections`` is keyed by the names in the statement.
 
-        Raises AlderError: UNAVAILABLE, also for a shard that may be behind what it has answered
-        before (I8), DEADLINE, and what :func:`aggregator.execution.as_of.as_of_cut` raises.
+        Raises AlderError: UNAVAILABLE, also if a shard may be behind a cut that it served earlier
+        (I8), DEADLINE, and the errors of :func:`aggregator.execution.as_of.as_of_cut`.
         """
         begin = time.monotonic()
         found = None
@@ -69,7 +69,7 @@ class CutSelector:
         return found
 
     async def _lag_us(self, cut: Cut) -> int | None:
-        """How far a cut is behind its sources by now; None if that is not known."""
+        """How far a cut is now behind its sources, in microseconds; None if unknown."""
         sources, now_us = self._lag_sources(), self._wall_clock_us()
         try:
             lags_us = [
@@ -82,7 +82,10 @@ class CutSelector:
         return None if math.isinf(worst_us) else round(worst_us)
 
     async def _try_select(self, run: Run, collections: Mapping[str, Collection]) -> Cut | None:
-        """The cut; None if stale replicas were left out, so that others are asked."""
+        """Selects the cut.
+
+        Returns None after excluding stale replicas, so that others are tried.
+        """
         as_of_cuts = await self._as_of_cuts(run, collections)
         unique = {entry.collection_id: entry for entry in collections.values()}
         wanted = _min_positions(run.request, collections, as_of_cuts)
@@ -125,7 +128,7 @@ class CutSelector:
     async def _as_of_cuts(
         self, run: Run, collections: Mapping[str, Collection]
     ) -> dict[str, AsOfCut]:
-        """The cut of each collection for which the statement or the request names one."""
+        """The cut of each collection that has an AS OF in the statement or in the request."""
         vectors = {
             entry.collection: PositionVector.from_proto(entry.positions)
             for entry in run.request.as_of
@@ -147,7 +150,8 @@ class CutSelector:
     async def _state(self, run: Run, route: Route, wanted: PositionVector) -> tuple[Route, State]:
         left = left_s(run, self._settings.margin_s)
         wait_s = left - self._settings.margin_s if wanted.offsets else 0.0
-        # Before the call: a query need not see what others answer while it runs.
+        # Read this before the call: a query need not be as fresh as results that other queries
+        # return while it runs.
         served = self._scatter.served[route.collection.collection_id]
         route, state = await self._scatter.state(route, wanted, left, wait_s)
         if behind := served.behind(route.collection, state):
@@ -167,7 +171,7 @@ def _min_positions(
 ) -> dict[int, PositionVector]:
     """The positions that the shards of each collection must have reached, by collection id.
 
-    A read with AS OF needs those of its cut only, not what the client has seen since.
+    A read with AS OF needs only the positions of its own cut, not the client's later writes.
     """
     least = {
         entry.collection: PositionVector.from_proto(entry.positions)

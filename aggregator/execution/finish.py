@@ -1,4 +1,4 @@
-"""Runs the last step of a query in the engine, in a thread, and stops it at the deadline."""
+"""Runs the last step of a query in DuckDB, on a worker thread, and interrupts it if cancelled."""
 
 import asyncio
 import threading
@@ -20,11 +20,11 @@ from alder.v1 import leaf_pb2
 _GROUPS_FINISHED: Final = frozenset(
     {leaf_pb2.FRAGMENT_ENGINE_KERNELS, leaf_pb2.FRAGMENT_ENGINE_DIRECT}
 )
-"""Engines of leaves that give exactly one row per group."""
+"""The leaf engines that return exactly one row per group."""
 
 
 class _Interruptible:
-    """Interrupts a statement of another thread while it runs, and never a closed cursor."""
+    """Interrupts a statement that runs on another thread, without ever touching a closed cursor."""
 
     def __init__(self) -> None:
         self._lock = threading.Lock()
@@ -61,10 +61,10 @@ async def combine(
     user_names: Mapping[str, str],
     only_columns: bool = False,
 ) -> pa.Table:
-    """Runs a statement over its inputs; see :func:`aggregator.engine.engine.run`.
+    """Runs a statement over input tables; see :func:`aggregator.engine.engine.run`.
 
-    If the call is cancelled, the statement is taken out of the queue or interrupted, and the call
-    returns once its thread is free.
+    If the call is cancelled, the statement is removed from the queue or interrupted, and the call
+    ends once its thread is free.
     """
     runs = _Interruptible()
 
@@ -84,7 +84,7 @@ async def combine(
 
 
 def finished_directly(plan: Plan, answers: Sequence[Gathered]) -> pa.Table | None:
-    """The result without the engine if rows need only be sorted and limited; None otherwise."""
+    """Builds the result without DuckDB if rows need only sorting and a limit; else returns None."""
     if plan.direct is None or len(answers) != 1 or answers[0].pending:
         return None
     if plan.plan_class is PlanClass.PARTIALS and not _has_finished_groups(
@@ -95,7 +95,7 @@ def finished_directly(plan: Plan, answers: Sequence[Gathered]) -> pa.Table | Non
 
 
 def _has_finished_groups(read: Read, answer: Gathered) -> bool:
-    """True if no group is in two rows: one leaf sent all, or no group is on two leaves."""
+    """True if each group is in one row: only one leaf responded, or no group spans two leaves."""
     if not all(scan.engine in _GROUPS_FINISHED for scan in answer.scans):
         return False
     if len(answer.leaves) == 1:

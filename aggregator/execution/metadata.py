@@ -1,4 +1,4 @@
-"""Looks up collections and views. For an unknown name it waits a moment for a newer catalog."""
+"""Looks up collections and views. If a name is unknown, waits briefly for a newer catalog."""
 
 from collections.abc import Sequence
 
@@ -10,7 +10,7 @@ from alder.errors import AlderError
 
 
 class Metadata:
-    """The catalog as queries see it. Belongs to one event loop."""
+    """Gives queries access to the catalog. Use from one event loop only."""
 
     def __init__(self, follower: CatalogFollower, scatter: Scatter, wait_s: float) -> None:
         """``wait_s``: how long to wait for a newer catalog if a name is unknown."""
@@ -21,11 +21,14 @@ class Metadata:
 
     @property
     def snapshot(self) -> Snapshot:
-        """The newest catalog."""
+        """The newest catalog snapshot that this aggregator has."""
         return self._follower.snapshot
 
     async def collections(self, names: Sequence[str]) -> dict[str, Collection]:
-        """The collections by name as written. Raises AlderError(UNKNOWN_COLLECTION)."""
+        """Maps table names from a statement to collections.
+
+        Raises AlderError(UNKNOWN_COLLECTION).
+        """
         snapshot = self._follower.snapshot
         if snapshot.revision != self._revision:
             self._revision = snapshot.revision
@@ -37,7 +40,7 @@ class Metadata:
             return tables_read.collections_of(names, self._follower.snapshot.collections)
 
     async def views(self, names: Sequence[str]) -> views.Views:
-        """The versions of the views among these names; a query uses them from begin to end."""
+        """Selects the version of each view among these names, for the whole life of a query."""
         try:
             return views.pinned(names, self._follower.snapshot)
         except AlderError:
@@ -45,12 +48,15 @@ class Metadata:
             return views.pinned(names, self._follower.snapshot)
 
     def is_live(self, leaf: str) -> bool:
-        """True if the leaf runs, as far as the catalog knows."""
+        """True if the catalog lists the leaf as live."""
         node = self._follower.snapshot.nodes.get(leaf)
         return node is not None and node.live
 
     async def moved(self, collection: Collection, timeout_s: float) -> bool:
-        """True if the catalog has another shard map for it, now or within the time."""
+        """Waits up to the timeout for the collection's shard map to change.
+
+        True if it has changed.
+        """
 
         def differs(snapshot: Snapshot) -> bool:
             now = snapshot.collections.get(collection.name)
@@ -60,6 +66,6 @@ class Metadata:
         return await self._follower.wait_until(differs, timeout_s)
 
     async def newer(self, timeout_s: float) -> None:
-        """Waits for a newer version of the catalog."""
+        """Waits up to the timeout for a newer catalog revision."""
         known = self._follower.snapshot.revision
         await self._follower.wait_until(lambda snapshot: snapshot.revision > known, timeout_s)

@@ -1,4 +1,4 @@
-"""The data of a query on its way: request, cut, plan and answer; and the settings."""
+"""The aggregator's settings, and the state of a running query: request, cut, plan and result."""
 
 import time
 from collections.abc import Mapping, Sequence
@@ -31,7 +31,7 @@ from alder.v1 import query_pb2
 class AggregatorSettings:
     """Limits of an aggregator, in bytes, seconds or counts.
 
-    ``killers_refused_s``: how long a statement under which leaves died is refused.
+    ``killers_refused_s``: how long a statement is refused after leaves crashed while running it.
     """
 
     engine: EngineSettings = field(default_factory=EngineSettings)
@@ -50,11 +50,11 @@ class AggregatorSettings:
 
 @dataclass(slots=True)
 class Run:
-    """One query from request to answer.
+    """The state of one query from its request to its result.
 
-    Its times add up over all attempts; ``sql`` is its SELECT. It reads with ``rights``: the
-    caller's, or those that a saved query lends. ``lent_by``: a view or saved query through which it
-    reads what the caller may not.
+    ``sql`` is the SELECT, and the times are summed over all attempts. ``rights``: the privileges
+    that it reads with, which are the caller's or those of a saved query's publisher. ``lent_by``:
+    the name of a view or saved query whose publisher's privileges it needs, or "".
     """
 
     query_id: str
@@ -69,7 +69,7 @@ class Run:
     begun_s: float = field(default_factory=time.monotonic)
     prepared: "Prepared | None" = None
     answered: "Answered | None" = None
-    """Until the slow-query log has seen it: it holds all that leaves have sent."""
+    """The result with all leaf responses. Cleared once the slow-query log has seen it."""
     rights: Identity = field(default_factory=IDENTITY.get)
     lent_by: str = ""
     version: Version | None = None
@@ -80,17 +80,20 @@ class Run:
     """The views and the saved query that the query reads and that are not fully bound yet."""
 
     def borrow_from(self, name: str) -> None:
-        """Notes that a definition lends rights. Raises AlderError(FORBIDDEN) if it can't."""
+        """Records that the query uses the privileges of this view's or saved query's publisher.
+
+        Raises AlderError(FORBIDDEN) if the request has ``as_of`` or tolerates missing shards.
+        """
         self.lent_by = self.lent_by or name
         self.progress.concealed = True
         if self.request.as_of:
             raise not_lent("as_of", self.lent_by)
         if Policy.from_proto(self.request.policy).tolerant:
-            # What is missing might be the very list of rows to keep back.
-            raise not_lent("an answer with missing shards", self.lent_by)
+            # A missing shard might hold the list of rows that the view must hide.
+            raise not_lent("a result with missing shards", self.lent_by)
 
     def begin_anew(self) -> None:
-        """Forgets a trial that was stopped; the query waits again."""
+        """Resets times and progress after a trial run was stopped and the query is queued again."""
         self.plan_us = self.scatter_us = self.finish_us = 0
         self.progress.stage = Stage.WAITING
         self.progress.rows_gathered = self.progress.size_bytes_gathered = 0
@@ -101,10 +104,10 @@ class Run:
 class Cut:
     """The shards that a query reads, and up to which positions.
 
-    ``collections`` and ``positions`` are by the name as written, which may contain an AS OF; the
-    other fields are by collection id. ``collections`` have only the shards that are read;
-    ``missing`` has the others, by shard. ``lags_us``: how far the cut is behind the end of the log,
-    where the policy limits that.
+    ``collections`` and ``positions`` are keyed by the table name in the statement, which may
+    include an AS OF; the other fields are keyed by collection id. ``collections`` contain only the
+    shards that are read, and ``missing`` has the others by shard number. ``lags_us``: how far the
+    cut is behind the end of the log, if the query's policy limits that.
     """
 
     collections: Mapping[str, Collection]
@@ -115,11 +118,11 @@ class Cut:
     lags_us: Mapping[int, float] = field(default_factory=dict)
 
     def of(self, names: Sequence[str]) -> "Cut":
-        """The same cut with only these collections."""
+        """Returns the same cut, restricted to these collections."""
         return replace(self, collections={name: self.collections[name] for name in names})
 
     def route(self, name: str) -> Route:
-        """Where the collection of that name is read."""
+        """The replicas from which the named collection is read."""
         return self.routes[self.collections[name].collection_id]
 
     def by_id(self) -> dict[int, Collection]:
@@ -127,7 +130,7 @@ class Cut:
         return {one.collection_id: one for one in self.collections.values()}
 
     def rows_stored(self) -> dict[str, int]:
-        """An upper bound for the rows of each collection, by the name as written."""
+        """An upper bound on each collection's row count, by its table name in the statement."""
         return {
             name: self.states[one.collection_id].rows_stored
             for name, one in self.collections.items()
@@ -144,10 +147,10 @@ class Prepared:
 
 @dataclass(frozen=True, slots=True)
 class Answered:
-    """The result of a query, and what leaves sent for it.
+    """The result of a query, and the leaf responses that it was built from.
 
-    ``answers`` are in the order of the plan's reads. ``notes``: sentences for EXPLAIN ANALYZE about
-    how joins were gathered.
+    ``answers`` are in the order of the plan's reads. ``notes``: lines for EXPLAIN ANALYZE about the
+    join strategies that were used.
     """
 
     prepared: Prepared
@@ -156,7 +159,7 @@ class Answered:
     notes: tuple[str, ...] = ()
 
     def reads(self) -> list[query_pb2.CollectionRead]:
-        """The entries of the trailer: one for each collection and AS OF."""
+        """The trailer's ``collections``: one entry for each pair of collection and AS OF."""
         prepared = self.prepared
         pairs = list(zip(prepared.plan.reads, self.answers, strict=True))
         alike: dict[tuple[int, AsOf | None], list[str]] = {}
@@ -173,7 +176,7 @@ class Answered:
         ]
 
     def references(self) -> list[query_pb2.ReferenceRead]:
-        """The entries of the trailer for each read of the plan."""
+        """The trailer's ``references``: one entry for each read of the plan."""
         return [
             query_pb2.ReferenceRead(
                 collection=self.prepared.at.collections[read.collection].name,
@@ -188,12 +191,12 @@ class Answered:
 
 
 def since_us(begin_s: float) -> int:
-    """Microseconds since a time of the monotonic clock."""
+    """Microseconds elapsed since ``begin_s`` on the monotonic clock."""
     return int((time.monotonic() - begin_s) * 1e6)
 
 
 def left_s(run: Run, margin_s: float) -> float:
-    """Seconds that leaves may take, so that ``margin_s`` is left for the last step."""
+    """The timeout for leaf calls, in seconds. It leaves ``margin_s`` for the last step."""
     left = run.deadline_s - time.monotonic() - margin_s
     if run.coverage.policy.tolerant:
         left *= WAIT_SHARE

@@ -1,4 +1,4 @@
-"""Tells how each query ended: to the server's output, to the metrics, and to its trace."""
+"""Reports how each query ended: in the server's log, in the metrics and in the query's trace."""
 
 import asyncio
 import logging
@@ -26,14 +26,14 @@ _OUTCOMES: Final = {
     **dict.fromkeys((Reason.UNAVAILABLE, Reason.CORRUPT, Reason.INTERNAL), "failed"),
     **dict.fromkeys((Reason.NOT_OWNER, Reason.SCHEMA_CHANGED, Reason.IDENTITY_CHANGED), "failed"),
 }
-"""For any other reason the statement is `invalid`, which is no cause to wake an operator."""
+"""Maps error reasons to outcome labels. Any other reason is `invalid`, which needs no alert."""
 
 
 @contextmanager
 def observed(run: Run) -> Iterator[None]:
-    """Around a whole query. Puts its id into its error and into all lines of its task."""
+    """Wraps a whole query to log and measure it. Adds the query id to its errors and log lines."""
     QUERY_ID.set(run.query_id)
-    outcome = ANSWERED  # also if the reader closes the stream of its answer
+    outcome = ANSWERED  # also if the client closes the result stream early
     with server_span("alder.query", run.request.traceparent, run.query_id) as span:
         metrics.ACTIVE_QUERIES.add(1)
         try:
@@ -41,7 +41,7 @@ def observed(run: Run) -> Iterator[None]:
             _log(run, logging.DEBUG, "was answered")
         except asyncio.CancelledError:
             outcome = "timeout" if time.monotonic() >= run.deadline_s else "cancelled"
-            _log(run, logging.INFO, "ended: its client left or ran out of time")
+            _log(run, logging.INFO, "ended: its client disconnected or timed out")
             raise
         except Exception as error:
             outcome = _failed(run, error)
@@ -57,7 +57,7 @@ def observed(run: Run) -> Iterator[None]:
 
 
 def fields_of(run: Run, sql_characters_max: int = SQL_CHARACTERS_MAX) -> dict[str, object]:
-    """What a line says of a query, beside its message."""
+    """The structured fields that identify a query in a log line."""
     return {
         "query_id": run.query_id,
         "user": IDENTITY.get().user,
@@ -67,13 +67,13 @@ def fields_of(run: Run, sql_characters_max: int = SQL_CHARACTERS_MAX) -> dict[st
 
 
 def log_missing_shards(trailer: query_pb2.ExecuteTrailer) -> None:
-    """The client's policy allowed it, but the operator has something to mend."""
+    """Logs a warning for a partial result: the client allowed it, but an operator should act."""
     if incomplete := [read for read in trailer.collections if read.shards_missing]:
         metrics.PARTIAL_ANSWERS.add(1)
         for read in incomplete:
             first = read.shards_missing[0]
             logger.warning(
-                "a query was answered without %d of the shards of %s; shard %d on %s: %s",
+                "a query result lacks %d of the shards of %s; shard %d on %s: %s",
                 len(read.shards_missing),
                 read.collection,
                 first.shard,
@@ -83,7 +83,10 @@ def log_missing_shards(trailer: query_pb2.ExecuteTrailer) -> None:
 
 
 def _failed(run: Run, error: Exception) -> str:
-    """The outcome. A defect is logged by whoever accepted the call."""
+    """Logs and counts a failure, and returns its outcome label.
+
+    An exception other than AlderError is logged by the server that accepted the call.
+    """
     reason = Reason.INTERNAL
     if isinstance(error, AlderError):
         reason = error.reason

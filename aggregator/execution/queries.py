@@ -1,9 +1,9 @@
-"""One query from its text to its answer.
+"""Runs one query from its SQL text to its result.
 
-The steps are: parse and check the statement; ask the leaves for positions and schema; select the
-cut; plan for that schema; run the fragments at the cut; finish. The schema comes with the
-positions, so the planner knows every field of the rows in the cut, and a new field needs no second
-attempt.
+The steps are: parse and check the statement; request positions and schema from the leaves; select
+the cut; plan for that schema; run the fragments at the cut; combine their results. The schema comes
+with the positions, so the planner knows every field of the rows in the cut, and a new field never
+causes a retry.
 """
 
 import asyncio
@@ -63,11 +63,11 @@ _OF_VALUES: Final = frozenset(
     {Reason.WRONG_TYPE, Reason.OUT_OF_RANGE, Reason.INVALID_ARGUMENT, Reason.UNSUPPORTED}
     | {Reason.SYNTAX, Reason.UNKNOWN_COLUMN}
 )
-"""Errors of an engine that may quote a value of a row."""
+"""The reasons of engine errors whose message may quote a value from a row."""
 
 
 class Queries:
-    """Prepares and runs queries. Its methods belong to one event loop."""
+    """Prepares and runs queries. Use from one event loop only."""
 
     def __init__(
         self,
@@ -124,22 +124,22 @@ class Queries:
             run.answered = await self._with_retries(run, lambda one: self._run_plan(run, one))
         except AlderError as error:
             if run.lent_by and error.reason in _OF_VALUES:
-                await self.columns(run)  # An error that comes without any rows is told in full.
+                await self.columns(run)  # If the error needs no rows, raise it in full.
             raise
         return run.answered
 
     async def statement(self, sql: str) -> ParsedStatement:
-        """Parses and checks a statement; views stay names. Raises AlderError."""
+        """Parses and checks a statement without expanding its views. Raises AlderError."""
         return await self._plans.statement(sql)
 
     async def views(self, names: Sequence[str]) -> views.Views:
-        """The versions of the views among these names; a query uses them from begin to end."""
+        """Selects the version of each view among these names, for the whole life of a query."""
         return await self._metadata.views(names)
 
     async def columns(self, run: Run) -> pa.Schema:
-        """The columns of a query's result.
+        """Returns the columns of a query's result.
 
-        The engine finds them over empty tables; no leaf sends rows.
+        DuckDB derives them from empty tables, so no leaf sends rows.
         """
         return (await self._dry_run(run))[1]
 
@@ -203,39 +203,40 @@ class Queries:
 
     @property
     def aggregates(self) -> frozenset[str]:
-        """The names of all aggregates."""
+        """The names of all aggregate functions."""
         return self._plans.aggregates
 
     async def literal_tree(self, run: Run) -> tree.Node:
-        """The tree of a SELECT in which views, parameters and the clock are replaced.
+        """The syntax tree of a SELECT with views expanded and literals for parameters and now().
 
-        Raises AlderError for a statement that may not run.
+        Raises AlderError if the statement is invalid or the caller may not run it.
         """
         allowed = await authorized(run, self._plans, self._metadata)
         return self._plans.literal_tree(allowed.statement, run.request.parameters)
 
     async def combined(self, sql: str, inputs: Sequence[Input]) -> pa.Table:
-        """Runs a SELECT that the aggregator has made over tables that it has. Raises AlderError."""
+        """Runs a generated SELECT over tables in the aggregator's memory. Raises AlderError."""
         return await combine(self._engine, self._finishing, sql, inputs, {})
 
     def knows(self, sql: str) -> bool:
-        """True if this text was parsed as a SELECT before, so that it is no command."""
+        """True if this text was parsed as a SELECT before, which means that it is not a command."""
         return self._plans.knows(sql)
 
     def is_cached(self, sql: str) -> bool:
-        """True if the result of this statement is cached, which holds only literals."""
+        """True if the statement consists only of literals and its result is cached."""
         return self._plan_runner.is_cached(sql)
 
     async def collection(self, name: str) -> Collection:
-        """The collection of that name. Raises AlderError(UNKNOWN_COLLECTION)."""
+        """Looks up a collection by name. Raises AlderError(UNKNOWN_COLLECTION)."""
         return (await self._metadata.collections([name]))[name]
 
     async def on_replicas(
         self, name: str, timeout_s: float, call: Callable[[Route, State], Awaitable[T]]
     ) -> T:
-        """Makes a call that is no query to replicas that answer; to others if it raises LeafError.
+        """Runs ``call`` on one replica per shard, and on other replicas if it raises LeafError.
 
-        An incomplete replica will do if its shard has no other.
+        This is for calls other than queries. An incomplete replica is used if its shard has no
+        other.
         """
         coverage = Coverage()
 
@@ -251,7 +252,7 @@ class Queries:
         return await self._attempts.run("", [name], coverage, time.monotonic() + timeout_s, attempt)
 
     async def schema(self, name: str, timeout_s: float) -> Schema:
-        """The schema of a collection. Raises AlderError."""
+        """Fetches a collection's schema from its leaves. Raises AlderError."""
 
         async def schema_of(_: Route, state: State) -> Schema:
             return state.schema
@@ -259,7 +260,7 @@ class Queries:
         return await self.on_replicas(name, timeout_s, schema_of)
 
     def left_s(self, run: Run) -> float:
-        """Seconds that leaves may take, so that time is left for the last step."""
+        """The timeout for leaf calls, in seconds. It leaves time for the last step."""
         return left_s(run, self._settings.margin_s)
 
     async def _run_plan(self, run: Run, prepared: Prepared) -> Answered:
@@ -270,12 +271,12 @@ class Queries:
                 raise
             raise AlderError(
                 error.reason,
-                f"the query failed on a value, which is not shown since {run.lent_by} may hide it; "
-                "try(...) gives NULL where an expression fails",
+                f"the query failed on a value, which is not shown because {run.lent_by} may hide "
+                "it; wrap the expression in try(...) to get NULL where it fails",
             ) from None
 
     async def _with_retries(self, run: Run, step: Callable[[Prepared], Awaitable[T]]) -> T:
-        """Prepares a query and runs ``step`` with it; again where another attempt can help."""
+        """Prepares a query and runs ``step`` with it. Retries both if another attempt can help."""
         begin = time.monotonic()
         run.progress.stage = Stage.PLANNING
         run.coverage = Coverage(Policy.from_proto(run.request.policy))

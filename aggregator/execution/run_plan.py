@@ -1,4 +1,4 @@
-"""Runs a plan: gathers its reads from the leaves, then finishes the result."""
+"""Runs a plan: gathers its reads from the leaves, then combines them into the result."""
 
 import time
 from collections.abc import Container, Sequence
@@ -40,7 +40,7 @@ from alder.v1 import leaf_pb2, query_pb2
 
 
 class PlanRunner:
-    """Runs plans. Belongs to one event loop."""
+    """Runs plans. Use from one event loop only."""
 
     def __init__(
         self,
@@ -95,7 +95,7 @@ class PlanRunner:
         return Answered(prepared, gathered.answers, result, gathered.notes)
 
     def _note_latest(self, run: Run, at: Cut, gathered: StagedAnswers) -> None:
-        """Remembers how far beyond the cut shards have answered."""
+        """Records the positions beyond the cut that `latest` reads were served at (I8)."""
         served = self._scatter.served
         for read, answer in zip(gathered.plan.reads, gathered.answers, strict=True):
             if _reads_latest(run, read):
@@ -104,7 +104,7 @@ class PlanRunner:
                 served[key] = served[key].with_scans(collection, at.states[key], answer)
 
     async def _finished(self, run: Run, plan: Plan, answers: Sequence[Gathered]) -> pa.Table:
-        """The last step. Small results that never change are cached."""
+        """Runs the last step of a plan. Caches small results of constant statements."""
         if plan.constant:
             kept = self._constants.get(plan.sql)
             if kept is not None:
@@ -169,7 +169,10 @@ class PlanRunner:
 
 
 def _request(run: Run, at: Cut, read: Read, colocated: Read | None) -> leaf_pb2.FragmentRequest:
-    """The request for one read, without shards; leaves join it with the rows of ``colocated``."""
+    """Builds the leaf request for one read, without its shard list.
+
+    If ``colocated`` is given, leaves join the read with their own rows of that second read.
+    """
     collection = at.collections[read.collection]
     request = leaf_pb2.FragmentRequest(
         collection=collection.name,
@@ -207,6 +210,6 @@ def _joined_rows(run: Run, at: Cut, colocated: Read) -> leaf_pb2.JoinedRows:
 
 
 def _reads_latest(run: Run, read: Read) -> bool:
-    """True if each shard answers with its newest rows instead of those of the cut."""
+    """True if each shard returns its newest rows instead of the rows at the cut."""
     pinned = run.request.as_of or TableName.decode(read.collection).as_of is not None
     return run.request.consistency == query_pb2.CONSISTENCY_LATEST and not pinned

@@ -1,12 +1,12 @@
-"""How far shards are behind their sources, in time.
+"""Measures how far shards are behind their sources, in time.
 
-An answer with a lag of t holds every record that was appended more than t ago. For the embedded
-log, the lag of a shard is the age of the oldest record that it has not applied. It compares this
-machine's clock with timestamps of the log, so a difference between the clocks adds to it.
+A result with a lag of t includes every record that was appended more than t ago. For the embedded
+log, a shard's lag is the age of the oldest record that it has not applied. This compares the local
+clock with the log's timestamps, so clock skew affects it.
 
-For Kafka topics, tailers report the lag (:mod:`alder.contract.lag`); they look up the ends of the
-topics when they are asked. If no tailer reports it, the lag is unknown, and no policy that limits
-the lag accepts that. Files have no lag.
+For Kafka topics, tailers report the lag (:mod:`alder.contract.lag`), and look up the topics' end
+offsets on request. If no tailer reports it, the lag is unknown, which fails every policy that
+limits the lag. Files have no lag.
 """
 
 import asyncio
@@ -28,7 +28,7 @@ from alder.v1 import log_pb2, tailer_pb2
 
 @dataclass(frozen=True, slots=True)
 class LagSources:
-    """Who knows how far a position is behind: the log, and for topics the tailers, by node id."""
+    """The services that can report lag: the log, and for Kafka topics the tailers (by node id)."""
 
     log: LogClient
     directory: NodeDirectory
@@ -37,7 +37,7 @@ class LagSources:
 
 @dataclass(frozen=True, slots=True)
 class Lag:
-    """The lag of a shard behind the source where it is largest; infinite if unknown."""
+    """A shard's largest lag over all of its sources, and that source. Infinite if unknown."""
 
     us: float = 0.0
     source: str = "the log"
@@ -56,9 +56,10 @@ async def leave_out_stale(
     now_us: int,
     timeout_s: float,
 ) -> float | None:
-    """The largest lag of the replicas of a route in microseconds. Raises what the log raises.
+    """Returns the largest lag of the selected replicas, in microseconds.
 
-    None if some are further behind than the policy of the query allows; they are left out.
+    If some replicas lag more than the query's policy allows, excludes them from ``coverage`` and
+    returns None. Raises AlderError if the log does not respond.
     """
     bound_us = coverage.policy.staleness_us_max or 0
     of_log, of_topics = await asyncio.gather(
@@ -84,7 +85,7 @@ async def cut_lag_us(
     now_us: int,
     timeout_s: float,
 ) -> float:
-    """The lag of a cut in microseconds; infinite if unknown. Raises what the log raises."""
+    """The lag of a cut in microseconds; infinite if unknown. Raises AlderError if the log fails."""
     of_log, of_topics = await asyncio.gather(
         log_lags_us(lag_sources.log, collection, {0: cut}, now_us, timeout_s),
         _topic_lags(lag_sources, collection, {0: cut}, now_us, timeout_s),
@@ -101,8 +102,8 @@ async def log_lags_us(
 ) -> dict[int, float]:
     """The lag of each shard behind the log, in microseconds.
 
-    It is infinite if the log begins after the shard's position. Raises AlderError if the log does
-    not answer.
+    The lag is infinite if the log starts after the shard's position. Raises AlderError if the log
+    does not respond.
     """
     if all(source.name != LOG_SOURCE for source in collection.sources):
         return dict.fromkeys(positions, 0.0)
@@ -121,7 +122,8 @@ async def log_lags_us(
         if not records:
             raise AlderError(
                 Reason.UNAVAILABLE,
-                f"the log of {collection.name} does not tell how old its records are; try again",
+                f"the log of {collection.name} returned no record, so the lag can't be measured; "
+                "try again",
             )
         appended_us: int = from_bytes(records).column("timestamp_us")[0].as_py()
         return float(max(now_us - appended_us, 0))
@@ -142,8 +144,8 @@ async def _topic_lags(
     now_us: int,
     timeout_s: float,
 ) -> dict[int, Lag]:
-    """The lag of each shard behind the topic where it is largest."""
-    # A pattern stands for its topics until one of them is found.
+    """The largest lag of each shard over the collection's Kafka topics."""
+    # A topic pattern counts as a topic until a matching topic is found.
     patterns = {source.found_by for source in collection.sources}
     topics = [one for one in collection.sources if one.is_kafka and one.name not in patterns]
     if not topics:
@@ -184,7 +186,7 @@ def lag_of(position: int, report: tailer_pb2.PartitionProgress, now_us: int) -> 
 async def _reports(
     lag_sources: LagSources, collection: Collection, timeout_s: float
 ) -> dict[PartitionKey, list[tailer_pb2.PartitionProgress]]:
-    """The reports of tailers by partition; two while a partition moves to another tailer."""
+    """The tailers' reports by partition. A partition has two while it moves to another tailer."""
     request = tailer_pb2.DescribeTailerRequest(collection=collection.name, look=True)
 
     async def report_of(node_id: str) -> tailer_pb2.DescribeTailerResponse:
@@ -204,7 +206,7 @@ async def _reports(
 def _behind(
     bounds: Iterable[log_pb2.PartitionOffsets], positions: Mapping[int, PositionVector]
 ) -> list[tuple[int, int]]:
-    """The partitions and positions at which some shard is not at the end of the log, each once."""
+    """The distinct (partition, offset) pairs at which some shard is behind the end of the log."""
     return sorted(
         {
             (entry.partition, vector[LOG_SOURCE, entry.partition])

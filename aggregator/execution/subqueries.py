@@ -1,7 +1,7 @@
-"""Runs the queries whose answers are needed before a statement can be planned.
+"""Runs the helper queries whose results are needed before a statement can be planned.
 
-These are statistics of texts, for `score`, and the values of a PIVOT that does not list them. All
-run at the cut of the statement, so they fit its other data.
+These find the text statistics for `score`, and the values of a PIVOT that does not list them. They
+all run at the statement's cut, so they are consistent with the rest of its data.
 """
 
 import time
@@ -18,11 +18,11 @@ from alder.contract.switches import copy_switches
 from alder.v1 import query_pb2
 
 RunPlan = Callable[[Run, Prepared], Awaitable[Answered]]
-"""Runs a plan that is ready."""
+"""A function that runs a prepared plan."""
 
 
 class Subqueries:
-    """Plans statements, after the queries that they need. Belongs to one event loop."""
+    """Runs a statement's helper queries and then plans it. Use from one event loop only."""
 
     def __init__(self, plans: PlanCache, run: RunPlan) -> None:
         self._plans = plans
@@ -41,7 +41,7 @@ class Subqueries:
         pivot: OpenPivot,
         at: Cut,
     ) -> ParsedStatement:
-        """The statement in which a PIVOT lists its values, which a query finds first."""
+        """Queries the values of a PIVOT, and returns the statement with these values listed."""
         values_query = await self._plans.values_query(pivot, statement)
         request = query_pb2.ExecuteRequest()
         request.CopyFrom(run.request)
@@ -61,12 +61,12 @@ class Subqueries:
         return await self._plans.with_values(pivot, statement, answered.result[0].to_pylist())
 
     async def _plan(self, run: Run, statement: ParsedStatement, at: Cut) -> Plan:
-        """The plan of a statement; statistics of texts are queried first if it needs them."""
+        """Plans a statement. Queries text statistics first if the statement needs them."""
         plan = await self._planned(run, statement, at, {})
         if not isinstance(plan, Plan):
             plan = await self._planned(run, statement, at, await self._statistics(run, plan, at))
         if not isinstance(plan, Plan):
-            raise AssertionError("a statement asks for the same statistics whatever they are")
+            raise AssertionError("planning still lacks text statistics after they were queried")
         return plan
 
     async def _planned(
@@ -78,7 +78,7 @@ class Subqueries:
         return plan
 
     async def _statistics(self, run: Run, wanted: MissingStatistics, at: Cut) -> Statistics:
-        """Queries the statistics of texts."""
+        """Queries the text statistics that `score` needs."""
         request = query_pb2.ExecuteRequest(
             consistency=run.request.consistency, as_of=run.request.as_of
         )
@@ -90,7 +90,7 @@ class Subqueries:
             asked = at.of([one.collection])
             plan = await self._planned(inner, statement, asked, {})
             if not isinstance(plan, Plan):
-                raise AssertionError("a statistic has no score")
+                raise AssertionError("a query for text statistics must not need statistics itself")
             answered = await self._run_plan(inner, Prepared(plan, asked))
             texts, words = (column[0].as_py() for column in answered.result.columns)
             return int(texts), int(words or 0)

@@ -1,8 +1,7 @@
-"""Plans and finishes some queries at the start, so that the first real one is not slower.
+"""Plans and runs sample queries at startup, so that the first real query is not slow.
 
-Engines load their catalogs of functions with the first statement, and libraries import modules when
-they first need them. Both take tens of milliseconds. The queries are over a made-up collection, and
-no leaf is asked.
+DuckDB loads its function catalog for the first statement, and libraries import modules on first
+use. Both take tens of milliseconds. The sample queries read a dummy collection and call no leaf.
 """
 
 from typing import Final
@@ -29,7 +28,7 @@ _GATHERED: Final = f"SELECT key, rank() OVER (ORDER BY number) FROM {_NAME} WHER
 
 
 async def warm_up(plans: PlanCache, engine: Engine, finishing: Workers) -> tuple[Plan, Plan]:
-    """Plans two queries and finishes the second one over no rows; gives both plans."""
+    """Plans two sample queries and runs the second one over empty tables. Returns both plans."""
     aggregate, plan = await _plan(plans, _AGGREGATE), await _plan(plans, _GATHERED)
     nothing = [
         Input(
@@ -54,5 +53,5 @@ async def _plan(plans: PlanCache, sql: str) -> Plan:
         {},
     )
     if not isinstance(plan, Plan):
-        raise AssertionError("a statement without a score asks for no statistics")
+        raise AssertionError("a statement without score() must not need text statistics")
     return plan

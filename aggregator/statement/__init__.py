@@ -1,1 +1,1 @@
-"""From the text of a statement to a checked syntax tree."""
+"""Parses SQL text into a checked syntax tree, and expands its views and parameters."""

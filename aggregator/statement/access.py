@@ -1,10 +1,10 @@
-"""Accesses on a value: ``value.key[1]['key']``."""
+"""Helpers for chains of member and index accesses, such as ``value.key[1]['key']``."""
 
 from aggregator.statement import tree
 
 
 def steps(node: tree.Node) -> tuple[tree.Node, list[tree.Node]]:
-    """The value at the left end of ``value.key[1].key``, and the accesses in order."""
+    """Splits ``value.key[1].key`` into the leftmost value and its accesses in order."""
     found: list[tree.Node] = []
     while node.get("type") in {"STRUCT_EXTRACT", "ARRAY_EXTRACT"}:
         found.append(node)
@@ -13,11 +13,11 @@ def steps(node: tree.Node) -> tuple[tree.Node, list[tree.Node]]:
 
 
 def key_of(step: tree.Node) -> str | None:
-    """The key of an access; None for an index or a computed key."""
+    """The constant key of a member access; None for an index or a computed key."""
     found = tree.literal(step["children"][1])
     return found[1] if found is not None and found[0] == "STRING" else None
 
 
 def as_list(node: tree.Node, sql_type: str) -> tree.Node:
-    """A JSON value as a list of JSON values, NULL if it is no list; other types stay."""
+    """Casts a JSON value to JSON[], which is NULL for a non-list. Other types are unchanged."""
     return tree.cast(node, "JSON[]", attempt=True) if sql_type == "JSON" else node

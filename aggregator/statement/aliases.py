@@ -1,4 +1,4 @@
-"""Replaces aliases and column numbers by the expressions of the select list."""
+"""Replaces aliases and column numbers with the expressions of the select list."""
 
 from typing import Final
 
@@ -8,13 +8,13 @@ _ALIAS_DEPTH_MAX: Final = 16
 
 
 class _TooDeep(Exception):
-    """Aliases refer to aliases too deeply."""
+    """The chain of aliases that refer to other aliases is too long."""
 
 
 def explicit(term: tree.Node, items: list[tree.Node]) -> tree.Node | None:
-    """A term of GROUP BY or ORDER BY without column numbers and aliases.
+    """Replaces the column number or aliases in a GROUP BY or ORDER BY term with expressions.
 
-    None if there is no such column, or the term means all columns.
+    Returns None if there is no such column, or if the term means all columns.
     """
     found = tree.literal(term)
     if found is not None and found[0] == "INTEGER":
@@ -25,9 +25,9 @@ def explicit(term: tree.Node, items: list[tree.Node]) -> tree.Node | None:
 
 
 def unaliased(node: tree.Node, items: list[tree.Node]) -> tree.Node | None:
-    """A bound expression without aliases; None if they are nested too deeply.
+    """Replaces the aliases in a bound expression; returns None if they are nested too deeply.
 
-    The inside of a lambda stays, since its parameters may have the same names.
+    Lambda bodies are unchanged, because a lambda parameter may have the same name as an alias.
     """
     try:
         return _unaliased(node, items, _ALIAS_DEPTH_MAX)

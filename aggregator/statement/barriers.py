@@ -1,9 +1,10 @@
-"""Security barriers: a reader's expressions must not meet the rows that a view keeps from them.
+"""Security barriers: a reader's expressions must not be evaluated on rows that a view hides.
 
-Otherwise ``WHERE CAST(name AS INTEGER) > 0`` would fail with a hidden name in its error, and the
-mere failure would tell that a hidden row meets some condition. The SELECT of such a view is marked.
-The planner may still merge it with the reader's, but guards each condition that can fail; what is
-not merged is sealed, so that the engine moves no condition into it.
+Otherwise ``WHERE CAST(name AS INTEGER) > 0`` would fail with a hidden name in its error message,
+and even the failure alone would reveal that a hidden row meets some condition. So the SELECT of
+such a view is marked as a barrier. The planner may still merge it with the reader's query, but
+guards each condition that can fail. A barrier that is not merged gets a LIMIT, so that DuckDB
+pushes no condition into it.
 """
 
 import json
@@ -14,7 +15,7 @@ from typing import Final
 from aggregator.statement import tree
 from alder.errors import AlderError, Reason
 
-# Keys of nodes; the engine ignores those that it does not know.
+# Extra keys in syntax tree nodes. DuckDB ignores keys that it does not know.
 _BARRIER: Final = "barrier"
 _GUARD: Final = "guard"
 _PLAN_NAME: Final = re.compile(r'"(__[cgtv]_*\d\w*)"', re.IGNORECASE)
@@ -22,32 +23,35 @@ _ALL_ROWS: Final = 1 << 61
 
 
 def marked(query: tree.Node) -> tree.Node:
-    """The query as a barrier."""
+    """Marks a query as a security barrier."""
     return {**query, _BARRIER: True}
 
 
 def is_marked(query: tree.Node) -> bool:
-    """True for a barrier."""
+    """True if the query is marked as a security barrier."""
     return _BARRIER in query
 
 
 def guarded(own: Sequence[tree.Node], conditions: Sequence[tree.Node]) -> list[tree.Node]:
-    """The conditions, evaluated only for rows that meet a view's ``own``. AND has no order."""
+    """Wraps conditions so that they are evaluated only on rows that meet the view's ``own``.
+
+    This uses CASE, because AND does not guarantee an order of evaluation.
+    """
     first, then = tree.conjunction([*own]), tree.conjunction([*conditions])
     if first is None or then is None:
         return [*conditions]
-    # After WHEN, the engine skips parts of AND and OR as in a WHERE; after THEN it does not.
+    # In a WHEN clause DuckDB short-circuits AND and OR as in a WHERE; in THEN it does not.
     met = tree.when(then, tree.constant("BOOLEAN", "true"))
     return [{**tree.when(first, met), _GUARD: True}]
 
 
 def is_guarded(condition: tree.Node) -> bool:
-    """True for a condition that :func:`guarded` has made."""
+    """True for a condition that :func:`guarded` returned."""
     return _GUARD in condition
 
 
 def unguarded(conditions: Iterable[tree.Node]) -> list[tree.Node]:
-    """The conditions without guards, for indexes: no value makes a lookup fail."""
+    """Removes the guards from conditions, for index lookups, which can't fail on any value."""
     found: list[tree.Node] = []
     for one in conditions:
         if is_guarded(one):
@@ -59,7 +63,7 @@ def unguarded(conditions: Iterable[tree.Node]) -> list[tree.Node]:
 
 
 def sealed(query: tree.Node) -> tree.Node:
-    """The query with a LIMIT around each barrier inside, below which no condition can move."""
+    """Wraps each barrier in the query in a LIMIT, which DuckDB pushes no condition through."""
 
     def seal(node: tree.Node) -> tree.Node:
         inner = tree.mapped(node, seal)
@@ -72,17 +76,32 @@ def sealed(query: tree.Node) -> tree.Node:
 
 
 def check_names(queries: Sequence[tree.Node]) -> None:
-    """Raises AlderError(FORBIDDEN) for a name that plans give to what is behind a barrier."""
+    """Raises AlderError(FORBIDDEN) if a query uses a generated name such as ``__c0``.
+
+    Such a name could refer to a column behind a barrier.
+    """
     found = _PLAN_NAME.search(json.dumps(queries))
     if found is not None:
-        raise AlderError(Reason.FORBIDDEN, f"the name {found[1]} is reserved here; choose another")
+        raise AlderError(
+            Reason.FORBIDDEN,
+            f"the name {found[1]} is reserved in queries of a view that uses its publisher's "
+            "privileges; choose another",
+        )
 
 
 def check_functions(queries: Sequence[tree.Node]) -> None:
-    """Raises AlderError(FORBIDDEN) for a call that tells hidden rows' range or a view's text."""
+    """Raises AlderError(FORBIDDEN) for functions that can leak a view's SQL or hidden min/max."""
     for part in (part for query in queries for part in tree.walk(query)):
         name = str(part.get("function_name")).lower()
         if name == "alias":
-            raise AlderError(Reason.FORBIDDEN, "alias() is not available here; write the name")
+            raise AlderError(
+                Reason.FORBIDDEN,
+                "alias() is not allowed in queries of a view that uses its publisher's "
+                "privileges; write the name as a string",
+            )
         if name == "bitstring_agg" and len(part["arguments"]) < 2:
-            raise AlderError(Reason.FORBIDDEN, "write bitstring_agg(VALUE, MIN, MAX) here")
+            raise AlderError(
+                Reason.FORBIDDEN,
+                "bitstring_agg needs explicit bounds in queries of a view that uses its "
+                "publisher's privileges; write bitstring_agg(VALUE, MIN, MAX)",
+            )

@@ -1,13 +1,13 @@
-"""Alder's additions to the engine's grammar, rewritten before the engine parses a text.
+"""Rewrites Alder's extensions to DuckDB's grammar before DuckDB parses a statement.
 
-There are two: ``v@2``, a version of a view, and ``AS OF`` between a table and its alias, as in ``ev
-AS OF POSITION 'log/0:12'`` or ``ev AS OF TIMESTAMP '2026-01-01'``. Both become part of a quoted
-identifier, which :class:`TableName` decodes. At the very end of a statement, ``AS OF`` holds for
-all tables without one.
+There are two: ``v@2`` names a version of a view, and ``AS OF`` stands between a table and its
+alias, as in ``ev AS OF POSITION 'log/0:12'`` or ``ev AS OF TIMESTAMP '2026-01-01'``. Both become
+part of a quoted identifier, which :class:`TableName` decodes. At the very end of a statement, ``AS
+OF`` applies to all tables that have none.
 
-The rewrite works on tokens, so literals, comments and quoted names stay. Replacements have the same
-length where possible, so that lines and columns in error messages stay right; after ``v@2`` columns
-are too high by two.
+The rewrite works on tokens, so literals, comments and quoted names are unchanged. Replacements keep
+their length where possible, so that positions in error messages stay correct. After ``v@2``, column
+numbers are too high by two.
 """
 
 import re
@@ -36,16 +36,16 @@ _NO_TABLES: Final = _BEFORE_TABLES | _AFTER_TABLES | {"LATERAL"}
 
 @dataclass(frozen=True, slots=True)
 class Rewritten:
-    """A text in the engine's grammar, and the AS OF of the whole statement."""
+    """SQL text in DuckDB's grammar, and the AS OF that applies to the whole statement."""
 
     sql: str
     as_of: AsOf | None = None
 
 
 def parsed(parser: Parser, sql: str) -> Statement:
-    """Parses a statement with Alder's additions; its tables are encoded :class:`TableName`.
+    """Parses a statement with Alder's extensions. Table names are encoded :class:`TableName`.
 
-    Raises AlderError as :func:`rewritten` and :meth:`Parser.parse` do.
+    Raises the AlderError of :func:`rewritten` and :meth:`Parser.parse`.
     """
     text = rewritten(sql)
     statement = parser.parse(open_pivots.with_placeholders(text.sql))
@@ -55,7 +55,7 @@ def parsed(parser: Parser, sql: str) -> Statement:
 
 
 def rewritten(sql: str) -> Rewritten:
-    """The text in the engine's grammar. Raises AlderError(SYNTAX) for an AS OF out of place."""
+    """Rewrites SQL to DuckDB's grammar. Raises AlderError(SYNTAX) for a misplaced AS OF."""
     if len(sql) > SQL_BYTES_MAX or _WORTH_A_LOOK.search(sql) is None:
         return Rewritten(sql)
     return _Rewriter(sql).rewritten()
@@ -63,9 +63,9 @@ def rewritten(sql: str) -> Rewritten:
 
 @dataclass(slots=True)
 class _Level:
-    """What is known about the tokens between two brackets.
+    """The rewriter's state within one pair of parentheses.
 
-    ``lists``: after a comma comes another table. ``expects``: the next name is that of a table.
+    ``lists``: a comma introduces another table. ``expects``: the next name is a table name.
     """
 
     lists: bool = False
@@ -96,8 +96,8 @@ class _Rewriter:
                 if any(one.text != ";" for one in found[after:]):
                     raise AlderError(
                         Reason.SYNTAX,
-                        f"write {whole} directly after the name of a table and before its alias, "
-                        "or at the very end for all tables of the statement",
+                        f"{whole} is misplaced; write it directly after the name of a table and "
+                        "before its alias, or at the very end for all tables of the statement",
                     )
                 self._put(token.begin, found[after - 1].end, "")
                 break
@@ -106,7 +106,7 @@ class _Rewriter:
         return Rewritten("".join([*self.pieces, self.sql[self.taken :]]), whole)
 
     def _follow(self, found: list[Token], place: int) -> None:
-        """Finds out whether the next name is that of a table."""
+        """Updates the state for one token, to track whether the next name is a table name."""
         token, level = found[place], self.levels[-1]
         if token.word in _BEFORE_TABLES:
             compares = place > 0 and found[place - 1].word == "DISTINCT"
@@ -122,7 +122,7 @@ class _Rewriter:
             level.expects = level.lists
 
     def _table(self, found: list[Token], place: int) -> int:
-        """Rewrites a table's name; returns the place after it."""
+        """Rewrites a table name with its version and AS OF. Returns the index of the next token."""
         while [token.text for token in found[place + 1 : place + 2]] == ["."]:
             place += 2
         if place >= len(found):
@@ -141,7 +141,7 @@ class _Rewriter:
         return after
 
     def _put(self, begin: int, end: int, text: str) -> None:
-        """Replaces a text, and pads the new one so that lines and columns stay."""
+        """Replaces a range of the SQL, padded to preserve later line and column numbers."""
         blank = _VISIBLE.sub(" ", self.sql[begin:end])
         line = _FIRST_LINE.match(blank)
         first_line = len(line[0]) if line is not None else 0
@@ -150,7 +150,7 @@ class _Rewriter:
 
 
 def _version(found: list[Token], place: int) -> int | None:
-    """The number in an ``@2`` directly after a name."""
+    """The version number if ``@2`` directly follows a name at this index; else None."""
     if place + 1 >= len(found):
         return None
     before, sign, number = found[place - 1 : place + 2]
@@ -161,21 +161,21 @@ def _version(found: list[Token], place: int) -> int | None:
 
 
 def _moment(found: list[Token], place: int) -> tuple[AsOf, int] | None:
-    """The AS OF that begins here, and the place after it."""
+    """Parses an AS OF clause at this index. Returns it with the index after it, or None."""
     match [token.word for token in found[place : place + 3]]:
         case ["AS", "OF", ("POSITION" | "TIMESTAMP") as kind]:
             literal = found[place + 3] if place + 3 < len(found) else None
             if literal is None or not _is_plain(literal):
                 raise AlderError(
                     Reason.SYNTAX,
-                    f"write AS OF {POSITION} 'log/0:12', with positions as answers and tokens "
-                    f"tell them, or AS OF {TIMESTAMP} '2026-01-31 12:00:00'",
+                    f"invalid AS OF; write AS OF {POSITION} 'log/0:12', with positions from a "
+                    f"result or a position token, or AS OF {TIMESTAMP} '2026-01-31 12:00:00'",
                 )
             return AsOf(kind, literal.text[1:-1].replace("''", "'")), place + 4
     return None
 
 
 def _is_plain(token: Token) -> bool:
-    """True for ``'text'``."""
+    """True for a plain string literal such as ``'text'``."""
     text = token.text
     return token.kind is Kind.TEXT and len(text) > 1 and text[0] == text[-1] == "'"

@@ -1,7 +1,8 @@
-"""Tests whether a list has a value: ``value = ANY(list)``, ``value IN list``, ``list_contains``.
+"""List membership tests: ``value = ANY(list)``, ``value IN list`` and ``list_contains``.
 
-A list of literals becomes ``value IN (literals)``. So the value is compared by the same rules and
-with the same indexes as everywhere; the engine's functions of lists first need one type for both.
+A test against a list of literals is rewritten to ``value IN (literals)``. So it uses the same
+comparison rules and indexes as any other condition. DuckDB's list functions would first need a
+common type for the value and the elements.
 """
 
 from typing import Final
@@ -11,35 +12,35 @@ from aggregator.statement import tree
 CONTAINS: Final = frozenset(
     {"contains", "list_contains", "list_has", "array_contains", "array_has"}
 )
-"""Functions of a list and an element. The parser makes ``contains`` of ``value IN list``."""
+"""Functions that take a list and an element. The parser turns ``x IN list`` into ``contains``."""
 LIST: Final = "list_value"
-"""The function that makes a list of its arguments."""
+"""The function that builds a list from its arguments."""
 _NULL: Final = ("NULL_LITERAL", "")
 
 
 def is_list(node: tree.Node) -> bool:
-    """True for a list of expressions."""
+    """True for a list constructor such as ``[a, b]``."""
     return node.get("function_name") == LIST
 
 
 def list_of(node: tree.Node) -> tree.Node | None:
-    """The list in which an expression looks for a value; None for any other expression."""
+    """The list that a membership test searches; None for any other expression."""
     if _is_any(node):
         return _unnested(node)
     return tree.arguments(node)[0] if _is_contains(node) else None
 
 
 def without_any(node: tree.Node) -> tree.Node:
-    """Rewrites ``value = ANY(list)``, which the parser makes a subquery, as a function."""
+    """Rewrites ``value = ANY(list)``, which is parsed as a subquery, to ``list_contains``."""
     listed = _unnested(node) if _is_any(node) else None
     return node if listed is None else tree.function("list_contains", listed, node["child"])
 
 
 def in_elements(node: tree.Node, elements: list[tree.Node]) -> tree.Node | None:
-    """``value IN (elements)`` for a test of a list with these elements.
+    """Rewrites a membership test to ``value IN (elements)``.
 
-    None if there is no such form: functions look over null elements, so a list of nothing else has
-    no value, but gives NULL for NULL.
+    Returns None if a list function is given only NULL elements. List functions ignore these, so the
+    result is false for a value but NULL for NULL, which no IN list expresses.
     """
     if _is_any(node):
         return tree.named(tree.one_of(node["child"], elements), node["alias"])
@@ -59,7 +60,7 @@ def _is_contains(node: tree.Node) -> bool:
 
 
 def _unnested(node: tree.Node) -> tree.Node | None:
-    """The list in ``SELECT unnest(list)``, which the parser makes of ``ANY(list)``; else None."""
+    """The list in ``ANY(list)``, which is parsed as ``SELECT unnest(list)``; else None."""
     query = node["subquery"]["node"]
     items = query.get("select_list", [])
     if len(items) != 1 or items[0].get("function_name") != "unnest":

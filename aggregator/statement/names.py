@@ -1,9 +1,9 @@
-"""Finds the field of a document that a name in SQL means.
+"""Resolves a name in SQL to a field of a collection's documents.
 
-The fields of a collection form a tree of keys. A name is resolved key by key: the exact spelling
-wins, then the only key that differs in case. If a dotted name could be one field or a member of
-another, the longest known path wins. A path with other paths below it is an object and is read as
-JSON. So is a path that got no column because the collection has too many fields.
+The fields of a collection form a tree of keys. A name is resolved key by key: an exact match wins,
+then the only key that differs in case. If a dotted name could be one field or a member of another,
+the longest known path wins. A path with other paths below it is an object and is read as JSON. So
+is a path that has no column because the collection has too many fields.
 """
 
 import difflib
@@ -36,10 +36,10 @@ Keys = tuple[str, ...]
 
 @dataclass(frozen=True, slots=True)
 class Field:
-    """A field: its path, its SQL type and its stored types (none: it is read from the document).
+    """A field's path, SQL type and stored types. Without stored types it is read from ``_doc``.
 
-    ``overflow``: in some rows the value is in the document only. ``others``: stored types whose
-    values it leaves out.
+    ``overflow``: some rows have the value only in the document, not in a column. ``others``:
+    further stored types of the path, whose values this field leaves out.
     """
 
     path: str
@@ -71,10 +71,10 @@ class _Key:
 
 
 class Names:
-    """The fields of one collection for one version of its schema.
+    """The fields of one collection, for one version of its schema.
 
-    They ``are_open`` while no field is known: then any name may be that of a later one.
-    ``changes``: DIFF reads the collection, which gives it the column
+    ``are_open``: the collection has no fields yet, so any name may be that of a future field.
+    ``changes``: DIFF reads the collection, which adds the column
     :data:`alder.catalog.paths.CAUSES`.
     """
 
@@ -130,9 +130,9 @@ class Names:
         return self._restricted[bound]
 
     def renamed(self, table: str, aliases: Sequence[str]) -> "Names":
-        """The names if a table has column aliases, which hide the names of its first fields.
+        """The fields of a table with column aliases, which replace the names of its first fields.
 
-        Raises AlderError(WRONG_TYPE) for more aliases than fields.
+        Raises AlderError(WRONG_TYPE) if there are more aliases than fields.
         """
         if self.are_open:
             fields = {paths.join([alias]): frozenset[str]() for alias in aliases}
@@ -143,14 +143,14 @@ class Names:
         if len(aliases) > len(keys):
             raise AlderError(
                 Reason.WRONG_TYPE,
-                f"{table} has {len(keys)} columns, but {len(aliases)} are named after it",
+                f"{table} has {len(keys)} columns, but {len(aliases)} column aliases are given",
             )
         other = copy(self)
         other._aliases = dict(zip(keys, aliases, strict=False))
         return other
 
     def top_level(self) -> list[tuple[str, Field]]:
-        """The top-level fields of the documents by name, in the order first seen."""
+        """The top-level fields with their column names, in the order first seen."""
         return [
             (self._aliases.get(name, _user_name(name)), self._field([name]))
             for name in self._root.inside
@@ -158,14 +158,14 @@ class Names:
         ]
 
     def spelled(self, entry: Field) -> str:
-        """The name of a top-level field."""
+        """The column name of a top-level field: its alias, or its key as documents spell it."""
         keys = _tree_keys(entry.path)
         return self._aliases.get(keys[0], _user_name(keys[0]))
 
     def inside(self, parts: Sequence[str], lists: bool = True) -> list[tuple[str, Field]]:
-        """The fields directly inside of the objects with this name.
+        """The direct members of the object with this name.
 
-        Without ``lists`` there are none if some documents have a list there.
+        If ``lists`` is False and some documents have a list at that path, the result is empty.
         """
         keys: list[str] = []
         level = self._root
@@ -182,9 +182,9 @@ class Names:
         ]
 
     def by_path(self) -> list[tuple[str, Field]]:
-        """Every path with values or nulls, in the order first seen.
+        """Every path that has values or nulls, in the order first seen.
 
-        An object that is null in some documents is told by its fields alone.
+        An object that is null in some documents is not listed itself; only its members are.
         """
         found = [(path, _tree_keys(path)) for path in self._paths]
         return [
@@ -194,7 +194,7 @@ class Names:
         ]
 
     def resolve(self, parts: Sequence[str]) -> Field | None:
-        """The field for the parts of a name; None if there is none."""
+        """Resolves the parts of a dotted name to a field; None if there is none."""
         keys = self._unaliased(parts)
         if keys is None:
             return None
@@ -211,23 +211,26 @@ class Names:
         return None
 
     def resolve_overflow(self, parts: Sequence[str]) -> Field | None:
-        """The JSON value for a name without a column, if such paths may exist."""
+        """A field that reads this name from the document, if the collection has too many fields."""
         if not self.overflow:
             return None
         return Field(paths.join(list(parts)), "JSON")
 
     def assumed(self, parts: Sequence[str]) -> Field | None:
-        """The field for any name if none is known yet: it has no values."""
+        """An always-NULL field for any name while the collection has no fields; else None."""
         return Field(paths.join(list(parts)), NULL_TYPE) if self.are_open else None
 
     def nearest(self, parts: Sequence[str]) -> list[str]:
-        """Known names with a similar spelling."""
+        """Known field names with a similar spelling, as suggestions for an error message."""
         fields = [path for path in self._paths if _tree_keys(path)[0] not in self._aliases]
         known = [*self._aliases.values(), *fields, *paths.SYSTEM_FIELDS]
         return nearest_of(".".join(parts), known)
 
     def _unaliased(self, parts: Sequence[str]) -> list[str] | None:
-        """The first keys of a name; None if an alias hides them."""
+        """Replaces a column alias at the start of a name with its key.
+
+        Returns None if the name is that of a field which an alias has renamed.
+        """
         first, *others = parts
         for key, alias in self._aliases.items():
             if alias.lower() == first.lower():
@@ -267,7 +270,7 @@ class Names:
         return self._field(keys)
 
     def _dotted(self, name: str) -> Field | None:
-        """The field for a whole path in one quoted name, as `describe` prints it."""
+        """Resolves a whole path written as one quoted name, which is how DESCRIBE prints it."""
         if "." not in name and "\\" not in name:
             return None
         try:
@@ -319,21 +322,21 @@ def needs_publishing(table: str) -> AlderError:
 
 
 def nearest_of(name: str, known: Iterable[str]) -> list[str]:
-    """The known names with a similar spelling."""
+    """The known names that are spelled similarly to ``name``, best match first."""
     by_lower = {entry.lower(): entry for entry in known}
     close = difflib.get_close_matches(name.lower(), by_lower, n=_NEAREST_MAX, cutoff=0.6)
     return [by_lower[entry] for entry in close]
 
 
 def did_you_mean(names: Sequence[str]) -> str:
-    """The end of an error message that suggests names."""
+    """The suffix of an error message that suggests these names; "" if there are none."""
     if not names:
         return ""
     return f"; did you mean {' or '.join(names)}?"
 
 
 def _user_name(key: str) -> str:
-    """The name of a column; an empty key is written as in its path, since SQL has no empty name."""
+    """The column name for a key. An empty key is escaped, because SQL has no empty name."""
     return _user_key(key) or paths.escape(key)
 
 
@@ -346,7 +349,7 @@ def _is_escaped_system(name: str) -> bool:
 
 
 def _tree_keys(path: str) -> list[str]:
-    """The keys of a path; a user's `_id` at the top level stays apart from the system's."""
+    """Splits a path into keys. A document's own `_id` stays distinct from the system field."""
     keys = paths.split(path)
     if keys[0] in paths.SYSTEM_FIELDS or path.startswith("\\_"):
         keys[0] = "\\" + keys[0]

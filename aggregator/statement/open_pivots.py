@@ -1,9 +1,9 @@
-"""PIVOT statements that do not list the values that become columns.
+"""PIVOT statements that do not list the values that become columns ("open" pivots).
 
-The engine's parser would make two statements of them, one of which creates a type. So it gets a
-text in which ``ON type`` is ``ON (type) IN ('…')`` with a placeholder for the values. Before the
-statement is planned, a query at the same cut finds the values of each PIVOT, the inner ones first,
-since a PIVOT may read another one. As in the engine, values are compared and sorted as text, and
+DuckDB's parser would turn such a PIVOT into two statements, one of which creates a type. So ``ON
+type`` is first rewritten to ``ON (type) IN ('…')`` with a placeholder for the values. Before the
+statement is planned, a query at the same cut finds the values of each PIVOT. Inner ones come first,
+because a PIVOT may read another one. As in DuckDB, values are compared and sorted as strings, and
 NULL does not become a column.
 """
 
@@ -31,7 +31,7 @@ _CLOSING: Final = frozenset({")", "]", "}"})
 
 @dataclass(frozen=True, slots=True)
 class OpenPivot:
-    """A PIVOT whose values are not known yet; ``values_query`` gives them in its only column."""
+    """A PIVOT whose values are not known yet. ``values_query`` returns them as its only column."""
 
     node: tree.Node
     place: int
@@ -39,7 +39,7 @@ class OpenPivot:
 
 
 def with_placeholders(sql: str) -> str:
-    """The text in which every PIVOT statement has an IN."""
+    """Adds an IN list with a placeholder to every PIVOT statement that has none."""
     if _WORTH_A_LOOK.search(sql) is None:
         return sql
     words = list(tokens(sql))
@@ -53,8 +53,8 @@ def with_placeholders(sql: str) -> str:
 def first_open(node: tree.Node) -> OpenPivot | None:
     """The open PIVOT whose values are needed next, if any. Raises AlderError(UNSUPPORTED).
 
-    Each name in its query means what it means in the statement: a CTE that was taken for a
-    collection would be read without a check of rights.
+    Its values query includes the enclosing CTEs. Otherwise the name of a CTE could resolve to a
+    collection, which would be read without a privilege check.
     """
     ctes = node["cte_map"]["map"] if "cte_map" in node else []
     for number, entry in enumerate(ctes):
@@ -72,12 +72,12 @@ def first_open(node: tree.Node) -> OpenPivot | None:
 
 
 def with_values(query: tree.Node, pivot: OpenPivot, values: Sequence[str | None]) -> tree.Node:
-    """The statement with the values of a PIVOT. Raises AlderError(LIMIT) if they are too many."""
+    """Fills in the values of a PIVOT. Raises AlderError(LIMIT) if there are too many."""
     found = sorted({value for value in values if value is not None}, key=str.encode)
     if len(values) > VALUES_MAX:
         raise AlderError(
             Reason.LIMIT,
-            f"PIVOT would make more than {VALUES_MAX} columns; say which by ON … IN (…)",
+            f"PIVOT would create more than {VALUES_MAX} columns; list the values with ON … IN (…)",
         )
     pivots = list(pivot.node["pivots"])
     (expression,) = pivots[pivot.place]["pivot_expressions"]
@@ -101,10 +101,10 @@ def with_values(query: tree.Node, pivot: OpenPivot, values: Sequence[str | None]
 
 
 def _without_values(pivot: tree.Node) -> tree.Node:
-    """A PIVOT without any values, as a subquery that gives its groups alone.
+    """Rewrites a PIVOT that has no values to a subquery that returns only its group columns.
 
-    The engine's PIVOT needs at least one value, so the columns for the placeholder are removed
-    again.
+    DuckDB's PIVOT needs at least one value, so it gets a dummy value whose columns are then
+    removed.
     """
     plain = tree.constant("STRING", f"[^{_NOTHING[0]}]*")
     is_group = tree.function("regexp_full_match", tree.column("name"), plain)
@@ -116,7 +116,7 @@ def _without_values(pivot: tree.Node) -> tree.Node:
 
 
 def _after(ctes: list[tree.Node], pivot: OpenPivot) -> OpenPivot:
-    """The PIVOT with one more WITH around its query."""
+    """Wraps the PIVOT's values query in one more WITH clause."""
     if not ctes:
         return pivot
     query = pivot.values_query
@@ -129,7 +129,7 @@ def _check_not_recursive(pivot: OpenPivot, cte: str) -> None:
     if cte.lower() in map(str.lower, tables_read.tables(pivot.values_query)):
         raise AlderError(
             Reason.UNSUPPORTED,
-            f"PIVOT without IN can't read {cte} inside of {cte}; say the values by ON … IN (…)",
+            f"PIVOT without IN can't read {cte} inside of {cte}; list the values with ON … IN (…)",
         )
 
 
@@ -150,7 +150,7 @@ def _has_placeholder(pivot: tree.Node) -> bool:
 
 
 def _open_items(words: Sequence[Token]) -> Iterator[tuple[int, int]]:
-    """Where the lists after ON without an IN begin and end in the text."""
+    """Yields the start and end offsets of each expression after ON that has no IN list."""
     items = []
     for place, token in enumerate(words):
         if token.word in _PIVOT and _begins_statement(words, place):
@@ -159,7 +159,7 @@ def _open_items(words: Sequence[Token]) -> Iterator[tuple[int, int]]:
 
 
 def _begins_statement(words: Sequence[Token], place: int) -> bool:
-    """True for a PIVOT statement, False for the PIVOT of a table after FROM."""
+    """True for a PIVOT statement; False for a PIVOT clause that follows a table in FROM."""
     before = words[place - 1] if place else None
     if before is not None and not (before.kind is Kind.SIGN and before.text in "()"):
         return False
@@ -170,7 +170,7 @@ def _begins_statement(words: Sequence[Token], place: int) -> bool:
 
 
 def _level(words: Sequence[Token], begin: int) -> tuple[list[int], int]:
-    """The tokens from here on that are in no further bracket, and the end of this level."""
+    """The indexes of the tokens from ``begin`` at this nesting level, and where the level ends."""
     found: list[int] = []
     depth = 0
     for place in range(begin, len(words)):

@@ -1,6 +1,6 @@
-"""Parameters become literals in the syntax tree, never text.
+"""Substitutes parameter values into a statement as literal nodes of the syntax tree.
 
-So no part of a value can be read as SQL.
+Values are never inserted as SQL text, so no part of a value can be parsed as SQL.
 """
 
 import datetime
@@ -24,7 +24,8 @@ Value = tree.Node | tuple[str, str]
 def literals(statement: Statement, parameters: Sequence[query_pb2.Parameter]) -> dict[str, Value]:
     """The value of each parameter of a statement, by name.
 
-    Raises AlderError: INVALID_ARGUMENT if values and parameters don't match, LIMIT for a long list.
+    Raises AlderError: INVALID_ARGUMENT if values and parameters don't match, LIMIT if a list is too
+    long.
     """
     values = _by_name(parameters)
     missing = in_order(statement.parameters - values.keys())
@@ -39,20 +40,20 @@ def literals(statement: Statement, parameters: Sequence[query_pb2.Parameter]) ->
         raise AlderError(
             Reason.INVALID_ARGUMENT,
             f"the statement has {_count(len(statement.parameters))}, so the value given for "
-            f"{', '.join('$' + name for name in unused)} has no place",
+            f"{', '.join('$' + name for name in unused)} is not used",
         )
     return {name: _literal(parameter) for name, parameter in values.items()}
 
 
 def in_order(names: Collection[str]) -> list[str]:
-    """Names of parameters, numbers ascending."""
+    """Sorts parameter names, with numeric names in numeric order."""
     return sorted(names, key=_natural)
 
 
 def only(
     parameters: Sequence[query_pb2.Parameter], names: Collection[str]
 ) -> list[query_pb2.Parameter]:
-    """The parameters with one of these names or positions, under that name."""
+    """Selects the parameters with these names. Positional ones are named by their number."""
     found = []
     for name, parameter in _by_name(parameters).items():
         if name in names:
@@ -64,12 +65,12 @@ def only(
 
 
 def as_node(value: Value) -> tree.Node:
-    """A value as an expression."""
+    """Converts a parameter value to an expression node."""
     return tree.constant(*value) if isinstance(value, tuple) else value
 
 
 def bound(node: tree.Node, nodes: Mapping[str, tree.Node]) -> tree.Node:
-    """The tree in which these literals replace the parameters."""
+    """Replaces the parameters in a tree with these literal nodes."""
     if not nodes:
         return node
 
@@ -82,7 +83,10 @@ def bound(node: tree.Node, nodes: Mapping[str, tree.Node]) -> tree.Node:
 
 
 def _with_elements(node: tree.Node, nodes: Mapping[str, tree.Node]) -> tree.Node:
-    """The node; ``value IN (elements)`` if it looks for a value in a list that is a parameter."""
+    """Rewrites a membership test in a list parameter to ``value IN (elements)``.
+
+    Returns any other node unchanged.
+    """
     if node.get("type") == "COMPARE_IN":
         value, *options = node["children"]
         spread: list[tree.Node] = []
@@ -152,8 +156,8 @@ def _literal(parameter: query_pb2.Parameter) -> Value:
             if parameter.list_value.ByteSize() > SQL_BYTES_MAX:
                 raise AlderError(
                     Reason.LIMIT,
-                    f"a list among the parameters is longer than {SQL_BYTES_MAX} bytes; append its "
-                    "values to a collection and join that",
+                    f"a list parameter is longer than {SQL_BYTES_MAX} bytes; append its values to "
+                    "a collection and join with that",
                 )
             elements = map(_literal, parameter.list_value.elements)
             return tree.function(memberships.LIST, *map(as_node, elements))
@@ -173,7 +177,8 @@ def _moment(moment_us: int, type_name: str = "TIMESTAMP") -> tree.Node:
         moment = _EPOCH + datetime.timedelta(microseconds=moment_us)
     except OverflowError as error:
         raise AlderError(
-            Reason.OUT_OF_RANGE, f"the parameter is no {type_name} between the years 1 and 9999"
+            Reason.OUT_OF_RANGE,
+            f"the {type_name} parameter is out of range; it must be between the years 1 and 9999",
         ) from error
     texts = {
         "TIMESTAMP": moment.isoformat(sep=" "),

@@ -1,8 +1,9 @@
-"""Decides whether a caller may read what a statement names.
+"""Decides whether a caller may read the tables that a statement names.
 
-Whoever may query all that a view reads needs nothing from it. To other readers the view *lends* the
-present rights of its publisher. It lends them for its newest version and the present rows only:
-earlier ones may show what has been taken from readers since.
+A reader who may query everything that a view reads uses their own privileges. For other readers,
+the view *lends* the current privileges of its publisher. It lends them only for its newest version
+and for current rows, because earlier versions and rows may show data that has since been hidden
+from readers.
 """
 
 from collections.abc import Iterable, Mapping, Sequence
@@ -17,7 +18,10 @@ from alder.errors import AlderError, Reason
 
 
 def resolved(name: str, snapshot: Snapshot) -> str:
-    """A name as the catalog spells it, which is what grants go by; as written if it is unknown."""
+    """The catalog's spelling of a name, which grants match against.
+
+    An unknown name is unchanged.
+    """
     if name in snapshot.collections or name in snapshot.definitions:
         return name
     known = (*snapshot.collections, *snapshot.definitions)
@@ -25,24 +29,31 @@ def resolved(name: str, snapshot: Snapshot) -> str:
 
 
 def require(who: Identity, right: Right, name: str, snapshot: Snapshot) -> None:
-    """Raises AlderError(FORBIDDEN), the same whether something of that name exists or not."""
+    """Raises AlderError(FORBIDDEN) without the privilege.
+
+    The error hides whether the name exists.
+    """
     if not who.may(right, resolved(name, snapshot)):
         Identity(who.user).require(right, name)  # Fails, with the name as it was written.
 
 
 def require_any(who: Identity, name: str, snapshot: Snapshot) -> None:
-    """As :func:`require`, where any right will do."""
+    """Like :func:`require`, but any privilege on the name is enough."""
     if not who.sees(resolved(name, snapshot)):
         require(who, Right.QUERY, name, snapshot)
 
 
 def may_query(who: Identity, tables: Iterable[TableName], snapshot: Snapshot) -> bool:
-    """True if all of these may be queried."""
+    """True if the user has the query privilege on all of these tables."""
     return all(who.may(Right.QUERY, resolved(one.name, snapshot)) for one in tables)
 
 
 def may_see_text(who: Identity, name: str, version: Version) -> bool:
-    """The text of a definition tells what it hides, so it is not for those who only borrow."""
+    """True if the user may see a definition's SQL, which reveals what the definition hides.
+
+    That needs the define privilege, or the query privilege on the definition and on all that it
+    reads.
+    """
     reads = (name, *(unpinned(one)[0] for one in version.reads))
     return who.may(Right.DEFINE, name) or all(who.may(Right.QUERY, one) for one in reads)
 
@@ -50,7 +61,11 @@ def may_see_text(who: Identity, name: str, version: Version) -> bool:
 def lender(
     known: Definition, version: Version, tables: Sequence[TableName], snapshot: Snapshot
 ) -> Identity:
-    """The publisher of a version that reads these tables. Raises AlderError(FORBIDDEN)."""
+    """The publisher whose privileges a version lends for reading these tables.
+
+    Raises AlderError(FORBIDDEN) if it is not the newest version or the publisher may not query
+    them.
+    """
     if version != known.newest:
         raise not_lent("an earlier version", known.name)
     return _publisher(known.name, version, tables, snapshot)
@@ -63,26 +78,28 @@ def _publisher(
     if not publisher or not may_query(publisher, tables, snapshot):
         raise AlderError(
             Reason.FORBIDDEN,
-            f"neither you nor the publisher of {name} may query all that it reads; "
-            "ask someone who may to publish it again with CREATE OR REPLACE",
+            f"neither you nor the publisher of {name} may query everything that it reads; a user "
+            "who has these privileges must publish it again with CREATE OR REPLACE",
         )
     return publisher
 
 
 def not_lent(what: str, name: str) -> AlderError:
-    """The error for something that would show more than a view or saved query does."""
+    """The error for a feature that would reveal more than a view or saved query shows."""
     return AlderError(
         Reason.FORBIDDEN,
-        f"{what} needs the right query on all that {name} reads; ask an operator to grant it",
+        f"{what} needs the query privilege on everything that {name} reads; ask an operator to "
+        "grant it",
     )
 
 
 @dataclass(slots=True)
 class Check:
-    """Follows a statement through its views, all from one snapshot.
+    """Checks the privileges of a statement through all of its views, using one catalog snapshot.
 
-    ``reads``: the tables in the text of each view, by its key in ``pinned``. It finds the
-    ``collections`` that may be read, and the keys of the views that lend rights.
+    ``reads``: the tables in the SQL of each view, by the view's key in ``pinned``. The check fills
+    in ``collections``, which may be read, and ``lending``, the keys of the views that lend
+    privileges.
     """
 
     caller: Identity
@@ -94,7 +111,10 @@ class Check:
     _seen: set[tuple[Identity, str, bool]] = field(default_factory=set)
 
     def follow(self, who: Identity, tables: Iterable[TableName], past: bool = False) -> None:
-        """``past``: an AS OF further out holds for them. Raises AlderError(FORBIDDEN)."""
+        """Checks that ``who`` may read these tables. Raises AlderError(FORBIDDEN).
+
+        ``past``: an AS OF on an enclosing view applies to them.
+        """
         for table in tables:
             key = views.bare(table)
             view = self.pinned.get(key)
@@ -114,7 +134,8 @@ class Check:
             who = lender(self.snapshot.definitions[view.name], view.version, tables, self.snapshot)
             self.lending.add(key)
         elif who != self.caller and view.version.publisher is not None:
-            # Or whoever may replace an inner view would get the rights that the outer one lends.
-            # The outer publisher is followed too, since it may only borrow what lies further in.
+            # Check the inner view's publisher too. Otherwise anyone who may replace an inner view
+            # would get the privileges that the outer view lends. The outer publisher is still
+            # checked, because it may have only borrowed access to the tables further in.
             self.follow(_publisher(view.name, view.version, tables, self.snapshot), tables, past)
         self.follow(who, tables, past)

@@ -1,13 +1,12 @@
-"""Scopes: what the names in a statement mean.
+"""Scopes: resolves the names in a statement to columns.
 
-Each table after FROM that is a collection becomes a `Reference`. It has the columns that the
-statement uses, under new names that no user can write, so case, dots and keywords never matter
-again. Names of CTEs, subqueries and table functions stay, and output columns keep the names that
-the engine would give them.
+Each collection in a FROM clause becomes a `Reference`. It has the columns that the statement uses,
+under generated names that don't occur in the statement, so later steps need not handle case, dots
+or keywords. The names of CTEs, subqueries and table functions are kept, and output columns keep the
+names that DuckDB would give them.
 
-If a name is both a column and an alias of the select list, the engine's rules hold: the column
-wins, but a whole term of ORDER BY prefers the alias, and so does HAVING unless the column is a
-group key.
+If a name is both a column and an alias in the select list, DuckDB's rules apply: the column wins,
+except that the alias wins as a whole ORDER BY term, and in HAVING unless the column is a group key.
 """
 
 import itertools
@@ -22,7 +21,7 @@ from aggregator.statement.table_name import TableName, is_default_schema
 from alder.errors import AlderError, Reason
 
 Ctes = Mapping[str, list[str] | None]
-"""The columns of each visible CTE by its name in lower case; None if only the engine knows them."""
+"""The columns of each visible CTE, by lower-case name; None if only DuckDB can derive them."""
 CLOCK_COLUMNS: Final = frozenset(
     {"current_timestamp", "current_date", "current_time", "localtimestamp", "localtime"}
 )
@@ -30,7 +29,7 @@ CLOCK_COLUMNS: Final = frozenset(
 
 @dataclass(slots=True)
 class Reference:
-    """One place where a statement reads a collection."""
+    """One occurrence of a collection in a statement, with the columns that are read from it."""
 
     collection: str
     table: str
@@ -39,16 +38,16 @@ class Reference:
 
     @property
     def name(self) -> TableName:
-        """The collection and the AS OF."""
+        """The collection's name and its AS OF."""
         return TableName.decode(self.collection)
 
 
 @dataclass(slots=True)
 class Source:
-    """A table that a scope sees; ``columns`` None: only the engine knows them.
+    """A table that is visible in a scope. ``columns`` is None if only DuckDB can derive them.
 
-    ``reference``: set for a collection. ``using``: columns that a USING names, of a table with
-    unknown columns.
+    ``reference`` is set for a collection. ``using``: for a table with unknown columns, the columns
+    that a USING clause names.
     """
 
     alias: str
@@ -62,7 +61,7 @@ class Source:
 
 @dataclass(slots=True)
 class Scope:
-    """The names that one SELECT can use; ``searches``: the calls of `match` in its WHERE."""
+    """The names that one SELECT can use. ``searches``: the calls of `match` in its WHERE."""
 
     parent: "Scope | None" = None
     ctes: Ctes = field(default_factory=dict)
@@ -83,9 +82,9 @@ class Scope:
 
 
 class Bindings:
-    """The references of one statement. Makes names for columns that its text does not contain.
+    """Collects the references of one statement, and generates unique names for their columns.
 
-    ``missing_statistics``: those that its scores need and that ``statistics`` lacks.
+    ``missing_statistics``: the text statistics that `score` needs and ``statistics`` lacks.
     """
 
     def __init__(self, sql: str, collections: Mapping[str, Names], statistics: Statistics) -> None:
@@ -109,7 +108,7 @@ class Bindings:
         return reference
 
     def column(self, reference: Reference, wanted: Field) -> str:
-        """The column name of a reference's field."""
+        """The generated column name for a field of a reference. The first call adds the column."""
         if wanted not in reference.columns:
             name = f"{self.prefix}{len(self._fields)}"
             self._fields[name] = wanted
@@ -117,7 +116,7 @@ class Bindings:
         return reference.columns[wanted]
 
     def field_of(self, name: str) -> Field | None:
-        """The field behind a column name; None for names that were not made here."""
+        """The field that a generated column name stands for; None for any other name."""
         return self._fields.get(name)
 
     def field_at(self, node: tree.Node) -> tuple[Reference, Field] | None:
@@ -131,16 +130,16 @@ class Bindings:
         return None
 
     def user_names(self) -> dict[str, str]:
-        """The user's names by column name, for messages."""
+        """Maps generated column names to the user's field paths, for messages."""
         return {name: entry.path for name, entry in self._fields.items()}
 
 
 def resolve(
     scope: Scope, bindings: Bindings, parts: Sequence[str]
 ) -> tuple[tree.Node, Field] | None:
-    """The column that a name means; None if the engine must resolve it.
+    """Resolves a name to a column and its field; None if DuckDB must resolve it.
 
-    Raises AlderError(UNKNOWN_COLUMN) if the name means nothing.
+    Raises AlderError(UNKNOWN_COLUMN) if the name is unknown or ambiguous.
     """
     chain = scope.chain()
     if any(parts[0].lower() in level.lambdas for level in chain):
@@ -159,7 +158,7 @@ def resolve(
 
 
 def whole_row(scope: Scope, bindings: Bindings, name: str) -> Source | None:
-    """The collection with this name, if the name is no column: it means a whole row."""
+    """The collection whose whole row a name means; None if the name is a column or alias."""
     for level in scope.chain():
         if name.lower() in level.lambdas | level.aliases:
             return None
@@ -174,7 +173,7 @@ def whole_row(scope: Scope, bindings: Bindings, name: str) -> Source | None:
 def _in_scope(
     level: Scope, bindings: Bindings, parts: Sequence[str]
 ) -> tuple[tree.Node, Field] | bool | None:
-    """A bound column; True if the engine must resolve the name; None if it is not known here."""
+    """Resolves a name in one scope: a column, True if DuckDB must do it, or None if not found."""
     if len(parts) > 1:
         for source in level.sources:
             if source.alias.lower() == parts[0].lower() and not source.hidden:
@@ -206,7 +205,7 @@ def _in_scope(
 
 
 def _without_schema(chain: Sequence[Scope], parts: Sequence[str]) -> Sequence[str]:
-    """The name without the schema before its table, as in ``main.events.kind``."""
+    """Removes the schema from a name such as ``main.events.kind``."""
     tables = {source.alias.lower() for level in chain for source in level.sources}
     for end in range(1, min(len(parts) - 1, 3)):
         if is_default_schema(parts[:end]) and parts[end].lower() in tables:
@@ -217,7 +216,7 @@ def _without_schema(chain: Sequence[Scope], parts: Sequence[str]) -> Sequence[st
 def _assumed_column(
     level: Scope, bindings: Bindings, parts: Sequence[str]
 ) -> tuple[tree.Node, Field] | None:
-    """A column without values, if a collection without events may have a field of this name."""
+    """An always-NULL column, if the name may be a future field of a collection without fields."""
     first = parts[0].lower()
     visible = [source for source in level.sources if not source.hidden]
     named = [source for source in visible if source.alias.lower() == first]
@@ -255,7 +254,7 @@ def _overflow_column(
 
 
 def unknown_column(known: Sequence[Source], parts: Sequence[str]) -> AlderError:
-    """The error for a name that no visible collection has."""
+    """The error for a name that no visible collection has, with suggestions."""
     qualified = [s for s in known if len(parts) > 1 and s.alias.lower() == parts[0].lower()]
     near: list[str] = []
     for source in qualified or known:

@@ -1,9 +1,9 @@
 """Checks which functions a statement calls, before it is planned.
 
-Allowed are the functions in the engine's own catalog, except for those that read files, the
-environment, settings or catalogs, or that change anything (:mod:`alder.sql.refused_functions`). So
-a function that a new version of the engine adds is allowed, unless its name is of a refused kind.
-The engine also runs without external access.
+All functions in DuckDB's catalog are allowed, except those that read files, the environment,
+settings or catalogs, or that change anything (:mod:`alder.sql.refused_functions`). So a function
+that a new DuckDB version adds is allowed unless its name matches a refused pattern. DuckDB also
+runs with external access disabled.
 """
 
 from collections.abc import Mapping
@@ -53,7 +53,7 @@ class Catalog:
     @classmethod
     @cache
     def of_engine(cls) -> "Catalog":
-        """The functions of the engine without the refused ones."""
+        """The catalog of DuckDB's functions, without the refused ones."""
         known = {(one.name, one.kind) for one in engine_functions()}
         allowed = [(name, kind) for name, kind in known if not is_refused(name)]
         aggregates = frozenset(name for name, kind in allowed if kind == "aggregate")
@@ -86,7 +86,7 @@ class Catalog:
             )
         if part.get("is_operator") and "." in name:
             # The engine prints the schema of OPERATOR("...".+) without quotes, so it would be SQL.
-            raise AlderError(Reason.FORBIDDEN, "write the operator without a schema")
+            raise AlderError(Reason.FORBIDDEN, "operators can't have a schema; remove it")
         if name in self.scalars or part.get("is_operator") or name in TABLE_FUNCTIONS:
             return
         if is_refused(name):
@@ -98,9 +98,9 @@ class Catalog:
 
 
 def with_fixed_clock(node: tree.Node, now_us: int) -> tree.Node:
-    """The tree in which now(), today() and the like are literals, so that all leaves agree.
+    """Replaces now(), today() and similar calls with literals, so that all leaves use one time.
 
-    The time is a TIMESTAMP without a zone in UTC, like every time in a collection.
+    The time is a TIMESTAMP in UTC without a zone, like every time in a collection.
     """
 
     def replace(part: tree.Node) -> tree.Node:
@@ -118,7 +118,7 @@ def with_fixed_clock(node: tree.Node, now_us: int) -> tree.Node:
 
 
 def reads_clock(node: tree.Node) -> bool:
-    """True if the answer depends on the time of the query."""
+    """True if the result depends on the current time."""
     for part in tree.walk(node):
         if part.get("type") == "FUNCTION" and str(part["function_name"]).lower() in CLOCK:
             return True
@@ -131,7 +131,7 @@ def reads_clock(node: tree.Node) -> bool:
 
 
 def is_volatile(node: tree.Node) -> bool:
-    """True if two evaluations may differ, so that only the aggregator may evaluate it."""
+    """True if an expression calls random() or similar, so only the aggregator may evaluate it."""
     return any(
         part.get("type") == "FUNCTION" and str(part["function_name"]).lower() in VOLATILE
         for part in tree.walk(node)
@@ -159,6 +159,6 @@ def _check_table(part: tree.Node) -> None:
 def _forbidden(name: str) -> AlderError:
     return AlderError(
         Reason.FORBIDDEN,
-        f"{name} is not available here: queries read collections only, not files, settings or "
+        f"{name} is not allowed: queries can read only collections, not files, settings or "
         "catalogs",
     )

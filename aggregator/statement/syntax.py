@@ -1,7 +1,7 @@
-"""Parses SQL into a syntax tree and prints it again, with the engine's own parser.
+"""Parses SQL into a syntax tree and prints trees as SQL, using DuckDB's parser.
 
-A text must be one SELECT; other statements are refused by name. Size and depth are limited first,
-so that no later step recurses too deeply.
+The text must be one SELECT; the error for any other statement names its type. Size and depth are
+limited here, so that no later step recurses too deeply.
 """
 
 import json
@@ -22,14 +22,14 @@ SQL_BYTES_MAX: Final = 1 << 20
 NODES_MAX: Final = 50_000
 EXPRESSION_DEPTH_MAX: Final = 128
 _PRINTED_MAX: Final = 4096
-"""Trees whose SQL is kept. Printing takes a millisecond, and statements have much in common."""
+"""How many printed trees are cached. Printing takes a millisecond, and many trees repeat."""
 _PRINTED_BYTES_MAX: Final = 4 << 10
 _DEPTH_EXCEEDED: Final = "Max expression depth"
 
 
 @dataclass(frozen=True, slots=True)
 class Statement:
-    """One SELECT: its tree and the names of its parameters (``1``, ``2`` … for ``?``)."""
+    """A parsed SELECT: its tree and its parameter names (``1``, ``2``, … for ``?``)."""
 
     sql: str
     node: tree.Node
@@ -37,7 +37,7 @@ class Statement:
 
 
 class Parser:
-    """Parses and prints. Not thread-safe: one thread at a time."""
+    """Parses and prints SQL. Not thread-safe."""
 
     def __init__(self) -> None:
         self._connection = duckdb_engine.connect(
@@ -46,14 +46,14 @@ class Parser:
         self._printed: Recent[str, str] = Recent(_PRINTED_MAX)
 
     def close(self) -> None:
-        """Releases the engine."""
+        """Closes the DuckDB connection."""
         self._connection.close()
 
     def parse(self, sql: str) -> Statement:
-        """The statement. Raises AlderError: SYNTAX, UNSUPPORTED (not one SELECT), LIMIT."""
+        """Parses one SELECT. Raises AlderError: SYNTAX, UNSUPPORTED (not one SELECT), LIMIT."""
         check_size(sql)
         if "\0" in sql:
-            raise AlderError(Reason.SYNTAX, "the statement holds a NUL character; remove it")
+            raise AlderError(Reason.SYNTAX, "the statement contains a NUL character; remove it")
         parsed = self._serialised(sql)
         if parsed["error"]:
             raise _refusal(sql, parsed)
@@ -64,14 +64,14 @@ class Parser:
         if sum(1 for _ in tree.walk(statement["node"])) > NODES_MAX:
             raise AlderError(
                 Reason.LIMIT,
-                f"the statement has more than {NODES_MAX} parts; "
-                "pass long lists as parameters or join with a collection",
+                f"the statement has more than {NODES_MAX} syntax nodes; pass long lists as "
+                "parameters or join with a collection",
             )
         names = frozenset(entry["key"] for entry in statement["named_param_map"])
         return Statement(sql, statement["node"], names)
 
     def to_sql(self, query: tree.Node) -> str:
-        """The SQL of a query. Raises AlderError(LIMIT) where it is nested too deeply."""
+        """Prints a query tree as SQL. Raises AlderError(LIMIT) if it is nested too deeply."""
         statement = {"error": False, "statements": [{"node": query, "named_param_map": []}]}
         try:
             text = json.dumps(statement)
@@ -91,12 +91,15 @@ class Parser:
         return sql
 
     def expression_text(self, expression: tree.Node) -> str:
-        """An expression as the engine prints it, which is its name as a column without alias."""
+        """Prints an expression as DuckDB does. This is also its column name if it has no alias."""
         bare = tree.named(expression, "")
         return self.to_sql(tree.select([bare], tree.empty_table())).removeprefix("SELECT ")
 
     def chosen(self, choice: tree.Node, names: Sequence[str]) -> list[str]:
-        """The names that an expression over ``*``, the list of all names, chooses."""
+        """Evaluates the argument of COLUMNS(…) with ``names`` for ``*``.
+
+        Returns the chosen names.
+        """
         every = tree.function("list_value", *(tree.constant("STRING", name) for name in names))
 
         def with_names(node: tree.Node) -> tree.Node:
@@ -110,14 +113,14 @@ class Parser:
         return found
 
     def regexp_replaced(self, value: str, pattern: str, replacement: str) -> str:
-        """A text in which the first match of a pattern is replaced."""
+        """Replaces the first match of a pattern, using DuckDB's regular expressions."""
         rows = self._connection.execute(
             "SELECT regexp_replace(?, ?, ?)", [value, pattern, replacement]
         ).fetchall()
         return str(rows[0][0])
 
     def moment_us(self, literal: tree.Node) -> int | None:
-        """Microseconds since 1970 UTC of a DATE or TIMESTAMP; None if infinite or no time."""
+        """A DATE or TIMESTAMP in microseconds since 1970 UTC; None if it is infinite or invalid."""
         sql = self.to_sql(tree.select([tree.function("epoch_us", literal)], tree.empty_table()))
         try:
             found: int | None = self._connection.execute(sql).fetchall()[0][0]
@@ -134,7 +137,7 @@ class Parser:
         return [(str(row[0]), str(row[1])) for row in rows]
 
     def words(self, texts: Sequence[str]) -> list[list[str]]:
-        """The words of each text."""
+        """Splits each string into words, by the rules of text search."""
         sql = f"SELECT list_transform(?::VARCHAR[], lambda one: {words_sql('one')})"
         found: list[list[str]] = self._connection.execute(sql, [list(texts)]).fetchall()[0][0]
         return found
@@ -180,13 +183,15 @@ def _refusal(sql: str, parsed: tree.Node) -> AlderError:
         try:
             statements = duckdb.extract_statements(sql)
         except duckdb.Error:
-            return AlderError(Reason.UNSUPPORTED, "only SELECT is answered here")
+            return AlderError(Reason.UNSUPPORTED, "this statement is not supported; write a SELECT")
         if len(statements) > 1:
             return _not_one_statement(len(statements))
         kind = _kind(statements[0]) if statements else "this"
         first = re.match(r"\s*(\w+)", sql)
         name = first[1].upper() if kind in {"MULTI", "INVALID"} and first else kind
-        return AlderError(Reason.UNSUPPORTED, f"only SELECT is answered here, not {name}")
+        return AlderError(
+            Reason.UNSUPPORTED, f"{name} statements are not supported; write a SELECT"
+        )
     place = ""
     if "position" in parsed:
         line, column = _line_and_column(sql, int(parsed["position"]))
@@ -195,7 +200,7 @@ def _refusal(sql: str, parsed: tree.Node) -> AlderError:
 
 
 def _kind(statement: duckdb.Statement) -> str:
-    """The kind of a statement in words; INVALID for one without a name."""
+    """The name of a statement's type, such as INSERT; INVALID if the type has no name."""
     try:
         return str(statement.type.name).replace("_", " ")
     except ValueError:
@@ -206,7 +211,7 @@ def _not_one_statement(count: int) -> AlderError:
     if count == 0:
         return AlderError(Reason.SYNTAX, "there is no statement; write one SELECT")
     return AlderError(
-        Reason.UNSUPPORTED, f"one SELECT at a time is answered, not {count} statements"
+        Reason.UNSUPPORTED, f"the request has {count} statements; send one SELECT at a time"
     )
 
 

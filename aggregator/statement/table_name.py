@@ -1,6 +1,6 @@
-"""Names of tables in a statement: the collection or view, its version, and its AS OF.
+"""Table names in a statement: the collection or view, its version, and its AS OF.
 
-In the engine's grammar a table has one name, so the three are encoded in one identifier. Names of
+In DuckDB's grammar a table has only a name, so all three are encoded in one identifier. Names of
 collections and views never contain ``@``, so the encoding is unambiguous.
 """
 
@@ -24,10 +24,10 @@ _ENCODED: Final = re.compile(
 
 
 def is_default_schema(qualifier: Sequence[str]) -> bool:
-    """True for what tools write before the name of a collection, such as ``main`` or nothing.
+    """True if the qualifier before a table name is empty or means Alder's only schema.
 
-    All collections are in the schema ``main`` of the catalog ``alder``, which tools that were made
-    for DuckDB call ``memory``. Tools for PostgreSQL call the schema ``public``.
+    All collections are in the schema ``main`` of the catalog ``alder``. Tools for DuckDB call the
+    catalog ``memory``, and tools for PostgreSQL call the schema ``public``.
     """
     return not qualifier or tuple(part.lower() for part in qualifier) in _DEFAULT_SCHEMAS
 
@@ -36,7 +36,8 @@ def is_default_schema(qualifier: Sequence[str]) -> bool:
 class AsOf:
     """The AS OF of a table: ``kind`` is POSITION or TIMESTAMP, ``text`` the literal after it.
 
-    ``except_at``: a text of positions; rows that are alive there as well are left out (for DIFF).
+    ``except_at``: a position string, for DIFF; rows that also exist at those positions are left
+    out.
     """
 
     kind: str
@@ -51,7 +52,7 @@ class AsOf:
 
 @dataclass(frozen=True, slots=True)
 class TableName:
-    """A table as a statement names it; without a version the newest, without AS OF as it is now."""
+    """A table name from a statement. By default it means the newest version and current rows."""
 
     name: str
     version: int | None = None
@@ -59,7 +60,7 @@ class TableName:
 
     @classmethod
     def decode(cls, text: str) -> "TableName":
-        """Decodes an identifier; any other text is a plain name."""
+        """Decodes the output of :meth:`encode`. Any other string is taken as a plain name."""
         found = _ENCODED.fullmatch(text)
         if found is None:
             return cls(text)
@@ -69,7 +70,7 @@ class TableName:
         return cls(found["name"], version, as_of)
 
     def encode(self) -> str:
-        """Encodes it as one identifier; a plain name stays as it is."""
+        """Encodes name, version and AS OF as one identifier. A plain name is unchanged."""
         version = "" if self.version is None else f"@{self.version}"
         moment = ""
         if self.as_of is not None:

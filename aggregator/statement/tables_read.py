@@ -1,4 +1,4 @@
-"""Finds the tables that a statement reads: names after FROM that are no CTE."""
+"""Finds the collections and views that a statement reads: the names in FROM that are not CTEs."""
 
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import replace
@@ -13,7 +13,7 @@ from alder.rpc.caller import IDENTITY
 
 
 def tables(query: tree.Node) -> list[str]:
-    """The names after FROM that are no CTE, each once, as first written."""
+    """The distinct table names in a query's FROM clauses, without CTEs, in order of appearance."""
     found: dict[str, None] = {}
 
     def keep(table: tree.Node) -> tree.Node:
@@ -27,27 +27,27 @@ def tables(query: tree.Node) -> list[str]:
 def collections_of(
     names: Iterable[str], catalog: Mapping[str, Collection]
 ) -> dict[str, Collection]:
-    """The collection for each name; names are encoded :class:`TableName`.
+    """Maps each name, an encoded :class:`TableName`, to its collection.
 
-    The exact spelling wins, then the only one that differs in case. Raises AlderError:
-    UNKNOWN_COLLECTION, and UNSUPPORTED for a version of a collection.
+    An exact match wins, then the only name that differs in case. Raises AlderError:
+    UNKNOWN_COLLECTION, or UNSUPPORTED if the name of a collection has a version.
     """
     return {name: _collection_of(TableName.decode(name), catalog) for name in names}
 
 
 def unknown_collection(name: str, catalog: Iterable[str]) -> AlderError:
-    """The error for a name without a collection; it suggests only names that the caller sees."""
+    """The error for an unknown collection. It suggests only names that the caller may see."""
     hint = did_you_mean(nearest_of(name, filter(IDENTITY.get().sees, catalog)))
     return AlderError(Reason.UNKNOWN_COLLECTION, f"there is no collection {name!r}{hint}")
 
 
 def mapped(query: tree.Node, change: Callable[[tree.Node], tree.Node]) -> tree.Node:
-    """The query with ``change(table)`` for each table in a FROM that isn't a CTE."""
+    """Applies ``change`` to each table in a FROM clause that is not a CTE."""
     return _mapped(query, frozenset(), change)
 
 
 def read_at(query: tree.Node, as_of: AsOf) -> tree.Node:
-    """The query in which all tables without an AS OF get this one."""
+    """Adds this AS OF to all tables of the query that have none."""
 
     def at(table: tree.Node) -> tree.Node:
         name = TableName.decode(table["table_name"])
@@ -69,8 +69,8 @@ def _collection_of(table: TableName, catalog: Mapping[str, Collection]) -> Colle
     if table.version is not None:
         raise AlderError(
             Reason.UNSUPPORTED,
-            f"{found.name} is a collection, and only views have versions; write {found.name} "
-            "AS OF POSITION '...' to read it as it was",
+            f"{found.name} is a collection, and only views have versions; write {found.name} AS "
+            "OF POSITION '...' to read an earlier state",
         )
     return found
 
@@ -86,8 +86,12 @@ def _mapped(
         entries = []
         for entry in node["cte_map"]["map"]:
             if entry["key"].lower().isascii() and not entry["key"].isascii():
-                # The engine folds only ASCII, so it would look for a table of its own instead.
-                raise AlderError(Reason.UNSUPPORTED, f"write the name {entry['key']} in ASCII")
+                # DuckDB folds case only for ASCII, so it would look up one of its own tables
+                # instead of this CTE.
+                raise AlderError(
+                    Reason.UNSUPPORTED,
+                    f"the CTE name {entry['key']} is not supported; write it in ASCII",
+                )
             value = entry["value"]
             inner_query = _mapped(value["query_node"], ctes, change)
             entries.append({**entry, "value": {**value, "query_node": inner_query}})
@@ -104,14 +108,14 @@ def _mapped(
 
 
 def _is_cte(written: str, ctes: frozenset[str]) -> bool:
-    """Raises AlderError(UNSUPPORTED) for a CTE with a version or an AS OF."""
+    """True if the name is a CTE. Raises AlderError(UNSUPPORTED) if it has a version or AS OF."""
     if written.lower() in ctes:
         return True
     name = TableName.decode(written)
     if name.name != written and name.name.lower() in ctes:
         raise AlderError(
             Reason.UNSUPPORTED,
-            f"{name.name} is a query of this statement's WITH, which has no versions and is of no "
-            "moment; write AS OF after the tables inside it, or at the very end",
+            f"{name.name} is a CTE, which can't have a version or an AS OF; write AS OF after the "
+            "tables inside it, or at the end of the statement",
         )
     return False

@@ -1,8 +1,8 @@
-"""The syntax tree, as the engine writes it to JSON.
+"""The syntax tree of a statement, in DuckDB's JSON format.
 
-A node is a dict that the engine's parser wrote and that the engine turns back into SQL. So grammar,
-precedence and names of functions are exactly those of the engine. Nodes are never changed: a
-rewrite makes new ones. Only this module knows how nodes are built.
+A node is a dict that DuckDB's parser wrote and that DuckDB can print as SQL again. So grammar,
+precedence and function names are exactly DuckDB's. Nodes are never modified: a rewrite builds new
+ones, with the constructors in this module.
 """
 
 import json
@@ -10,11 +10,11 @@ from collections.abc import Callable, Iterable, Iterator
 from typing import Any, Final
 
 Node = dict[str, Any]
-"""One node. Its values are what the engine writes, hence Any."""
+"""A node of the syntax tree. DuckDB defines its values, hence Any."""
 
 _NOT_MEANING: Final = frozenset({"alias", "query_location", "query_location_length"})
 _CONSTANT: Final = "VALUE_CONSTANT"
-"""Has no nodes inside. Long lists consist of such nodes, so they are not looked into."""
+"""The node type of literals. Traversals don't descend into them, which speeds up long lists."""
 _ORDER: Final[Node] = {"type": "ORDER_MODIFIER", "orders": []}
 
 
@@ -27,7 +27,8 @@ def children(node: Node) -> list[Node]:
 
 
 def _add_nodes(values: Iterable[Any], found: list[Node]) -> None:
-    # Planning calls this most of all, and the engine writes plain dicts and lists.
+    # This is the planner's hottest function. DuckDB's JSON has only plain dicts and lists, so exact
+    # type checks are enough.
     for value in values:
         if type(value) is dict:
             found.append(value)
@@ -45,7 +46,7 @@ def walk(node: Node) -> Iterator[Node]:
 
 
 def mapped(node: Node, change: Callable[[Node], Node]) -> Node:
-    """The node with ``change(child)`` for each direct child."""
+    """A copy of the node in which each direct child is replaced by ``change(child)``."""
     if node.get("type") == _CONSTANT:
         return node
     return dict(zip(node, _mapped_values(node.values(), change), strict=True))
@@ -63,7 +64,7 @@ def _mapped_values(values: Iterable[Any], change: Callable[[Node], Node]) -> lis
 
 
 def identity(node: Node) -> str:
-    """A text that is equal for two expressions if and only if they are written alike."""
+    """A string that is equal for two expressions if they differ only in aliases and location."""
 
     def bare(value: object) -> object:
         if isinstance(value, dict):
@@ -86,7 +87,7 @@ def is_kind(node: Node, *kinds: str) -> bool:
 
 
 def orders_by_all(order: Node) -> bool:
-    """True for ORDER BY ALL; any other star in an order means the columns after FROM."""
+    """True for ORDER BY ALL. Any other star in ORDER BY means the columns of the FROM clause."""
     first, *others = (entry["expression"] for entry in order["orders"])
     return first["type"] == "STAR" and not (others or first["exclude_list"] or children(first))
 
@@ -114,7 +115,7 @@ def constant(literal_kind: str, text: str) -> Node:
 
 
 def literal(node: Node) -> tuple[str, str] | None:
-    """Kind and text of a literal; None if the node isn't one."""
+    """The kind and text of a literal; None if the node is not a literal."""
     if node.get("type") != _CONSTANT or "literal" not in node:
         return None
     return str(node["literal"]["kind"]), str(node["literal"]["text"])
@@ -154,7 +155,7 @@ def lambda_of(parameter: str, body: Node) -> Node:
 
 
 def operation(name: str, *operands: Node) -> Node:
-    """An operator that is no function, by the engine's name for it, such as OPERATOR_IS_NULL."""
+    """An operator that DuckDB does not model as a function, such as OPERATOR_IS_NULL."""
     return {
         "class": "CONJUNCTION" if name.startswith("CONJUNCTION") else "OPERATOR",
         "type": name,
@@ -165,22 +166,22 @@ def operation(name: str, *operands: Node) -> Node:
 
 
 def one_of(value: Node, options: list[Node]) -> Node:
-    """``value IN (options)``; false for no options."""
+    """``value IN (options)``, or the constant false if there are no options."""
     return operation("COMPARE_IN", value, *options) if options else constant("BOOLEAN", "false")
 
 
 def first_of(values: list[Node]) -> Node:
-    """The first of the values, at least one, that is not NULL."""
+    """COALESCE of one or more values."""
     return values[0] if len(values) == 1 else operation("OPERATOR_COALESCE", *values)
 
 
 def operator(sign: str, left: Node, right: Node) -> Node:
-    """Two operands joined by an operator."""
+    """A binary operator expression, such as ``left + right``."""
     return {**function(sign, left, right), "is_operator": True}
 
 
 def comparison(sign: str, left: Node, right: Node) -> Node:
-    """A comparison by the engine's name for it, such as COMPARE_EQUAL."""
+    """A comparison. ``sign`` is DuckDB's name for it, such as COMPARE_EQUAL."""
     return {
         "class": "COMPARISON",
         "type": sign,
@@ -192,12 +193,12 @@ def comparison(sign: str, left: Node, right: Node) -> Node:
 
 
 def arguments(node: Node) -> list[Node]:
-    """The arguments of a call."""
+    """The argument expressions of a function call."""
     return [argument["expression"] for argument in node["arguments"]]
 
 
 def cast(child: Node, type_name: str, attempt: bool = False) -> Node:
-    """A cast to a type without parameters; ``attempt`` gives NULL where it fails."""
+    """A cast to a type without parameters. With ``attempt`` it is a TRY_CAST."""
     return {
         "class": "CAST",
         "type": "OPERATOR_CAST",
@@ -223,7 +224,7 @@ def _type(name: str) -> Node:
 
 
 def when(condition: Node, value: Node) -> Node:
-    """The value if the condition is true, else NULL."""
+    """``CASE WHEN condition THEN value END``."""
     return {
         "class": "CASE",
         "type": "CASE_EXPR",
@@ -235,7 +236,7 @@ def when(condition: Node, value: Node) -> Node:
 
 
 def grouping(*keys: Node) -> Node:
-    """A call of GROUPING: which of the keys a group lacks."""
+    """A call of GROUPING, which reports the keys that a grouping set leaves out."""
     return operation("GROUPING_FUNCTION", *keys)
 
 
@@ -247,12 +248,12 @@ def conjunction(terms: list[Node]) -> Node | None:
 
 
 def disjunction(terms: list[Node]) -> Node:
-    """The terms, at least one, joined by OR."""
+    """One or more terms joined by OR."""
     return terms[0] if len(terms) == 1 else operation("CONJUNCTION_OR", *terms)
 
 
 def conjuncts(node: Node | None) -> list[Node]:
-    """The terms of a condition that must all hold."""
+    """Splits a condition into the terms that are joined by AND."""
     if node is None:
         return []
     if node.get("type") == "CONJUNCTION_AND":
@@ -261,12 +262,12 @@ def conjuncts(node: Node | None) -> list[Node]:
 
 
 def named(node: Node, alias: str) -> Node:
-    """The expression under another alias."""
+    """A copy of the expression with this alias."""
     return {**node, "alias": alias}
 
 
 def table(name: str, alias: str = "") -> Node:
-    """A table by its name."""
+    """A reference to a table by name."""
     return {
         "type": "BASE_TABLE",
         "alias": alias,
@@ -282,17 +283,17 @@ def table(name: str, alias: str = "") -> Node:
 
 
 def renamed_table(node: Node, name: str) -> Node:
-    """A table under another name; its alias stays."""
+    """A copy of a table reference with another table name and the same alias."""
     return {**node, "table_name": name, "qualified_name": {"path": [name]}}
 
 
 def empty_table() -> Node:
-    """The FROM of a query without one."""
+    """The placeholder table of a SELECT that has no FROM clause."""
     return {"type": "EMPTY", "alias": "", "sample": None, "query_location": 0}
 
 
 def subquery_table(query: Node, alias: str) -> Node:
-    """A query as a table."""
+    """A subquery in a FROM clause."""
     return {
         "type": "SUBQUERY",
         "alias": alias,
@@ -316,7 +317,7 @@ def cte(name: str, query: Node) -> Node:
 
 
 def star() -> Node:
-    """All columns."""
+    """The ``*`` of a select list."""
     return {
         "class": "STAR",
         "type": "STAR",

@@ -1,13 +1,12 @@
-"""Replaces the names of views by their SELECTs, before anything is bound.
+"""Replaces the names of views with their SELECTs, before names are bound.
 
-All versions are chosen once per query, from one version of the catalog (:func:`pinned`). The text
-of the expanded statement contains them, so a cache by that text never confuses two versions.
+All versions are chosen once per query, from one catalog snapshot (:func:`pinned`). The text of the
+expanded statement includes them, so a cache keyed by that text never confuses two versions.
 
-A view reads the tables that its own text names; a WITH of the statement around it must not hide
-them. So a view that is read once becomes a subquery in its place, unless some WITH has the name of
-a table that it reads. In that case, or if it is read several times, it becomes the first CTE of the
-statement, where no other CTE is visible. So does a barrier, which must see no column of the reader
-either.
+A CTE of the enclosing statement must not shadow a table that a view reads. So a view becomes a
+subquery in place only if it is read once and no CTE has the name of a table that it reads.
+Otherwise it becomes one of the statement's first CTEs, where no CTE of the user is visible. A
+security barrier always does, because it must not see the reader's columns either.
 """
 
 from collections import Counter
@@ -27,9 +26,9 @@ Parse = Callable[[str], Statement]
 
 @dataclass(frozen=True, slots=True)
 class Pinned:
-    """A version of a view; ``name`` is spelled as in the catalog.
+    """The version of a view that a query uses. ``name`` is spelled as in the catalog.
 
-    ``barrier``: it keeps something from its reader; see :mod:`aggregator.statement.barriers`.
+    ``barrier``: the view hides data from this reader; see :mod:`aggregator.statement.barriers`.
     """
 
     name: str
@@ -39,13 +38,13 @@ class Pinned:
 
 
 Views = Mapping[str, Pinned]
-"""By the name after FROM without AS OF: ``v`` or ``v@2``."""
+"""The views of a query, keyed by their name in FROM without AS OF: ``v`` or ``v@2``."""
 
 
 def pinned(names: Iterable[str], snapshot: Snapshot) -> dict[str, Pinned]:
-    """The views among these names of tables, and all views that they read.
+    """Selects the versions of the views among these table names, and of all views that they read.
 
-    Raises AlderError(UNKNOWN_COLLECTION) for a name that is neither collection nor view.
+    Raises AlderError(UNKNOWN_COLLECTION) for a name that is neither a collection nor a view.
     """
     found: dict[str, Pinned] = {}
     waiting = [bare(TableName.decode(name)) for name in names]
@@ -60,10 +59,10 @@ def pinned(names: Iterable[str], snapshot: Snapshot) -> dict[str, Pinned]:
 
 
 def view_of(name: str, snapshot: Snapshot) -> Definition | None:
-    """The view with this name; None for a collection.
+    """The view with this name; None if the name is a collection.
 
-    The exact spelling wins, then the only one that differs in case. Raises
-    AlderError(UNKNOWN_COLLECTION) for a name that is neither.
+    An exact match wins, then the only name that differs in case. Raises
+    AlderError(UNKNOWN_COLLECTION) if the name is neither.
     """
     if name in snapshot.collections:
         return None
@@ -82,13 +81,14 @@ def view_of(name: str, snapshot: Snapshot) -> Definition | None:
     if not known.is_view:
         raise AlderError(
             Reason.UNSUPPORTED,
-            f"{known.name} is a saved query, which is no table; write EXECUTE {known.name}(...)",
+            f"{known.name} is a saved query and can't be used as a table; write EXECUTE "
+            f"{known.name}(...)",
         )
     return known
 
 
 def reads(names: Iterable[str], snapshot: Snapshot) -> list[str]:
-    """The names of tables as the catalog spells them, with the version if one is named."""
+    """The distinct table names as the catalog spells them, with the version if one is named."""
     found: dict[str, None] = {}
     for name in names:
         table = TableName.decode(name)
@@ -103,7 +103,7 @@ def reads(names: Iterable[str], snapshot: Snapshot) -> list[str]:
 
 
 def tables_of(version: Version, names: Iterable[str]) -> list[TableName]:
-    """What the names after FROM in the text of a view mean."""
+    """Decodes the table names in a version's SQL, spelled as the catalog did at publication."""
     return [replace(one, name=version.spelled(one.name)) for one in map(TableName.decode, names)]
 
 
@@ -124,14 +124,14 @@ def expanded(statement: Statement, views: Views, parse: Parse) -> Statement:
     if sum(1 for _ in tree.walk(node)) > NODES_MAX:
         raise AlderError(
             Reason.LIMIT,
-            f"the statement and its views have more than {NODES_MAX} parts; use fewer views",
+            f"the statement and its views have more than {NODES_MAX} syntax nodes; use fewer views",
         )
     return replace(statement, sql=sql, node=node)
 
 
 @dataclass(frozen=True, slots=True)
 class _Part:
-    """A version of a view with an AS OF, and its SELECT."""
+    """One view to expand: its version, the AS OF that it is read with, and its SELECT."""
 
     pinned: Pinned
     as_of: AsOf | None
@@ -140,7 +140,7 @@ class _Part:
 
 @dataclass(slots=True)
 class _Expansion:
-    """The views that a statement reads, also through others; these come first."""
+    """Collects the views that a statement reads, directly or not, with inner views first."""
 
     views: Views
     parse: Parse
@@ -169,7 +169,7 @@ class _Expansion:
         tables_read.mapped(query, note)
 
     def expanded(self, query: tree.Node, prefix: str) -> tree.Node:
-        """The query without views."""
+        """Replaces the views in the query with subqueries or CTEs."""
         hidden = _ctes([query, *(part.node for part in self.parts)])
         own = {
             TableName.decode(name).name.lower()
@@ -221,7 +221,10 @@ class _Expansion:
         return tables_read.mapped(query, place)
 
     def _meant(self, table: tree.Node, within: Pinned | None) -> tuple[Pinned | None, TableName]:
-        """The view that a table means, and its name; in a view, names are spelled as of then."""
+        """The view that a table node refers to (None for a collection), and the table's name.
+
+        Inside a view, names are spelled as the catalog spelled them at publication.
+        """
         name = TableName.decode(table["table_name"])
         if within is not None:
             name = replace(name, name=within.version.spelled(name.name))
@@ -245,7 +248,7 @@ def _version(view: Definition, number: int | None) -> Version:
 
 
 def _text(part: _Part) -> str:
-    """A text that differs for any two versions of views."""
+    """A string that differs between any two versions of views, for cache keys."""
     version = part.pinned.version
     return "\0".join(
         [part.pinned.name, str(version.number), *version.columns, *version.reads, version.sql]

@@ -1,7 +1,7 @@
-"""A cluster without leaves: shards as plain documents, fragments run by DuckDB itself.
+"""A real aggregator over model leaves, which hold plain documents and run fragments in DuckDB.
 
-The physical columns are made here from Python values, by the rules that `alder.catalog.field_types`
-states, so that what the aggregator plans meets the types that a real leaf would have.
+Physical columns are built from Python values by the rules in `alder.catalog.field_types`, so the
+aggregator's plans see the same types as on a real leaf.
 """
 
 import asyncio
@@ -105,7 +105,7 @@ def _tag(value: object) -> str:
 
 @dataclass
 class ShardModel:
-    """The rows of one shard: (offset, document); positions may be ahead of the other shards'."""
+    """The rows of one shard as (offset, document). Its position may be ahead of other shards."""
 
     number: int
     rows: list[tuple[int, Document]] = field(default_factory=list)
@@ -113,7 +113,7 @@ class ShardModel:
 
 
 class Streaming:
-    """A leaf that sends its answers as messages."""
+    """Base class for model leaves that stream their fragment results as protobuf messages."""
 
     shares_memory = False
 
@@ -126,12 +126,12 @@ class Streaming:
         timeout_s: float | None = None,
         unfinished: bool = False,
     ) -> FragmentAnswer:
-        """What its messages say."""
+        """Runs a fragment and joins the streamed messages into one result."""
         return await joined(self.execute(request, timeout_s=timeout_s), take)
 
 
 class LeafModel(Streaming):
-    """``LeafClient`` over documents."""
+    """A ``LeafClient`` that serves in-memory documents and records the requests that it gets."""
 
     def __init__(self, collection: str, shards: Sequence[ShardModel]) -> None:
         self.collection = collection
@@ -153,7 +153,7 @@ class LeafModel(Streaming):
         self.engine = duckdb.connect(":memory:", config={"threads": 1})
 
     def schema(self, numbers: Iterable[int] | None = None) -> Schema:
-        """The schema of the rows of these shards, or of all here."""
+        """The schema of the rows in these shards, or in all shards of this leaf."""
         shards = [self.shards[n] for n in (self.shards if numbers is None else numbers)]
         columns = [
             column_name(*key)
@@ -182,7 +182,7 @@ class LeafModel(Streaming):
     async def positions(
         self, request: leaf_pb2.PositionsRequest, timeout_s: float | None = None
     ) -> leaf_pb2.PositionsResponse:
-        """Positions at once; never waits."""
+        """Returns the current positions immediately, without waiting for ``min_positions``."""
         wanted = PositionVector.from_proto(request.min_positions)
         vectors = {n: self._vector(self.shards[n]) for n in request.shards}
         schema = self.schema(request.shards)
@@ -246,14 +246,14 @@ class LeafModel(Streaming):
     async def list_quarantine(
         self, request: quarantine_pb2.ShardQuarantineRequest, timeout_s: float | None = None
     ) -> AsyncIterator[common_pb2.QuarantinedRecord]:
-        """One record per shard."""
+        """Yields one made-up quarantined record per shard."""
         for number in self.shards:
             yield common_pb2.QuarantinedRecord(source=LOG_SOURCE, offset=100 - number, reason="no")
 
     async def describe(
         self, request: leaf_pb2.DescribeLeafRequest, timeout_s: float | None = None
     ) -> leaf_pb2.DescribeLeafResponse:
-        """The shards with their positions."""
+        """Returns the leaf's shards with their positions."""
         if self.failures:
             raise self.failures.pop(0)
         return leaf_pb2.DescribeLeafResponse(
@@ -271,7 +271,7 @@ class LeafModel(Streaming):
     async def check_index(
         self, request: leaf_pb2.CheckIndexRequest, timeout_s: float | None = None
     ) -> leaf_pb2.CheckIndexResponse:
-        """One path per shard, different on shard 1."""
+        """Reports one access path per shard, with a mismatch on shard 1."""
         self.checks.append(request)
         if self.failures:
             raise self.failures.pop(0)
@@ -294,7 +294,7 @@ class LeafModel(Streaming):
     async def keep_partials(
         self, request: leaf_pb2.KeepPartialsRequest, timeout_s: float | None = None
     ) -> leaf_pb2.KeepPartialsResponse:
-        """One segment per shard, none of which is ready."""
+        """Reports one segment per shard and fragment, none of which is ready."""
         self.kept.append(request)
         if self.failures:
             raise self.failures.pop(0)
@@ -307,7 +307,11 @@ class LeafModel(Streaming):
         rows: list[tuple[int, Document]],
         trailer: leaf_pb2.FragmentTrailer,
     ) -> pa.Table:
-        """The groups of rows below an offset, unless they are known, and those of the others."""
+        """Groups the sealed rows and the other rows separately.
+
+        The sealed rows' groups are left out if the request says that the aggregator has them
+        cached.
+        """
         sealed = [row for row in rows if row[0] < self.sealed_below]
         own = self._run(request.fragment, sealed)
         trailer.sealed_name = f"{min(self.shards)} {self.sealed_below} {len(sealed)}".encode()
@@ -363,7 +367,7 @@ class LeafModel(Streaming):
 
 
 def first_groups(request: leaf_pb2.FragmentRequest, table: pa.Table) -> tuple[pa.Table, int | None]:
-    """The groups that a leaf must send, and what orders the last of all if some are left out."""
+    """The top groups that a leaf must send, and the worst sort value if any group is left out."""
     top, wanted = request.fragment.aggregation.top, request.groups
     order = table.column(top.columns[0]).to_pylist() if len(top.columns) == 1 else []
     if top.sql or not all(isinstance(value, (int, Decimal, type(None))) for value in order):
@@ -414,27 +418,27 @@ def _expression(binding: leaf_pb2.ColumnBinding, present: list[str]) -> str:
 
 
 class DirectoryModel:
-    """``NodeDirectory`` over models."""
+    """A ``NodeDirectory`` of model leaves and tailers."""
 
     def __init__(self, leaves: Mapping[str, LeafClient]) -> None:
         self.leaves = dict(leaves)
         self.tailers: dict[str, TailerClient] = {}
 
     def leaf(self, node_id: str) -> LeafClient:
-        """Raises AlderError(UNAVAILABLE) for a leaf taken out of ``leaves``."""
+        """Raises AlderError(UNAVAILABLE) for a leaf that is not in ``leaves``."""
         if node_id not in self.leaves:
             raise AlderError(Reason.UNAVAILABLE, f"node {node_id} is not known here")
         return self.leaves[node_id]
 
     def tailer(self, node_id: str) -> TailerClient:
-        """Raises AlderError(UNAVAILABLE) for one that is not in ``tailers``."""
+        """Raises AlderError(UNAVAILABLE) for a tailer that is not in ``tailers``."""
         if node_id not in self.tailers:
             raise AlderError(Reason.UNAVAILABLE, f"node {node_id} is not known here")
         return self.tailers[node_id]
 
 
 class CatalogModel:
-    """``CatalogClient`` of definitions, seen by its follower at once."""
+    """A ``CatalogClient`` for views and saved queries. Its follower sees changes immediately."""
 
     def __init__(self) -> None:
         self.follower = CatalogFollower(self)
@@ -470,7 +474,7 @@ class CatalogModel:
 
 
 class LogModel:
-    """``LogClient`` that knows ends, and when each record was appended: one each second."""
+    """A ``LogClient`` with fixed end offsets, whose records were appended one second apart."""
 
     def __init__(self, ends: Mapping[str, int]) -> None:
         self.ends = ends
@@ -478,7 +482,7 @@ class LogModel:
     async def offsets(
         self, request: log_pb2.OffsetsRequest, timeout_s: float | None = None
     ) -> log_pb2.OffsetsResponse:
-        """One partition per topic."""
+        """Returns the end offset of the topic's only partition."""
         return log_pb2.OffsetsResponse(
             partitions=[log_pb2.PartitionOffsets(partition=0, end_offset=self.ends[request.topic])]
         )
@@ -486,7 +490,7 @@ class LogModel:
     async def read(
         self, request: log_pb2.ReadRequest, timeout_s: float | None = None
     ) -> log_pb2.ReadResponse:
-        """The time of one record; the last one is as old as a second at :data:`NOW_US`."""
+        """Returns one record's timestamp. The last record is one second old at :data:`NOW_US`."""
         end = self.ends[request.topic]
         appended_us = NOW_US - (end - request.offset) * 1_000_000
         table = pa.table({"timestamp_us": pa.array([appended_us], pa.int64())})
@@ -570,7 +574,10 @@ class Cluster:
         return self.run(collect())
 
     async def aggregate(self, sql: str) -> list[tuple[object, ...]]:
-        """The rows of a query, beside others in the same loop."""
+        """Returns the rows of a query.
+
+        A coroutine, so that several queries can run concurrently.
+        """
         message = query_pb2.ExecuteRequest(sql=sql)
         parts = [response.arrow async for response in self.aggregator.execute(message)]
         return list(zip(*[one.to_pylist() for one in join_chunks(parts).columns], strict=True))
@@ -593,7 +600,7 @@ class Cluster:
             leaf.changes += 1000
 
     def run(self, call: Coroutine[object, object, T]) -> T:
-        """The result of a coroutine, in this cluster's loop."""
+        """Runs a coroutine in this cluster's event loop."""
         return self._runner.run(call)
 
     def rows(self, sql: str, plan_class: str = "", **request: object) -> list[tuple[object, ...]]:

@@ -1,4 +1,4 @@
-"""Documents for tests of the aggregator, and DuckDB over them as the truth about answers."""
+"""Sample documents for aggregator tests, and DuckDB over them as the reference for results."""
 
 import json
 import math
@@ -58,14 +58,14 @@ def over_documents(folder: Path) -> duckdb.DuckDBPyConnection:
 
 
 def expected(direct: duckdb.DuckDBPyConnection, sql: str) -> tuple[list[str], list[tuple]]:
-    """The names of the columns and the rows."""
+    """Runs a query in the reference DuckDB. Returns its column names and rows."""
     table = direct.sql(sql).to_arrow_table()
     columns = [column.to_pylist() for column in table.columns]
     return table.column_names, list(zip(*columns, strict=True))
 
 
 def plain(value: object) -> object:
-    """A value that compares equal to another one that means the same."""
+    """Normalizes a value for comparison: rounds floats, and converts decimals and lists."""
     if isinstance(value, float):
         return None if math.isnan(value) else float(f"{value:.9g}")
     if isinstance(value, Decimal):

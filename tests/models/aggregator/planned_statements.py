@@ -1,4 +1,4 @@
-"""Statements by the class that the planner gives them, over the documents of `aggregator_truth`."""
+"""Statements over the documents of `aggregator_truth`, grouped by their expected plan class."""
 
 AGGREGATES = """
 select count(*) from ev

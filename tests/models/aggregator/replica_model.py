@@ -1,4 +1,4 @@
-"""An aggregator over leaves that have replicas, and that wait, hang and die as real ones do."""
+"""An aggregator over model leaves with replicas, which can wait, hang and crash like real ones."""
 
 import asyncio
 from dataclasses import replace
@@ -15,7 +15,7 @@ EVENTS = [{"n": n, "type": "abc"[n % 3], "x": n * n % 11} for n in range(60)]
 
 
 class ReplicaLeaf(Streaming):
-    """``hangs`` and ``dies`` name the calls at which it does so."""
+    """A model leaf with injected faults: it hangs in the calls in ``hangs``, fails in ``dies``."""
 
     def __init__(self) -> None:
         self.model = LeafModel("ev", [])
@@ -93,7 +93,10 @@ class ReplicaLeaf(Streaming):
 
 
 class Replicated(Cluster):
-    """The collection ``ev``. Each word of ``placed`` is a shard, each letter a leaf that has it."""
+    """A cluster with the replicated collection ``ev``.
+
+    Each word of ``placed`` is a shard, and each of its letters names a leaf with a replica.
+    """
 
     def __init__(self, placed: str, hedging: HedgeSettings) -> None:
         settings = AggregatorSettings(catalog_wait_s=0.0, hedging=hedging)

@@ -1,4 +1,4 @@
-"""Queries that are still running when a test looks at them."""
+"""Helpers for tests that inspect queries while they are running."""
 
 import asyncio
 import itertools
@@ -20,7 +20,7 @@ Ask = Callable[..., "asyncio.Task[query_pb2.ExecuteTrailer]"]
 
 
 def asker(cluster: Cluster) -> Ask:
-    """Asks in a task; the trailer of the answer."""
+    """Starts a query in a task, whose result is the trailer."""
 
     async def ask(sql: str, timeout_s: float) -> query_pb2.ExecuteTrailer:
         request = query_pb2.ExecuteRequest(sql=sql)

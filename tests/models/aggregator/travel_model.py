@@ -1,6 +1,6 @@
-"""A log that tests append to, real leaves that it is pushed to in any order, an aggregator.
+"""A system for AS OF tests: a model log, real leaves that are fed in any order, an aggregator.
 
-Beside it what an answer must be: rows alive at a vector, found by reading the log in plain Python.
+It also computes expected results: the rows that exist at a cut, by reading the log in plain Python.
 """
 
 import asyncio
@@ -31,14 +31,14 @@ from leaf.shard.shard import Shard as LeafShard
 T = TypeVar("T")
 Rows = list[tuple[object, ...]]
 MARGIN_S = 10.0
-"""What queries leave of their time to say why there is no answer."""
+"""The part of a timeout that queries reserve for reporting why they failed."""
 HASTE_S = 2 * MARGIN_S + 0.5
-"""The time of a query whose leaves wait for half a second."""
+"""A query timeout that lets leaves wait for half a second."""
 
 
 @dataclass(frozen=True, slots=True)
 class Record:
-    """A record of the log; ``document`` None deletes its key."""
+    """A log record. If ``document`` is None, the record deletes its key."""
 
     partition: int
     offset: int
@@ -48,13 +48,13 @@ class Record:
 
     @property
     def row_id(self) -> str:
-        """How it is named."""
+        """The record's source, partition and offset, as DIFF prints them."""
         return f"log/{self.partition}/{self.offset}"
 
 
 @dataclass
 class LogModel:
-    """``LogClient`` that knows where its partitions stood at any time up to ``now_us``."""
+    """A ``LogClient`` that can return each partition's offset for any time up to ``now_us``."""
 
     partitions: list[list[Record]]
     now_us: int = 0
@@ -80,7 +80,7 @@ class LogModel:
 
 @dataclass
 class Travel:
-    """Collection ``c`` with its log, which ``append`` writes and ``catch_up`` brings to leaves."""
+    """The collection ``c``. ``append`` writes to its log, and ``catch_up`` feeds its leaves."""
 
     directory: Path
     keyed: bool = False
@@ -143,11 +143,11 @@ class Travel:
         self._runner.close()
 
     def run(self, call: Coroutine[object, object, T]) -> T:
-        """The result of a coroutine, in this system's loop."""
+        """Runs a coroutine in this system's event loop."""
         return self._runner.run(call)
 
     def append(self, document: Document | None, *, partition: int = 0, key: str = "") -> Record:
-        """One more record, ``step_us`` after the one before."""
+        """Appends a record whose timestamp is ``step_us`` after the previous one."""
         self.log.now_us += self.step_us
         records = self.log.partitions[partition]
         time_us = self.log.now_us - 1
@@ -166,11 +166,11 @@ class Travel:
         return crc32(name.encode()) % self.shards
 
     def push(self, shard: int, partition: int, to_offset: int) -> None:
-        """Brings a shard to an offset of a partition."""
+        """Feeds a shard with a partition's records up to an offset."""
         self.run(self.pushing(shard, partition, to_offset))
 
     async def pushing(self, shard: int, partition: int, to_offset: int) -> None:
-        """As :meth:`push`, while queries run."""
+        """Like :meth:`push`, as a coroutine that can run concurrently with queries."""
         begin = self.pushed[shard][partition]
         own = [
             record
@@ -187,24 +187,24 @@ class Travel:
         assert answer.shards[0].next_offset == to_offset
 
     def catch_up(self) -> None:
-        """Brings every shard to the end of the log."""
+        """Feeds every shard up to the end of the log."""
         for shard in range(self.shards):
             for partition, records in enumerate(self.log.partitions):
                 if self.pushed[shard][partition] < len(records):
                     self.push(shard, partition, len(records))
 
     def stores(self) -> list[LeafShard]:
-        """The shards as their leaves keep them."""
+        """The leaves' shard objects."""
         leaves = self.leaf_of.values()
         return [shard for leaf in leaves for shard in leaf._shards.all().values()]
 
     def seal(self) -> None:
-        """Makes segments of all live tails."""
+        """Seals the live tails of all shards into segments."""
         for shard in self.stores():
             seal_now(shard)
 
     def merge(self) -> None:
-        """Purges, and makes the merges that are due."""
+        """Purges deleted rows and runs the segment merges that are due."""
         for shard in self.stores():
             shard.compaction.purge()
             while merge_now(shard):
@@ -219,7 +219,7 @@ class Travel:
     async def asking(
         self, sql: str, timeout_s: float = WAIT_S_MAX, **request: object
     ) -> tuple[pa.Table, query_pb2.ExecuteTrailer]:
-        """As :meth:`ask`, while other things run."""
+        """Like :meth:`ask`, as a coroutine that can run concurrently with others."""
         message = query_pb2.ExecuteRequest(sql=sql, **request)
         parts = []
         trailer = query_pb2.ExecuteTrailer()
@@ -235,7 +235,7 @@ class Travel:
         return sorted_rows(table)
 
     def alive(self, at: PositionVector) -> list[Record]:
-        """The records that are rows at a cut, by the log alone."""
+        """The records that are live rows at a cut, computed from the log alone."""
         inside = [
             r
             for part in self.log.partitions
@@ -251,7 +251,7 @@ class Travel:
 
 
 def sorted_rows(table: pa.Table) -> Rows:
-    """Rows in an order that depends on nothing else."""
+    """Sorts rows into a deterministic order."""
     columns = [column.to_pylist() for column in table.columns]
     return sorted(zip(*columns, strict=True), key=repr)
 

@@ -1,4 +1,4 @@
-"""What tests of several folders of the aggregator compare answers with."""
+"""The reference DuckDB that aggregator tests compare their results with."""
 
 from collections.abc import Iterator
 

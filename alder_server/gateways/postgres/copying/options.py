@@ -1,4 +1,4 @@
-"""The options of COPY, in parentheses or in the older form without them."""
+"""Parses the options of COPY, in parentheses or in the older syntax without them."""
 
 from dataclasses import dataclass
 from typing import Final
@@ -14,7 +14,7 @@ _WITH_VALUES: Final = ("FORMAT", "DELIMITER", "NULL", "QUOTE", "ESCAPE", "ENCODI
 
 @dataclass(frozen=True, slots=True)
 class Options:
-    """How rows are written. ``format``: text, csv or binary."""
+    """The data format of a COPY. ``format`` is text, csv or binary."""
 
     format: str = "text"
     delimiter: str = "\t"
@@ -24,7 +24,7 @@ class Options:
 
 
 def parse_options(reader: TokenReader) -> Options:
-    """Reads the rest of a statement. Raises PgError."""
+    """Parses the rest of a COPY statement as its options. Raises PgError."""
     given: dict[str, str] = {}
     reader.accept("WITH")
     enclosed = reader.accept("(")
@@ -54,9 +54,9 @@ def _checked(given: dict[str, str]) -> Options:
         for one in (delimiter, quote)
     )
     rules = {
-        "FORMAT is text, csv or binary": kind in ("text", "csv", "binary"),
-        "DELIMITER and QUOTE are two different signs of one byte": signs and delimiter != quote,
-        "NULL has at most 100 characters, and no delimiter or line end": len(null) <= 100
+        "FORMAT must be text, csv or binary": kind in ("text", "csv", "binary"),
+        "DELIMITER and QUOTE must be two different one-byte symbols": signs and delimiter != quote,
+        "NULL must have at most 100 characters and no delimiter or newline": len(null) <= 100
         and not set(null) & {delimiter, "\r", "\n"},
         "ESCAPE can only be the same as QUOTE": given.get("ESCAPE", quote) == quote,
         "ENCODING can only be UTF8": given.get("ENCODING", "utf8").lower() in ("utf8", "utf-8"),

@@ -1,4 +1,4 @@
-"""Tells the statements that concern a session from the queries that it passes on."""
+"""Parses the statements that the gateway handles itself, and recognises queries to pass on."""
 
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
@@ -16,20 +16,23 @@ from alder_server.gateways.postgres.words import folded_name, reader_of, value
 
 @dataclass(frozen=True, slots=True)
 class Query:
-    """A statement for the aggregator or, with ``of_catalog``, about PostgreSQL's own tables."""
+    """A statement for the aggregator or, if ``of_catalog``, for the emulated PostgreSQL catalog."""
 
     sql: str
     of_catalog: bool
 
     @property
     def is_change(self) -> bool:
-        """True if it changes a collection, a view or a saved query."""
+        """True if the statement changes a collection, a view or a saved query."""
         return bool(reader_of(self.sql).accept("CREATE", "ALTER", "DROP"))
 
 
 @dataclass(frozen=True, slots=True)
 class Control:
-    """BEGIN, CLOSE and the like. ``tag`` is its answer; ``name`` what it is about, None for all."""
+    """A statement such as BEGIN or CLOSE. ``tag``: the command tag of its response.
+
+    ``name``: the savepoint, cursor or prepared statement that it applies to; None for all.
+    """
 
     tag: str
     name: str | None = None
@@ -37,7 +40,7 @@ class Control:
 
 @dataclass(frozen=True, slots=True)
 class Set:
-    """SET or RESET. The value None is the default; ``local`` lasts until the transaction ends."""
+    """SET or RESET. A ``value`` of None means the default; ``local`` lasts for the transaction."""
 
     name: str
     value: str | None
@@ -54,7 +57,7 @@ class Show:
 
 @dataclass(frozen=True, slots=True)
 class Declare:
-    """Opens a cursor. With ``hold`` it outlasts the transaction."""
+    """DECLARE, which opens a cursor. With ``hold``, the cursor outlives the transaction."""
 
     name: str
     query: Query
@@ -94,7 +97,7 @@ _PHRASES: Final = {
     "session authorization": "session_authorization",
 }
 _LISTS: Final = ("tables", "collections", "views", "queries")
-"""After SHOW, every other single word is the name of a setting."""
+"""Alder's own SHOW commands. After SHOW, any other single word is the name of a setting."""
 _MODES: Final = (
     "WORK", "TRANSACTION", "ISOLATION", "LEVEL", "SERIALIZABLE", "REPEATABLE", "READ", "COMMITTED",
     "UNCOMMITTED", "WRITE", "ONLY", "NOT", "DEFERRABLE", "AS", ",",
@@ -102,7 +105,7 @@ _MODES: Final = (
 
 
 def parse(sql: str) -> tuple[Statement, ...]:
-    """The statements of a text. Raises PgError if one that concerns the session is wrong."""
+    """Splits and parses SQL text. Raises PgError if a session statement is malformed."""
     found = []
     for text in statements(sql) if ";" in sql else [sql]:
         reader = reader_of(text)
@@ -139,7 +142,7 @@ def _rollback(reader: TokenReader) -> Control:
 
 
 def _release(reader: TokenReader) -> Control | None:
-    """With a text it is Alder's own RELEASE."""
+    """Parses RELEASE of a savepoint. Returns None for Alder's own ``RELEASE 'id'``."""
     if reader.next is not None and reader.next.kind is Kind.TEXT:
         return None
     return _named("RELEASE", reader, "SAVEPOINT")
@@ -158,7 +161,9 @@ def _set(reader: TokenReader) -> Set | Control:
     if reader.accept("ROLE", "AUTHORIZATION"):
         if reader.accept("DEFAULT", "NONE"):
             return _with_modes("SET", reader)
-        raise PgError(State.NOT_SUPPORTED, "a session keeps its user; connect as the other one")
+        raise PgError(
+            State.NOT_SUPPORTED, "a session can't change its user; connect as the other user"
+        )
     if phrase := reader.accept("TIME", "NAMES", "SCHEMA"):
         reader.accept("ZONE")
         name = {"TIME": "timezone", "NAMES": "client_encoding", "SCHEMA": "search_path"}[phrase]
@@ -202,7 +207,10 @@ def _declare(reader: TokenReader) -> Declare:
 def _fetch(tag: str, reader: TokenReader) -> Fetch:
     reader.accept("FORWARD", "NEXT")
     if reader.accept("BACKWARD", "PRIOR", "FIRST", "LAST", "ABSOLUTE", "RELATIVE", "-"):
-        raise PgError(State.NOT_SUPPORTED, f"a cursor only goes forward: {tag} 100 FROM name")
+        raise PgError(
+            State.NOT_SUPPORTED,
+            f"cursors can only move forward; write for example {tag} 100 FROM name",
+        )
     count = None if reader.accept("ALL") else 1
     if reader.next is not None and reader.next.text.isdecimal():
         count = int(reader.take().text[:19])
@@ -238,7 +246,8 @@ def _copy_options(reader: TokenReader, stream: str) -> Options:
     if not reader.accept(stream):
         raise PgError(
             State.NOT_SUPPORTED,
-            f"COPY uses no files or programs of the server; write {stream}, or use \\copy in psql",
+            f"COPY can't use files or programs on the server; write {stream}, or use \\copy in "
+            "psql",
         )
     return parse_options(reader)
 

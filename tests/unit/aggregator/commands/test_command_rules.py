@@ -1,4 +1,4 @@
-"""Each command runs with the rights that are listed here, and lacking any of them does not."""
+"""Each command runs with the privileges listed here, and is refused if any of them is missing."""
 
 import importlib
 import pkgutil
@@ -23,7 +23,7 @@ NEEDS = {
     "SHOW CREATE VIEW v@1": "define:v",
     "EXPLAIN FROM ev": "query:ev",
     "DIFF (FROM ev, range(1)) BETWEEN POSITION 'log/0:0' AND 'log/0:1'": "query:ev",
-    # It was published without authentication, so it lends nothing.
+    # It was published without authentication, so it lends no privileges.
     "EXECUTE q": "query:q query:ev",
     "CREATE VIEW a AS FROM ev": "define:a query:ev",
     "CREATE QUERY b AS FROM ev": "define:b query:ev",

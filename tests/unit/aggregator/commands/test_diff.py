@@ -1,4 +1,4 @@
-"""DIFF: what changed between two cuts, and exactly what in the log did it, beside a plain model."""
+"""DIFF: the changed rows and the log records that caused them, compared with a simple model."""
 
 import random
 from collections import Counter
@@ -27,12 +27,12 @@ def random_log(system: Travel, chance: random.Random, records: int) -> None:
 
 
 def order(record: Record) -> tuple[int, int, int]:
-    """The last of a key's records in this order is its row."""
+    """The sort key of a record. Of the records with one key, the last one is the live row."""
     return record.time_us, record.partition, record.offset
 
 
 def changed(system: Travel, at: PositionVector, unless: PositionVector) -> Changed:
-    """The rows in one cut and not in the other, by what caused them, from the log alone."""
+    """The rows that are in one cut but not the other, with their causes, computed from the log."""
     found: Changed = {}
     there = {record.row_id for record in system.alive(unless)}
     for row in system.alive(at):
@@ -56,7 +56,7 @@ def asked(system: Travel, query: str, a: PositionVector, b: PositionVector) -> l
 
 
 def compared(system: Travel, query: str, a: PositionVector, b: PositionVector) -> Rows:
-    """The difference of two answers, without offsets."""
+    """The difference between a query's results at two cuts, without offsets."""
     past, now = (
         Counter(system.rows(f"SELECT * FROM ({query}) AS q AS OF POSITION '{at}'")) for at in (a, b)
     )
@@ -263,7 +263,11 @@ def test_parameters_are_those_of_the_query(tmp_path: Path) -> None:
             "is not a valid position",
         ),
         ("DIFF (\nSELECT ] FROM c) BETWEEN POSITION '' AND ''", Reason.SYNTAX, "line 2, column 8"),
-        ("DIFF (DROP TABLE c) BETWEEN POSITION '' AND ''", Reason.UNSUPPORTED, "only SELECT"),
+        (
+            "DIFF (DROP TABLE c) BETWEEN POSITION '' AND ''",
+            Reason.UNSUPPORTED,
+            "DROP statements are not",
+        ),
         ("DIFF (FROM d) BETWEEN POSITION '' AND ''", Reason.UNKNOWN_COLLECTION, "'d'"),
         ("DIFF (SELECT w FROM c) BETWEEN POSITION '' AND ''", Reason.UNKNOWN_COLUMN, "no column w"),
         ("DIFF (FROM c) BETWEEN POSITION 'log/9:3' AND ''", Reason.INVALID_ARGUMENT, "log/9"),

@@ -1,4 +1,4 @@
-"""A statement is described as it would be answered, and nothing is run or changed."""
+"""Describing a statement gives the columns of its result, and runs or changes nothing."""
 
 from collections.abc import Iterator
 

@@ -120,7 +120,7 @@ def test_classes_parameters_and_places_are_those_of_the_select(cluster: Cluster)
     lines = plan_of(cluster, "explain select n from ev where n = ?", parameters=[five])
     assert "│  ├─ for indexes: n = 5" in lines
     assert plan_of(cluster, "explain select 1") == [
-        "class gather: leaves send what each read asks for; the statement runs here",
+        "class gather: leaves send the data for each read; the statement runs here",
         "└─ finish: SELECT 1",
     ]
     for sql, reason, sentence in [
@@ -145,14 +145,14 @@ def test_analyze_runs_the_query_and_tells_of_every_leaf(cluster: Cluster) -> Non
     text = re.sub(r"\d+\.\d ms", "T", "\n".join(lines))
     assert "├─ time: T (plan T, leaves T, finish T); 2 rows in the result" in text
     assert "│  ├─ cut: log/0:20" in text
-    assert "│  ├─ lag: 0 records behind the shard that is furthest, 0 behind the log's end" in text
+    assert "│  ├─ lag: 0 records behind the most advanced shard, 0 behind the log's end" in text
     assert text.count("the slowest") == 1
-    assert re.search(r"leaf ev-leaf-0: T there, T until its answer was here; sent 2 rows,", text)
+    assert re.search(r"leaf ev-leaf-0: T on the leaf, T round trip; sent 2 rows,", text)
     assert sorted(re.findall(r"shard (\d):", text)) == ["0", "1", "2"]
     leaf = cluster.leaves["ev-leaf-0"]
     leaf.shards[0].next_offset = 25
     lines = cluster.rows("explain analyze select count(*) from ev")
-    assert any("lag: 5 records behind the shard that is furthest, 0 b" in line for (line,) in lines)
+    assert any("lag: 5 records behind the most advanced shard, 0 b" in line for (line,) in lines)
     leaf.shards[0].next_offset = 20
     leaf.failures.append(AlderError(Reason.UNAVAILABLE, "it is gone"))
     with pytest.raises(AlderError, match=r"leaf ev-leaf-0 .*: it is gone"):
@@ -173,7 +173,7 @@ def test_what_a_shard_did_is_one_line() -> None:
         shard=0, rows_total=1, rows_scanned=1, engine=leaf_pb2.FRAGMENT_ENGINE_KERNELS
     )
     assert shard_line(plain) == (
-        "shard 0: 1 row in the cut, no index narrowed, 1 read; 0 of 0 segments pruned; by kernels"
+        "shard 0: 1 row in the cut, no index used, 1 read; 0 of 0 segments pruned; by kernels"
     )
 
 
@@ -232,7 +232,7 @@ def test_check_index_asks_every_leaf_or_fails(cluster: Cluster) -> None:
     leaf = cluster.leaves["ev-leaf-0"]
     assert (list(leaf.checks[-1].shards), leaf.checks[-1].collection) == ([0, 2], "ev")
     leaf.silent_shards = frozenset({2})
-    with pytest.raises(AlderError, match=r"no answer from shards \[2\]"):
+    with pytest.raises(AlderError, match=r"no response from shards \[2\]"):
         cluster.ask("check index ev")
     leaf.silent_shards = frozenset()
     leaf.failures.append(AlderError(Reason.UNAVAILABLE, "it is gone"))

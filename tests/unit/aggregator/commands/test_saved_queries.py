@@ -1,4 +1,4 @@
-"""Saved queries: their parameters, versions, and calls by text and by name."""
+"""Saved queries: parameters, versions, and calls by EXECUTE or by name in a request."""
 
 import datetime
 from collections.abc import Iterator
@@ -87,18 +87,22 @@ def test_a_saved_query_reads_views_and_is_explained(cluster: Cluster) -> None:
 @pytest.mark.parametrize(
     ("sql", "reason", "words"),
     [
-        ("CREATE QUERY q(a, a) AS SELECT $a", Reason.INVALID_ARGUMENT, "a is named twice"),
+        (
+            "CREATE QUERY q(a, a) AS SELECT $a",
+            Reason.INVALID_ARGUMENT,
+            "the parameter a is declared twice",
+        ),
         ("CREATE QUERY q(a) AS SELECT 1", Reason.INVALID_ARGUMENT, "does not use $a"),
-        ("CREATE QUERY q AS SELECT $b", Reason.INVALID_ARGUMENT, "$b is no parameter of q"),
-        ("CREATE QUERY q(a) AS SELECT ?", Reason.INVALID_ARGUMENT, "$1 is no parameter of q"),
-        ("CREATE QUERY q(a := n) AS SELECT $a", Reason.SYNTAX, "'n' is no literal"),
-        ("CREATE QUERY q(a := DATE 'x') AS SELECT $a", Reason.SYNTAX, "no literal"),
-        ("CREATE QUERY q(a := 1 + 1) AS SELECT $a", Reason.SYNTAX, "'(1 + 1)' is no literal"),
+        ("CREATE QUERY q AS SELECT $b", Reason.INVALID_ARGUMENT, "$b is not a parameter of q"),
+        ("CREATE QUERY q(a) AS SELECT ?", Reason.INVALID_ARGUMENT, "$1 is not a parameter of q"),
+        ("CREATE QUERY q(a := n) AS SELECT $a", Reason.SYNTAX, "'n' is not a literal"),
+        ("CREATE QUERY q(a := DATE 'x') AS SELECT $a", Reason.SYNTAX, "is not a literal"),
+        ("CREATE QUERY q(a := 1 + 1) AS SELECT $a", Reason.SYNTAX, "'(1 + 1)' is not a literal"),
         ("CREATE QUERY q(a AS SELECT $a", Reason.SYNTAX, "at the end"),
         ("CREATE QUERY q(a b) AS SELECT $a", Reason.SYNTAX, "(a b) can't be read"),
         ("CREATE QUERY q(DISTINCT a) AS SELECT $a", Reason.SYNTAX, "(DISTINCT a) can't be read"),
-        ("CREATE QUERY q('a') AS SELECT $a", Reason.SYNTAX, "\"'a'\" names no parameter"),
-        ("CREATE QUERY q(e.a) AS SELECT $a", Reason.SYNTAX, "'e.a' names no parameter"),
+        ("CREATE QUERY q('a') AS SELECT $a", Reason.SYNTAX, "\"'a'\" is not a parameter name"),
+        ("CREATE QUERY q(e.a) AS SELECT $a", Reason.SYNTAX, "'e.a' is not a parameter name"),
         ("CREATE QUERY q() AS SELECT nn FROM ev", Reason.UNKNOWN_COLUMN, "no column nn"),
         ("CREATE QUERY q(a) AS SELECT read_text($a)", Reason.FORBIDDEN, "read_text"),
         (
@@ -108,10 +112,10 @@ def test_a_saved_query_reads_views_and_is_explained(cluster: Cluster) -> None:
         ),
         (TOP, Reason.ALREADY_EXISTS, "CREATE OR REPLACE QUERY"),
         ("EXECUTE top", Reason.INVALID_ARGUMENT, "no value is given for kind"),
-        ("EXECUTE top(1, 'a', 2)", Reason.INVALID_ARGUMENT, "more values than parameters"),
+        ("EXECUTE top(1, 'a', 2)", Reason.INVALID_ARGUMENT, "too many values are given"),
         ("EXECUTE top(king := 'a')", Reason.INVALID_ARGUMENT, "no parameter 'king'"),
         ("EXECUTE top(1, n := 2, kind := 'a')", Reason.INVALID_ARGUMENT, "two values"),
-        ("EXECUTE top((SELECT 1), 'a')", Reason.SYNTAX, "'(SELECT 1)' is no literal"),
+        ("EXECUTE top((SELECT 1), 'a')", Reason.SYNTAX, "'(SELECT 1)' is not a literal"),
         ("EXECUTE top(1, 'a' ORDER BY 1)", Reason.SYNTAX, "can't be read"),
         ("EXECUTE top(1,", Reason.SYNTAX, "at the end"),
         ("EXECUTE top(1, 'a') LIMIT 1", Reason.SYNTAX, "'LIMIT': expected the end"),
@@ -163,6 +167,6 @@ def test_literals_are_the_values_that_the_engine_gives_them(cluster: Cluster) ->
         "1::DOUBLE",
     ]
     for text in no_literals:
-        assert "is no literal" in refused(cluster, f"EXECUTE q({text})").message, text
+        assert "is not a literal" in refused(cluster, f"EXECUTE q({text})").message, text
     for text in ("-", "1x", "DATE 5", "1 2", "1;2", "*) FROM ev WHERE (true"):
         assert refused(cluster, f"EXECUTE q({text})").reason is Reason.SYNTAX, text

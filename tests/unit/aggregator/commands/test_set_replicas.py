@@ -1,4 +1,4 @@
-"""ALTER COLLECTION, and what status takes from the controller."""
+"""ALTER COLLECTION, and the controller's problems in the status response."""
 
 import random
 from functools import partial

@@ -1,4 +1,4 @@
-"""AS OF: the same vector or time gives the same answer, on real leaves, whatever they do."""
+"""AS OF: a position or time always gives the same result, on real leaves that seal and merge."""
 
 import asyncio
 import random
@@ -18,7 +18,7 @@ GROUPS = "SELECT g, count(*), sum(v) FROM c GROUP BY g"
 
 
 def grown(system: Travel, chance: random.Random, records: int) -> None:
-    """Some more records; keys are few, so that they are replaced and deleted often."""
+    """Appends random records. There are few keys, so they are often replaced and deleted."""
     for _ in range(records):
         value, key = chance.randrange(1000), f"k{chance.randrange(6)}"
         dies = system.keyed and chance.random() < 0.2
@@ -27,7 +27,7 @@ def grown(system: Travel, chance: random.Random, records: int) -> None:
 
 
 def moved(system: Travel, chance: random.Random) -> None:
-    """Some shards come some way."""
+    """Feeds random shards up to random offsets."""
     for shard, offsets in system.pushed.items():
         for partition, records in enumerate(system.log.partitions):
             to_offset = chance.randint(offsets[partition], len(records))
@@ -36,7 +36,7 @@ def moved(system: Travel, chance: random.Random) -> None:
 
 
 def expected(alive: list[Record]) -> tuple[Rows, Rows]:
-    """What SQL and GROUPS answer over these rows."""
+    """The expected results of SQL and GROUPS over these rows."""
     rows = [(r.partition, r.offset, r.document["v"]) for r in alive if r.document is not None]
     groups: dict[object, list[int]] = {}
     for record in alive:
@@ -168,7 +168,7 @@ def test_a_time_to_come_is_waited_for_within_the_deadline(tmp_path: Path) -> Non
         ("POSITION 'other=log/0:1'", Reason.INVALID_ARGUMENT, "add c=... to them"),
         ("POSITION 'log/0'", Reason.INVALID_ARGUMENT, "'log/0' is not a valid position"),
         ("POSITION 'log/0:1, log/0:2'", Reason.INVALID_ARGUMENT, "is not a valid position"),
-        ("TIMESTAMP 'yesterday'", Reason.INVALID_ARGUMENT, "'yesterday' is no time"),
+        ("TIMESTAMP 'yesterday'", Reason.INVALID_ARGUMENT, "'yesterday' is not a valid time"),
         ("POSITION 'log/0:9'", Reason.DEADLINE, "at 2 of 9 in partition 0"),
     ],
 )
@@ -269,7 +269,7 @@ def test_readers_see_their_own_writes_in_any_interleaving(tmp_path: Path) -> Non
             state["writing"] -= 1
 
         async def tailer() -> None:
-            """Brings one shard a bit further, in any order."""
+            """Feeds a few more records to one shard at a time, in random order."""
             while state["writing"]:
                 shard, partition = chance.randrange(3), chance.randrange(2)
                 begin, end = system.pushed[shard][partition], len(system.log.partitions[partition])

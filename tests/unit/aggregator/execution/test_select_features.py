@@ -1,7 +1,7 @@
-"""Every SELECT that the engine can say gives over collections what it gives over tables.
+"""Every SELECT feature of DuckDB gives the same result over collections as over tables.
 
-One row per feature. The answers, and the names of their columns, are those of DuckDB over the
-documents themselves, through the class that the planner takes and through class (e).
+There is one statement per feature. Its rows and column names are compared with those of DuckDB over
+the same documents, both for the plan class that the planner chooses and for `gather`.
 """
 
 from collections.abc import Iterator
@@ -538,7 +538,7 @@ select count(*) from ev where actor.login.upper() = 'USER1'
 select actor['login'] from ev order by 1 limit 2
 """,
 }
-"""A row that is too long for a line goes on in the next one, indented."""
+"""One statement per line. A long statement continues on the next line, indented."""
 TABLE = [
     pytest.param(row, id=f"{feature}-{number}")
     for feature, rows in FEATURES.items()

@@ -1,4 +1,4 @@
-"""What Alder's SQL has beyond the engine's: versions of views, and moments."""
+"""Alder's extensions to DuckDB's SQL: versions of views, and AS OF."""
 
 import re
 
@@ -106,7 +106,7 @@ def test_lines_and_columns_in_messages_stay_right(parser: Parser, moment: str) -
 
 
 def test_a_query_of_the_with_has_no_moment(parser: Parser) -> None:
-    with pytest.raises(AlderError, match="has no versions and is of no moment"):
+    with pytest.raises(AlderError, match="can't have a version or an AS OF"):
         tables_read.tables(parsed(parser, "WITH c AS (FROM ev) FROM c AS OF TIMESTAMP '2026'").node)
 
 

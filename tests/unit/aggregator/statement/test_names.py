@@ -262,10 +262,10 @@ def test_a_parameter_may_be_used_twice_and_anywhere(cluster: Cluster) -> None:
     ("sql", "given", "message"),
     [
         ("select ?, ?", parameters(1), "no value is given for $2"),
-        ("select ?", parameters(1, 2), "the value given for $2 has no place"),
+        ("select ?", parameters(1, 2), "the value given for $2 is not used"),
         ("select 1", parameters(1), "has no parameters"),
         ("select $a", parameters(1), "no value is given for $a"),
-        ("select $a", parameters(a=1, b=2), "the value given for $b has no place"),
+        ("select $a", parameters(a=1, b=2), "the value given for $b is not used"),
         ("select ?", [query_pb2.Parameter()], "has no value"),
         ("select ?", [query_pb2.Parameter(decimal_value="1; drop")], "is not a number"),
     ],

@@ -1,4 +1,4 @@
-"""PIVOT statements whose values are asked for before they run."""
+"""PIVOT statements without IN, whose values are queried before they run."""
 
 from collections.abc import Iterator
 
@@ -87,7 +87,7 @@ def test_values_are_asked_for_at_the_cut_of_the_statement(cluster: Cluster) -> N
         (
             "pivot many on n using count(*)",
             Reason.LIMIT,
-            f"PIVOT would make more than {VALUES_MAX} columns; say which by ON … IN (…)",
+            f"PIVOT would create more than {VALUES_MAX} columns; list the values with ON … IN (…)",
         ),
         ("pivot ev on tipe using count(*)", Reason.UNKNOWN_COLUMN, "there is no column tipe in ev"),
         ("pivot read_csv('x') on a using count(*)", Reason.FORBIDDEN, "read_csv is not available"),

@@ -103,7 +103,7 @@ def test_a_time_of_day_comes_back(cluster: Cluster) -> None:
 
 
 def test_indexes_see_the_elements(cluster: Cluster) -> None:
-    """The elements reach the leaves as terms, as those of an IN do."""
+    """The elements of a list parameter reach the leaves as index terms, like those of an IN."""
     wanted = [("id", "in", ["7", "8"])]
     for test in ("id = ANY(?)", "id IN ?", "list_contains(?, id)", "id IN (7, 8)"):
         given_list = [[7, 8]] if "?" in test else []

@@ -1,4 +1,4 @@
-"""What is refused, and the sentence that says why."""
+"""Statements that are refused, and their error messages."""
 
 import re
 from collections.abc import Iterator
@@ -136,7 +136,7 @@ SENTENCES = {
         'the statement can\'t be parsed: syntax error at or near "and" (line 3, column 11)',
     ),
     "": (Reason.SYNTAX, "there is no statement; write one SELECT"),
-    "select 1 \0": (Reason.SYNTAX, "the statement holds a NUL character; remove it"),
+    "select 1 \0": (Reason.SYNTAX, "the statement contains a NUL character; remove it"),
     "select n + [type] from ev": (
         Reason.WRONG_TYPE,
         "No function matches the given name and argument types '+(BIGINT, VARCHAR[])'. "
@@ -174,7 +174,7 @@ SENTENCES = {
     ),
     "select * from ev e(a, b, c, d)": (
         Reason.WRONG_TYPE,
-        "e has 3 columns, but 4 are named after it",
+        "e has 3 columns, but 4 column aliases are given",
     ),
     "select e.type from ev e(a, kind)": (
         Reason.UNKNOWN_COLUMN,
@@ -239,7 +239,7 @@ def test_only_one_select_is_answered(cluster: Cluster, sql: str) -> None:
 @pytest.mark.parametrize("sql", SENTENCES)
 def test_the_sentence_says_what_is_wrong(cluster: Cluster, sql: str) -> None:
     error = refused(cluster, sql)
-    # Which of the two texts is met first, is up to the engine's threads.
+    # Which of the two strings fails first depends on DuckDB's threads.
     message = error.message.replace("string 'fork'", "string 'push'")
     assert (error.reason, message) == SENTENCES[sql]
 

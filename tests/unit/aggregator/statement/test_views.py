@@ -1,4 +1,4 @@
-"""Views: their versions, what a query sees of them, and that they mean what they say."""
+"""Views: their versions, their columns, and that they return the same rows as their SELECT."""
 
 import asyncio
 from collections.abc import Iterator
@@ -144,7 +144,11 @@ def test_the_columns_of_a_view_are_described(cluster: Cluster) -> None:
         ("CREATE OR REPLACE VIEW IF NOT EXISTS v AS SELECT 1", Reason.SYNTAX, "at 'NOT'"),
         ("CREATE TEMP VIEW v AS SELECT 1", Reason.UNSUPPORTED, "CREATE"),
         ("CREATE VIEW v (a, b) AS SELECT 1", Reason.INVALID_ARGUMENT, "its SELECT has 1"),
-        ("CREATE VIEW v AS SELECT n, n AS N FROM ev", Reason.INVALID_ARGUMENT, "several columns n"),
+        (
+            "CREATE VIEW v AS SELECT n, n AS N FROM ev",
+            Reason.INVALID_ARGUMENT,
+            "several columns named n",
+        ),
         (
             'CREATE VIEW "v@1" AS SELECT 1',
             Reason.INVALID_ARGUMENT,

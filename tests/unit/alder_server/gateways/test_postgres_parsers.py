@@ -1,4 +1,4 @@
-"""What the PostgreSQL gateway parses: any input gives a value or an error for the client."""
+"""The PostgreSQL gateway's parsers return a value or a client error for any input."""
 
 import hashlib
 import hmac
