@@ -5,22 +5,17 @@ Slow imports are inside the functions, so that the prompt opens quickly.
 
 import dataclasses
 import enum
-import sys
 from collections.abc import Callable, Iterable, Sequence
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final, TypeVar
+from typing import Any, TypeVar
 
 import click
 import orjson
 
 from alder.defaults import DEFAULT_ADDRESS, SERVER_VARIABLE
 
-if TYPE_CHECKING:
-    from rich.console import Console
-
 Function = TypeVar("Function", bound=Callable[..., Any])
-WIDTH_WITHOUT_TERMINAL: Final = 200
 
 
 def server_option(function: Function) -> Function:
@@ -128,30 +123,10 @@ def print_table(
     columns: Sequence[str], rows: Iterable[Sequence[object]], right: Iterable[str] = ()
 ) -> None:
     """A table on stdout; the columns in ``right`` are aligned to the right."""
-    from rich.table import Table
-    from rich.text import Text
+    from alder.cli.results.layout import Rows, print_whole
 
-    from alder.runtime.logs.lines import printable
-
-    table = Table(box=None, pad_edge=False, header_style="bold")
-    aligned = set(right)
-    for column in columns:
-        table.add_column(
-            Text(printable(column)),
-            justify="right" if column in aligned else "left",
-            overflow="fold",
-        )
-    for row in rows:
-        table.add_row(*(Text(printable(str(value))) for value in row))
-    console().print(table)
-
-
-def console() -> "Console":
-    """A console on stdout, wide where it is no terminal."""
-    from rich.console import Console
-
-    width = None if sys.stdout.isatty() else WIDTH_WITHOUT_TERMINAL
-    return Console(file=sys.stdout, width=width, highlight=False, soft_wrap=False)
+    values = [[*map(str, row), *[""] * (len(columns) - len(row))] for row in rows]
+    print_whole(Rows(columns, list(map(set(right).__contains__, columns)), values, len(values)))
 
 
 def print_json(value: object) -> None:

@@ -202,7 +202,7 @@ class Session:
             count = layout.counted(answer.rows.total)
             title = f"{time.strftime('%X')} · {count} · every {pause_s:g} s until Ctrl-C"
             click.clear()
-            tables.print_lines([title, *lines[:room], *["…"] * (len(lines) > room)])
+            layout.print_lines([title, *lines[:room], *["…"] * (len(lines) > room)])
         return replace(answer, rows=None)
 
 

@@ -1,11 +1,15 @@
-"""Lays rows out as lines that fit the width of a terminal. Widths are counted in its cells."""
+"""Lays out and prints the tables of all commands. Widths are counted in terminal cells."""
 
+import os
+import shutil
+import sys
 import textwrap
-from collections.abc import Iterator, Sequence
-from dataclasses import dataclass
-from itertools import zip_longest
+from collections.abc import Iterable, Iterator, Sequence
+from dataclasses import dataclass, replace
+from itertools import chain, zip_longest
 from typing import Final
 
+import click
 from click import style
 from rich.cells import cell_len, chop_cells, set_cell_size
 
@@ -18,6 +22,8 @@ _CHARACTERS_MAX: Final = 2000
 _BETWEEN: Final = " │ "
 _DIM_BETWEEN: Final = style(_BETWEEN, dim=True)
 _NULL: Final = "NULL"
+_PIPE_WIDTH: Final = 200
+_Cells = Iterator[list[str]]
 
 
 @dataclass(frozen=True, slots=True)
@@ -56,6 +62,42 @@ def lines(rows: Rows, width: int, expanded: bool | None = None, whole: bool = Fa
     return list(_table(rows, _shared_out(wanted, least, room), whole))
 
 
+def print_whole(rows: Rows, framed: bool = False) -> None:
+    """Prints a table in which long values are wrapped, never cut, and line breaks are escaped."""
+    values = [[value and printable(value) for value in row] for row in rows.values]
+    rows = replace(rows, names=list(map(printable, rows.names)), values=values)
+    wanted, _ = _needs(rows)
+    width = shutil.get_terminal_size().columns if sys.stdout.isatty() else _PIPE_WIDTH
+    borders = 3 * len(wanted) + 1 if framed else 2 * (len(wanted) - 1)
+    widths = _shared_out(wanted, [min(one, 2) for one in wanted], width - borders)
+    head, body = _cells(rows, widths, whole=True)
+    if not framed:
+        print_lines(map("  ".join, chain(head, body)))
+        return
+
+    def drawn(characters: str, lines: _Cells | None = None) -> list[str]:
+        left, fill, between, right = tuple(characters)
+        return [
+            left + between.join(fill + cell + fill for cell in cells) + right
+            for cells in lines or [[fill * one for one in widths]]
+        ]
+
+    print_lines(
+        drawn("┏━┳┓") + drawn("┃ ┃┃", head) + drawn("┡━╇┩") + drawn("│ ││", body) + drawn("└─┴┘")
+    )
+
+
+def print_lines(lines: Iterable[str]) -> None:
+    """Prints styled lines; a pipe gets them without styles."""
+    click.echo(joined(lines), nl=False)
+
+
+def joined(lines: Iterable[str], styled: bool = True) -> str:
+    """The lines as one text; without styles if ``styled`` is false or NO_COLOR is set."""
+    text = "".join(line + "\n" for line in lines)
+    return text if styled and not os.environ.get("NO_COLOR") else click.unstyle(text)
+
+
 def _needs(rows: Rows) -> tuple[list[int], list[int]]:
     """The width that each column would like, and the least. A number is never cut."""
     wanted, least = [], []
@@ -76,7 +118,16 @@ def _shared_out(wanted: list[int], least: list[int], room: int) -> list[int]:
 
 
 def _table(rows: Rows, widths: list[int], whole: bool) -> Iterator[str]:
-    def row_lines(row: Sequence[str | None], bold: bool = False) -> Iterator[str]:
+    head, body = _cells(rows, widths, whole)
+    yield from (_DIM_BETWEEN.join(cells).rstrip() for cells in head)
+    yield style("─┼─".join("─" * width for width in widths), dim=True)
+    yield from (_DIM_BETWEEN.join(cells).rstrip() for cells in body)
+
+
+def _cells(rows: Rows, widths: list[int], whole: bool) -> tuple[_Cells, _Cells]:
+    """The padded cells of each line of the header, and of each line of the body."""
+
+    def padded(row: Sequence[str | None], bold: bool = False) -> Iterator[list[str]]:
         cells = [_pieces(value, width, whole) for value, width in zip(row, widths, strict=True)]
         for pieces in zip_longest(*cells, fillvalue=""):
             texts = []
@@ -84,12 +135,9 @@ def _table(rows: Rows, widths: list[int], whole: bool) -> Iterator[str]:
                 gap = " " * (width - cell_len(piece))
                 text = style(piece, bold=True) if bold else _styled(piece, value)
                 texts.append(gap + text if right else text + gap)
-            yield _DIM_BETWEEN.join(texts).rstrip()
+            yield texts
 
-    yield from row_lines(rows.names, bold=True)
-    yield style("─┼─".join("─" * width for width in widths), dim=True)
-    for row in rows.values:
-        yield from row_lines(row)
+    return padded(rows.names, bold=True), chain.from_iterable(map(padded, rows.values))
 
 
 def _records(rows: Rows, width: int, whole: bool) -> Iterator[str]:
@@ -115,6 +163,8 @@ def _pieces(value: str | None, width: int, whole: bool) -> list[str]:
 
 def _wrapped(line: str, width: int) -> list[str]:
     """Breaks between words where it can. The lines of a tree, as in a plan, go on downwards."""
+    if cell_len(line) <= width:
+        return [line]
     tree = line[: len(line) - len(line.lstrip(" │├└─"))][: width // 2]
     indent = tree.translate(str.maketrans("├└─", "│  "))
     parts = textwrap.wrap(line, width, subsequent_indent=indent, break_long_words=False)

@@ -11,15 +11,11 @@ from typing import Final
 
 import click
 import pyarrow as pa
-from rich.table import Table
-from rich.text import Text
 
-from alder.cli.options import console
 from alder.cli.results import layout
-from alder.cli.results.layout import Rows
+from alder.cli.results.layout import Rows, joined, print_lines
 from alder.cli.results.output import evaluated, text_engine
 from alder.client.conversion.json_rows import column_names, is_number, plain_text
-from alder.runtime.logs.lines import printable
 
 ROWS_MAX: Final = 1000
 _LESS: Final = "less -FRSX '-Pslines %lt-%lb, space for more, q to leave'"
@@ -41,7 +37,9 @@ def first_rows(schema: pa.Schema, batches: Iterable[pa.RecordBatch]) -> Rows:
 def print_rows(rows: Rows, expanded: bool | None, whole: bool) -> None:
     """Prints to stdout. The options are those of :func:`layout.lines`, for a terminal."""
     if not sys.stdout.isatty():
-        _print_framed(rows)
+        layout.print_whole(rows, framed=True)
+        if len(rows.values) < rows.total:
+            click.echo(f"({rows.count}; --format csv or jsonl gives all)", err=True)
         return
     size = shutil.get_terminal_size()
     lines = layout.lines(rows, size.columns, expanded, whole)
@@ -52,16 +50,6 @@ def print_rows(rows: Rows, expanded: bool | None, whole: bool) -> None:
     print_lines([click.style(f"({rows.count}{hint})", dim=True)])
 
 
-def print_lines(lines: Sequence[str]) -> None:
-    """Prints styled lines to the terminal."""
-    click.echo(_joined(lines), nl=False)
-
-
-def _joined(lines: Sequence[str], styled: bool = True) -> str:
-    text = "".join(line + "\n" for line in lines)
-    return text if styled and not os.environ.get("NO_COLOR") else click.unstyle(text)
-
-
 def _page(lines: Sequence[str]) -> bool:
     """Shows lines in the pager. False if there is none, it fails, or nobody can press its keys."""
     pager = os.environ.get("PAGER", _LESS if shutil.which("less") else "more")
@@ -69,33 +57,18 @@ def _page(lines: Sequence[str]) -> bool:
         command = shlex.split(pager)
     except ValueError:
         return False
-    if not (command and shutil.which(command[0]) and sys.stdin.isatty()):
+    # Windows starts a program such as more.com only by its full name.
+    program = shutil.which(command[0]) if command else None
+    if not (program and sys.stdin.isatty()):
         return False
     # Ctrl-C is meant for the pager. It would inherit SIG_IGN, but not a handler.
     handler = signal.signal(signal.SIGINT, lambda *_: None)
     try:
-        with subprocess.Popen(command, stdin=subprocess.PIPE) as process:
+        with subprocess.Popen([program, *command[1:]], stdin=subprocess.PIPE) as process:
             try:
-                process.communicate(_joined(lines, styled=pager == _LESS).encode())
+                process.communicate(joined(lines, styled=pager == _LESS).encode())
             finally:
                 process.terminate()
     finally:
         signal.signal(signal.SIGINT, handler)
     return process.returncode <= 0
-
-
-def _print_framed(rows: Rows) -> None:
-    table = Table(header_style="bold", show_edge=True)
-    for name, right in zip(rows.names, rows.numeric, strict=True):
-        table.add_column(
-            Text(printable(name)), justify="right" if right else "left", overflow="fold"
-        )
-    for row in rows.values:
-        table.add_row(*map(_cell, row))
-    console().print(table)
-    if len(rows.values) < rows.total:
-        click.echo(f"({rows.count}; --format csv or jsonl gives all)", err=True)
-
-
-def _cell(text: str | None) -> Text:
-    return Text("NULL", style="dim") if text is None else Text(printable(text))
