@@ -1,6 +1,7 @@
 """The SQLAlchemy dialect for ``alder://host:port``: queries and reflection over Alder's client.
 
-DuckDB's SQL is close to PostgreSQL's, so SQLAlchemy's compilers for PostgreSQL write it.
+DuckDB's SQL is close to PostgreSQL's, so SQLAlchemy's compilers for PostgreSQL write it. The
+dialect works with SQLAlchemy 1.4 and 2.
 """
 
 import json
@@ -9,7 +10,7 @@ from contextlib import suppress
 from datetime import timedelta
 from typing import Any, Final
 
-from sqlalchemy import exc, types
+from sqlalchemy import __version__, cast, exc, types
 from sqlalchemy.dialects.postgresql import INTERVAL
 from sqlalchemy.dialects.postgresql.base import (
     RESERVED_WORDS,
@@ -17,13 +18,13 @@ from sqlalchemy.dialects.postgresql.base import (
     PGIdentifierPreparer,
     PGTypeCompiler,
 )
-from sqlalchemy.engine import URL, Connection, reflection
+from sqlalchemy.engine import URL, Connection, interfaces
 from sqlalchemy.engine.default import DefaultDialect
-from sqlalchemy.engine.interfaces import BindTyping, ReflectedColumn, ReflectedPrimaryKeyConstraint
 
 import alder
 from alder.errors import Reason
 
+_IS_VERSION_1: Final = __version__.startswith("1.")
 _SCHEMA: Final = "main"
 _OPTIONS: Final = {"timeout_s": float, "tls_ca": str, "tls_cert": str, "tls_key": str}
 _RESERVED: Final = {
@@ -40,7 +41,7 @@ _TYPES: Final[dict[str, types.TypeEngine[Any]]] = {
     **dict.fromkeys(("VARCHAR", "UUID"), types.VARCHAR()),
     "BOOLEAN": types.BOOLEAN(),
     "FLOAT": types.REAL(),
-    "DOUBLE": types.DOUBLE(),
+    "DOUBLE": types.Float() if _IS_VERSION_1 else types.DOUBLE(),
     "JSON": types.JSON(),
     "BLOB": types.BLOB(),
     "INTERVAL": types.Interval(),
@@ -61,21 +62,29 @@ class _TypeCompiler(PGTypeCompiler):
         return "DOUBLE"
 
 
-class _Uuid(types.Uuid[Any]):
-    """Documents have UUIDs as text with hyphens, which SQLAlchemy would leave out."""
+class _Version1Compiler(PGCompiler):
+    """Writes parameters as ``$name``, because SQLAlchemy 1.4 has no style with dollar signs."""
 
-    def bind_processor(self, dialect: Any) -> None:
-        return None
+    # The base class assigns its own template, so the setter ignores it.
+    bindtemplate = property(lambda _: "$%(name)s", lambda *_: None)
+
+    def bindparam_string(self, name: str, *arguments: Any, **options: Any) -> str:
+        """Parameters are named after columns, whose names may not be valid after a ``$``."""
+        valid = re.sub(r"[^a-z0-9_]|^[0-9]", lambda found: f"x{ord(found[0]):x}_", name)
+        if valid != name:
+            options["escaped_from"] = name
+        return super().bindparam_string(valid, *arguments, **options)
 
 
 class _Interval(INTERVAL):
     """The client has no parameters of this type, so they travel as text."""
 
-    render_bind_cast = True
-
     @classmethod
     def adapt_emulated_to_native(cls, *arguments: Any, **options: Any) -> "_Interval":
         return cls()
+
+    def bind_expression(self, value: Any) -> Any:
+        return cast(value, INTERVAL)
 
     def bind_processor(self, dialect: Any) -> Any:
         return lambda span: None if span is None else f"{span // span.resolution} microseconds"
@@ -87,26 +96,44 @@ class _Interval(INTERVAL):
         )
 
 
+_COLUMN_TYPES: Final[dict[Any, Any]] = {types.Interval: _Interval}
+if not _IS_VERSION_1:
+
+    class _Uuid(types.Uuid[Any]):
+        """Sends UUIDs with hyphens, as documents have them. SQLAlchemy would leave them out."""
+
+        def bind_processor(self, dialect: Any) -> None:
+            return None
+
+    _COLUMN_TYPES[types.Uuid] = _Uuid
+
+
 class AlderDialect(DefaultDialect):
     """Collections are tables without keys, indexes and transactions."""
 
     name = "alder"
     driver = "grpc"
-    statement_compiler = PGCompiler
-    type_compiler_cls = _TypeCompiler
+    if _IS_VERSION_1:
+        statement_compiler: type[PGCompiler] = _Version1Compiler
+        type_compiler: Any = _TypeCompiler
+        dbapi: Any = classmethod(lambda _: alder)
+    else:
+        statement_compiler = PGCompiler
+        type_compiler_cls = _TypeCompiler
+        bind_typing = interfaces.BindTyping.RENDER_CASTS
     preparer = _Preparer
     supports_statement_cache = True
     supports_native_boolean = True
     supports_native_decimal = True
     div_is_floordiv = False
-    bind_typing = BindTyping.RENDER_CASTS
     _backslash_escapes = False
     _json_serializer = None
 
     def __init__(self, **options: Any) -> None:
         # With `?`, one value in SELECT and GROUP BY would be two different parameters.
-        super().__init__(**{"paramstyle": "numeric_dollar", **options})
-        self.colspecs = {types.Interval: _Interval, types.Uuid: _Uuid}
+        style = "named" if _IS_VERSION_1 else "numeric_dollar"
+        super().__init__(**{"paramstyle": style, **options})
+        self.colspecs = _COLUMN_TYPES
         self._json_deserializer = _decoded
 
     @classmethod
@@ -137,17 +164,17 @@ class AlderDialect(DefaultDialect):
     def get_table_names(
         self, connection: Connection, schema: str | None = None, **options: Any
     ) -> list[str]:
-        return list(self._shown(connection, "TABLES", schema, info_cache=options.get("info_cache")))
+        return list(_shown(connection, "TABLES", schema, options))
 
     def get_view_names(
         self, connection: Connection, schema: str | None = None, **options: Any
     ) -> list[str]:
-        return list(self._shown(connection, "VIEWS", schema, info_cache=options.get("info_cache")))
+        return list(_shown(connection, "VIEWS", schema, options))
 
     def get_view_definition(
         self, connection: Connection, view_name: str, schema: str | None = None, **options: Any
     ) -> str:
-        view = self._shown(connection, "VIEWS", schema).get(view_name)
+        view = _shown(connection, "VIEWS", schema, {}).get(view_name)
         if view is None:
             raise exc.NoSuchTableError(view_name)
         return str(view.sql or "")
@@ -160,7 +187,7 @@ class AlderDialect(DefaultDialect):
 
     def get_columns(
         self, connection: Connection, table_name: str, schema: str | None = None, **options: Any
-    ) -> list[ReflectedColumn]:
+    ) -> list[Any]:
         """Those of ``SELECT *``; for a collection also ``_id`` and ``_time``."""
         if not self.has_table(connection, table_name, schema, **options):
             raise exc.NoSuchTableError(table_name)
@@ -174,25 +201,30 @@ class AlderDialect(DefaultDialect):
                 raise exc.UnreflectableTableError(str(error.orig)) from error
             raise
         return [
-            ReflectedColumn(name=name, type=_type_of(kind), nullable=True, default=None)
+            {"name": name, "type": _type_of(kind), "nullable": True, "default": None}
             for name, kind, *_ in rows
         ]
 
-    def get_pk_constraint(self, *arguments: Any, **options: Any) -> ReflectedPrimaryKeyConstraint:
-        return ReflectedPrimaryKeyConstraint(name=None, constrained_columns=[])
+    def get_pk_constraint(self, *arguments: Any, **options: Any) -> Any:
+        return {"name": None, "constrained_columns": []}
 
     def get_indexes(self, *arguments: Any, **options: Any) -> list[Any]:
         return []
 
     get_foreign_keys = get_unique_constraints = get_check_constraints = get_indexes
 
-    @reflection.cache
-    def _shown(
-        self, connection: Connection, what: str, schema: str | None, **options: Any
-    ) -> dict[str, Any]:
-        if schema not in {None, _SCHEMA}:
-            return {}
-        return {row.name: row for row in connection.exec_driver_sql(f"SHOW {what}")}
+
+def _shown(
+    connection: Connection, what: str, schema: str | None, options: dict[str, Any]
+) -> dict[str, Any]:
+    """The rows of SHOW TABLES or SHOW VIEWS by name, cached for the duration of a reflection."""
+    if schema not in {None, _SCHEMA}:
+        return {}
+    cache = options.get("info_cache")
+    results: dict[str, dict[str, Any]] = {} if cache is None else cache.setdefault(__name__, {})
+    if what not in results:
+        results[what] = {row.name: row for row in connection.exec_driver_sql(f"SHOW {what}")}
+    return results[what]
 
 
 def _decoded(value: object) -> Any:

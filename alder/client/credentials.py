@@ -65,7 +65,8 @@ def _from_file(address: str) -> Mapping[str, str]:
         return {}
     path = Path(name)
     entries = load_table(path)
-    if path.stat().st_mode & 0o077:
+    # Windows has no such mode bits: it reports every file as open to all.
+    if os.name == "posix" and path.stat().st_mode & 0o077:
         raise _mistake(f"other users have access to {path}; run: chmod 600 {path}")
     entry = entries.get(address, {})
     if not (

@@ -337,5 +337,5 @@ def _sendable(sql: str) -> str:
 def _missing(method: str, package: str) -> NotSupportedError:
     return NotSupportedError(
         Reason.UNSUPPORTED,
-        f"{method} needs {package}, which is not installed; run: pip install 'alder[dataframes]'",
+        f"{method} needs {package}, which is not installed; run: pip install {package}",
     )

@@ -50,10 +50,12 @@ def exiting_on_signals() -> Iterator[None]:
     def leave(number: int, _: object) -> None:
         for one in before:
             signal.signal(one, signal.SIG_IGN)
-        signal.alarm(TIDYING_S_MAX)  # It has no handler, so it ends the process.
+        if hasattr(signal, "alarm"):  # Windows has neither this nor SIGHUP.
+            signal.alarm(TIDYING_S_MAX)  # SIGALRM has no handler, so it ends the process.
         sys.exit(128 + number)
 
-    before = {one: signal.signal(one, leave) for one in (signal.SIGTERM, signal.SIGHUP)}
+    signals = {signal.SIGTERM, getattr(signal, "SIGHUP", signal.SIGTERM)}
+    before = {one: signal.signal(one, leave) for one in signals}
     try:
         yield
     finally:
