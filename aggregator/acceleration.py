@@ -28,7 +28,7 @@ from alder.errors import AlderError, Reason
 from alder.v1 import leaf_pb2, query_pb2
 
 logger = logging.getLogger(__name__)
-TELL_EVERY_S: Final = 10.0
+RESEND_EVERY_S: Final = 10.0
 TIMEOUT_S: Final = 10.0
 SPARE_S_MAX: Final = 1.0
 
@@ -60,7 +60,7 @@ class Accelerator:
                         await self.keep(view, TIMEOUT_S)
                     except AlderError as error:
                         logger.warning("the view %s is not accelerated: %s", view.name, error)
-            await self._follower.wait_until(_newer_than(self._follower.snapshot), TELL_EVERY_S)
+            await self._follower.wait_until(_newer_than(self._follower.snapshot), RESEND_EVERY_S)
 
     async def check(self, view: Definition, left_s: float) -> None:
         """Raises AlderError(UNSUPPORTED) if the view has no partial aggregates to store."""
@@ -92,7 +92,10 @@ class Accelerator:
             whole = self._follower.collection(routed.name, routed.collection_id)
             others = {one.leaf for one in whole.fed_replicas()} - counted.keys()
             calls += [self._ask(request, *one, left_s) for one in counted.items()]
-            calls += [self._tell(request, leaf, min(left_s / 2, SPARE_S_MAX)) for leaf in others]
+            calls += [
+                self._send_best_effort(request, leaf, min(left_s / 2, SPARE_S_MAX))
+                for leaf in others
+            ]
         answers = await gather(calls)
         return Progress(
             sum(answer.segments_ready for answer in answers),
@@ -107,7 +110,7 @@ class Accelerator:
         answer = await self._directory.leaf(leaf_of(leaf)).keep_partials(own, timeout_s=left_s)
         return Progress(answer.segments_ready, answer.segments_total)
 
-    async def _tell(
+    async def _send_best_effort(
         self, request: leaf_pb2.KeepPartialsRequest, leaf: str, left_s: float
     ) -> Progress:
         """Sends the request and ignores failure: a leaf that is down gets it in the next round."""

@@ -13,7 +13,7 @@ T = TypeVar("T")
 Request = proof_pb2.DigestRequest | proof_pb2.ProbeRequest | proof_pb2.CheckStoredRequest
 
 
-class Prover:
+class VerifyRouter:
     """Serves verification requests for any shard by forwarding them to one of its replicas."""
 
     def __init__(self, queries: Queries, directory: NodeDirectory) -> None:

@@ -122,7 +122,9 @@ class Quarantine:
         by_leaf: dict[str, list[int]] = {}
         for one in self.collection.fed_replicas():
             if one.state is ReplicaState.JOINING:
-                raise _not_now(one.leaf, f"shard {one.shard} is being built", "alder jobs list")
+                raise _leaf_not_ready(
+                    one.leaf, f"shard {one.shard} is being built", "alder jobs list"
+                )
             by_leaf.setdefault(one.leaf, []).append(one.shard)
         return by_leaf
 
@@ -148,17 +150,17 @@ class Quarantine:
             try:
                 answer = await self.directory.leaf(leaf).positions(request, timeout_s=2 * wait_s)
             except AlderError as error:
-                raise _not_now(leaf, error.message) from error
+                raise _leaf_not_ready(leaf, error.message) from error
             for one in answer.shards:
                 if one.incomplete:
-                    raise _not_now(leaf, f"shard {one.shard} {one.incomplete}")
+                    raise _leaf_not_ready(leaf, f"shard {one.shard} {one.incomplete}")
             if not answer.reached:
-                raise _not_now(leaf, "it has not read these records yet")
+                raise _leaf_not_ready(leaf, "it has not read these records yet")
 
         await gather([ask(*one) for one in by_leaf.items()])
 
 
-def _not_now(leaf: str, why: str, command: str = "alder status") -> AlderError:
+def _leaf_not_ready(leaf: str, why: str, command: str = "alder status") -> AlderError:
     return AlderError(
         Reason.UNAVAILABLE,
         f"records must be dropped from all replicas together, but leaf {leaf} is not ready "

@@ -16,7 +16,7 @@ from aggregator.commands.dry_run import described
 from aggregator.commands.late_binding import LateBinder
 from aggregator.commands.model import Answer, Command, Server
 from aggregator.commands.registry import command_of
-from aggregator.commands.rules import check_rights
+from aggregator.commands.rules import check_privileges
 from aggregator.commands.saved_queries import Execute, execute_request
 from aggregator.commands.slow_log import SlowLog
 from aggregator.execution.model import AggregatorSettings, Run
@@ -24,9 +24,9 @@ from aggregator.execution.outcome import log_missing_shards, observed
 from aggregator.execution.queries import Queries
 from aggregator.protection.admission import Gate, Place
 from aggregator.protection.running import Running, Stage
-from aggregator.proving import Prover
+from aggregator.proving import VerifyRouter
 from aggregator.quarantine import Quarantine
-from aggregator.statement import rights
+from aggregator.statement import privileges
 from aggregator.statement.syntax import check_size
 from aggregator.statement.table_name import TableName
 from alder.auth.model import Right
@@ -86,7 +86,7 @@ class Aggregator:
         self._server = Server(
             self._queries, follower, log, self._running, catalog, self._accelerator, cluster
         )
-        self.prover = Prover(self._queries, directory)
+        self.prover = VerifyRouter(self._queries, directory)
         self._late_binder = LateBinder(self._server)
         self._background: list[asyncio.Task[None]] = []
 
@@ -131,17 +131,17 @@ class Aggregator:
         ):
             check_size(request.sql)
             command = self._command(request)
-            free = self._needs_no_place(request.sql, command)
+            free = self._bypasses_admission(request.sql, command)
             place = None if free else self._gate.place(client, limit_s)
             try:
                 async with asyncio.timeout(limit_s) as deadline:
                     query.runs_until(deadline)
-                    answer = await self._answer_at(place, run, command)
+                    answer = await self._run_admitted(place, run, command)
                     await self._late_binder.after_query(run)
                 query.runs_until(None)
             except TimeoutError as error:
                 query.check()
-                raise _too_late() from error
+                raise _deadline_error() from error
             finally:
                 self._slow_log.ended(run)
             run.progress.stage = Stage.SENDING
@@ -171,14 +171,14 @@ class Aggregator:
                     describe = partial(described, run, self._command(asked), self._server)
                     return await place.run(describe)
         except TimeoutError as error:
-            raise _too_late() from error
+            raise _deadline_error() from error
 
     async def describe_collection(
         self, request: query_pb2.DescribeCollectionRequest, timeout_s: float | None = None
     ) -> query_pb2.DescribeCollectionResponse:
         """Returns a collection's settings, and its SQL columns if the caller may query it."""
         caller = IDENTITY.get()
-        rights.require_any(caller, TableName.decode(request.name).name, self._follower.snapshot)
+        privileges.require_any(caller, TableName.decode(request.name).name, self._follower.snapshot)
         found = await status.described(self._queries, request.name, self._limit(timeout_s))
         if not caller.may(Right.QUERY, found.collection.name):
             found.ClearField("columns")
@@ -257,17 +257,17 @@ class Aggregator:
             return execute_request(request)
         command = None if self._queries.knows(request.sql) else command_of(request.sql)
         if command is not None:
-            check_rights(command, IDENTITY.get(), self._follower.snapshot)
+            check_privileges(command, IDENTITY.get(), self._follower.snapshot)
         return command
 
-    def _needs_no_place(self, sql: str, command: Command | None) -> bool:
+    def _bypasses_admission(self, sql: str, command: Command | None) -> bool:
         """True if the statement is so cheap that it bypasses admission control."""
         return self._queries.is_cached(sql) if command is None else command.always_runs
 
     def _limit(self, timeout_s: float | None) -> float:
         return self._settings.timeout_s_default if timeout_s is None else timeout_s
 
-    async def _answer_at(self, place: Place | None, run: Run, command: Command | None) -> Answer:
+    async def _run_admitted(self, place: Place | None, run: Run, command: Command | None) -> Answer:
         """Waits for an admission slot, then runs the statement.
 
         The slot is freed before sending.
@@ -281,7 +281,7 @@ class Aggregator:
             try:
                 answer = await self._answer(run, command)
             except asyncio.CancelledError:
-                run.begin_anew()
+                run.reset_for_retry()
                 raise
             _observe(run, asked_s, begun_s)
             return answer
@@ -299,7 +299,7 @@ class Aggregator:
         return Answer.of_query(await self._queries.answer(run))
 
 
-def _too_late() -> AlderError:
+def _deadline_error() -> AlderError:
     return AlderError(
         Reason.DEADLINE,
         "the deadline passed before the result was complete; try again with a longer timeout",

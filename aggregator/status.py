@@ -49,7 +49,7 @@ async def described(
 
 
 @dataclass(frozen=True, slots=True)
-class _Asking:
+class _StatusRequests:
     """Requests status reports from nodes. The report is None if a node does not respond in time."""
 
     snapshot: Snapshot
@@ -124,7 +124,7 @@ async def status(
     owners = {leaf for one in snapshot.collections.values() for leaf in one.shards_by_leaf()}
     leaf_ids = sorted({*leaf_ids, *owners})
     tailer_ids = [node.node_id for node in snapshot.live_nodes(catalog_pb2.NODE_ROLE_TAILER)]
-    ask = _Asking(snapshot, directory, timeout_s, IDENTITY.get().may(Right.OPERATE))
+    ask = _StatusRequests(snapshot, directory, timeout_s, IDENTITY.get().may(Right.OPERATE))
     collections = list(snapshot.collections.values())
     leaves, tailers, ends, controller, own = await asyncio.gather(
         asyncio.gather(*map(ask.leaf, leaf_ids)),
@@ -160,14 +160,14 @@ async def status(
         problems=[
             *of_logs.values(),
             *(one for leaf in described for one in leaf.problems),
-            *_unfed(working),
+            *_replica_problems(working),
             *controller.problems,
         ],
         machines=_machines(own, [controller, *described, *working]),
     )
 
 
-def _unfed(tailers: list[tailer_pb2.DescribeTailerResponse]) -> list[common_pb2.Problem]:
+def _replica_problems(tailers: list[tailer_pb2.DescribeTailerResponse]) -> list[common_pb2.Problem]:
     """One problem for each collection in which a replica accepts no rows while others do."""
     reports = (one for tailer in tailers for one in tailer.partitions if one.replica_error)
     return [
@@ -178,8 +178,8 @@ def _unfed(tailers: list[tailer_pb2.DescribeTailerResponse]) -> list[common_pb2.
 
 def _machines(own: common_pb2.Machine | None, answers: list[Described]) -> list[common_pb2.Machine]:
     """One machine report per node. For a server with query processes, the writer process's."""
-    told = [own, *(answer.machine for answer in answers)]
-    return list({one.node: one for one in told if one and one.time_us}.values())
+    reported = [own, *(answer.machine for answer in answers)]
+    return list({one.node: one for one in reported if one and one.time_us}.values())
 
 
 async def log_ends(
@@ -246,8 +246,8 @@ def _lags(
         # responded a moment later and so be ahead of that end. Assume a rollback only if the log
         # itself reports a problem.
         if source == LOG_SOURCE and 0 <= end <= position:
-            went_back = end < position and log_ends.HasField("problem")
-            end, lag_us = (-1, None) if went_back else (end, 0)
+            rolled_back = end < position and log_ends.HasField("problem")
+            end, lag_us = (-1, None) if rolled_back else (end, 0)
         lags.append(
             query_pb2.SourceLag(
                 collection=collection.name,

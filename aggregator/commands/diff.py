@@ -20,7 +20,7 @@ from aggregator.execution.model import Run
 from aggregator.planning.diff_plan import Difference, difference, reads_one_table
 from aggregator.statement import published, tree
 from aggregator.statement.names import Names
-from aggregator.statement.rights import not_lent
+from aggregator.statement.privileges import needs_own_privileges
 from alder.catalog.positions import vectors_of_text, vectors_text
 from alder.contract.arrow_ipc import SQL_TYPE_KEY
 from alder.contract.switches import copy_switches
@@ -55,7 +55,7 @@ class Diff:
         query = dataclasses.replace(run, sql=self.sql)
         node = await server.queries.literal_tree(query)
         if query.lent_by:
-            raise not_lent("DIFF", query.lent_by)
+            raise needs_own_privileges("DIFF", query.lent_by)
         names = await _names(node, run, server)
         found = difference(node, server.queries.aggregates, names)
         return await self._compared(found, _QueryRunner(run, server))

@@ -48,7 +48,7 @@ _WIDER: Final = {"INTEGER": "BIGINT", "DECIMAL": "DOUBLE", "JSON": "", NULL_TYPE
 
 An empty type means unknown. Such a parameter is sent as text, which compares with mixed types.
 """
-_MISFITS: Final = frozenset(
+_EXAMPLE_ERRORS: Final = frozenset(
     {
         Reason.WRONG_TYPE, Reason.INVALID_ARGUMENT, Reason.OUT_OF_RANGE, Reason.LIMIT,
         Reason.UNSUPPORTED, Reason.UNKNOWN_COLUMN, Reason.UNKNOWN_COLLECTION, Reason.SYNTAX,
@@ -126,7 +126,7 @@ class _Select:
             try:
                 self._probed[sql] = (await self._columns(sql))[0].metadata[SQL_TYPE_KEY].decode()
             except AlderError as error:
-                if error.reason not in _MISFITS:
+                if error.reason not in _EXAMPLE_ERRORS:
                     raise
                 self._probed[sql] = ""
         return self._probed[sql]
@@ -144,6 +144,6 @@ class _Select:
         try:
             return await with_examples(_EXAMPLES)
         except AlderError as error:
-            if error.reason not in _MISFITS or names <= self._given.keys():
+            if error.reason not in _EXAMPLE_ERRORS or names <= self._given.keys():
                 raise
             return await with_examples({**_EXAMPLES, "": _NULL, "BIGINT": _EXAMPLES["INTEGER"]})

@@ -12,7 +12,7 @@ from aggregator.commands.model import Answer, Columns, Server
 from aggregator.commands.parsing import TOKENS_MAX, blanked
 from aggregator.commands.saved_queries import parse_execute
 from aggregator.execution.model import Answered, Run
-from aggregator.statement.rights import not_lent
+from aggregator.statement.privileges import needs_own_privileges
 from alder.sql.tokens import Token, tokens
 
 LOG_ENDS_TIMEOUT_S: Final = 1.0
@@ -63,7 +63,7 @@ def _check_nothing_hidden(run: Run) -> None:
     A plan shows the conditions and columns of views, and counts the rows that they hide.
     """
     if run.lent_by:
-        raise not_lent("EXPLAIN", run.lent_by)
+        raise needs_own_privileges("EXPLAIN", run.lent_by)
 
 
 def _answer(lines: Sequence[str]) -> Answer:

@@ -48,7 +48,7 @@ _ENGINES: Final = {
     leaf_pb2.FRAGMENT_ENGINE_DIRECT: "direct lookup",
     leaf_pb2.FRAGMENT_ENGINE_STORED: "stored partials",
 }
-_MADE_UP: Final = re.compile(r"__c_*([akpdgs])(\d*)\Z")
+_GENERATED: Final = re.compile(r"__c_*([akpdgs])(\d*)\Z")
 _ALIAS: Final = "__t"
 _KINDS: Final = {
     "a": "state",
@@ -351,8 +351,8 @@ def _innermost(query: tree.Node) -> tree.Node:
 
 def _plain(name: str) -> str:
     """A readable name for a generated column, such as a group key. Other names are unchanged."""
-    made_up = _MADE_UP.match(name)
-    return f"{_KINDS[made_up[1]]}{made_up[2]}" if made_up else name
+    generated = _GENERATED.match(name)
+    return f"{_KINDS[generated[1]]}{generated[2]}" if generated else name
 
 
 def _parts(path: str) -> list[str]:

@@ -10,7 +10,7 @@ from aggregator.commands.replicas import SetReplicas
 from aggregator.commands.running import Cancel, Release, ShowQuarantined, ShowQueries
 from aggregator.commands.saved_queries import CreateQuery, Execute, ShowSavedQueries
 from aggregator.commands.views import AlterView, CreateView, ShowCreateView, ShowViews
-from aggregator.statement import rights
+from aggregator.statement import privileges
 from aggregator.statement.table_name import TableName
 from alder.auth.model import ALL, Identity, Right
 from alder.catalog.model import Snapshot
@@ -18,12 +18,12 @@ from alder.errors import AlderError, Reason
 from alder.rpc.caller import note_names
 
 
-def check_rights(command: Command, caller: Identity, snapshot: Snapshot) -> None:
+def check_privileges(command: Command, caller: Identity, snapshot: Snapshot) -> None:
     """Raises AlderError(FORBIDDEN) if the caller lacks a privilege or the command has no rule."""
     for right, written in _needs(command):
         name = TableName.decode(written).name
-        note_names([rights.resolved(name, snapshot)])
-        rights.require(caller, right, name, snapshot)
+        note_names([privileges.resolved(name, snapshot)])
+        privileges.require(caller, right, name, snapshot)
 
 
 def _needs(command: Command) -> list[tuple[Right, str]]:

@@ -12,7 +12,7 @@ from aggregator.commands.definitions import DEFINED, Creation, select_text
 from aggregator.commands.model import Answer, Columns, Command, Server
 from aggregator.commands.parsing import reader_after, table
 from aggregator.execution.model import Run
-from aggregator.statement import rights, tree
+from aggregator.statement import privileges, tree
 from aggregator.statement.names import did_you_mean, nearest_of
 from aggregator.statement.syntax import Parser
 from aggregator.statement.table_name import TableName
@@ -120,8 +120,8 @@ class Execute:
             raise no_version(query, self.version)
         tables = list(map(TableName.decode, (await server.queries.statement(version.sql)).tables))
         snapshot = server.follower.snapshot
-        if not rights.may_query(run.rights, tables, snapshot):
-            run.rights = rights.lender(query, version, tables, snapshot)
+        if not privileges.may_query(run.rights, tables, snapshot):
+            run.rights = privileges.lender(query, version, tables, snapshot)
             run.borrow_from(query.name)
 
         def bound(parser: Parser) -> list[query_pb2.Parameter]:
@@ -154,7 +154,9 @@ class ShowSavedQueries:
                 one.name,
                 one.newest.number,
                 list(map(_parameter_text, one.newest.parameters)),
-                one.newest.sql if rights.may_see_text(run.rights, one.name, one.newest) else None,
+                one.newest.sql
+                if privileges.may_see_text(run.rights, one.name, one.newest)
+                else None,
             )
             for _, one in sorted(server.follower.snapshot.definitions.items())
             if not one.is_view and run.rights.sees(one.name)
@@ -204,8 +206,8 @@ def example_request(parser: Parser, version: Version) -> query_pb2.ExecuteReques
 
 async def _find(name: str, run: Run, server: Server) -> Definition:
     """Looks up a saved query, ignoring case. Raises AlderError: FORBIDDEN, UNKNOWN_COLLECTION."""
-    note_names([rights.resolved(name, server.follower.snapshot)])
-    rights.require(run.rights, Right.QUERY, name, server.follower.snapshot)
+    note_names([privileges.resolved(name, server.follower.snapshot)])
+    privileges.require(run.rights, Right.QUERY, name, server.follower.snapshot)
     await server.follower.wait_until(lambda known: _lookup(name, known) is not None, CATALOG_WAIT_S)
     snapshot = server.follower.snapshot
     found = _lookup(name, snapshot)

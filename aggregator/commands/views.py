@@ -9,7 +9,7 @@ from aggregator.commands.definitions import DEFINED, Creation, select_text, wait
 from aggregator.commands.model import Answer, Columns, Command, Server
 from aggregator.commands.parsing import only_table, reader_after
 from aggregator.execution.model import Run
-from aggregator.statement import rights, views
+from aggregator.statement import privileges, views
 from aggregator.statement.table_name import TableName
 from alder.auth.model import Right
 from alder.catalog.definitions import Definition, Version
@@ -108,7 +108,7 @@ class ShowViews:
             if one.is_view and run.rights.sees(one.name):
                 progress = await _progress(one, server, server.queries.left_s(run))
                 newest = one.newest
-                shown = rights.may_see_text(run.rights, one.name, newest)
+                shown = privileges.may_see_text(run.rights, one.name, newest)
                 reads, sql = (list(newest.reads), newest.sql) if shown else (None, None)
                 rows.append((one.name, newest.number, reads, one.accelerate, *progress, sql))
         return Answer.of_rows(self.result, rows)
@@ -124,7 +124,9 @@ class ShowCreateView:
 
     async def run(self, run: Run, server: Server) -> Answer:
         """Returns one row with the name, the version number and the statement."""
-        rights.require_any(run.rights, TableName.decode(self.name).name, server.follower.snapshot)
+        privileges.require_any(
+            run.rights, TableName.decode(self.name).name, server.follower.snapshot
+        )
         found = (await server.queries.views([self.name])).get(self.name)
         if found is None:
             raise AlderError(
@@ -132,7 +134,7 @@ class ShowCreateView:
                 f"{self.name} is a collection, not a view; use DESCRIBE to see its columns",
             )
         version = found.version
-        if not rights.may_see_text(run.rights, found.name, version):
+        if not privileges.may_see_text(run.rights, found.name, version):
             run.rights.require(Right.DEFINE, found.name)
         names = f" ({', '.join(map(quote, version.columns))})" if version.columns else ""
         sql = f"CREATE VIEW {found.name}{names} AS {version.sql}"

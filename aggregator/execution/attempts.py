@@ -52,7 +52,7 @@ class Attempts:
         A leaf crash does not count toward quarantining the statement if other replicas then
         complete it.
         """
-        refreshed = deadly = reconnects = 0
+        refreshed = crashes = reconnects = 0
         reconnects_max = 1 if coverage.policy.tolerant else RECONNECTS_MAX
         half_time_s = (time.monotonic() + deadline_s) / 2
         while True:
@@ -61,13 +61,13 @@ class Attempts:
             try:
                 return await attempt(collections)
             except AlderError as error:
-                deadly += len(coverage.died) > dead
+                crashes += len(coverage.died) > dead
                 by_id = {one.collection_id: one for one in collections.values()}
                 if await self._refreshed(error, by_id, coverage, refreshed + 1):
                     logger.info("planning a query again after an error: %s", error)
                     refreshed += 1
                 elif not isinstance(error, LeafError):
-                    self._blame(sql, coverage)
+                    self._record_crashes(sql, coverage)
                     raise
                 else:
                     collection = by_id[error.collection_id]
@@ -78,10 +78,10 @@ class Attempts:
                         await asyncio.sleep(RECONNECT_S if reconnects else 0.0)
                         reconnects += 1
                     elif not goes_on:
-                        self._blame(sql, coverage)
+                        self._record_crashes(sql, coverage)
                         raise coverage.explained(error) from error
-                if deadly >= DEATHS_MAX or any(map(coverage.of, by_id.values())):
-                    self._blame(sql, coverage)
+                if crashes >= DEATHS_MAX or any(map(coverage.of, by_id.values())):
+                    self._record_crashes(sql, coverage)
                     self._poison_statements.check(sql, time.monotonic())
 
     async def _refreshed(
@@ -117,19 +117,19 @@ class Attempts:
         """
         missing = coverage.of(collection)
         live = set(filter(self._metadata.is_live, coverage.unreachable))
-        hopes = [
+        candidates = [
             live.intersection(one.leaves if one.other_leaves else ())
             for one in collection.shards
             if one.shard in missing
         ]
-        if not hopes or not all(hopes):
+        if not candidates or not all(candidates):
             return False
-        leaves = {leaf for own in hopes for leaf in own}
+        leaves = {leaf for own in candidates for leaf in own}
         coverage.readmit(leaves)
         for leaf in leaves:
             self._scatter.circuits.answered(leaf)
         return True
 
-    def _blame(self, sql: str, coverage: Coverage) -> None:
+    def _record_crashes(self, sql: str, coverage: Coverage) -> None:
         while coverage.died:
             self._poison_statements.died(coverage.died.pop(), sql, time.monotonic())

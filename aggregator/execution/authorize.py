@@ -9,7 +9,7 @@ from dataclasses import dataclass, replace
 from aggregator.execution.metadata import Metadata
 from aggregator.execution.model import Run
 from aggregator.planning.plan_cache import ParsedStatement, PlanCache
-from aggregator.statement import rights, views
+from aggregator.statement import privileges, views
 from aggregator.statement.table_name import TableName
 from alder.auth.model import Right
 from alder.catalog.model import Collection
@@ -45,9 +45,9 @@ async def authorized(run: Run, plans: PlanCache, metadata: Metadata) -> Authoriz
         return Authorized(await plans.expanded(parsed, await _views(run, parsed, metadata)))
     tables = [TableName.decode(name) for name in parsed.tables]
     if not run.lent_by:
-        note_names([rights.resolved(table.name, metadata.snapshot) for table in tables])
+        note_names([privileges.resolved(table.name, metadata.snapshot) for table in tables])
     for table in tables:
-        rights.require(run.rights, Right.QUERY, table.name, metadata.snapshot)
+        privileges.require(run.rights, Right.QUERY, table.name, metadata.snapshot)
     pinned = await _views(run, parsed, metadata)
     snapshot = metadata.snapshot
     # Check the tables in each view's SQL text, not its stored `reads`, which any client can forge.
@@ -55,7 +55,7 @@ async def authorized(run: Run, plans: PlanCache, metadata: Metadata) -> Authoriz
         key: views.tables_of(view.version, (await plans.statement(view.version.sql)).tables)
         for key, view in pinned.items()
     }
-    check = rights.Check(IDENTITY.get(), snapshot, pinned, reads)
+    check = privileges.Check(IDENTITY.get(), snapshot, pinned, reads)
     check.follow(run.rights, tables)
     lending = {pinned[key].name for key in check.lending}
     if lending:

@@ -91,9 +91,11 @@ class CutSelector:
         wanted = _min_positions(run.request, collections, as_of_cuts)
         await self._scatter.surveyor.refresh(unique.values())
         routes = self._scatter.router.routes(unique.values(), run.coverage)
-        told = await gather([self._state(run, one, wanted[key]) for key, one in routes.items()])
-        routes = {route.collection.collection_id: route for route, _ in told}
-        states = {route.collection.collection_id: state for route, state in told}
+        responses = await gather(
+            [self._state(run, one, wanted[key]) for key, one in routes.items()]
+        )
+        routes = {route.collection.collection_id: route for route, _ in responses}
+        states = {route.collection.collection_id: state for route, state in responses}
         by_id = {key: route.collection for key, route in routes.items()}
         lags_us: dict[int, float] = {}
         if run.coverage.policy.staleness_us_max is not None:

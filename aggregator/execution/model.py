@@ -16,7 +16,7 @@ from aggregator.protection.hedge_budget import HedgeSettings
 from aggregator.protection.running import Progress, Stage
 from aggregator.reads.plan import Plan, State
 from aggregator.statement import tree
-from aggregator.statement.rights import not_lent
+from aggregator.statement.privileges import needs_own_privileges
 from aggregator.statement.table_name import AsOf, TableName
 from alder.auth.model import Identity
 from alder.catalog.definitions import Version
@@ -87,12 +87,12 @@ class Run:
         self.lent_by = self.lent_by or name
         self.progress.concealed = True
         if self.request.as_of:
-            raise not_lent("as_of", self.lent_by)
+            raise needs_own_privileges("as_of", self.lent_by)
         if Policy.from_proto(self.request.policy).tolerant:
             # A missing shard might hold the list of rows that the view must hide.
-            raise not_lent("a result with missing shards", self.lent_by)
+            raise needs_own_privileges("a result with missing shards", self.lent_by)
 
-    def begin_anew(self) -> None:
+    def reset_for_retry(self) -> None:
         """Resets times and progress after a trial run was stopped and the query is queued again."""
         self.plan_us = self.scatter_us = self.finish_us = 0
         self.progress.stage = Stage.WAITING

@@ -59,7 +59,7 @@ from alder.runtime.lanes import Workers
 from alder.v1 import catalog_pb2, query_pb2
 
 T = TypeVar("T")
-_OF_VALUES: Final = frozenset(
+_VALUE_ERRORS: Final = frozenset(
     {Reason.WRONG_TYPE, Reason.OUT_OF_RANGE, Reason.INVALID_ARGUMENT, Reason.UNSUPPORTED}
     | {Reason.SYNTAX, Reason.UNKNOWN_COLUMN}
 )
@@ -123,7 +123,7 @@ class Queries:
         try:
             run.answered = await self._with_retries(run, lambda one: self._run_plan(run, one))
         except AlderError as error:
-            if run.lent_by and error.reason in _OF_VALUES:
+            if run.lent_by and error.reason in _VALUE_ERRORS:
                 await self.columns(run)  # If the error needs no rows, raise it in full.
             raise
         return run.answered
@@ -267,7 +267,7 @@ class Queries:
         try:
             return await self._plan_runner.run(run, prepared)
         except AlderError as error:
-            if not run.lent_by or error.reason not in _OF_VALUES:
+            if not run.lent_by or error.reason not in _VALUE_ERRORS:
                 raise
             raise AlderError(
                 error.reason,
@@ -290,14 +290,14 @@ class Queries:
             run.prepared = await self._subqueries.prepare(run, statement, at)
             return await step(run.prepared)
 
-        on_trial = self.poison_statements.check(run.sql, time.monotonic())
-        ended_well = False
+        is_trial = self.poison_statements.check(run.sql, time.monotonic())
+        succeeded = False
         try:
             done = await self._attempts.run(
                 run.sql, statement.tables, run.coverage, run.deadline_s, attempt
             )
-            ended_well = True
+            succeeded = True
             return done
         finally:
-            if on_trial:
-                self.poison_statements.tried(run.sql, ended_well)
+            if is_trial:
+                self.poison_statements.tried(run.sql, succeeded)

@@ -21,7 +21,7 @@ from alder.catalog.field_types import quote
 from alder.errors import AlderError, Reason
 from alder.sql.tokens import Kind, Token, name_of, tokens
 
-_WORTH_A_LOOK: Final = re.compile(r'[\w"]@\d|\bOF\b', re.IGNORECASE)
+_MAY_NEED_REWRITE: Final = re.compile(r'[\w"]@\d|\bOF\b', re.IGNORECASE)
 _VISIBLE: Final = re.compile(r"[^\n\r]")
 _FIRST_LINE: Final = re.compile(r"[^\n\r]*")
 _BEFORE_TABLES: Final = frozenset(
@@ -56,7 +56,7 @@ def parsed(parser: Parser, sql: str) -> Statement:
 
 def rewritten(sql: str) -> Rewritten:
     """Rewrites SQL to DuckDB's grammar. Raises AlderError(SYNTAX) for a misplaced AS OF."""
-    if len(sql) > SQL_BYTES_MAX or _WORTH_A_LOOK.search(sql) is None:
+    if len(sql) > SQL_BYTES_MAX or _MAY_NEED_REWRITE.search(sql) is None:
         return Rewritten(sql)
     return _Rewriter(sql).rewritten()
 
@@ -90,13 +90,13 @@ class _Rewriter:
                 level.expects = False
                 place = self._table(found, place)
                 continue
-            moment = _moment(found, place)
+            moment = _as_of_at(found, place)
             if moment is not None:
                 whole, after = moment
                 if any(one.text != ";" for one in found[after:]):
                     raise AlderError(
                         Reason.SYNTAX,
-                        f"{whole} is misplaced; write it directly after the name of a table and "
+                        f"misplaced AS OF; write {whole} directly after the name of a table and "
                         "before its alias, or at the very end for all tables of the statement",
                     )
                 self._put(token.begin, found[after - 1].end, "")
@@ -133,7 +133,7 @@ class _Rewriter:
         version = _version(found, after)
         if version is not None:
             name, after = replace(name, version=version), after + 2
-        moment = _moment(found, after)
+        moment = _as_of_at(found, after)
         if moment is not None:
             name, after = replace(name, as_of=moment[0]), moment[1]
         if after > place + 1:
@@ -160,7 +160,7 @@ def _version(found: list[Token], place: int) -> int | None:
     return int(digits) if digits.isascii() and digits.isdigit() and len(digits) <= 18 else None
 
 
-def _moment(found: list[Token], place: int) -> tuple[AsOf, int] | None:
+def _as_of_at(found: list[Token], place: int) -> tuple[AsOf, int] | None:
     """Parses an AS OF clause at this index. Returns it with the index after it, or None."""
     match [token.word for token in found[place : place + 3]]:
         case ["AS", "OF", ("POSITION" | "TIMESTAMP") as kind]:

@@ -20,7 +20,7 @@ from alder.sql.tokens import Kind, Token, tokens
 VALUES_MAX: Final = 1_000
 PLACEHOLDER: Final = "\ue000 values of a PIVOT"
 _NOTHING: Final = "\ue000 no value"
-_WORTH_A_LOOK: Final = re.compile(r"\bPIVOT(_WIDER)?\b", re.IGNORECASE)
+_MAY_NEED_REWRITE: Final = re.compile(r"\bPIVOT(_WIDER)?\b", re.IGNORECASE)
 _PIVOT: Final = frozenset({"PIVOT", "PIVOT_WIDER"})
 _AFTER_ON: Final = frozenset(
     {"USING", "GROUP", "ORDER", "LIMIT", "OFFSET", "UNION", "EXCEPT", "INTERSECT"}
@@ -40,7 +40,7 @@ class OpenPivot:
 
 def with_placeholders(sql: str) -> str:
     """Adds an IN list with a placeholder to every PIVOT statement that has none."""
-    if _WORTH_A_LOOK.search(sql) is None:
+    if _MAY_NEED_REWRITE.search(sql) is None:
         return sql
     words = list(tokens(sql))
     made, done = [], 0

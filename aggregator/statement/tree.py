@@ -12,7 +12,7 @@ from typing import Any, Final
 Node = dict[str, Any]
 """A node of the syntax tree. DuckDB defines its values, hence Any."""
 
-_NOT_MEANING: Final = frozenset({"alias", "query_location", "query_location_length"})
+_IGNORED_KEYS: Final = frozenset({"alias", "query_location", "query_location_length"})
 _CONSTANT: Final = "VALUE_CONSTANT"
 """The node type of literals. Traversals don't descend into them, which speeds up long lists."""
 _ORDER: Final[Node] = {"type": "ORDER_MODIFIER", "orders": []}
@@ -68,7 +68,7 @@ def identity(node: Node) -> str:
 
     def bare(value: object) -> object:
         if isinstance(value, dict):
-            return {key: bare(item) for key, item in value.items() if key not in _NOT_MEANING}
+            return {key: bare(item) for key, item in value.items() if key not in _IGNORED_KEYS}
         if isinstance(value, list):
             return [bare(item) for item in value]
         return value

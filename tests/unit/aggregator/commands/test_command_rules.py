@@ -63,7 +63,7 @@ def test_every_command_is_listed() -> None:
 
 
 @pytest.mark.parametrize("sql", NEEDS)
-def test_a_command_needs_its_rights_and_no_more(cluster: Cluster, sql: str) -> None:
+def test_a_command_needs_exactly_its_listed_privileges(cluster: Cluster, sql: str) -> None:
     pairs = (one.split(":") for one in NEEDS[sql].split())
     needed = {Grant(Right(right), name) for right, name in pairs}
     for lacking in needed:
@@ -78,7 +78,9 @@ def test_a_command_needs_its_rights_and_no_more(cluster: Cluster, sql: str) -> N
 @pytest.mark.parametrize(
     ("what", "name"), [("TABLES", "ev"), ("VIEWS", "v"), ("SAVED QUERIES", "q")]
 )
-def test_lists_have_what_the_caller_has_a_right_on(cluster: Cluster, what: str, name: str) -> None:
+def test_lists_show_only_names_that_the_caller_has_a_privilege_on(
+    cluster: Cluster, what: str, name: str
+) -> None:
     assert cluster.run(outcome(cluster, f"SHOW {what}", [Grant(Right.QUERY, "other")])) == []
     [row] = cluster.run(outcome(cluster, f"SHOW {what}", [Grant(Right.APPEND, name)]))
     assert row[0] == name

@@ -75,7 +75,7 @@ def random_cut(system: Travel, chance: random.Random) -> PositionVector:
 
 
 @pytest.mark.parametrize(("keyed", "cluster_by"), [(False, ("v",)), (True, ()), (True, ("v",))])
-def test_changes_and_their_offsets_are_those_of_the_log(
+def test_changes_and_their_offsets_match_the_log(
     tmp_path: Path, keyed: bool, cluster_by: tuple[str, ...]
 ) -> None:
     chance = random.Random(17)
@@ -141,7 +141,9 @@ QUERIES = [
 
 
 @pytest.mark.parametrize("keyed", [False, True])
-def test_any_query_differs_as_its_two_answers_do(tmp_path: Path, keyed: bool) -> None:
+def test_the_diff_of_any_query_equals_the_difference_of_its_two_results(
+    tmp_path: Path, keyed: bool
+) -> None:
     chance = random.Random(29)
     with Travel(tmp_path, keyed) as system:
         random_log(system, chance, 60)
@@ -160,7 +162,9 @@ def test_any_query_differs_as_its_two_answers_do(tmp_path: Path, keyed: bool) ->
 
 
 @pytest.mark.parametrize("keyed", [False, True])
-def test_exactly_the_correction_is_named(tmp_path: Path, keyed: bool) -> None:
+def test_a_correction_lists_exactly_its_own_record_as_the_cause(
+    tmp_path: Path, keyed: bool
+) -> None:
     chance = random.Random(2)
     with Travel(tmp_path, keyed) as system:
         for number in range(400):
@@ -194,7 +198,7 @@ def test_exactly_the_correction_is_named(tmp_path: Path, keyed: bool) -> None:
         assert [row["_offsets"] for row in counts] == ([] if keyed else [[correction.row_id]] * 2)
 
 
-def test_the_work_is_that_of_the_change(tmp_path: Path) -> None:
+def test_diff_reads_only_the_changed_rows(tmp_path: Path) -> None:
     with Travel(tmp_path, keyed=True, partitions=1) as system:
         for number in range(2_000):
             document = {"k": f"k{number}", "v": number, "g": f"g{number % 100}"}
@@ -213,7 +217,7 @@ def test_the_work_is_that_of_the_change(tmp_path: Path) -> None:
             assert scanned <= rows, query
 
 
-def test_aged_rows_are_removed_by_nothing(tmp_path: Path) -> None:
+def test_expired_rows_are_removed_without_a_causing_record(tmp_path: Path) -> None:
     kept = CollectionSettings(retain_us=60_000_000, history_us=600_000_000)
     with Travel(tmp_path, partitions=1, settings=kept, step_us=10_000_000) as system:
         for number in range(14):
@@ -228,7 +232,7 @@ def test_aged_rows_are_removed_by_nothing(tmp_path: Path) -> None:
         assert all(causes[v] == ([] if v in removed else [f"log/0/{v}"]) for v in causes)
 
 
-def test_parameters_are_those_of_the_query(tmp_path: Path) -> None:
+def test_diff_passes_parameters_to_its_query(tmp_path: Path) -> None:
     with Travel(tmp_path, partitions=1) as system:
         for number in range(10):
             system.append({"v": number, "g": "it's" if number % 2 else "b"})
@@ -274,9 +278,7 @@ def test_parameters_are_those_of_the_query(tmp_path: Path) -> None:
         ("DIFF (FROM c) BETWEEN POSITION '' AND 'log/0:9'", Reason.DEADLINE, "2 of 9"),
     ],
 )
-def test_what_can_not_be_compared_is_refused(
-    tmp_path: Path, sql: str, reason: Reason, words: str
-) -> None:
+def test_an_invalid_diff_is_refused(tmp_path: Path, sql: str, reason: Reason, words: str) -> None:
     with Travel(tmp_path, partitions=1) as system:
         for value in range(2):
             system.append({"v": value})

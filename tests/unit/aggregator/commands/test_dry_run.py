@@ -54,7 +54,9 @@ def described(cluster: Cluster, sql: str, *given: query_pb2.Parameter) -> tuple[
         ("explain analyze from ev where n = $1", "BIGINT"),
     ],
 )
-def test_places_tell_the_types_of_parameters(cluster: Cluster, sql: str, types: str) -> None:
+def test_parameter_types_are_inferred_from_their_context(
+    cluster: Cluster, sql: str, types: str
+) -> None:
     assert described(cluster, sql)[0] == types
 
 
@@ -72,7 +74,7 @@ def test_places_tell_the_types_of_parameters(cluster: Cluster, sql: str, types: 
         "create view other as select 1 one",
     ],
 )
-def test_columns_are_those_of_the_answer(cluster: Cluster, sql: str) -> None:
+def test_described_columns_match_the_result(cluster: Cluster, sql: str) -> None:
     def state() -> object:
         return cluster.follower.snapshot, [len(one.requests) for one in cluster.leaves.values()]
 
@@ -95,7 +97,7 @@ def test_given_values_decide_the_columns(cluster: Cluster) -> None:
     assert columns.types == [pa.string(), pa.float64(), pa.int64()]
 
 
-def test_a_wrong_statement_fails_as_if_it_ran(cluster: Cluster) -> None:
+def test_describing_an_invalid_statement_raises_its_error(cluster: Cluster) -> None:
     with pytest.raises(AlderError, match="no column nope") as caught:
         described(cluster, "from ev where nope = $1")
     assert caught.value.reason is Reason.UNKNOWN_COLUMN

@@ -43,7 +43,7 @@ def fragments_run(cluster: Cluster) -> int:
     return sum(len(leaf.requests) for leaf in cluster.leaves.values())
 
 
-def test_an_aggregate_is_told_in_the_names_of_the_user(cluster: Cluster) -> None:
+def test_an_aggregate_is_explained_with_the_users_names(cluster: Cluster) -> None:
     before = fragments_run(cluster)
     lines = plan_of(
         cluster,
@@ -95,7 +95,7 @@ def answering() -> Iterator[Cluster]:
 
 
 @pytest.mark.parametrize("sql", AGGREGATES + SCANS + GATHERED)
-def test_every_statement_that_is_answered_is_explained(answering: Cluster, sql: str) -> None:
+def test_every_statement_that_runs_can_be_explained(answering: Cluster, sql: str) -> None:
     table, _ = answering.ask(f"explain {sql}")
     lines = table.column(0).to_pylist()
     made_up = re.search(r"__[a-z]", "\n".join(lines))
@@ -106,13 +106,13 @@ def test_every_statement_that_is_answered_is_explained(answering: Cluster, sql: 
     assert lines[-1].startswith("└─ finish: ")
 
 
-def test_literals_that_look_like_our_names_stay(cluster: Cluster) -> None:
+def test_literals_that_look_like_generated_names_are_unchanged(cluster: Cluster) -> None:
     table, _ = cluster.ask("explain select n from ev where type = '__t0.__c0'")
     text = "\n".join(table.column(0).to_pylist())
     assert text.count("'__t0.__c0'") == 2
 
 
-def test_classes_parameters_and_places_are_those_of_the_select(cluster: Cluster) -> None:
+def test_explain_keeps_plan_class_parameters_and_error_positions(cluster: Cluster) -> None:
     assert plan_of(cluster, "explain select n from ev limit 3")[0].startswith("class rows: ")
     forced = plan_of(cluster, "explain select count(*) from ev", plan_class="e")
     assert forced[0].startswith("class gather: ")
@@ -125,7 +125,7 @@ def test_classes_parameters_and_places_are_those_of_the_select(cluster: Cluster)
     ]
     for sql, reason, sentence in [
         ("explain select tipe from ev", Reason.UNKNOWN_COLUMN, "did you mean type"),
-        ("explain select * from read_csv('x')", Reason.FORBIDDEN, "read_csv is not available"),
+        ("explain select * from read_csv('x')", Reason.FORBIDDEN, "read_csv is not allowed"),
         ("/* x */ explain analyze\nselect n frm ev x", Reason.SYNTAX, "(line 2, column 14)"),
         ("explain", Reason.SYNTAX, "there is no statement"),
     ]:
@@ -135,7 +135,7 @@ def test_classes_parameters_and_places_are_those_of_the_select(cluster: Cluster)
         assert sentence in caught.value.message
 
 
-def test_analyze_runs_the_query_and_tells_of_every_leaf(cluster: Cluster) -> None:
+def test_analyze_runs_the_query_and_reports_every_leaf(cluster: Cluster) -> None:
     before = fragments_run(cluster)
     table, trailer = cluster.ask("explain analyze select n from ev where n >= 5 order by n limit 2")
     lines = table.column(0).to_pylist()
@@ -159,7 +159,7 @@ def test_analyze_runs_the_query_and_tells_of_every_leaf(cluster: Cluster) -> Non
         cluster.ask("explain analyze select count(*) from ev")
 
 
-def test_what_a_shard_did_is_one_line() -> None:
+def test_a_shard_scan_is_reported_in_one_line() -> None:
     scan = leaf_pb2.ShardScan(
         shard=4, rows_total=1000, rows_scanned=12, segments_total=3, segments_pruned=1,
         access_paths=["postings(type)", "zone map(_time)"], rows_candidate=10,
@@ -187,7 +187,7 @@ def test_a_tree_is_drawn_with_one_printable_line_per_branch() -> None:
     assert len(lines[3]) < 4_100
 
 
-def test_describe_lists_fields_and_what_every_row_has(cluster: Cluster) -> None:
+def test_describe_lists_fields_and_system_columns(cluster: Cluster) -> None:
     assert cluster.rows("DESCRIBE ev") == [
         ("n", "BIGINT", ["int"]),
         ("type", "VARCHAR", ["string"]),
@@ -216,7 +216,7 @@ def test_show_tables_lists_collections(cluster: Cluster) -> None:
     assert cluster.rows("SHOW COLLECTIONS") == expected
 
 
-def test_check_index_asks_every_leaf_or_fails(cluster: Cluster) -> None:
+def test_check_index_covers_every_shard_or_fails(cluster: Cluster) -> None:
     table, _ = cluster.ask("CHECK INDEX EV;")
     assert table.to_pylist() == [
         {
@@ -258,7 +258,7 @@ def test_check_index_asks_every_leaf_or_fails(cluster: Cluster) -> None:
         ("check index ev -- all\n;", CheckIndex("ev")),
     ],
 )
-def test_commands_are_told_by_their_first_words(sql: str, command: object) -> None:
+def test_commands_are_recognised_by_their_first_words(sql: str, command: object) -> None:
     assert command_of(sql) == command
 
 
@@ -286,7 +286,7 @@ def test_commands_are_told_by_their_first_words(sql: str, command: object) -> No
         ),
     ],
 )
-def test_a_command_that_is_not_one_is_refused(sql: str, sentence: str) -> None:
+def test_a_malformed_command_is_refused(sql: str, sentence: str) -> None:
     with pytest.raises(AlderError) as caught:
         command_of(sql)
     assert (caught.value.reason, caught.value.message) == (Reason.SYNTAX, sentence)

@@ -32,7 +32,7 @@ def numbers(cluster: Cluster, sql: str, **request: object) -> list[object]:
     return [row[0] for row in cluster.rows(sql, **request)]
 
 
-def test_values_come_by_place_by_name_and_by_default(cluster: Cluster) -> None:
+def test_values_are_given_by_position_by_name_or_by_default(cluster: Cluster) -> None:
     assert cluster.rows(TOP) == [("top", 1)]
     assert numbers(cluster, "EXECUTE top(2, 'a')") == [27, 24]
     assert numbers(cluster, "execute Top(kind := 'b', n := 1);") == [28]
@@ -99,8 +99,12 @@ def test_a_saved_query_reads_views_and_is_explained(cluster: Cluster) -> None:
         ("CREATE QUERY q(a := DATE 'x') AS SELECT $a", Reason.SYNTAX, "is not a literal"),
         ("CREATE QUERY q(a := 1 + 1) AS SELECT $a", Reason.SYNTAX, "'(1 + 1)' is not a literal"),
         ("CREATE QUERY q(a AS SELECT $a", Reason.SYNTAX, "at the end"),
-        ("CREATE QUERY q(a b) AS SELECT $a", Reason.SYNTAX, "(a b) can't be read"),
-        ("CREATE QUERY q(DISTINCT a) AS SELECT $a", Reason.SYNTAX, "(DISTINCT a) can't be read"),
+        ("CREATE QUERY q(a b) AS SELECT $a", Reason.SYNTAX, "(a b) is not a valid argument list"),
+        (
+            "CREATE QUERY q(DISTINCT a) AS SELECT $a",
+            Reason.SYNTAX,
+            "(DISTINCT a) is not a valid argument list",
+        ),
         ("CREATE QUERY q('a') AS SELECT $a", Reason.SYNTAX, "\"'a'\" is not a parameter name"),
         ("CREATE QUERY q(e.a) AS SELECT $a", Reason.SYNTAX, "'e.a' is not a parameter name"),
         ("CREATE QUERY q() AS SELECT nn FROM ev", Reason.UNKNOWN_COLUMN, "no column nn"),
@@ -116,7 +120,7 @@ def test_a_saved_query_reads_views_and_is_explained(cluster: Cluster) -> None:
         ("EXECUTE top(king := 'a')", Reason.INVALID_ARGUMENT, "no parameter 'king'"),
         ("EXECUTE top(1, n := 2, kind := 'a')", Reason.INVALID_ARGUMENT, "two values"),
         ("EXECUTE top((SELECT 1), 'a')", Reason.SYNTAX, "'(SELECT 1)' is not a literal"),
-        ("EXECUTE top(1, 'a' ORDER BY 1)", Reason.SYNTAX, "can't be read"),
+        ("EXECUTE top(1, 'a' ORDER BY 1)", Reason.SYNTAX, "is not a valid argument list"),
         ("EXECUTE top(1,", Reason.SYNTAX, "at the end"),
         ("EXECUTE top(1, 'a') LIMIT 1", Reason.SYNTAX, "'LIMIT': expected the end"),
         ("EXECUTE top@9(1)", Reason.UNKNOWN_COLLECTION, "no version 9"),
@@ -125,7 +129,7 @@ def test_a_saved_query_reads_views_and_is_explained(cluster: Cluster) -> None:
         ("DROP VIEW top", Reason.UNKNOWN_COLLECTION, "no view 'top'"),
     ],
 )
-def test_what_is_no_saved_query_or_call(
+def test_invalid_saved_queries_and_calls_are_refused(
     cluster: Cluster, sql: str, reason: Reason, words: str
 ) -> None:
     cluster.rows(TOP)
@@ -134,7 +138,7 @@ def test_what_is_no_saved_query_or_call(
     assert [row[:2] for row in cluster.rows("SHOW SAVED QUERIES")] == [("top", 1)]
 
 
-def test_literals_are_the_values_that_the_engine_gives_them(cluster: Cluster) -> None:
+def test_literal_arguments_have_the_same_values_as_in_duckdb(cluster: Cluster) -> None:
     texts = {
         "7": 7,
         "-9223372036854775807": -9223372036854775807,

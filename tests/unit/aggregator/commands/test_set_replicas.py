@@ -28,7 +28,7 @@ class Placement:
         return cluster_pb2.DescribeClusterResponse(problems=[{"part": "shard 0"}])
 
 
-def test_the_controller_is_told_the_number_and_asked_for_problems(monkeypatch) -> None:
+def test_the_controller_receives_the_count_and_reports_problems(monkeypatch) -> None:
     placement = Placement()
     monkeypatch.setattr("aggregator_model.Aggregator", partial(Aggregator, cluster=placement))
     cluster = Cluster({"ev": [{"n": 1}]})
@@ -39,7 +39,7 @@ def test_the_controller_is_told_the_number_and_asked_for_problems(monkeypatch) -
     cluster.close()
 
 
-def test_only_one_whole_number_is_taken() -> None:
+def test_the_replica_count_must_be_one_positive_integer() -> None:
     rng = random.Random(1)
     words = ["3", "=", "0", "-1", "1.5", "'2'", "two", "9" * 30, "٣", "("]
     for _ in range(500):

@@ -47,7 +47,7 @@ def expected(alive: list[Record]) -> tuple[Rows, Rows]:
 
 
 @pytest.mark.parametrize("keyed", [False, True])
-def test_a_vector_gives_the_same_answer_for_ever(tmp_path: Path, keyed: bool) -> None:
+def test_a_position_always_gives_the_same_result(tmp_path: Path, keyed: bool) -> None:
     chance = random.Random(11)
     seen: list[tuple[str, tuple[Rows, Rows]]] = []
     with Travel(tmp_path, keyed) as system:
@@ -76,7 +76,7 @@ def test_a_vector_gives_the_same_answer_for_ever(tmp_path: Path, keyed: bool) ->
         assert len({text for text, _ in seen}) > 8
 
 
-def test_each_reference_has_its_own_moment(tmp_path: Path) -> None:
+def test_each_table_reference_has_its_own_as_of(tmp_path: Path) -> None:
     with Travel(tmp_path, partitions=1) as system:
         for value in range(10):
             system.append({"v": value})
@@ -99,7 +99,7 @@ def test_each_reference_has_its_own_moment(tmp_path: Path) -> None:
             assert system.rows(f"SELECT count(*) FROM c {moment}", consistency=latest) == [(count,)]
 
 
-def test_a_view_is_read_at_a_moment_with_all_that_it_reads(tmp_path: Path) -> None:
+def test_as_of_on_a_view_applies_to_its_tables(tmp_path: Path) -> None:
     with Travel(tmp_path, partitions=1) as system:
         for value in range(10):
             system.append({"v": value})
@@ -149,7 +149,7 @@ def test_a_time_is_the_cut_before_the_first_record_after_it(tmp_path: Path, keye
             assert cut_of(trailer) == at, "the same time is the same cut once the log is past it"
 
 
-def test_a_time_to_come_is_waited_for_within_the_deadline(tmp_path: Path) -> None:
+def test_a_query_waits_for_a_future_time_within_its_deadline(tmp_path: Path) -> None:
     with Travel(tmp_path) as system:
         system.append({"v": 1})
         system.catch_up()
@@ -165,14 +165,14 @@ def test_a_time_to_come_is_waited_for_within_the_deadline(tmp_path: Path) -> Non
     [
         ("POSITION 'log/7:1'", Reason.INVALID_ARGUMENT, "c has no partition log/7"),
         ("POSITION 'files/0:1'", Reason.INVALID_ARGUMENT, "c has no partition files/0"),
-        ("POSITION 'other=log/0:1'", Reason.INVALID_ARGUMENT, "add c=... to them"),
+        ("POSITION 'other=log/0:1'", Reason.INVALID_ARGUMENT, "add c=..., separated"),
         ("POSITION 'log/0'", Reason.INVALID_ARGUMENT, "'log/0' is not a valid position"),
         ("POSITION 'log/0:1, log/0:2'", Reason.INVALID_ARGUMENT, "is not a valid position"),
         ("TIMESTAMP 'yesterday'", Reason.INVALID_ARGUMENT, "'yesterday' is not a valid time"),
         ("POSITION 'log/0:9'", Reason.DEADLINE, "at 2 of 9 in partition 0"),
     ],
 )
-def test_what_is_no_moment_is_refused(
+def test_an_invalid_as_of_is_refused(
     tmp_path: Path, moment: str, reason: Reason, words: str
 ) -> None:
     with Travel(tmp_path) as system:
@@ -184,7 +184,7 @@ def test_what_is_no_moment_is_refused(
         assert caught.value.reason is reason
 
 
-def test_a_moment_ahead_of_the_shards_is_waited_for(tmp_path: Path) -> None:
+def test_a_query_waits_for_a_position_ahead_of_the_shards(tmp_path: Path) -> None:
     with Travel(tmp_path, partitions=1) as system:
         for value in range(4):
             system.append({"v": value})
@@ -211,7 +211,7 @@ def answer_or_refusal(system: Travel, text: str) -> Rows | AlderError:
         raise
 
 
-def test_moments_before_the_history_are_refused_and_later_ones_stay(tmp_path: Path) -> None:
+def test_as_of_works_only_within_the_retained_history(tmp_path: Path) -> None:
     chance = random.Random(3)
     kept = CollectionSettings(history_us=60_000_000)
     with Travel(tmp_path, keyed=True, settings=kept, step_us=1_000_000) as system:
@@ -231,7 +231,7 @@ def test_moments_before_the_history_are_refused_and_later_ones_stay(tmp_path: Pa
             assert answers[text] == expected(seen[text])[0]
 
 
-def test_pages_of_an_answer_are_of_one_cut(tmp_path: Path) -> None:
+def test_all_pages_of_a_result_come_from_one_cut(tmp_path: Path) -> None:
     chance = random.Random(8)
     with Travel(tmp_path, keyed=True) as system:
         grown(system, chance, 40)

@@ -554,7 +554,7 @@ def cluster() -> Iterator[Cluster]:
 
 
 @pytest.mark.parametrize("sql", TABLE)
-def test_the_answer_is_that_of_duckdb(
+def test_the_result_matches_duckdb(
     cluster: Cluster, direct: duckdb.DuckDBPyConnection, sql: str
 ) -> None:
     names, wanted = expected(direct, sql)
@@ -565,7 +565,7 @@ def test_the_answer_is_that_of_duckdb(
         assert table.column_names == names
 
 
-def test_a_time_with_an_offset_comes_in_utc(cluster: Cluster) -> None:
+def test_a_time_with_an_offset_is_returned_in_utc(cluster: Cluster) -> None:
     table, _ = cluster.ask("select '01:00:00+02'::timetz as t, 1::variant as v")
     assert table.to_pylist() == [{"t": time(23), "v": "1"}]
 

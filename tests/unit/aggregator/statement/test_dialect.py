@@ -59,12 +59,12 @@ def parser() -> Parser:
         ("SELECT 1 AS OF TIMESTAMP '2026-01-01'", []),
     ],
 )
-def test_tables_say_version_and_moment(parser: Parser, sql: str, expected: list[str]) -> None:
+def test_table_names_carry_version_and_as_of(parser: Parser, sql: str, expected: list[str]) -> None:
     found = tables_read.tables(parsed(parser, sql).node)
     assert sorted(found) == sorted(expected)
 
 
-def test_aliases_conditions_and_literals_stay(parser: Parser) -> None:
+def test_aliases_conditions_and_literals_are_unchanged(parser: Parser) -> None:
     node = parsed(parser, "SELECT 'v@2' FROM ev AS OF POSITION 'log/0:12' AS e, a").node
     assert node["from_table"]["left"]["alias"] == "e"
     assert node["select_list"][0]["literal"]["text"] == "v@2"
@@ -82,7 +82,7 @@ def test_aliases_conditions_and_literals_stay(parser: Parser) -> None:
         "SELECT * FROM ev WHERE n = 1 AS OF POSITION 'a' AS OF POSITION 'b'",
     ],
 )
-def test_a_moment_out_of_place_is_refused_with_the_form(sql: str) -> None:
+def test_a_misplaced_as_of_is_refused_with_the_correct_syntax(sql: str) -> None:
     with pytest.raises(AlderError) as caught:
         rewritten(sql)
     assert caught.value.reason is Reason.SYNTAX
@@ -105,7 +105,7 @@ def test_lines_and_columns_in_messages_stay_right(parser: Parser, moment: str) -
         parsed(parser, same_line)
 
 
-def test_a_query_of_the_with_has_no_moment(parser: Parser) -> None:
+def test_a_cte_cannot_have_an_as_of(parser: Parser) -> None:
     with pytest.raises(AlderError, match="can't have a version or an AS OF"):
         tables_read.tables(parsed(parser, "WITH c AS (FROM ev) FROM c AS OF TIMESTAMP '2026'").node)
 
@@ -119,7 +119,7 @@ table_names = st.builds(TableName, names, st.none() | st.integers(0, 10**18 - 1)
 
 @settings(max_examples=300)
 @given(table_names)
-def test_names_are_decoded_to_what_they_were(name: TableName) -> None:
+def test_table_names_round_trip_through_their_encoding(name: TableName) -> None:
     assert TableName.decode(name.encode()) == name
 
 
@@ -131,7 +131,7 @@ PIECES = [
 
 @settings(max_examples=400)
 @given(st.lists(st.sampled_from(PIECES), max_size=14))
-def test_what_the_engine_accepts_means_what_it_meant(pieces: list[str]) -> None:
+def test_the_rewrite_keeps_the_meaning_of_valid_duckdb_sql(pieces: list[str]) -> None:
     sql = "SELECT * FROM a " + " ".join(pieces)
     try:
         duckdb.extract_statements(sql)

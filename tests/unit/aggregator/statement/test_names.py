@@ -89,7 +89,9 @@ def one(cluster: Cluster, expression: str, n: int = 0) -> object:
         ("typeof(m)", "VARIANT"),
     ],
 )
-def test_a_spelling_stands_for_its_field(cluster: Cluster, expression: str, wanted: object) -> None:
+def test_each_spelling_resolves_to_its_field(
+    cluster: Cluster, expression: str, wanted: object
+) -> None:
     assert one(cluster, expression) == wanted
 
 
@@ -98,7 +100,7 @@ def test_a_path_that_is_object_and_scalar_reads_as_json(cluster: Cluster) -> Non
     assert rows == [('{"x":1}',), ('"text"',), (None,)]
 
 
-def test_values_of_a_mixed_field_stay_what_they_are(cluster: Cluster) -> None:
+def test_values_of_a_mixed_field_keep_their_types(cluster: Cluster) -> None:
     table, trailer = cluster.ask("select m from odd order by n")
     assert table.column(0).to_pylist() == ["1", '"one"', "2.5", "true", "1"]
     assert table.schema.field(0).metadata[b"alder.type"] == b"JSON"
@@ -116,7 +118,7 @@ def test_integers_keep_all_their_digits(cluster: Cluster) -> None:
     assert kinds == [b"DECIMAL(38,0)", b"HUGEINT"]
 
 
-def test_star_is_the_documents_fields_by_their_own_names(cluster: Cluster) -> None:
+def test_star_returns_the_fields_under_their_own_names(cluster: Cluster) -> None:
     table, _ = cluster.ask("select * from odd where n = 0")
     wanted = ["n", "m", "_id", "_offset", "a.b", "a", "group", "T", "t", "big", "o", "l", "__c0"]
     assert table.column_names == [*wanted, "🙂"]
@@ -164,7 +166,7 @@ def test_an_empty_key_has_the_name_of_its_path() -> None:
     cluster.close()
 
 
-def test_collections_that_differ_in_case_are_told_apart(cluster: Cluster) -> None:
+def test_collections_that_differ_in_case_are_distinct(cluster: Cluster) -> None:
     assert cluster.rows("select n from mixed") == [(2,)]
     assert cluster.rows('select n from "Mixed"') == [(1,)]
 
@@ -196,13 +198,13 @@ def test_a_field_that_appears_between_two_queries_is_known_to_the_second() -> No
     cluster.close()
 
 
-def test_an_object_that_is_null_somewhere_is_told_by_its_fields() -> None:
+def test_an_object_that_is_sometimes_null_is_listed_by_its_members() -> None:
     types = {"o": (), "o.a": ("int",), "never": (), "both": ("int",), "both.a": ("int",)}
     names = Names(Schema(1, {path: frozenset(tags) for path, tags in types.items()}))
     assert [path for path, _ in names.by_path()] == ["o.a", "never", "both", "both.a"]
 
 
-def test_names_prefer_the_exact_spelling_and_refuse_two_that_fit() -> None:
+def test_the_exact_spelling_wins_and_an_ambiguous_name_is_refused() -> None:
     names = Names(Schema(1, {"Ab": frozenset({"int"}), "aB": frozenset({"string"})}))
     exact = names.resolve(["aB"])
     assert exact is not None
@@ -231,7 +233,7 @@ HOSTILE = "'; drop table odd; --\\ \" $1 ? \n\U0001f642"
 @pytest.mark.parametrize(
     "value", [True, False, 5, -5, -(1 << 63), 1.5, -1e300, float("inf"), HOSTILE, "", b"\x00\xffx'"]
 )
-def test_a_parameter_comes_back_as_it_was(cluster: Cluster, value: object) -> None:
+def test_a_parameter_round_trips(cluster: Cluster, value: object) -> None:
     assert cluster.rows("select ?", parameters=parameters(value)) == [(value,)]
     assert cluster.rows("select $p", parameters=parameters(p=value)) == [(value,)]
 
@@ -279,7 +281,7 @@ def test_parameters_that_do_not_match_are_refused(
     assert message in caught.value.message
 
 
-def test_now_is_one_moment_for_the_whole_query(cluster: Cluster) -> None:
+def test_now_is_constant_within_a_query(cluster: Cluster) -> None:
     moment = datetime.datetime(2020, 9, 13, 12, 26, 40)
     sql = "select distinct now(), current_timestamp, today() from odd"
     assert cluster.rows(sql) == [(moment, moment, moment.date())]
@@ -287,7 +289,7 @@ def test_now_is_one_moment_for_the_whole_query(cluster: Cluster) -> None:
     assert table.column_names == ["now()", "current_date"]
 
 
-def test_a_field_with_the_name_of_a_clock_is_the_field() -> None:
+def test_a_field_named_like_a_clock_function_resolves_to_the_field() -> None:
     cluster = Cluster({"c": [{"current_date": "mine", "now": 3}]})
     assert cluster.rows('select current_date, "now" from c') == [("mine", 3)]
     cluster.close()

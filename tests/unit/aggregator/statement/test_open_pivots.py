@@ -48,7 +48,7 @@ def cluster() -> Iterator[Cluster]:
 
 
 @pytest.mark.parametrize("sql", UNTOUCHED)
-def test_a_text_that_says_its_values_stays(sql: str) -> None:
+def test_a_pivot_that_lists_its_values_is_unchanged(sql: str) -> None:
     assert open_pivots.with_placeholders(sql) == sql
 
 
@@ -63,7 +63,7 @@ def test_values_with_quotes_are_literals(cluster: Cluster) -> None:
     assert table.to_pylist()[0] == {"k": 0, "fork": 2, "push": 2, "wa'tch": 2}
 
 
-def test_parameters_hold_for_the_question_too(cluster: Cluster) -> None:
+def test_parameters_also_apply_to_the_values_query(cluster: Cluster) -> None:
     sql = "select * from (pivot (select * from ev where n < ?) on type using sum(n)) where k < ?"
     given = [query_pb2.Parameter(int_value=2), query_pb2.Parameter(int_value=9)]
     table, _ = cluster.ask(sql, parameters=given)
@@ -71,7 +71,7 @@ def test_parameters_hold_for_the_question_too(cluster: Cluster) -> None:
     assert sorted(table["k"].to_pylist()) == [0, 1]
 
 
-def test_values_are_asked_for_at_the_cut_of_the_statement(cluster: Cluster) -> None:
+def test_values_are_queried_at_the_cut_of_the_statement(cluster: Cluster) -> None:
     leaves = [leaf for name, leaf in cluster.leaves.items() if name.startswith("ev")]
     for leaf in leaves:
         leaf.requests.clear()
@@ -90,10 +90,10 @@ def test_values_are_asked_for_at_the_cut_of_the_statement(cluster: Cluster) -> N
             f"PIVOT would create more than {VALUES_MAX} columns; list the values with ON … IN (…)",
         ),
         ("pivot ev on tipe using count(*)", Reason.UNKNOWN_COLUMN, "there is no column tipe in ev"),
-        ("pivot read_csv('x') on a using count(*)", Reason.FORBIDDEN, "read_csv is not available"),
+        ("pivot read_csv('x') on a using count(*)", Reason.FORBIDDEN, "read_csv is not allowed"),
     ],
 )
-def test_what_can_not_become_columns_is_refused(
+def test_values_that_cannot_become_columns_are_refused(
     cluster: Cluster, sql: str, reason: Reason, sentence: str
 ) -> None:
     with pytest.raises(AlderError) as caught:

@@ -47,7 +47,9 @@ def rows(cluster: Cluster, sql: str, *values: object) -> list[tuple[object, ...]
 
 @settings(max_examples=60, deadline=None)
 @given(st.data())
-def test_a_list_gives_what_its_elements_give(cluster: Cluster, data: st.DataObject) -> None:
+def test_a_list_parameter_behaves_like_its_elements_written_out(
+    cluster: Cluster, data: st.DataObject
+) -> None:
     column = data.draw(st.sampled_from(sorted(ELEMENTS)))
     test = data.draw(st.sampled_from(TESTS))
     elements = data.draw(st.lists(ELEMENTS[column] | st.none(), max_size=4))
@@ -70,7 +72,7 @@ def _holds(test: str, value: object, elements: list[object]) -> bool:
     return negated and not (quantified and None in elements)
 
 
-def test_lists_are_lists_elsewhere(cluster: Cluster) -> None:
+def test_a_list_parameter_is_a_list_outside_of_membership_tests(cluster: Cluster) -> None:
     assert rows(cluster, "SELECT ?, len(?), ?[2]", [1, None, 3], [], ["a", "b"]) == [
         ([1, None, 3], 0, "b")
     ]
@@ -95,7 +97,7 @@ def test_other_comparisons_with_a_list(cluster: Cluster) -> None:
     assert rows(cluster, sql, [1, 2, 3, None], ["s1"]) == [(2,)]
 
 
-def test_a_time_of_day_comes_back(cluster: Cluster) -> None:
+def test_a_time_of_day_round_trips(cluster: Cluster) -> None:
     moment = datetime.time(23, 59, 59, 999_999)
     assert rows(cluster, "SELECT ?", moment) == [(moment,)]
     sql = "SELECT count(*) FROM c WHERE CAST(clock AS TIME) = ANY(?)"
@@ -116,7 +118,7 @@ def test_indexes_see_the_elements(cluster: Cluster) -> None:
         assert [(one.path, one.operator, list(one.values_json)) for one in terms] == wanted
 
 
-def test_a_list_has_the_limit_of_statements(cluster: Cluster) -> None:
+def test_a_list_parameter_has_the_size_limit_of_a_statement(cluster: Cluster) -> None:
     with pytest.raises(AlderError, match="append its values to a collection and join") as caught:
         rows(cluster, "SELECT len(?)", list(range(200_000)))
     assert caught.value.reason is Reason.LIMIT

@@ -230,14 +230,14 @@ def test_nothing_reaches_files_settings_or_catalogs(cluster: Cluster, sql: str) 
 
 
 @pytest.mark.parametrize("sql", NOT_SELECT)
-def test_only_one_select_is_answered(cluster: Cluster, sql: str) -> None:
+def test_only_a_single_select_is_accepted(cluster: Cluster, sql: str) -> None:
     error = refused(cluster, sql)
     assert error.reason is Reason.UNSUPPORTED
     assert NOT_SELECT[sql] in error.message
 
 
 @pytest.mark.parametrize("sql", SENTENCES)
-def test_the_sentence_says_what_is_wrong(cluster: Cluster, sql: str) -> None:
+def test_the_error_message_says_what_is_wrong(cluster: Cluster, sql: str) -> None:
     error = refused(cluster, sql)
     # Which of the two strings fails first depends on DuckDB's threads.
     message = error.message.replace("string 'fork'", "string 'push'")
@@ -262,7 +262,7 @@ def test_size_and_depth_are_bounded(cluster: Cluster, sql: str) -> None:
     assert cluster.rows("select count(*) from ev") == [(20,)]
 
 
-def test_a_query_without_end_stops_at_its_deadline(cluster: Cluster) -> None:
+def test_an_endless_query_stops_at_its_deadline(cluster: Cluster) -> None:
     endless = (
         "select count(*) from range(1000000000000000) a, range(1000) b where a.range % 7 = b.range"
     )
@@ -279,7 +279,7 @@ def test_memory_is_bounded() -> None:
     cluster.close()
 
 
-def test_the_engine_itself_is_shut_off(cluster: Cluster) -> None:
+def test_duckdb_itself_has_external_access_disabled(cluster: Cluster) -> None:
     engine = cluster.aggregator._queries._engine
     for sql in ("select * from read_text('/etc/hostname')", "set threads = 1", "load httpfs"):
         with (

@@ -31,7 +31,7 @@ def refused(cluster: Cluster, sql: str) -> AlderError:
     return caught.value
 
 
-def test_a_view_is_what_it_selects_in_every_version(cluster: Cluster) -> None:
+def test_every_version_of_a_view_returns_its_own_select(cluster: Cluster) -> None:
     assert cluster.rows("CREATE VIEW v AS SELECT n, who.id AS id FROM ev WHERE n >= 70") == [
         ("v", 1)
     ]
@@ -48,7 +48,7 @@ def test_a_view_is_what_it_selects_in_every_version(cluster: Cluster) -> None:
     assert cluster.rows("SELECT * FROM v") == [(7,)], "a view of that name was another one"
 
 
-def test_names_of_views_are_as_forgiving_as_those_of_collections(cluster: Cluster) -> None:
+def test_view_names_ignore_case_like_collection_names(cluster: Cluster) -> None:
     cluster.rows("CREATE VIEW Best AS SELECT n FROM EV ORDER BY n DESC LIMIT 2")
     assert cluster.rows("SELECT bEST.n FROM best ORDER BY 1") == [(78,), (79,)]
     assert cluster.rows('SELECT sum(t.m) FROM "Best" AS t(m)') == [(157,)]
@@ -69,7 +69,7 @@ def test_views_read_views(cluster: Cluster) -> None:
     assert cluster.rows("SELECT * FROM c") == [("name1", 5)], "a view reads the newest of another"
 
 
-def test_a_with_around_a_view_hides_nothing_from_it(cluster: Cluster) -> None:
+def test_an_outer_cte_does_not_shadow_the_tables_of_a_view(cluster: Cluster) -> None:
     cluster.rows("CREATE VIEW v AS SELECT count(*) AS c FROM ev")
     cluster.rows("CREATE VIEW w AS WITH ev AS (SELECT 1 AS one) SELECT one, c FROM ev, v")
     assert cluster.rows("WITH ev AS (SELECT 1) SELECT c FROM v") == [(80,)]
@@ -82,7 +82,7 @@ def test_a_with_around_a_view_hides_nothing_from_it(cluster: Cluster) -> None:
     ]
 
 
-def test_a_moment_of_a_view_is_that_of_all_that_it_reads(cluster: Cluster) -> None:
+def test_as_of_on_a_view_applies_to_all_tables_that_it_reads(cluster: Cluster) -> None:
     cluster.rows("CREATE VIEW v AS SELECT n FROM ev WHERE n >= 5")
     cluster.rows("CREATE VIEW w AS SELECT a.n FROM v AS a JOIN ev AS b ON a.n = b.n + 1")
     assert cluster.rows("SELECT count(*) FROM v AS OF POSITION 'log/0:20'") == [(15,)]
@@ -164,13 +164,15 @@ def test_the_columns_of_a_view_are_described(cluster: Cluster) -> None:
         ("SELECT * FROM ev@1", Reason.UNSUPPORTED, "only views have versions"),
     ],
 )
-def test_what_is_no_view(cluster: Cluster, sql: str, reason: Reason, words: str) -> None:
+def test_invalid_view_statements_are_refused(
+    cluster: Cluster, sql: str, reason: Reason, words: str
+) -> None:
     error = refused(cluster, sql)
     assert (error.reason, words in error.message) == (reason, True), error.message
     assert cluster.rows("SHOW VIEWS") == []
 
 
-def test_circles_are_refused_and_leave_the_view_as_it_was(cluster: Cluster) -> None:
+def test_cycles_are_refused_and_leave_the_view_unchanged(cluster: Cluster) -> None:
     cluster.rows("CREATE VIEW v AS SELECT 1 AS a")
     cluster.rows("CREATE VIEW w AS SELECT a FROM v")
     for sql in ("SELECT a FROM w", "SELECT a FROM v", "SELECT a FROM (SELECT a FROM w) t"):
@@ -182,7 +184,7 @@ def test_circles_are_refused_and_leave_the_view_as_it_was(cluster: Cluster) -> N
     assert refused(cluster, "DROP VIEW v").reason is Reason.CONFLICT
 
 
-def test_a_function_that_is_allowed_no_more_is_refused_inside_a_view(cluster: Cluster) -> None:
+def test_a_forbidden_function_in_a_stored_view_is_refused(cluster: Cluster) -> None:
     cluster.rows("CREATE VIEW v AS SELECT 1 AS a")
     snapshot = cluster.follower.snapshot
     view = snapshot.definitions["v"].to_proto()
@@ -282,7 +284,7 @@ def test_a_view_plans_as_the_statement_written_out(
     assert told(over_view) == told(written_out)
 
 
-def test_names_with_two_meanings_keep_the_one_that_they_have(cluster: Cluster) -> None:
+def test_inlining_a_view_keeps_the_meaning_of_ambiguous_names(cluster: Cluster) -> None:
     cluster.rows("CREATE VIEW v AS SELECT n, n % 5 AS kind, kind AS v FROM ev")
     for sql in (
         "SELECT -n AS kind, count(*) AS n FROM v GROUP BY kind, v.n HAVING n > 3 ORDER BY n, kind",
@@ -303,7 +305,7 @@ def test_names_with_two_meanings_keep_the_one_that_they_have(cluster: Cluster) -
 SUMS = "SELECT kind, sum(n) AS s FROM ev GROUP BY kind"
 
 
-def test_leaves_are_told_what_an_accelerated_view_asks_of_them(cluster: Cluster) -> None:
+def test_leaves_receive_the_fragments_of_an_accelerated_view(cluster: Cluster) -> None:
     leaves = [leaf for leaf in cluster.leaves.values() if leaf.collection == "ev"]
     cluster.rows(f"CREATE VIEW v AS {SUMS}")
     assert cluster.rows("ALTER VIEW V SET (accelerate = true)") == [("v", True)]
@@ -332,14 +334,14 @@ def test_leaves_are_told_what_an_accelerated_view_asks_of_them(cluster: Cluster)
     [
         ("ALTER VIEW rows_only SET (accelerate = true)", Reason.UNSUPPORTED, "aggregates"),
         ("ALTER VIEW nope SET (accelerate = true)", Reason.UNKNOWN_COLLECTION, "'nope'"),
-        ("ALTER VIEW ev SET (accelerate = true)", Reason.UNKNOWN_COLLECTION, "only views"),
+        ("ALTER VIEW ev SET (accelerate = true)", Reason.UNKNOWN_COLLECTION, "works only on views"),
         ("ALTER VIEW rows_only SET (accelerate = 1)", Reason.SYNTAX, "at '1'"),
         ("ALTER VIEW rows_only SET (fast = true)", Reason.SYNTAX, "at 'fast'"),
         ("ALTER VIEW rows_only RENAME TO x", Reason.SYNTAX, "at 'RENAME'"),
         ("ALTER VIEW rows_only", Reason.SYNTAX, "at the end"),
     ],
 )
-def test_what_can_not_be_accelerated(
+def test_invalid_acceleration_requests_are_refused(
     cluster: Cluster, sql: str, reason: Reason, words: str
 ) -> None:
     cluster.rows("CREATE VIEW rows_only AS SELECT n FROM ev WHERE n > 3")
@@ -398,7 +400,7 @@ def shared() -> Iterator[Cluster]:
 
 @settings(max_examples=60)
 @given(view=VIEWS, replacing=VIEWS, top=TOPS, condition=CONDITIONS)
-def test_a_view_answers_as_its_select_in_a_with(
+def test_a_view_returns_the_same_rows_as_its_select_in_a_cte(
     shared: Cluster, view: str, replacing: str, top: str, condition: str
 ) -> None:
     query = _query(top, condition)
@@ -415,7 +417,7 @@ def test_a_view_answers_as_its_select_in_a_with(
     assert rows(query.replace("FROM v", "FROM v@1")) == expected
 
 
-def test_statements_that_differ_only_in_their_last_as_of_are_told_apart() -> None:
+def test_the_cache_distinguishes_statements_by_their_final_as_of() -> None:
     own = Cluster({"ev": [{"n": n} for n in range(5)]})
     own.ask("create view v as from ev")
     for end in (2, 3):

@@ -67,7 +67,7 @@ def lender(
     them.
     """
     if version != known.newest:
-        raise not_lent("an earlier version", known.name)
+        raise needs_own_privileges("an earlier version", known.name)
     return _publisher(known.name, version, tables, snapshot)
 
 
@@ -84,7 +84,7 @@ def _publisher(
     return publisher
 
 
-def not_lent(what: str, name: str) -> AlderError:
+def needs_own_privileges(what: str, name: str) -> AlderError:
     """The error for a feature that would reveal more than a view or saved query shows."""
     return AlderError(
         Reason.FORBIDDEN,
@@ -130,7 +130,7 @@ class Check:
         view, tables = self.pinned[key], self.reads[key]
         if not may_query(who, tables, self.snapshot):
             if past:
-                raise not_lent("AS OF", view.name)
+                raise needs_own_privileges("AS OF", view.name)
             who = lender(self.snapshot.definitions[view.name], view.version, tables, self.snapshot)
             self.lending.add(key)
         elif who != self.caller and view.version.publisher is not None:
