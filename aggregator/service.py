@@ -97,6 +97,7 @@ class Aggregator:
             asyncio.create_task(self._accelerator.run_forever(), name="aggregator-acceleration"),
             asyncio.create_task(self._late_binder.run_forever(), name="aggregator-binding"),
         ]
+        await self._late_binder.wait_for_first_pass()
 
     async def close(self) -> None:
         """Waits for running work and releases the engines."""

@@ -9,6 +9,7 @@ import asyncio
 import logging
 import time
 from collections.abc import Hashable
+from contextlib import suppress
 from contextvars import Context
 from dataclasses import replace
 from typing import Final
@@ -28,6 +29,7 @@ RETRY_S: Final = 0.05
 """The first delay after a leaf or the controller was unavailable. It doubles up to EVERY_S."""
 TIMEOUT_S: Final = 10.0
 QUERY_WAIT_S: Final = 3.0
+STARTUP_WAIT_S: Final = 10.0
 _ATTEMPTS_KEPT: Final = 4096
 _TRANSIENT: Final = frozenset({Reason.UNAVAILABLE, Reason.DEADLINE, Reason.NOT_OWNER})
 
@@ -37,23 +39,32 @@ class LateBinder:
 
     def __init__(self, server: Server) -> None:
         self._server = server
+        self._first_pass = asyncio.Event()
         self._attempted: Recent[Hashable, bool] = Recent(_ATTEMPTS_KEPT)
+
+    async def wait_for_first_pass(self) -> None:
+        """Delays startup for a limited time, so that views are bound before clients can append."""
+        definitions = self._server.follower.snapshot.definitions.values()
+        if not all(version.is_bound for one in definitions for version in one.versions):
+            with suppress(TimeoutError):
+                await asyncio.wait_for(self._first_pass.wait(), STARTUP_WAIT_S)
 
     async def run_forever(self) -> None:
         """Binds in the background until cancelled, so that unused views are bound too.
 
         Earlier versions are tried only until one pass has reached all leaves.
         """
-        follower, delay_s, only_newest = self._server.follower, RETRY_S, False
+        follower, delay_s = self._server.follower, RETRY_S
         await follower.wait_until(lambda snapshot: snapshot.revision > 0, TIMEOUT_S)
         while True:
             done = [
                 await self._bind(one.name, version, TIMEOUT_S)
                 for one in list(follower.snapshot.definitions.values())
-                for version in (one.versions[-1:] if only_newest else one.versions[::-1])
+                for version in (one.versions[-1:] if self._first_pass.is_set() else one.versions)
                 if not version.is_bound
             ]
-            only_newest = only_newest or all(done)
+            if all(done):
+                self._first_pass.set()
             delay_s = EVERY_S if all(done) else min(2 * delay_s, EVERY_S)
             await asyncio.sleep(delay_s)
 

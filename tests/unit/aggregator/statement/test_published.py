@@ -6,7 +6,6 @@ from dataclasses import replace
 
 import pytest
 from aggregator_model import Cluster, Document
-from waiting import until
 
 from alder.errors import AlderError, Reason
 
@@ -224,8 +223,7 @@ def test_all_versions_of_an_earlier_release_are_bound_at_the_start() -> None:
     unbind(cluster)
 
     cluster.run(cluster.aggregator.start())
-    follower = cluster.follower
-    cluster.run(until(lambda: all(v.is_bound for v in follower.snapshot.definitions["v"].versions)))
+    assert all(one.is_bound for one in cluster.follower.snapshot.definitions["v"].versions)
     cluster.append("ev", {"deletedat": "x"}, only_schema=True)
     assert cluster.rows("FROM v@1") == cluster.rows("FROM v") == [(1,)]
     cluster.close()
