@@ -33,7 +33,7 @@ _RESERVED: Final = {
     "qualify", "semi", "show", "struct", "summarize", "tablesample", "try_cast", "tuple", "unpack",
     "unpivot",
 }  # fmt: skip
-"""Words that need quotes in DuckDB and that SQLAlchemy does not quote for PostgreSQL."""
+"""Words that need quotes in DuckDB, but that SQLAlchemy does not quote for PostgreSQL."""
 _TYPES: Final[dict[str, types.TypeEngine[Any]]] = {
     **dict.fromkeys(("TINYINT", "UTINYINT", "SMALLINT"), types.SMALLINT()),
     **dict.fromkeys(("USMALLINT", "INTEGER"), types.INTEGER()),
@@ -58,7 +58,7 @@ class _Preparer(PGIdentifierPreparer):
 
 class _TypeCompiler(PGTypeCompiler):
     def visit_float(self, type_: Any, **options: Any) -> str:
-        """FLOAT has only 32 bits in DuckDB."""
+        """Writes Float as DOUBLE, because FLOAT has only 32 bits in DuckDB."""
         return "DOUBLE"
 
 
@@ -77,7 +77,7 @@ class _Version1Compiler(PGCompiler):
 
 
 class _Interval(INTERVAL):
-    """The client has no parameters of this type, so they travel as text."""
+    """Sends interval parameters as strings, because the client has no interval parameters."""
 
     @classmethod
     def adapt_emulated_to_native(cls, *arguments: Any, **options: Any) -> "_Interval":
@@ -90,7 +90,7 @@ class _Interval(INTERVAL):
         return lambda span: None if span is None else f"{span // span.resolution} microseconds"
 
     def result_processor(self, dialect: Any, coltype: object) -> Any:
-        """A month counts as 30 days."""
+        """Converts intervals to timedelta; a month counts as 30 days."""
         return lambda span: (
             span and timedelta(30 * span.months + span.days, microseconds=span.nanoseconds // 1000)
         )
@@ -109,7 +109,7 @@ if not _IS_VERSION_1:
 
 
 class AlderDialect(DefaultDialect):
-    """Collections are tables without keys, indexes and transactions."""
+    """The dialect. It presents collections as tables without keys, indexes or transactions."""
 
     name = "alder"
     driver = "grpc"
@@ -141,11 +141,11 @@ class AlderDialect(DefaultDialect):
         return alder
 
     def create_connect_args(self, url: URL) -> tuple[list[Any], dict[str, Any]]:
-        """URLs end up in logs, so they can't carry a token, and errors don't repeat them."""
+        """Refuses credentials in the URL and never quotes it, because URLs end up in logs."""
         if url.username or url.password or url.query.keys() - _OPTIONS.keys():
             raise exc.ArgumentError(
                 f"an alder:// URL takes a host, a port and the options {', '.join(_OPTIONS)}; "
-                "give a token by ALDER_TOKEN or connect_args={'token': ...}"
+                "pass an access token in ALDER_TOKEN or connect_args={'token': ...}"
             )
         options = {key: _OPTIONS[key](texts[-1]) for key, texts in url.normalized_query.items()}
         if url.host:
@@ -153,7 +153,7 @@ class AlderDialect(DefaultDialect):
         return [], options
 
     def do_rollback(self, dbapi_connection: Any) -> None:
-        """SQLAlchemy rolls back after each use of a connection; there is nothing to undo."""
+        """Does nothing. SQLAlchemy calls it after each use, but Alder has no transactions."""
 
     def _get_default_schema_name(self, connection: Connection) -> str:
         return _SCHEMA
@@ -188,7 +188,7 @@ class AlderDialect(DefaultDialect):
     def get_columns(
         self, connection: Connection, table_name: str, schema: str | None = None, **options: Any
     ) -> list[Any]:
-        """Those of ``SELECT *``; for a collection also ``_id`` and ``_time``."""
+        """The columns of ``SELECT *``; for a collection also ``_id`` and ``_time``."""
         if not self.has_table(connection, table_name, schema, **options):
             raise exc.NoSuchTableError(table_name)
         is_view = table_name in self.get_view_names(connection, schema, **options)
@@ -228,7 +228,7 @@ def _shown(
 
 
 def _decoded(value: object) -> Any:
-    """The client has decoded all but objects and lists."""
+    """Parses JSON objects and lists. The client has already decoded JSON scalars."""
     if isinstance(value, str) and value.startswith(("{", "[")):
         with suppress(ValueError):
             return json.loads(value)
@@ -236,7 +236,7 @@ def _decoded(value: object) -> Any:
 
 
 def _type_of(name: str) -> types.TypeEngine[Any]:
-    """Values of types that SQLAlchemy lacks, such as structs, pass as the client gives them."""
+    """The SQLAlchemy type for an SQL type. NullType, as for structs, leaves values unchanged."""
     if name.endswith("[]"):
         return types.ARRAY(_type_of(name.rstrip("[]")))
     if decimal := re.fullmatch(r"DECIMAL\((\d+), ?(\d+)\)", name):

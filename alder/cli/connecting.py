@@ -1,4 +1,4 @@
-"""How commands connect: they wait for a server that is starting, as after ``alder serve &``."""
+"""Connects commands to a server, waiting if it is still starting, as after ``alder serve &``."""
 
 import socket
 import time
@@ -14,7 +14,7 @@ WAIT_S_MAX: Final = 20.0
 """How long a command waits for the server to accept connections. A server needs three seconds to
 start, but many more on a busy machine."""
 SILENT_S: Final = 1.0
-"""After this time the command says what it waits for."""
+"""After this time, the command prints that it is waiting for the server."""
 _PAUSE_S: Final = 0.1
 _PROBE_S: Final = 1.0
 

@@ -1,6 +1,6 @@
-"""How the command line fails: one sentence on stderr and an exit code, never a traceback.
+"""Reports failures of commands as one line on stderr and an exit code, never a traceback.
 
-The exit code is 1 for every error, 2 for wrong usage and 130 after Ctrl-C. If the reader of a pipe
+The exit code is 1 for an error, 2 for wrong usage and 130 after Ctrl-C. If the reader of a pipe
 closes it, the command ends without a message.
 """
 
@@ -29,7 +29,7 @@ class CommandError(click.ClickException):
 
 
 def one_line(message: str) -> str:
-    """The message on one line, without control characters that a terminal would obey."""
+    """The message on one line, without control characters that a terminal would interpret."""
     line = _BLANKS.sub(" ", _ESCAPES.sub("", message)).strip()
     return line if len(line) <= MESSAGE_LENGTH_MAX else line[: MESSAGE_LENGTH_MAX - 1] + "…"
 
@@ -48,14 +48,14 @@ def one_sentence_errors() -> Iterator[None]:
             raise
         raise CommandError(_os_error(error)) from error
     except MemoryError as error:
-        raise CommandError("out of memory; ask for less at once, or write to a file") from error
+        raise CommandError("out of memory; select fewer rows, or write to a file") from error
     except Exception as error:
         raise CommandError(_sentence(error)) from error
 
 
 def _sentence(error: Exception) -> str:
-    """Names the query if the server's output has a line about it."""
-    # These load gRPC, for which neither the help nor the prompt should wait.
+    """The error's message, with the query id if the server logged the failure."""
+    # Imported late: these load gRPC, which would slow down --help and the prompt.
     from alder.errors import AlderError
     from alder.runtime.logs.queries import level_of
 

@@ -19,7 +19,7 @@ POLL_S: Final = 0.1
 
 
 def checked_url(url: str) -> str:
-    """The URL of a source. Raises AlderError for an option of files with a wrong value."""
+    """Returns the source URL unchanged. Raises AlderError if a file option in it is invalid."""
     if not url.startswith(KAFKA_SCHEME):
         ReadOptions.parse(FileUrl.parse(url).options)
     return url
@@ -28,10 +28,10 @@ def checked_url(url: str) -> str:
 def warn_of_missing_topics(
     connection: Connection, collection: Collection, urls: Container[str]
 ) -> None:
-    """Waits a moment until tailers have found the topics of these URLs; warns of the others."""
+    """Waits briefly for tailers to find the topics of these URLs, and warns about missing ones."""
     waiting = {one.name for one in collection.sources if one.is_kafka and one.url in urls}
     deadline = time.monotonic() + WAIT_S_MAX
-    # The sources are added, whatever becomes of these questions.
+    # The sources are already added, so a failed status request is not an error.
     with suppress(AlderError):
         while waiting and time.monotonic() < deadline:
             time.sleep(POLL_S)
@@ -43,4 +43,6 @@ def warn_of_missing_topics(
                     click.echo(f"warning: {one.source}: {one.error}", err=True)
                     waiting.remove(one.source)
     for name in sorted(waiting):
-        click.echo(f"warning: {name}: no answer of its brokers yet; see `alder status`", err=True)
+        click.echo(
+            f"warning: {name}: its brokers have not responded yet; see `alder status`", err=True
+        )

@@ -24,7 +24,7 @@ def server_option(function: Function) -> Function:
         "--server",
         metavar="HOST:PORT",
         envvar=SERVER_VARIABLE,
-        help="Server to talk to, or several aggregators with commas between them "
+        help="Server address, or several aggregators separated by commas "
         f"[env: {SERVER_VARIABLE}; default: {DEFAULT_ADDRESS}].",
     )(function)
 
@@ -37,7 +37,7 @@ def format_option(function: Function) -> Function:
         type=click.Choice(["table", "json"]),
         default="table",
         show_default=True,
-        help="How to print.",
+        help="Output format.",
     )(function)
 
 
@@ -46,30 +46,31 @@ def metrics_port_option(function: Function) -> Function:
     return click.option(
         "--metrics-port",
         type=click.IntRange(1, 65535),
-        help="Port on which Prometheus may ask how this process is (default: none).",
+        help="Port that serves this process's Prometheus metrics (default: none).",
     )(function)
 
 
 def gateway_options(function: Function) -> Function:
-    """Adds ``--pg-port`` and ``--http-port``, as texts that are empty if they are not given."""
+    """Adds ``--pg-port`` and ``--http-port``, as strings that are empty by default."""
     postgres = click.option(
         "--pg-port",
         metavar="PORT|off",
         default="",
-        help="Port for PostgreSQL's clients, on the host of --listen; 0 for any free one "
+        help="Port for PostgreSQL clients, on the host of --listen; 0 picks a free port "
         "[env: ALDER_PG_PORT; default: 5433 on 127.0.0.1, if it is free].",
     )
     http = click.option(
         "--http-port",
         metavar="PORT|off",
         default="",
-        help="Port for HTTP and the web page, likewise [default: off].",
+        help="Port for the HTTP API and the web console, on the host of --listen; 0 picks a free "
+        "port [default: off].",
     )
     return postgres(http(function))
 
 
 def security_options(function: Function) -> Function:
-    """Adds the options of a server that stand for settings in ``[auth]`` and ``[tls]``."""
+    """Adds the server options that correspond to the settings in ``[auth]`` and ``[tls]``."""
     file = partial(click.option, metavar="FILE")
     options = [
         click.option(
@@ -78,16 +79,20 @@ def security_options(function: Function) -> Function:
             type=click.Choice(["off", "required"]),
             help="Whether callers need a token or a client certificate [default: off].",
         ),
-        file("--secret-file", "auth_secret_file", help="The secret that nodes share."),
-        file("--metrics-token-file", "auth_metrics_token_file", help="Prometheus' token."),
-        file("--tls-cert", help="Its certificate; turns TLS on."),
-        file("--tls-key", help="The key of its certificate."),
-        file("--tls-ca", help="The authorities that it trusts."),
+        file("--secret-file", "auth_secret_file", help="File with the nodes' shared secret."),
+        file(
+            "--metrics-token-file",
+            "auth_metrics_token_file",
+            help="File with the token that Prometheus must send.",
+        ),
+        file("--tls-cert", help="The server's certificate; turns TLS on."),
+        file("--tls-key", help="The private key of the server's certificate."),
+        file("--tls-ca", help="The CA certificates that the server trusts."),
         click.option(
             "--tls-mutual",
             is_flag=True,
             default=None,
-            help="Whoever connects needs a certificate of --tls-ca.",
+            help="Require a client certificate signed by a CA in --tls-ca.",
         ),
     ]
     for option in reversed(options):
@@ -102,14 +107,14 @@ def log_options(function: Function) -> Function:
         type=click.Choice(["text", "json"]),
         default="text",
         show_default=True,
-        help="How lines on stderr are written; json is one object per line.",
+        help="Format of the log on stderr; json is one object per line.",
     )
     level = click.option(
         "--log-level",
         type=click.Choice(["debug", "info", "warning", "error"], case_sensitive=False),
         default="info",
         show_default=True,
-        help="The least that is written; debug has every query and every repeated line.",
+        help="The lowest level that is logged; debug includes every query and all repeated lines.",
     )
     return form(level(function))
 
@@ -122,7 +127,7 @@ def text_or_file(value: str) -> str:
 def print_table(
     columns: Sequence[str], rows: Iterable[Sequence[object]], right: Iterable[str] = ()
 ) -> None:
-    """A table on stdout; the columns in ``right`` are aligned to the right."""
+    """Prints a table to stdout; the columns named in ``right`` are right-aligned."""
     from alder.cli.results.layout import Rows, print_whole
 
     values = [[*map(str, row), *[""] * (len(columns) - len(row))] for row in rows]
@@ -130,14 +135,15 @@ def print_table(
 
 
 def print_json(value: object) -> None:
-    """One JSON document on stdout, indented; dataclasses as objects."""
+    """Prints a value to stdout as indented JSON; dataclasses become objects."""
     click.echo(orjson.dumps(value, option=orjson.OPT_INDENT_2).decode())
 
 
 def plain(value: object) -> object:
     """Converts a value to types that JSON has.
 
-    Dataclasses become dicts, numbered states words, and positions ``{"source/partition": offset}``.
+    Dataclasses become dicts, integer enums their lower-case names, and positions
+    ``{"source/partition": offset}``.
     """
     from alder.catalog.positions import PositionVector
 

@@ -18,7 +18,7 @@ UNKNOWN: Final = "?"
 
 @dataclass(slots=True)
 class Row:
-    """A source, or one of its partitions."""
+    """One row of the table: a source, or one of its partitions."""
 
     source: str
     is_topic: bool = False
@@ -28,14 +28,14 @@ class Row:
 
     @property
     def has_known_end(self) -> bool:
-        """False if there may be more records than are counted."""
+        """False if the source may have more records than the lag counts."""
         if self.is_topic and State.STALLED in self.states:
             return False
         return bool(self.lags) and all(one.end_offset is not None for one in self.lags)
 
     @property
     def is_unused_log(self) -> bool:
-        """True for a log to which nothing was ever appended, and with which all is well."""
+        """True for a log to which nothing was ever appended, and that has no problem."""
         is_empty = all(one.end_offset == one.next_offset == 0 for one in self.lags)
         return self.source == LOG_SOURCE and is_empty and self.states <= {State.READING}
 
@@ -73,13 +73,13 @@ def source_rows(state: ClusterStatus, by_partition: bool) -> Mapping[str, list[R
 
 
 def behind(rows: Sequence[Row]) -> str:
-    """The records that are known to be missing. It says 0 only where that is certain."""
+    """The number of unread records as text; "?" if none are known but an end offset is unknown."""
     count = sum(lag.lag_records for row in rows for lag in row.lags)
     return f"{count:,}" if count or all(row.has_known_end for row in rows) else UNKNOWN
 
 
 def print_sources(rows: Mapping[str, list[Row]], by_partition: bool) -> None:
-    """Prints the table."""
+    """Prints the table of sources."""
     numbers = ("partition" if by_partition else "partitions", "behind", "lag")
     print_table(
         ("collection", "source", *numbers, "newest record", "state"),
@@ -102,7 +102,7 @@ def _skipped(source: Source) -> dict[int, int]:
 
 
 def _shown(rows: list[Row]) -> list[Row]:
-    """Leaves out the log of a collection that reads elsewhere."""
+    """The rows to show: hides the unused log of a collection that has other sources."""
     used = [row for row in rows if not row.is_unused_log]
     return used if used and all(row.source != LOG_SOURCE for row in used) else rows
 

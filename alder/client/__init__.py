@@ -1,8 +1,8 @@
 """The Python client: DB-API 2.0 over gRPC, with results as Arrow or Python values.
 
-``connect()`` returns a connection. Its ``execute`` runs a query and returns a cursor; its
-``append`` adds documents and returns a token. Errors are the exceptions of DB-API 2.0; each is also
-an :class:`alder.errors.AlderError`, whose ``reason`` says why the call failed.
+``connect()`` returns a connection. The connection's ``execute`` runs a query and returns a cursor;
+its ``append`` adds documents and returns a position token. Errors are the exceptions of DB-API 2.0;
+each is also an :class:`alder.errors.AlderError`, whose ``reason`` says why the call failed.
 """
 
 from typing import Final

@@ -1,4 +1,4 @@
-"""Manages tokens, roles and users: ``connection.access``."""
+"""Manages access tokens, roles and users: ``connection.access``."""
 
 import math
 from collections.abc import Callable, Iterable
@@ -23,7 +23,7 @@ _EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
 
 @dataclass(frozen=True, slots=True)
 class AccessToken:
-    """``secret`` is the token itself; only :meth:`Access.create_token` tells it."""
+    """An access token. Only :meth:`Access.create_token` fills in ``secret``, the token itself."""
 
     token_id: str
     user: str
@@ -34,10 +34,11 @@ class AccessToken:
 
 
 class Access:
-    """All methods but :meth:`whoami` need the role admin. They raise subclasses of Error.
+    """Manages access tokens, roles and users. Failures raise subclasses of Error.
 
-    ``rights`` are "query", "append", "define" and "operate". ``on`` is the name of a collection,
-    view or saved query, in which ``*`` stands for any characters.
+    All methods except :meth:`whoami` need the role admin. ``rights`` are privileges: "query",
+    "append", "define" and "operate". ``on`` is the name of a collection, view or saved query, in
+    which ``*`` matches any characters.
     """
 
     def __init__(self, open_channel: Callable[[], Channel]) -> None:
@@ -50,7 +51,7 @@ class Access:
         lifetime_s: float | None = None,
         note: str = "",
     ) -> AccessToken:
-        """Makes a token, and its user if that is new. The user gets ``roles`` beside its own."""
+        """Creates an access token, and the user if it is new. Assigns ``roles`` to the user."""
         if lifetime_s is not None and not 0 < lifetime_s * 1e6 <= PERIOD_US_MAX:
             message = "the lifetime of a token must be above 0 and at most 1,000 years"
             raise ProgrammingError(Reason.INVALID_ARGUMENT, message)
@@ -60,27 +61,27 @@ class Access:
         return _token(made.token_id, made.token, made.secret)
 
     def revoke_token(self, token_id: str) -> None:
-        """Deletes a token, named by its id or by itself."""
+        """Deletes an access token. ``token_id`` is its id or the token itself."""
         request = access_pb2.RevokeTokenRequest(token_id=id_of(token_id) or token_id)
         self._call("revoke_token", request)
 
     def tokens(self) -> list[AccessToken]:
-        """All tokens, also expired ones, the oldest first."""
+        """Lists all access tokens, including expired ones, the oldest first."""
         found = (_token(*entry) for entry in self._describe().tokens.items())
         return sorted(found, key=lambda one: one.created)
 
     def grant(self, role: str, rights: Iterable[str], on: str = ALL) -> None:
-        """Gives rights to a role, which is made if it is new."""
+        """Grants privileges to a role, and creates the role if it is new."""
         request = access_pb2.ChangeRoleRequest(role=role, granted=_grants(rights, on))
         self._call("change_role", request)
 
     def revoke(self, role: str, rights: Iterable[str], on: str = ALL) -> None:
-        """Takes back what :meth:`grant` gave with the same ``on``."""
+        """Revokes privileges that :meth:`grant` granted with the same ``on`` pattern."""
         request = access_pb2.ChangeRoleRequest(role=role, revoked=_grants(rights, on))
         self._call("change_role", request)
 
     def drop_role(self, role: str) -> None:
-        """Deletes a role, and takes it from all users."""
+        """Deletes a role, and removes it from all users."""
         self._call("change_role", access_pb2.ChangeRoleRequest(role=role, drop=True))
 
     def roles(self) -> dict[str, tuple[Grant, ...]]:
@@ -89,16 +90,16 @@ class Access:
         return {name: grants_from(roles[name].grants) for name in sorted(roles)}
 
     def assign(self, user: str, roles: Iterable[str]) -> None:
-        """Gives roles to a user, who is made if new."""
+        """Assigns roles to a user, and creates the user if it is new."""
         self._call("change_user", access_pb2.ChangeUserRequest(user=user, assigned=_listed(roles)))
 
     def unassign(self, user: str, roles: Iterable[str]) -> None:
-        """Takes roles from a user."""
+        """Removes roles from a user."""
         request = access_pb2.ChangeUserRequest(user=user, unassigned=_listed(roles))
         self._call("change_user", request)
 
     def drop_user(self, user: str) -> None:
-        """Deletes a user with all its tokens."""
+        """Deletes a user and all of the user's access tokens."""
         self._call("change_user", access_pb2.ChangeUserRequest(user=user, drop=True))
 
     def users(self) -> dict[str, tuple[str, ...]]:
@@ -107,7 +108,7 @@ class Access:
         return {name: tuple(users[name].roles) for name in sorted(users)}
 
     def whoami(self) -> Identity:
-        """The user of this connection; it has no name where the server checks nothing."""
+        """The user of this connection. Its name is empty if authentication is off."""
         me = self._call("who_am_i", access_pb2.WhoAmIRequest())
         return Identity(me.user, frozenset(grants_from(me.grants)), tuple(me.roles))
 

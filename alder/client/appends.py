@@ -1,8 +1,8 @@
-"""Sends appends, and joins the small ones that threads make at the same time.
+"""Sends appends, and combines small appends that threads make at the same time.
 
-A call costs client and server far more than a document does. So of the small appends to one
-collection and partition only one call is under way; those that come meanwhile go together in the
-next one. An append that is alone waits for nothing.
+An RPC costs client and server far more than a document does. So only one RPC with small appends is
+in flight per collection and partition. Appends that arrive meanwhile are sent together in the next
+RPC. An append that has no company is sent at once.
 """
 
 import math
@@ -26,14 +26,14 @@ from alder.client.token import Token
 from alder.errors import Reason
 
 SMALL_BYTES_MAX: Final = 64 << 10
-"""A larger append is worth a call of its own."""
+"""An append that is larger than this is never combined with others."""
 _REFUSALS: Final = (Reason.INVALID_ARGUMENT, Reason.LIMIT)
-"""One record can cause these, and the log takes none of its message then."""
+"""Errors that a single record can cause. The log then stores nothing of the whole message."""
 
 
 @dataclass(frozen=True, slots=True)
 class _Waiting:
-    """An append that waits for its token; it gets None if it has to be sent alone."""
+    """A queued append. Its ``token`` resolves to None if the append must be resent on its own."""
 
     batch: Batch
     deadline_s: float
@@ -48,9 +48,9 @@ class Appends:
         self._channel = channel
         self._lock = threading.Lock()
         self._queues: dict[Target, deque[_Waiting]] = {}
-        """A target has a queue while a call with small appends is under way."""
+        """Queued appends by target. A queue exists while an RPC with small appends is in flight."""
         self._idle: defaultdict[str, list[tuple[Producer, int]]] = defaultdict(list)
-        """For each collection the producers without a call, and how many records each has sent."""
+        """The idle producers of each collection, with the number of records each has sent."""
 
     def append(
         self, target: Target, docs: Iterable[Document] | Table, timeout_s: float | None
@@ -62,7 +62,7 @@ class Appends:
             return Token()
         limit = Limit(deadline_of(timeout_s))
         if len(head) > 1:
-            # A new producer: the log can't have forgotten it, so no stream has to begin again.
+            # Use a new producer: the log may have expired an old one, and a stream can't restart.
             producer = Producer(self._channel, target.collection)
             return producer.send(chain(head, batches), 0, target.partition, limit)
         [batch] = head
@@ -83,7 +83,7 @@ class Appends:
             self._hand_over(target)
 
     def _hand_over(self, target: Target) -> None:
-        """Leaves those that wait to a thread, so that each caller returns by its own deadline."""
+        """Sends queued appends from another thread, so that the caller returns by its deadline."""
         group = self._next_group(target)
         if not group:
             return
@@ -96,7 +96,7 @@ class Appends:
             self._send_groups(target, group)
 
     def _next_group(self, target: Target) -> list[_Waiting]:
-        """Takes as many as fill a message. If none waits, the target is free afterwards."""
+        """Dequeues as many appends as fit into one message. Removes the queue if it is empty."""
         group: list[_Waiting] = []
         room = documents.MESSAGE_BYTES_MAX
         with self._lock:
@@ -121,7 +121,7 @@ class Appends:
             group = self._next_group(target)
 
     def _send_joined(self, target: Target, group: list[_Waiting]) -> list[Token | None]:
-        """The token of each, which ends with its own last document."""
+        """Sends the appends as one message. Each gets a token that ends at its last document."""
         batch = documents.joined([waiting.batch for waiting in group])
         deadlines_s = [waiting.deadline_s for waiting in group]
         limit = Limit(max(deadlines_s), max(filter(math.isfinite, deadlines_s), default=0.0))
@@ -132,7 +132,7 @@ class Appends:
                 raise
             return [None] * len(group)
         (partition, end), *others = token.positions[target.collection].offsets.items()
-        if others:  # the answer to a repeat need not say which partition has the records
+        if others:  # the response to a retry may not identify the records' partition
             return [token] * len(group)
         counts = (len(waiting.batch.values) for waiting in group)
         begin = end - len(batch.values)
@@ -142,10 +142,10 @@ class Appends:
         ]
 
     def _send(self, target: Target, batch: Batch, limit: Limit) -> Token:
-        """Sends one message by an idle producer.
+        """Sends one message through an idle producer.
 
-        One that fails is not used again: if its records reach the log after all, the next ones
-        would have the same numbers and be skipped.
+        A producer that fails is not used again. If its records reached the log after all, its next
+        records would have the same sequence numbers, and the log would skip them.
         """
         with self._lock:
             idle = self._idle[target.collection]
@@ -155,7 +155,7 @@ class Appends:
         except Error as error:
             if error.reason is not Reason.CONFLICT or isinstance(error, InDoubt):
                 raise
-            # The log has forgotten the producer, and has stored nothing of this message.
+            # The log has expired this producer, and has stored nothing of this message.
             producer, sent = Producer(self._channel, target.collection), 0
             token = producer.send([batch], sent, target.partition, limit)
         idle.append((producer, sent + len(batch.values)))
@@ -171,5 +171,5 @@ def _awaited(waiting: _Waiting) -> Token | None:
             "the deadline passed before the documents were on disk; they may be in the log",
         ) from None
     finally:
-        # What was given up before it was sent must not reach the log later.
+        # An append that timed out before it was sent must not reach the log later.
         waiting.token.cancel()

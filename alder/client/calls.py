@@ -1,4 +1,4 @@
-"""What all calls of a connection share: its channel, its time limit, and checks of arguments."""
+"""The state that all methods of a connection share, and checks of their arguments."""
 
 from alder.client import errors
 from alder.client.channel import Channel
@@ -6,7 +6,7 @@ from alder.errors import Reason
 
 
 class Calls:
-    """The base of a connection and of the groups of its methods."""
+    """Base class of a connection and its mixins: holds the channel and the default timeout."""
 
     def __init__(self, channel: Channel, timeout_s: float) -> None:
         self._channel: Channel | None = channel
@@ -21,7 +21,7 @@ class Calls:
 
 
 def checked_count(name: str, value: int | None) -> int:
-    """Checks a count for a request, in which 0 means the server's default."""
+    """Validates a count for a request. None becomes 0, which selects the server's default."""
     if value is not None and not 0 <= value < 1 << 31:
         raise errors.ProgrammingError(
             Reason.INVALID_ARGUMENT, f"{name} must be a number from 1 to {(1 << 31) - 1}"

@@ -1,7 +1,7 @@
-"""Finds the addresses of the servers, and makes each call at one that answers.
+"""Resolves server addresses, and fails over between them.
 
-Calls stay with one address until it fails. A call goes on to the next address if that can do no
-harm: it was not sent, or it changes nothing.
+Calls use one address until it fails. A failed call is retried at the next address only if that is
+safe: the call was not sent, or it is read-only.
 """
 
 import math
@@ -46,40 +46,41 @@ _CHANGING_VERBS: Final = frozenset({"ALTER", "CANCEL", "CREATE", "DROP"})
 def resolve_target(target: str | None) -> str:
     """Returns ``host:port`` for ``host:port`` or ``alder://host:port``; commas separate several.
 
-    For None, the addresses come from the environment variable, else it is the default one. Raises
+    For None, the addresses come from ALDER_SERVER, or else the default address is used. Raises
     ProgrammingError for a malformed address.
     """
     given = target or os.environ.get(SERVER_VARIABLE) or DEFAULT_ADDRESS
     if "@" in given or "?" in given:
         raise ProgrammingError(
             Reason.INVALID_ARGUMENT,
-            "a server's address is host:port alone; give a token as token= or in ALDER_TOKEN",
+            "a server address must be only host:port; pass an access token as token= or in "
+            "ALDER_TOKEN",
         )
     addresses = [part.strip().removeprefix(_SCHEME).removesuffix("/") for part in given.split(",")]
     if not all(map(is_address, addresses)):
         raise ProgrammingError(
             Reason.INVALID_ARGUMENT,
-            f"{given!r} is not a server's address; write host:port, for example {DEFAULT_ADDRESS}, "
-            "or several with commas between them",
+            f"{given!r} is not a valid server address; write host:port, such as {DEFAULT_ADDRESS}, "
+            "or several addresses separated by commas",
         )
     return ",".join(dict.fromkeys(addresses))
 
 
 def deadline_of(timeout_s: float | None) -> float:
-    """When a timeout ends, by the monotonic clock; infinite for None."""
+    """The monotonic time at which a timeout that starts now expires; infinite for None."""
     return math.inf if timeout_s is None else time.monotonic() + timeout_s
 
 
 def left_s(deadline_s: float) -> float | None:
-    """The timeout that is left until a deadline."""
+    """The seconds left until a deadline; None if the deadline is infinite."""
     return None if math.isinf(deadline_s) else max(deadline_s - time.monotonic(), 0.0)
 
 
 class Channel:
-    """The way to a server, or to several of one cluster. Thread-safe."""
+    """Sends calls to one server, or to any of several servers of a cluster. Thread-safe."""
 
     def __init__(self, address: str, **credentials: Given) -> None:
-        """``address``: as :func:`resolve_target` returns it; the rest as ``connect`` takes it."""
+        """``address`` is a result of :func:`resolve_target`; ``credentials`` as for ``connect``."""
         self.address = address
         self.closed = threading.Event()
         addresses = address.split(",")
@@ -91,7 +92,7 @@ class Channel:
 
     @property
     def was_reached(self) -> bool:
-        """False as long as no call has got through to any address."""
+        """True once a call has reached any of the addresses."""
         return any(endpoint.was_reached for endpoint in self._endpoints)
 
     def unary(self, method: str, request: Message, timeout_s: float | None) -> Any:
@@ -103,7 +104,7 @@ class Channel:
         )
 
     def stream(self, method: str, request: Message, timeout_s: float | None) -> ResponseStream:
-        """Calls a method and waits for its first response; the others come from the same server."""
+        """Starts a streaming call and waits for its first response. No failover after that."""
         deadline_s = deadline_of(timeout_s)
         return self.at_any(
             lambda endpoint: endpoint.stream(method, request, left_s(deadline_s)),
@@ -111,13 +112,17 @@ class Channel:
         )
 
     def upload(self, method: str, requests: Iterator[Message], timeout_s: float | None) -> Any:
-        """Streams requests to the address in use, once. Programs of release 0.1.0 may call it."""
+        """Streams requests to the current address, without retries. Kept for 0.1.0 programs."""
         return self._endpoints[self._current].upload(method, requests, timeout_s)
 
     def at_any(
         self, call: Callable[[Endpoint], _Result], may_repeat: Callable[[], bool]
     ) -> _Result:
-        """Tries each address at most once; ``may_repeat`` decides after an answer was lost."""
+        """Tries the call at each address at most once, until it succeeds.
+
+        If a call was sent but its response was lost, it is retried only if ``may_repeat()`` is
+        true.
+        """
         first = self._current
         lost: OperationalError | None = None
         for endpoint in self._endpoints[first:] + self._endpoints[:first]:
@@ -136,7 +141,7 @@ class Channel:
         raise lost or nobody_at(self.address)
 
     def leave(self, endpoint: Endpoint) -> None:
-        """Lets later calls begin at the address after this one."""
+        """Makes later calls start at the address that follows this endpoint."""
         self._current = (self._endpoints.index(endpoint) + 1) % len(self._endpoints)
 
     def close(self) -> None:

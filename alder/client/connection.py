@@ -1,7 +1,7 @@
 """Connections: run queries, append documents and manage collections.
 
-No server keeps a session for a connection. So several threads may share it, and it still works
-after the server has restarted, or at another address.
+Servers keep no session state. So several threads may share a connection, and it keeps working after
+a server restart or a failover to another address.
 """
 
 import os
@@ -41,7 +41,7 @@ from alder.errors import Reason
 from alder.runtime.traces import client_span
 from alder.v1 import catalog_pb2, log_pb2, query_pb2
 
-# Programs may import the values of the inherited methods from here, too.
+# Programs may also import the result types of the inherited methods from this module.
 __all__ = ["Connection", "QuarantinedRecord", "RecordPosition", "Redriven", "connect"]
 
 QUERY_TIMEOUT_S: Final = 300.0
@@ -59,15 +59,16 @@ def connect(
 ) -> "Connection":
     """Returns a connection to ``host:port`` or ``alder://host:port``.
 
-    ``a:7700,b:7700`` names several aggregators of one cluster; calls go to one that answers.
+    ``a:7700,b:7700`` names several aggregators of one cluster; calls go to one that is reachable.
 
     Without a target, the address is taken from the environment variable ALDER_SERVER; if that is
     not set, it is 127.0.0.1:7700. Nothing is sent to the server before the first call.
     ``timeout_s`` is the time limit of queries that have none of their own.
 
-    ``token`` says who calls. ``tls_ca`` turns TLS on: the file of the server's authority, or
-    ``"system"`` for the public ones. ``tls_cert`` and ``tls_key`` are a client certificate. What is
-    not given comes from ALDER_TOKEN, ALDER_TLS_CA and so on, or else from the credentials file.
+    ``token`` is the access token. ``tls_ca`` turns TLS on: it is the file with the certificate of
+    the server's CA, or ``"system"`` for the public CAs. ``tls_cert`` and ``tls_key`` are a client
+    certificate. Missing arguments are read from ALDER_TOKEN, ALDER_TLS_CA and so on, or else from
+    the credentials file.
 
     Raises ProgrammingError for a malformed target, or credentials that can't be used.
     """
@@ -109,12 +110,12 @@ class Connection(QuarantineCalls):
 
     @property
     def cluster(self) -> Cluster:
-        """Where replicas are, and the jobs that move, split and merge them."""
+        """Replica placement, and the jobs that move, split and merge shards."""
         return Cluster(self._open_channel)
 
     @property
     def access(self) -> Access:
-        """Tokens, roles and users."""
+        """Manages access tokens, roles and users."""
         return Access(self._open_channel)
 
     def change(self, changes: Iterable[Change]) -> None:
@@ -169,34 +170,34 @@ class Connection(QuarantineCalls):
     ) -> Token:
         """Appends documents to a collection and returns once they are on the server's disk.
 
-        A document is a dict, an object of a dataclass, or JSON text as str or bytes, which is sent
+        A document is a dict, a dataclass instance, or JSON text as str or bytes, which is sent
         unchanged. A document longer than 16 MiB goes to quarantine. ``docs`` may be a generator:
         documents are sent while they are read from it, so any number of them needs little memory.
 
         ``docs`` may also be a data frame of pandas or Polars, an Arrow table, or anything else with
-        ``__arrow_c_stream__``, such as a cursor. Each row is a document, without pandas' index;
-        NaN and missing times are null.
+        ``__arrow_c_stream__``, such as a cursor. Each row is a document, without pandas' index; NaN
+        and missing times are null.
 
         Documents with the same ``partition`` keep their order; without one, the server chooses the
         partitions. To make a query include all these documents, pass it the returned token as
         ``min_positions``.
 
-        If the connection breaks or the log is away, the documents are sent again, and stored once:
-        until ``timeout_s`` is over, without one for 30 seconds. If this method raises an error,
-        some documents may have been appended.
+        If the connection breaks or the log is unavailable, the append is retried until
+        ``timeout_s`` expires, or for 30 seconds without a timeout. Retries store no duplicates. If
+        this method raises an error, some documents may have been appended.
 
         Small appends that threads make at the same time on this connection are sent together.
         """
         channel = self._open_channel()
         if self._appends.pid != os.getpid():
-            # After a fork: with the parent's numbers, the log would skip the child's documents.
+            # A forked child needs new producers, or the log would skip its documents as duplicates.
             self._appends = Appends(channel)
         return self._appends.append(Target(collection, partition), docs, timeout_s)
 
     def producer(self, collection: str, name: str | None = None) -> Producer:
-        """For a program that numbers its documents itself, to go on after its own restart.
+        """Returns a producer, for a program that numbers its documents to resume after a restart.
 
-        ``name`` has up to 128 characters; None makes a new one.
+        ``name`` has up to 128 characters; None generates a random name.
         """
         return Producer(self._open_channel(), collection, name)
 
@@ -267,8 +268,9 @@ class Connection(QuarantineCalls):
 
         Queries use the old copy until the rebuild is finished. ``step`` begins the rebuild,
         finishes it (the new copy replaces the old one) or aborts it (the new copy is deleted).
-        ``transform_sql``, to begin with: the transformation of the new copy; None keeps the present
-        one, "" means none. ``collection_id``, to finish with: the id of the new copy.
+        ``transform_sql``, for the first step: the transformation of the new copy; None keeps the
+        present one, "" means none. ``collection_id``, for the finishing step: the id of the new
+        copy.
 
         Returns the new copy after the first step, and the collection that queries use after the
         others.
@@ -321,7 +323,7 @@ class Connection(QuarantineCalls):
             snapshot = Snapshot.from_proto(next(snapshots))
         except StopIteration as error:
             raise errors.OperationalError(
-                Reason.UNAVAILABLE, "the server stopped before it gave its catalog; ask again"
+                Reason.UNAVAILABLE, "the server stopped before it sent its catalog; retry"
             ) from error
         finally:
             snapshots.close()
@@ -345,7 +347,7 @@ class Connection(QuarantineCalls):
     def queries(self, timeout_s: float | None = None, *, query_id: str = "") -> list[RunningQuery]:
         """Returns the queries that run or wait on the server, the oldest first.
 
-        With ``query_id``: only that query, with its freshness.
+        With ``query_id``: only that query, including its lag.
         """
         request = query_pb2.ListQueriesRequest(query_id=query_id)
         response = self._open_channel().unary(
@@ -367,13 +369,13 @@ class Connection(QuarantineCalls):
         self._open_channel()
 
     def rollback(self) -> None:
-        """Raises NotSupportedError: appended documents can't be taken back."""
+        """Raises NotSupportedError: appended documents can't be rolled back."""
         raise errors.NotSupportedError(
             Reason.UNSUPPORTED, "there is nothing to roll back: an append is durable at once"
         )
 
     def close(self) -> None:
-        """Cancels running calls and closes the connection for good."""
+        """Cancels running calls and closes the connection permanently."""
         if self._channel is not None:
             self._channel.close()
         self._channel = None

@@ -1,6 +1,6 @@
-"""Finds the token and the files of TLS for a server: in arguments, the environment, or a file.
+"""Finds the access token and TLS files for a server: in arguments, the environment or a file.
 
-No message quotes a value, since a token may have been put in the wrong place.
+Error messages never quote a value, because it could be a token that was put in the wrong place.
 """
 
 import os
@@ -19,15 +19,16 @@ Given = str | os.PathLike[str] | None
 FILE_VARIABLE: Final = "ALDER_CREDENTIALS"
 TOKEN_FILE_VARIABLE: Final = "ALDER_TOKEN_FILE"
 TOKEN_LENGTH_MAX: Final = 7_000
-"""gRPC begins to drop calls whose headers have more than 8 KiB together."""
+"""The longest access token: gRPC starts to drop calls whose headers exceed 8 KiB in total."""
 _NAMES: Final = ("token", "tls_cert", "tls_key", "tls_ca")
 _TOKEN: Final = re.compile(rf"[!-~]{{0,{TOKEN_LENGTH_MAX}}}")
 
 
 def credentials_for(address: str, **given: Given) -> ChannelSecurity:
-    """``given``: arguments of ``connect``; those that are None are looked for elsewhere.
+    """The credentials for one server address.
 
-    Raises ProgrammingError for a token or a file that can't be used.
+    ``given`` holds the arguments of ``connect``. Those that are None are read from the environment,
+    or else from the credentials file. Raises ProgrammingError for an invalid token or file.
     """
     try:
         arguments = {name: os.fspath(value) for name, value in given.items() if value is not None}
@@ -35,8 +36,8 @@ def credentials_for(address: str, **given: Given) -> ChannelSecurity:
         token, *files = (found.get(name, "").strip() for name in _NAMES)
         if not _TOKEN.fullmatch(token):
             raise _mistake(
-                f"a token is one word of at most {TOKEN_LENGTH_MAX:,} ASCII characters; "
-                "check that only the token was copied"
+                f"an access token must be one word of at most {TOKEN_LENGTH_MAX:,} ASCII "
+                "characters; check that only the token was copied"
             )
         cert, key, ca = map(os.path.expanduser, files)
         return ChannelSecurity(token, TlsFiles(TlsSettings(cert, key, ca)) if any(files) else None)
@@ -51,13 +52,13 @@ def _from_environment() -> Mapping[str, str]:
             with Path(path).open(errors="replace") as file:
                 found["token"] = file.readline(TOKEN_LENGTH_MAX + 1)
         except OSError as error:
-            message = f"can't read the file that {TOKEN_FILE_VARIABLE} names: {error.strerror}"
+            message = f"can't read the file named in {TOKEN_FILE_VARIABLE}: {error.strerror}"
             raise _mistake(message) from None
     return found
 
 
 def _from_file(address: str) -> Mapping[str, str]:
-    """Each entry is for one address, so that no other server ever gets its token."""
+    """Reads the credentials file. Entries are per address, so no other server gets the token."""
     folder = os.environ.get("XDG_CONFIG_HOME") or os.path.expanduser("~/.config")
     usual = f"{folder}/alder/credentials.toml"
     name = os.environ.get(FILE_VARIABLE, usual if os.path.exists(usual) else "")
@@ -75,7 +76,7 @@ def _from_file(address: str) -> Mapping[str, str]:
         and all(key in _NAMES and isinstance(value, str) for key, value in entry.items())
     ):
         raise _mistake(
-            f'{path} must have a table ["HOST:PORT"] for each server, with texts for '
+            f'{path} must have a table ["HOST:PORT"] for each server, with string values for '
             f"{', '.join(_NAMES)}"
         )
     return entry

@@ -78,28 +78,28 @@ class Cursor:
     ) -> "Cursor":
         """Runs one statement and returns this cursor, from which the rows can be fetched.
 
-        SET and RESET change the settings of the connection and have no result. They may also stand
-        before a query, each followed by a semicolon. The arguments of this call take precedence
+        SET and RESET change the settings of the connection and have no result. They may also
+        precede a query, each followed by a semicolon. The arguments of this call take precedence
         over the settings.
 
         ``params``: values for the statement's parameters: a list for ``?``, a dict for ``$name``.
 
-        ``min_positions``: one or more tokens, for example from ``append``; the server waits until
-        the answer includes everything up to them.
+        ``min_positions``: one or more position tokens, for example from ``append``; the server
+        waits until the result includes everything up to them.
 
         ``as_of``: read the data as it was at these positions: a token, or its text. An ``AS OF`` in
-        the statement takes precedence. To read the next page of an answer from the same data, pass
+        the statement takes precedence. To read the next page of a result from the same data, pass
         the :attr:`positions` of the previous page.
 
-        ``consistency``: with ``"cut"``, the default, all shards answer for the same positions of
-        the log; with ``"latest"`` each shard answers with its newest data.
+        ``consistency``: with ``"cut"``, the default, all shards are read at the same log positions;
+        with ``"latest"`` each shard returns its newest data.
 
         ``timeout_s``: the time limit in seconds, for the query and for fetching its rows.
 
         ``plan_class``: how leaves and aggregator share the work: ``"partials"``, ``"rows"``,
         ``"gather"``, or ``"auto"`` (the planner chooses). For tests and comparisons.
 
-        ``policy``: whether shards may be missing from the answer, such as ``"COVERAGE >= 0.8"``;
+        ``policy``: whether shards may be missing from the result, such as ``"COVERAGE >= 0.8"``;
         ``"ALL"``, the default, allows none.
 
         Raises a subclass of Error.
@@ -109,7 +109,8 @@ class Cursor:
             raise ProgrammingError(Reason.INVALID_ARGUMENT, "the statement must be a string")
         if consistency is not None and consistency not in _CONSISTENCIES:
             raise ProgrammingError(
-                Reason.INVALID_ARGUMENT, f"consistency is 'cut' or 'latest', not {consistency!r}"
+                Reason.INVALID_ARGUMENT,
+                f"consistency must be 'cut' or 'latest', not {consistency!r}",
             )
         script = leading(_sendable(sql))
         settings = script.changed(self.connection.settings)
@@ -132,7 +133,7 @@ class Cursor:
 
         ``params``: a list of values in the order of the query's parameters, or a dict by their
         names. A parameter without a value gets its default. Fetch the rows as after
-        :meth:`execute`. Returns ``params``, as DB-API 2.0 asks for.
+        :meth:`execute`. Returns ``params``, as DB-API 2.0 requires.
         """
         self._check_open()
         name, version = unpinned(procname)
@@ -149,7 +150,7 @@ class Cursor:
         """Raises NotSupportedError: add documents with the connection's ``append`` instead."""
         raise NotSupportedError(
             Reason.UNSUPPORTED,
-            "executemany has no use here: run one SELECT with execute, add documents with append",
+            "executemany is not supported; use execute for queries and append for documents",
         )
 
     @property
@@ -172,17 +173,18 @@ class Cursor:
 
     @property
     def trailer(self) -> ResultInfo:
-        """Says which data the query read and how. Available once all rows have been fetched."""
+        """Reports which data the query read and how. Available once all rows have been fetched."""
         info = self._open_result().info
         if info is None:
             raise ProgrammingError(
-                Reason.INVALID_ARGUMENT, "the trailer follows the last row; fetch all rows first"
+                Reason.INVALID_ARGUMENT,
+                "the trailer arrives after the last row; fetch all rows first",
             )
         return info
 
     @property
     def positions(self) -> Token:
-        """The positions of the log that the answer is for. Available once all rows were fetched.
+        """The log positions at which the query read. Available once all rows were fetched.
 
         Pass them to :meth:`execute` as ``as_of`` to run another query on exactly the same data, for
         example for the next page. As text they can be used in ``AS OF POSITION``. Collections that
@@ -200,7 +202,9 @@ class Cursor:
         self._open_result()
         rows = self.arraysize if size is None else size
         if rows < 0:
-            raise ProgrammingError(Reason.INVALID_ARGUMENT, "fetchmany takes a number from 0")
+            raise ProgrammingError(
+                Reason.INVALID_ARGUMENT, "the size for fetchmany must not be negative"
+            )
         return list(islice(self._rows, rows))
 
     def fetchall(self) -> list[Row]:
@@ -237,7 +241,7 @@ class Cursor:
         """Returns the result as a pandas data frame.
 
         JSON columns hold text. A column of 128-bit integers becomes int64 if all its values fit.
-        Times that neither pandas nor Python has are text.
+        Times that neither pandas nor Python can represent become strings.
         """
         if find_spec("pandas") is None:
             raise _missing("df()", "pandas")
@@ -247,20 +251,21 @@ class Cursor:
         """Returns the result as a Polars data frame.
 
         JSON columns hold text, and 128-bit integers have the type Int128. Raises DataError for
-        intervals of months, which Polars lacks.
+        values that Polars can't hold: unions, the time 24:00:00, and intervals that have months or
+        are nested.
         """
         if find_spec("polars") is None:
             raise _missing("pl()", "polars")
         return frames.to_polars(self.fetch_arrow_table())
 
     def setinputsizes(self, sizes: Sequence[object]) -> None:
-        """Does nothing; the standard asks for it."""
+        """Does nothing; DB-API 2.0 requires this method."""
 
     def setoutputsize(self, size: int, column: int | None = None) -> None:
-        """Does nothing; the standard asks for it."""
+        """Does nothing; DB-API 2.0 requires this method."""
 
     def close(self) -> None:
-        """Cancels the running query and closes the cursor for good."""
+        """Cancels the running query and closes the cursor permanently."""
         self._forget()
         self._closed = True
 
@@ -283,7 +288,7 @@ class Cursor:
 
     def _check_open(self) -> None:
         if self._closed:
-            raise InterfaceError(Reason.INVALID_ARGUMENT, "the cursor is closed; make another one")
+            raise InterfaceError(Reason.INVALID_ARGUMENT, "the cursor is closed; create a new one")
 
     def _open_result(self) -> ResultStream:
         self._check_open()
@@ -329,7 +334,7 @@ def _sendable(sql: str) -> str:
         sql.encode()
     except UnicodeEncodeError as error:
         raise ProgrammingError(
-            Reason.SYNTAX, "the statement holds a lone surrogate; remove it"
+            Reason.SYNTAX, "the statement contains an unpaired Unicode surrogate; remove it"
         ) from error
     return sql
 

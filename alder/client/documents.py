@@ -22,9 +22,9 @@ from alder.errors import Reason
 from alder.v1 import log_pb2
 
 DOCUMENT_BYTES_MAX: Final = 16 << 20
-"""A longer document goes to quarantine, and only its beginning is stored."""
+"""The size limit of a document. A longer one goes to quarantine, with only its beginning."""
 PREFIX_BYTES: Final = 4 << 10
-"""How much is sent of a document that is too long."""
+"""How many bytes are sent of a document that exceeds the size limit."""
 MESSAGE_BYTES_MAX: Final = 1 << 20
 MESSAGE_RECORDS_MAX: Final = 10_000
 _ANY_PARTITION: Final = -1
@@ -39,7 +39,7 @@ class TruncatedDocument:
 
 
 class TypedDocument(NamedTuple):
-    """The JSON of a row, and the types that JSON lacks (:mod:`alder.contract.sent_types`)."""
+    """A row as JSON, with the types that JSON can't express (:mod:`alder.contract.sent_types`)."""
 
     text: str
     types: str
@@ -50,7 +50,7 @@ Document = Mapping[str, object] | Record | str | bytes | TruncatedDocument | Typ
 
 @dataclass(frozen=True, slots=True)
 class Target:
-    """Where documents go; without a partition the server chooses one."""
+    """The collection and partition of an append. For None, the server chooses the partition."""
 
     collection: str
     partition: int | None
@@ -59,12 +59,12 @@ class Target:
         if self.partition is not None and not 0 <= self.partition < 1 << 31:
             raise ProgrammingError(
                 Reason.INVALID_ARGUMENT,
-                f"there is no partition {self.partition}; they count from 0",
+                f"there is no partition {self.partition}; partitions are numbered from 0",
             )
 
 
 class Batch(NamedTuple):
-    """The records of one message, with an original size (0 if it is whole) and types for each."""
+    """The records of one message, with their types and original sizes (0 unless truncated)."""
 
     values: list[bytes] | pa.Array
     original_sizes: list[int]
@@ -73,11 +73,12 @@ class Batch(NamedTuple):
 
 
 def batches(documents: Iterable[Document] | Table) -> Iterator[Batch]:
-    """The documents in batches of at most :data:`MESSAGE_BYTES_MAX`; a larger one goes alone.
+    """Packs documents into batches of at most :data:`MESSAGE_BYTES_MAX`.
 
-    Each row of a data frame or an Arrow table is a document.
+    A larger document gets a batch of its own. Each row of a data frame or an Arrow table is a
+    document.
 
-    Raises ProgrammingError or DataError for a document that can't be encoded, with its number.
+    Raises ProgrammingError or DataError, with the document's index, if it can't be encoded.
     """
     rows = tables.batches_of(documents)
     if rows is not None:
@@ -110,7 +111,7 @@ def batches(documents: Iterable[Document] | Table) -> Iterator[Batch]:
 
 
 def joined(parts: Sequence[Batch]) -> Batch:
-    """Small batches as one."""
+    """Concatenates batches."""
     values = (
         one.values if isinstance(one.values, list) else one.values.to_pylist() for one in parts
     )
@@ -131,7 +132,7 @@ def message(target: Target, batch: Batch) -> log_pb2.AppendRequest:
 
 
 def _batches_of_rows(texts: pa.Array, types: str | None) -> Iterator[Batch]:
-    """Documents in an array, all of the same types, in batches of the same sizes as others."""
+    """Splits an array of JSON rows into batches, with the same limits as :func:`batches`."""
     lengths = pc.binary_length(texts).to_numpy(zero_copy_only=False)
     ends = np.cumsum(lengths + len(types or ""), dtype=np.int64)
     begin = before = 0
@@ -148,7 +149,7 @@ def _batches_of_rows(texts: pa.Array, types: str | None) -> Iterator[Batch]:
 
 
 def _record(document: Document, index: int) -> tuple[bytes, int, str | None]:
-    """The bytes to send, their full size if they are only the beginning, else 0, and the types."""
+    """A document's bytes, its original size if it is truncated (else 0), and its types."""
     types = None
     if isinstance(document, bytes):
         value = document
@@ -167,8 +168,8 @@ def _record(document: Document, index: int) -> tuple[bytes, int, str | None]:
     else:
         raise ProgrammingError(
             Reason.INVALID_ARGUMENT,
-            f"document {index} is a {type(document).__name__}; a document is a dict, an object "
-            "of a dataclass, or JSON as str or bytes",
+            f"document {index} is a {type(document).__name__}; a document must be a dict, a "
+            "dataclass instance, or JSON as str or bytes",
         )
     if len(value) > DOCUMENT_BYTES_MAX:
         return value[:PREFIX_BYTES], len(value), None

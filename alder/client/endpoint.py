@@ -24,10 +24,10 @@ from alder.rpc.methods import CHANNEL_OPTIONS, methods
 from alder.rpc.security import PLAIN, ChannelSecurity, tls_mistake
 from alder.v1 import access_pb2, catalog_pb2, cluster_pb2, log_pb2, query_pb2
 
-# Measured: a small query answers in half the time without gRPC's thread per response stream.
+# A small query has half the latency without gRPC's thread per response stream.
 _OPTIONS: Final = (*CHANNEL_OPTIONS, (ChannelOptions.SingleThreadedUnaryStream, 1))
-# With another address at hand, a server that hangs is given up after 25 s. Servers allow a ping
-# every 10 s, and answer it however busy their interpreter is.
+# If there is another address, the client leaves a hung server after 25 s. Servers allow a ping
+# every 10 s, and respond to it even while their Python interpreter is busy.
 _IMPATIENT: Final = {
     "grpc.keepalive_time_ms": 15_000,
     "grpc.keepalive_timeout_ms": 10_000,
@@ -35,19 +35,19 @@ _IMPATIENT: Final = {
     "grpc.http2.max_pings_without_data": 0,
 }
 _NOT_CONNECTED: Final = ("failed to connect to all", "errors resolving", "DNS resolution failed")
-"""Only by these words does gRPC tell that a call never left. Any other call may have arrived."""
+"""The only sign that gRPC never sent a call. Any other failed call may have reached the server."""
 
 
 class NotSent(OperationalError):
-    """There was no connection, so the call has changed nothing."""
+    """No connection could be made, so the call had no effect."""
 
 
 class TlsFailed(NotSent):
-    """Something listens at the address, but does not agree with the client about TLS."""
+    """The address accepts connections, but the TLS settings of client and server don't match."""
 
 
 class NoAnswer(OperationalError):
-    """The call broke off; the server may have carried it out."""
+    """The call was interrupted; the server may or may not have executed it."""
 
 
 def nobody_at(address: str) -> NotSent:
@@ -85,7 +85,7 @@ class Endpoint:
         return self._outcome(self._calls[method], request, timeout=timeout_s)
 
     def stream(self, method: str, request: Message, timeout_s: float | None) -> "ResponseStream":
-        """Calls a method and returns its responses once the first is there."""
+        """Starts a streaming call, and returns its responses once the first has arrived."""
         if self._closed:
             raise _closed()
         query_id = request.query_id if isinstance(request, query_pb2.ExecuteRequest) else ""
@@ -125,14 +125,14 @@ class Endpoint:
     def _add(self, service: ServiceDescriptor) -> None:
         for method in methods(service):
             name = f"{service.name}.{method.name}"
-            # A stream of one request is on the wire like a plain call, which needs no thread.
+            # On the wire, a stream of one request equals a unary call, which needs no thread.
             call = replace(method, client_streaming=False).on(self._channel)
             self._calls[name] = partial(call, metadata=self._metadata)
             if method.client_streaming:
                 self._uploads[name] = method.on(self._channel)
 
     def _outcome(self, wait: Callable[..., Any], *arguments: object, **options: object) -> Any:
-        """What a blocking function of gRPC returns, with its errors as those of the client."""
+        """Calls a blocking gRPC function, and translates its errors to the client's exceptions."""
         try:
             response = wait(*arguments, **options)
         except grpc.RpcError as error:
@@ -163,8 +163,8 @@ class Endpoint:
             return nobody_at(self._address)
         return NoAnswer(
             Reason.UNAVAILABLE,
-            f"the connection to {self._address} broke before the answer was complete; check that "
-            "the server runs",
+            f"the connection to {self._address} broke before the response was complete; check "
+            "that the server is running",
         )
 
 
@@ -191,7 +191,7 @@ class ResponseStream:
         try:
             return self._endpoint._outcome(next, self._call)
         except Error as error:
-            # An error that the server did not send must lead to the query's lines in its log too.
+            # Add the query id to client-side errors too, to find the query in the server's log.
             if self._query_id and not _is_from_server(error.__cause__):
                 error.metadata.setdefault("query_id", self._query_id)
             raise
@@ -222,7 +222,7 @@ class _Feed:
         self._abandoned = False
 
     def put(self, request: Message) -> bool:
-        """Adds a request, after waiting for room. False if the call has already ended."""
+        """Adds a request, blocking while the queue is full. False if the call has already ended."""
         with self._changed:
             self._changed.wait_for(self._has_room)
             if self._abandoned:
@@ -232,13 +232,13 @@ class _Feed:
             return True
 
     def end(self) -> None:
-        """Says that no request follows."""
+        """Marks the end of the requests."""
         with self._changed:
             self._ended = True
             self._changed.notify_all()
 
     def abandon(self) -> None:
-        """Says that the call has ended and no request will be sent any more."""
+        """Marks the call as ended, so that no further request is sent."""
         with self._changed:
             self._abandoned = True
             self._changed.notify_all()

@@ -10,8 +10,8 @@ from typing import Final
 from alder.errors import AlderError, Reason
 
 
-class Warning(Exception):  # the standard names it so
-    """Never raised; the standard asks for it."""
+class Warning(Exception):  # DB-API 2.0 requires this name
+    """Required by DB-API 2.0; never raised."""
 
 
 class Error(AlderError):
@@ -31,7 +31,7 @@ class DataError(DatabaseError):
 
 
 class OperationalError(DatabaseError):
-    """The server can't be reached, the time is up, or a limit was exceeded.
+    """The server can't be reached, a timeout expired, or a limit was exceeded.
 
     The statement itself is not wrong; it may succeed later.
     """

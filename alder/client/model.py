@@ -19,7 +19,7 @@ from alder.contract.lag import US_PER_S
 from alder.errors import Reason
 from alder.v1 import common_pb2, quarantine_pb2, query_pb2
 
-# Programs import the values of a status from here, too.
+# Programs also import the status classes from this module.
 __all__ = [
     "CacheState",
     "ClusterStatus",
@@ -64,7 +64,7 @@ class CollectionDescription:
 
     @classmethod
     def from_proto(cls, message: query_pb2.DescribeCollectionResponse) -> "CollectionDescription":
-        """The answer of a server."""
+        """Converts the server's response."""
         return cls(
             collection=Collection.from_proto(message.collection),
             columns=tuple(
@@ -91,7 +91,7 @@ class QuarantinedRecord:
 
     @classmethod
     def from_proto(cls, message: common_pb2.QuarantinedRecord) -> "QuarantinedRecord":
-        """The record in a server's answer."""
+        """Converts the protobuf message."""
         return cls(
             source=message.source,
             partition=message.partition,
@@ -120,25 +120,27 @@ class RecordPosition:
 
     @classmethod
     def parse(cls, text: str) -> "RecordPosition":
-        """The inverse of ``str``. Raises ProgrammingError."""
+        """Parses ``source/partition/offset``. Raises ProgrammingError."""
         stream, _, offset = text.rpartition("/")
         source, _, partition = stream.rpartition("/")
         if not (source and partition.isdecimal() and offset.isdecimal()):
             raise ProgrammingError(
                 Reason.INVALID_ARGUMENT,
-                f"{text!r} is no position; write source/partition/offset, such as log/0/17",
+                f"{text!r} is not a valid position; write source/partition/offset, as in log/0/17",
             )
         return cls(source, int(partition), int(offset))
 
     @classmethod
     def from_proto(cls, message: quarantine_pb2.RecordPosition) -> "RecordPosition":
-        """The position in a server's answer."""
+        """Converts the protobuf message."""
         return cls(message.source, message.partition, message.offset)
 
     def to_proto(self) -> quarantine_pb2.RecordPosition:
         """The position as a message. Raises ProgrammingError if a number is out of range."""
         if not (0 <= self.partition < 1 << 31 and 0 <= self.offset < 1 << 63):
-            raise ProgrammingError(Reason.INVALID_ARGUMENT, f"{self} is no position of a record")
+            raise ProgrammingError(
+                Reason.INVALID_ARGUMENT, f"record position {self} is out of range"
+            )
         return quarantine_pb2.RecordPosition(
             source=self.source, partition=self.partition, offset=self.offset
         )
@@ -162,8 +164,9 @@ class RunningQuery:
     ``client``: the network address of the client. ``started_us``: when the query arrived, in
     microseconds since 1970 UTC. ``stage``: waiting, planning, gathering, finishing or sending.
     ``rows_gathered`` and ``size_bytes_gathered``: the data that leaves have sent for it so far.
-    ``shards_done`` of ``shards_total`` have answered, and read ``rows_read`` rows. ``lag_s``: the
-    age of the oldest record that the answer lacks; None unless the query was asked for by its id.
+    ``shards_done`` of ``shards_total`` shards have responded, and have read ``rows_read`` rows.
+    ``lag_s``: the age of the oldest record that is not in the result; None unless the query was
+    looked up by its id.
     """
 
     query_id: str
@@ -181,7 +184,7 @@ class RunningQuery:
 
     @classmethod
     def from_proto(cls, message: query_pb2.RunningQuery) -> "RunningQuery":
-        """The entry of a server's list."""
+        """Converts the protobuf message."""
         return cls(
             query_id=message.query_id,
             sql=message.sql,

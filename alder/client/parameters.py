@@ -45,7 +45,7 @@ _FIRST_SECOND: Final = np.datetime64("0001-01-01", "s")
 _LAST_SECOND: Final = np.datetime64("9999-12-31T23:59:59", "s")
 _TIME: Final = "M"
 _DURATION: Final = "m"
-"""Kinds of numpy. In nanoseconds, numpy would make plain integers of both."""
+"""numpy's dtype kinds for times and durations. ``tolist`` turns nanosecond values into ints."""
 
 
 def to_proto(parameters: Parameters) -> list[query_pb2.Parameter]:
@@ -60,14 +60,14 @@ def to_proto(parameters: Parameters) -> list[query_pb2.Parameter]:
     if isinstance(parameters, str | bytes) or not isinstance(parameters, Sequence):
         raise ProgrammingError(
             Reason.INVALID_ARGUMENT,
-            "parameters are a list with a value for each `?`, or a dict for `$name`",
+            "parameters must be a list with a value for each `?`, or a dict for `$name`",
         )
     return [_parameter(value) for value in parameters]
 
 
 def _named(name: str, value: Value) -> query_pb2.Parameter:
     if not isinstance(name, str) or not name:
-        raise ProgrammingError(Reason.INVALID_ARGUMENT, f"{name!r} can't name a parameter")
+        raise ProgrammingError(Reason.INVALID_ARGUMENT, f"{name!r} is not a valid parameter name")
     parameter = _parameter(value)
     parameter.name = name
     return parameter
@@ -119,7 +119,7 @@ def _microseconds(value: datetime.datetime) -> int:
 
 
 def _from_numpy(value: np.generic | np.ndarray[Any, Any]) -> object:
-    """The value as Python has it, or as it is if Python has no such type."""
+    """Converts a numpy value to Python. Durations are returned unchanged, and refused later."""
     if value.dtype.kind == _DURATION:
         return value
     if value.dtype.kind == _TIME:
@@ -141,7 +141,7 @@ def _decimal_text(value: int | Decimal) -> str:
     if len(digits) > _DIGITS_MAX or not -_DIGITS_MAX <= exponent < _DIGITS_MAX:
         raise DataError(
             Reason.OUT_OF_RANGE,
-            f"a parameter has at most {_DIGITS_MAX} digits; this one needs more: pass it as text",
+            f"a numeric parameter can have at most {_DIGITS_MAX} digits; pass this one as a string",
         )
     return format(number, "f")
 
@@ -151,5 +151,6 @@ def _text(value: str) -> query_pb2.Parameter:
         return query_pb2.Parameter(string_value=value)
     except UnicodeEncodeError as error:
         raise DataError(
-            Reason.INVALID_ARGUMENT, "a text parameter holds a lone surrogate; remove it"
+            Reason.INVALID_ARGUMENT,
+            "a string parameter contains an unpaired Unicode surrogate; remove it",
         ) from error

@@ -1,7 +1,7 @@
-"""Numbers the documents of appends, and sends them again until the log has them.
+"""Makes appends idempotent by numbering their documents, and retries them.
 
-The log remembers how many records it has from each producer, and skips those that come again. So an
-append whose answer was lost can be repeated, at any address.
+The log counts the records that it has stored from each producer, and skips duplicates. So an append
+whose response was lost can be retried, at any address.
 """
 
 import logging
@@ -27,22 +27,23 @@ logger = logging.getLogger(__name__)
 _Result = TypeVar("_Result")
 
 RETRY_S: Final = 30.0
-"""For how long after a failure an append without a timeout is tried again."""
+"""How long an append without a timeout is retried after its first failure."""
 WINDOW_BYTES: Final = 32 << 20
-"""After so much a call ends: only its answer frees the messages that are kept for a retry."""
+"""The most bytes per RPC. Messages are kept in memory for a retry until the RPC's response."""
 _PAUSE_S_MIN: Final = 0.05
 _PAUSE_S_MAX: Final = 1.0
 _TRANSIENT: Final = (Reason.UNAVAILABLE, Reason.OVERLOADED)
 
 
 class InDoubt(OperationalError):
-    """An append was given up, and some of its documents may be in the log."""
+    """An append failed, but some of its documents may be in the log."""
 
 
 class Limit(NamedTuple):
-    """Times of the monotonic clock: when a call must end, and until when it may be repeated.
+    """The deadline of a call and the end of its retries, as monotonic times.
 
-    ``retry_until_s`` counts where there is no deadline, and if it allows more than :data:`RETRY_S`.
+    ``retry_until_s`` applies only without a deadline, and only if it allows more time than
+    :data:`RETRY_S`.
     """
 
     deadline_s: float
@@ -50,7 +51,7 @@ class Limit(NamedTuple):
 
 
 class Progress(NamedTuple):
-    """How many documents the log has from a producer, and a token for them."""
+    """How many documents the log has stored from a producer, and a position token for them."""
 
     documents: int
     token: Token
@@ -58,7 +59,7 @@ class Progress(NamedTuple):
 
 
 class Producer:
-    """A name under which numbered documents go to one collection, one call at a time."""
+    """Appends numbered documents to one collection under one name. Allows one call at a time."""
 
     def __init__(self, channel: Channel, collection: str, name: str | None = None) -> None:
         self._channel = channel
@@ -66,21 +67,22 @@ class Producer:
         self._name = name or uuid.uuid4().hex
 
     def progress(self, timeout_s: float | None = None) -> Progress:
-        """How far it has come. Raises NotSupportedError if the server keeps no count."""
+        """Returns how many documents the log has. Raises NotSupportedError on an older server."""
         limit = Limit(deadline_of(timeout_s))
         return _retried(self._channel, limit, lambda endpoint: self._ask(endpoint, limit))
 
     def forget(self, timeout_s: float | None = None) -> None:
-        """Makes the log count from 0 again. The documents stay."""
+        """Resets the log's count for this producer to 0. The stored documents stay."""
         limit = Limit(deadline_of(timeout_s))
         _retried(self._channel, limit, lambda endpoint: self._ask(endpoint, limit, forget=True))
 
     def append(
         self, docs: Iterable[Document] | Table, first: int, timeout_s: float | None = None
     ) -> Token:
-        """Appends documents with numbers from ``first``; the log skips the numbers that it has.
+        """Appends documents numbered from ``first``. The log skips numbers that it already has.
 
-        Raises OperationalError(CONFLICT) if the log has fewer than ``first``.
+        Raises OperationalError(CONFLICT) if the log has fewer than ``first`` documents from this
+        producer.
         """
         return self.send(documents.batches(docs), first, None, Limit(deadline_of(timeout_s)))
 
@@ -130,11 +132,11 @@ class Producer:
         except Error as error:
             if doubt is None or isinstance(error, InDoubt):
                 raise
-            # The failure that used up the time says more than that the time is up.
+            # The failure that caused the retries is more informative than the timeout.
             raise _in_doubt(doubt if error.reason is Reason.DEADLINE else error) from error
 
     def _has_counted(self, endpoint: Endpoint, records: int, limit: Limit) -> bool:
-        """False for a log that ignores or has lost the numbers: it would store a repeat again."""
+        """False if the log ignores or has lost the sequence numbers, so a retry would duplicate."""
         try:
             return self._ask(endpoint, limit).documents >= records
         except NotSupportedError:
@@ -147,21 +149,21 @@ class Producer:
         try:
             response = endpoint.unary("Log.producer", request, left_s(limit.deadline_s))
         except Error as error:
-            # gRPC's words, also where an aggregator passes them on from an older controller.
+            # This is gRPC's message; an aggregator may forward it from an older controller.
             if "Method not found" not in error.message:
                 raise
             raise NotSupportedError(
-                Reason.UNSUPPORTED, "this server keeps no count of what producers sent; upgrade it"
+                Reason.UNSUPPORTED, "this server is too old to support producers; upgrade it"
             ) from error
         token = Token({self._collection: PositionVector.from_proto(response.token)})
         return Progress(response.next_sequence, token, response.topic_id)
 
 
 class _Window:
-    """The messages of one call: the first try draws and keeps them, later tries repeat those.
+    """The messages of one RPC. The first attempt reads and keeps them; retries resend them.
 
-    ``failure``: an error of the documents' source, such as a cursor. It is kept apart from those of
-    the call, or a retry would succeed and hide that documents are missing.
+    ``failure``: an error raised by the source of the documents, such as a cursor. It is kept
+    separate from errors of the RPC, or a retry would succeed and hide that documents are missing.
     """
 
     def __init__(self, head: log_pb2.AppendRequest, rest: Iterator[log_pb2.AppendRequest]) -> None:
@@ -171,7 +173,7 @@ class _Window:
         self._rest = rest
 
     def messages(self) -> Iterator[log_pb2.AppendRequest]:
-        """The messages for the next try."""
+        """Yields the messages for the next attempt."""
         rest, self._rest = self._rest, iter(())
         yield from self._kept
         size_bytes = 0
@@ -187,7 +189,7 @@ class _Window:
 
 
 def _retried(channel: Channel, limit: Limit, call: Callable[[Endpoint], _Result]) -> _Result:
-    """Makes a call that may be repeated, until it succeeds, fails for good, or the time is up."""
+    """Retries an idempotent call until it succeeds, fails permanently or runs out of time."""
 
     def attempt(endpoint: Endpoint) -> _Result:
         try:
@@ -221,7 +223,7 @@ def _retried(channel: Channel, limit: Limit, call: Callable[[Endpoint], _Result]
 def _retry_until_s(limit: Limit, failed_s: float, was_reached: bool) -> float:
     if math.isfinite(limit.deadline_s):
         return limit.deadline_s
-    # An address that has never answered is probably wrong, and nobody wants to wait for that news.
+    # An address that has never responded is probably wrong, so fail at once.
     return max(limit.retry_until_s, failed_s + (RETRY_S if was_reached else 0.0))
 
 

@@ -14,7 +14,7 @@ from alder.v1 import quarantine_pb2
 
 
 class QuarantineCalls(Calls):
-    """A part of :class:`alder.client.Connection`."""
+    """The quarantine methods of :class:`alder.client.Connection`."""
 
     def quarantine(
         self,
@@ -70,7 +70,7 @@ class QuarantineCalls(Calls):
                 return QuarantinedRecord.from_proto(message)
         raise errors.ProgrammingError(
             Reason.INVALID_ARGUMENT,
-            f"no record of {name} is in quarantine at {position}; list those that are",
+            f"no record of {name} is in quarantine at {position}; check the position",
         )
 
     def redrive(
@@ -81,8 +81,8 @@ class QuarantineCalls(Calls):
     ) -> Iterator[Redriven]:
         """Tries again to decode records in quarantine, for example after a schema was corrected.
 
-        A record that can now be decoded becomes a row at its original place in the log, so it does
-        not replace a later document with the same key. ``positions``: None for all records in
+        A record that can now be decoded becomes a row at its original log position, so it does not
+        replace a later document with the same key. ``positions``: None for all records in
         quarantine. The work is done page by page while the caller reads the results: a caller that
         does not read them changes nothing.
         """

@@ -1,7 +1,7 @@
-"""The rows of a result as they arrive, and the report on how the query was answered.
+"""The rows of a result as they arrive, and the report on how the query was executed.
 
 The server sends this report, the trailer, after the last row. A stream that ends without a trailer
-is an error, so that nobody takes a part of a result for all of it (invariant I5).
+is an error, so that a partial result is never mistaken for a complete one (invariant I5).
 """
 
 import io
@@ -28,7 +28,7 @@ _SECONDS_PER_US: Final = 1e-6
 
 @dataclass(frozen=True, slots=True)
 class MissingShard:
-    """A shard that is missing from the answer, which the query's policy allowed, and why."""
+    """A shard that is missing from the result, as the query's policy allows, and the reason."""
 
     shard: int
     leaf: str
@@ -39,17 +39,17 @@ class MissingShard:
 class CollectionInfo:
     """Which data of one collection a query read, and how.
 
-    ``positions``: the answer includes the records of the log before these positions. ``as_of``: the
+    ``positions``: the result includes the records of the log before these positions. ``as_of``: the
     ``AS OF`` of the statement for this collection, "" if it has none. ``lag_records``: records that
-    some shard had already stored but that are too new for the answer.
+    some shard had already stored but that are too new for the result.
 
     ``access_paths``: the indexes that reduced the rows to read, such as `postings(kind)`.
-    ``engines``: what computed the answer on the leaves (`duckdb`, `kernels`, `direct`).
-    ``partials_hits``: how many segments were answered from cached partial results.
+    ``engines``: what computed the result on the leaves (`duckdb`, `kernels`, `direct`).
+    ``partials_hits``: how many segments were served from cached partial results.
 
-    ``coverage``: the part of the collection that the answer includes. It is 1 unless shards are
+    ``coverage``: the part of the collection that the result includes. It is 1 unless shards are
     missing, which the query's policy must allow. ``lag_s``: the age of the oldest record of the log
-    that is not in the answer; None unless the policy limits this age.
+    that is not in the result; None unless the policy limits this age.
     """
 
     collection: str
@@ -71,7 +71,7 @@ class CollectionInfo:
 
     @classmethod
     def from_proto(cls, read: query_pb2.CollectionRead) -> "CollectionInfo":
-        """The entry of a trailer."""
+        """Converts the protobuf message."""
         positions = PositionVector.from_proto(read.positions)
         return cls(
             collection=read.collection,
@@ -97,14 +97,14 @@ class CollectionInfo:
 
 @dataclass(frozen=True, slots=True)
 class ReferenceInfo:
-    """How the leaves answered one reference to a collection in the statement.
+    """How the leaves executed one reference to a collection in the statement.
 
-    A statement may name a collection several times; each of these places has its own entry.
+    A statement may name a collection several times; each reference has its own entry.
 
-    ``read_class``: the plan class as the letter that messages use; ``read_class_name`` is its name.
-    ``rows`` and ``size_bytes``: the amount of data that the leaves sent. ``input_bytes``: the size
-    of the tables and keys that were sent to the leaves. ``slowest_leaf_s``: the time that the
-    slowest leaf needed.
+    ``read_class``: the one-letter code of the plan class; ``read_class_name`` is its name. ``rows``
+    and ``size_bytes``: the amount of data that the leaves sent. ``input_bytes``: the size of the
+    tables and keys that were sent to the leaves. ``slowest_leaf_s``: the time that the slowest leaf
+    needed.
     """
 
     collection: str
@@ -121,7 +121,7 @@ class ReferenceInfo:
 
     @classmethod
     def from_proto(cls, read: query_pb2.ReferenceRead) -> "ReferenceInfo":
-        """The entry of a trailer."""
+        """Converts the protobuf message."""
         return cls(
             read.collection,
             read.read_class,
@@ -134,12 +134,13 @@ class ReferenceInfo:
 
 @dataclass(frozen=True, slots=True)
 class ResultInfo:
-    """Which data a query read, and how it was answered.
+    """Which data a query read, and how it was executed.
 
-    ``plan_class``: the plan class as the letter that messages use; ``plan_class_name`` is its name.
+    ``plan_class``: the one-letter code of the plan class; ``plan_class_name`` is its name.
     ``plan_s``, ``scatter_s`` and ``finish_s``: the seconds for parsing and planning, for waiting
-    for the leaves, and for computing the result from their answers. ``stale_s``: not 0 while the
-    server's applying process is away; rows of the last so many seconds may be missing.
+    for the leaves, and for computing the result from their responses. ``stale_s``: rows appended in
+    this many recent seconds may be missing; it is 0 unless the server's writer process is
+    unresponsive.
     """
 
     query_id: str
@@ -164,7 +165,7 @@ class ResultInfo:
 
     @property
     def token(self) -> Token:
-        """The positions of the log that the answer is for, as a token for later queries.
+        """The log positions at which the query read, as a token for later queries.
 
         Passed as ``min_positions``, a later query sees at least the same data; passed as ``as_of``,
         exactly the same. Collections that the statement reads with an ``AS OF`` of its own are not
@@ -176,7 +177,7 @@ class ResultInfo:
 
     @classmethod
     def from_proto(cls, trailer: query_pb2.ExecuteTrailer) -> "ResultInfo":
-        """The trailer of a result."""
+        """Converts the protobuf message."""
         return cls(
             query_id=trailer.query_id,
             plan_class=trailer.plan_class,
@@ -214,7 +215,7 @@ class ResultStream:
 
     @property
     def info(self) -> ResultInfo | None:
-        """How the query was answered; None until the last batch was read."""
+        """How the query was executed; None until the last batch was read."""
         if self._info is None and self._trailer is not None:
             self._info = ResultInfo.from_proto(self._trailer)
         return self._info
@@ -240,7 +241,9 @@ class ResultStream:
             raise self._broken()
 
     def _broken(self) -> Error:
-        return InternalError(Reason.INTERNAL, "the answer ended before it was complete; ask again")
+        return InternalError(
+            Reason.INTERNAL, "the result ended before it was complete; retry the query"
+        )
 
 
 class _ArrowSource(io.RawIOBase):

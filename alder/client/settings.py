@@ -1,7 +1,7 @@
 """Settings of a connection, and the statements that change them: ``SET name = value``, ``RESET``.
 
 The client stores the settings and sends them with every query. So servers keep no state between
-queries, and any aggregator can answer the next one. An unknown name or a wrong value is an error.
+queries, and any aggregator can run the next query. An unknown name or a wrong value is an error.
 """
 
 import difflib
@@ -25,21 +25,21 @@ TIMEOUT_S_MAX: Final = 86_400.0
 class Settings:
     """The settings of a connection's queries. Arguments of a single call take precedence.
 
-    ``consistency``: with ``cut`` all shards answer for the same positions of the log, with
-    ``latest`` each answers with its newest data. ``timeout_s``: the time limit of a query in
-    seconds; None for the one given to ``connect``. ``as_of``: read the data as it was at these
-    positions (the text of a token), unless the statement has an ``AS OF``; "" for the newest data.
-    ``policy``: whether shards may be missing from an answer.
+    ``consistency``: with ``cut`` all shards are read at the same log positions; with ``latest``
+    each returns its newest data. ``timeout_s``: the time limit of a query in seconds; None for the
+    one given to ``connect``. ``as_of``: read the data as it was at these positions (the text of a
+    token), unless the statement has an ``AS OF``; "" for the newest data. ``policy``: whether
+    shards may be missing from a result.
 
-    The others are for tests and comparisons; they choose only how an answer is computed.
-    ``plan_class``: how leaves and aggregator share the work: ``partials``, ``rows``, ``gather``
-    (or their letters ``a``, ``b``, ``e``), or ``auto``: the planner chooses. ``join_strategy``: how
-    the rows for a join are collected, one of :data:`JOIN_STRATEGIES`. ``index_kinds``: the kinds of
+    The others are for tests and comparisons; they choose only how a result is computed.
+    ``plan_class``: how leaves and aggregator share the work: ``partials``, ``rows``, ``gather`` (or
+    their letters ``a``, ``b``, ``e``), or ``auto``: the planner chooses. ``join_strategy``: how the
+    rows for a join are collected, one of :data:`JOIN_STRATEGIES`. ``index_kinds``: the kinds of
     index that queries may use, from :data:`alder.catalog.index_settings.ACCESS_KINDS`.
 
-    Leaves can also answer without running DuckDB. ``memoise_partials`` allows cached partial
-    results, ``code_kernels`` aggregation on dictionary codes, and ``direct_lookup`` reading and
-    comparing single rows.
+    Leaves can also compute results without running DuckDB. ``memoise_partials`` allows cached
+    partial results, ``code_kernels`` aggregation on dictionary codes, and ``direct_lookup`` reading
+    and comparing single rows.
     """
 
     consistency: str = "cut"
@@ -81,7 +81,7 @@ def is_setting(sql: str) -> bool:
 def leading(sql: str) -> Script:
     """Separates SET and RESET at the beginning of a text from the rest, which may be empty.
 
-    Raises ProgrammingError for a SET or RESET that is wrong.
+    Raises ProgrammingError for an invalid SET or RESET.
     """
     changes: list[Change] = []
     while is_setting(sql):
@@ -236,7 +236,7 @@ def _seconds(name: str, text: str) -> float:
 
 
 def _wrong(name: str, text: str, wanted: str) -> ProgrammingError:
-    return ProgrammingError(Reason.INVALID_ARGUMENT, f"{name} is {wanted}, not {text[:80]!r}")
+    return ProgrammingError(Reason.INVALID_ARGUMENT, f"{name} must be {wanted}, not {text[:80]!r}")
 
 
 _Reader = Callable[[str | None], Change]

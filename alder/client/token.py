@@ -1,4 +1,4 @@
-"""Tokens: positions in the log, as returned by an append or by a query.
+"""Position tokens: positions in the log, as returned by an append or by a query.
 
 A query that gets a token includes everything up to its positions, so a program can read its own
 writes. A token can be sent to other processes as text. Merging two tokens keeps the later position
@@ -64,7 +64,7 @@ class Token:
         except (ValueError, AttributeError, TypeError) as error:
             raise ProgrammingError(
                 Reason.INVALID_ARGUMENT,
-                "this is not a token; use the text that Token.to_json() gave",
+                "the text is not a valid position token; pass the result of Token.to_json()",
             ) from error
 
     def __str__(self) -> str:
@@ -73,9 +73,9 @@ class Token:
 
     @classmethod
     def from_text(cls, text: str) -> "Token":
-        """The inverse of ``str``. Raises ProgrammingError for any other text.
+        """Parses the result of ``str(token)``. Raises ProgrammingError for any other text.
 
-        Positions without the name of a collection, ``log/0:12``, apply to every collection.
+        Positions without the name of a collection, such as ``log/0:12``, apply to every collection.
         """
         try:
             return cls(vectors_of_text(text))

@@ -1,11 +1,10 @@
 """Converts Arrow columns to Python values, and defines the type objects of DB-API 2.0.
 
 A ``HUGEINT``, such as the sum of integers, is a ``decimal(38,0)`` in Arrow and becomes an int here.
-A number, text or boolean in JSON, such as a value of a field with several types, becomes what it
-was sent as; a list or object becomes a str with its JSON. Nanoseconds are cut off, because Python's
-times have only microseconds, and times that Python lacks become text
-(:mod:`alder.client.conversion.times`);
-results in Arrow keep both.
+In a JSON column, such as a field with several types, a number, string or boolean becomes the Python
+value; a list or object stays a str with its JSON. Nanoseconds are truncated, because Python's times
+have only microseconds, and times that Python can't represent become strings
+(:mod:`alder.client.conversion.times`); results in Arrow keep both.
 """
 
 import datetime

@@ -1,7 +1,7 @@
 """A server in a thread whose Query, Log and Catalog are small models in memory.
 
 SQL runs in DuckDB over the documents of each collection, so that the client's and the command
-line's tests check answers; what went over the wire is kept for them to look at.
+line's tests check real results. The model records the requests for tests to inspect.
 """
 
 import asyncio
@@ -36,7 +36,7 @@ PAGE_RECORDS = 2
 
 @dataclass
 class Model:
-    """The state of the fake server, and the errors that a test plants."""
+    """The state of the fake server, and the errors that a test injects."""
 
     collections: dict[str, catalog_pb2.Collection] = field(default_factory=dict)
     records: dict[str, list[Record]] = field(default_factory=dict)
@@ -51,9 +51,9 @@ class Model:
     append_error_after: int | None = None
     append_goes_on: threading.Event = field(default_factory=threading.Event)
     sequences: dict[tuple[str, str], int] = field(default_factory=dict)
-    """The next number of each topic and producer."""
+    """The next sequence number of each topic and producer."""
     counts_producers: bool = True
-    """False: like a server of version 0.1.0."""
+    """If False, the log ignores producers, like a server of version 0.1.0."""
     producer_calls: int = 0
     after_message: Callable[[], object] = lambda: None
     """Runs when a message of an append is stored, or a query has arrived; may raise."""
@@ -142,7 +142,7 @@ class FakeLog:
         return log_pb2.ProducerResponse(next_sequence=known, token=token, topic_id=model.topic_id)
 
     def __getattr__(self, name: str) -> None:
-        """The server asks for every method of the service, also those that no test calls."""
+        """Stubs the methods that no test calls, because the server looks up all of them."""
 
     async def offsets(
         self, request: log_pb2.OffsetsRequest, timeout_s: float | None = None
@@ -409,13 +409,13 @@ def _stream(table: pa.Table, batches: list[pa.RecordBatch] | None) -> bytes:
 
 
 def documents_of(model: Model, name: str) -> list[object]:
-    """What was appended to a collection, parsed."""
+    """The parsed documents that were appended to a collection."""
     return [orjson.loads(text) for text in model.documents(name)]
 
 
 @contextmanager
 def fake_server() -> Iterator[tuple[str, Model]]:
-    """Serves a new model; gives its address."""
+    """Starts a fake server, and yields its address and its model."""
     model = Model()
     model.append_goes_on.set()
     loop = asyncio.new_event_loop()

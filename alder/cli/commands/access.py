@@ -23,19 +23,19 @@ _on = click.option(
     "--on",
     metavar="PATTERN",
     required=True,
-    help="Name of a collection, view or saved query; * stands for any characters.",
+    help="Name of a collection, view or saved query; * matches any characters.",
 )
 
 
 def _connected(command: Callable[..., None]) -> Callable[..., None]:
-    """Adds the options that all commands here have; the command gets ``access`` and ``form``."""
+    """Adds the shared options, and passes ``access`` and ``form`` to the command."""
 
     @format_option
     @server_option
     @click.option(
         "--secret-file",
         type=click.Path(path_type=Path),
-        help="Use the nodes' secret instead of a token: for the first token, or after losing it.",
+        help="Authenticate with the nodes' secret, to create a first token or replace a lost one.",
     )
     @wraps(command)
     def run(server: str | None, secret_file: Path | None, **arguments: Any) -> None:
@@ -48,25 +48,35 @@ def _connected(command: Callable[..., None]) -> Callable[..., None]:
 
 @click.group()
 def token() -> None:
-    """Create, list and revoke the tokens by which users prove who they are."""
+    """Create, list and revoke the access tokens that authenticate users."""
 
 
 @token.command("create")
 @click.argument("name", metavar="USER")
-@click.option("--role", "roles", multiple=True, help="Give the user this role, for all its tokens.")
-@click.option("--expires", type=parse_period, metavar="PERIOD", help="Such as 90d; default: never.")
+@click.option("--role", "roles", multiple=True, help="Assign this role to the user; repeatable.")
+@click.option(
+    "--expires",
+    type=parse_period,
+    metavar="PERIOD",
+    help="Lifetime of the token, such as 90d (default: unlimited).",
+)
 @click.option("--note", default="", help="What the token is for.")
 @_connected
 def create_token(
     access: Access, name: str, roles: tuple[str, ...], expires: int | None, note: str, form: str
 ) -> None:
-    """Print a new token of USER, who is made if new. It can't be shown again."""
+    """Create and print an access token for USER, and create USER if it is new.
+
+    The token can't be shown again.
+    """
     made = access.create_token(name, roles, None if expires is None else expires / 1e6, note)
     if form == "json":
         print_json(made)
         return
     click.echo(made.secret)
-    click.echo(f"made token {made.token_id} of {name}; keep it, it can't be shown again", err=True)
+    click.echo(
+        f"created token {made.token_id} for {name}; save it now, it can't be shown again", err=True
+    )
 
 
 @token.command("list")
@@ -90,14 +100,14 @@ def list_tokens(access: Access, form: str) -> None:
 @click.argument("token_id", metavar="ID")
 @_connected
 def revoke_token(access: Access, token_id: str, form: str) -> None:
-    """Delete a token. Calls that run with it end."""
+    """Delete an access token, and end the running calls that use it."""
     access.revoke_token(token_id)
     _print_done("revoked", "the token", form)
 
 
 @click.group()
 def role() -> None:
-    """Grant rights to roles, and revoke them. The role admin is built in and has all."""
+    """Grant and revoke the privileges of roles. The built-in role admin has all privileges."""
 
 
 @role.command()
@@ -106,7 +116,7 @@ def role() -> None:
 @_on
 @_connected
 def grant(access: Access, name: str, rights: tuple[str, ...], on: str, form: str) -> None:
-    """Give rights to ROLE, which is made if it is new."""
+    """Grant privileges to ROLE, and create ROLE if it is new."""
     access.grant(name, rights, on)
     _print_done("granted", f"{', '.join(rights)} on {on} to {name}", form)
 
@@ -117,7 +127,7 @@ def grant(access: Access, name: str, rights: tuple[str, ...], on: str, form: str
 @_on
 @_connected
 def revoke(access: Access, name: str, rights: tuple[str, ...], on: str, form: str) -> None:
-    """Take back rights that ROLE was granted on the same pattern."""
+    """Revoke privileges that ROLE was granted on the same pattern."""
     access.revoke(name, rights, on)
     _print_done("revoked", f"{', '.join(rights)} on {on} from {name}", form)
 
@@ -126,7 +136,7 @@ def revoke(access: Access, name: str, rights: tuple[str, ...], on: str, form: st
 @click.argument("name", metavar="ROLE")
 @_connected
 def drop_role(access: Access, name: str, form: str) -> None:
-    """Delete ROLE, and take it from all users."""
+    """Delete ROLE, and remove it from all users."""
     access.drop_role(name)
     _print_done("dropped", name, form)
 
@@ -144,7 +154,7 @@ def list_roles(access: Access, form: str) -> None:
 
 @click.group()
 def user() -> None:
-    """Give roles to users, and take them away."""
+    """Assign roles to users, and remove them."""
 
 
 @user.command()
@@ -152,7 +162,7 @@ def user() -> None:
 @click.argument("roles", nargs=-1, required=True)
 @_connected
 def assign(access: Access, name: str, roles: tuple[str, ...], form: str) -> None:
-    """Give ROLES to USER, who is made if new."""
+    """Assign ROLES to USER, and create USER if it is new."""
     access.assign(name, roles)
     _print_done("assigned", f"{', '.join(roles)} to {name}", form)
 
@@ -162,7 +172,7 @@ def assign(access: Access, name: str, roles: tuple[str, ...], form: str) -> None
 @click.argument("roles", nargs=-1, required=True)
 @_connected
 def unassign(access: Access, name: str, roles: tuple[str, ...], form: str) -> None:
-    """Take ROLES from USER."""
+    """Remove ROLES from USER."""
     access.unassign(name, roles)
     _print_done("unassigned", f"{', '.join(roles)} from {name}", form)
 
@@ -171,7 +181,7 @@ def unassign(access: Access, name: str, roles: tuple[str, ...], form: str) -> No
 @click.argument("name", metavar="USER")
 @_connected
 def drop_user(access: Access, name: str, form: str) -> None:
-    """Delete USER with all its tokens. Views that it published lose its rights."""
+    """Delete USER and its access tokens. Views that USER published lose USER's privileges."""
     access.drop_user(name)
     _print_done("dropped", name, form)
 
@@ -190,7 +200,7 @@ def list_users(access: Access, form: str) -> None:
 @click.command()
 @_connected
 def whoami(access: Access, form: str) -> None:
-    """Show your user, roles and rights."""
+    """Show your user, roles and privileges."""
     me = access.whoami()
     if form == "json":
         print_json({"user": me.user, "roles": me.roles, "grants": sorted(me.grants)})
@@ -198,7 +208,7 @@ def whoami(access: Access, form: str) -> None:
         row = me.user, ", ".join(me.roles), _grants_text(me.grants)
         print_table(("user", "roles", "grants"), [row])
     else:
-        click.echo("you may do everything: authentication is off, or you count as a node")
+        click.echo("you have all privileges: authentication is off, or you authenticated as a node")
 
 
 def _print_done(verb: str, what: str, form: str) -> None:

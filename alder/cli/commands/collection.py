@@ -41,29 +41,41 @@ def collection() -> None:
 
 @collection.command()
 @click.argument("name")
-@click.option("--key", metavar="PATH", help="Key: the last document of a key replaces the others.")
+@click.option(
+    "--key", metavar="PATH", help="Primary key: a document replaces earlier ones with the same key."
+)
 @click.option(
     "--version",
     metavar="PATH",
-    help="With --key: a number or time; a document with a lower one than its key has is ignored "
-    "(default: the order of the log).",
+    help="With --key: a number or time that orders the documents of a key; a document with a "
+    "lower version than the stored one is ignored (default: log order).",
 )
 @click.option(
-    "--deleted", metavar="PATH", help="With --key: documents with true or 1 there delete their key."
+    "--deleted",
+    metavar="PATH",
+    help="With --key: a document with true or 1 in this field deletes its key.",
 )
 @click.option(
-    "--merge", is_flag=True, help="With --key: documents are JSON merge patches of their key's."
+    "--merge",
+    is_flag=True,
+    help="With --key: each document is a JSON merge patch for the stored document.",
 )
 @click.option(
     "--envelope",
     type=click.Choice([DEBEZIUM]),
-    help="With --key: records are changes of a database, as Debezium writes them; --version is a "
-    "path of theirs, such as source.lsn.",
+    help="With --key: records are Debezium change events; --version is then a path in the "
+    "change event, such as source.lsn.",
 )
-@click.option("--time", metavar="PATH", help="Event time (default: when the log got the event).")
-@click.option("--shard-by", metavar="PATH", help="Equal values of this path share a shard.")
+@click.option("--time", metavar="PATH", help="Event time (default: the time of the append).")
+@click.option(
+    "--shard-by",
+    metavar="PATH",
+    help="Store documents with equal values at PATH in the same shard.",
+)
 @click.option("--shards", type=click.IntRange(1, 4096), help="Number of shards.")
-@click.option("--replicas", type=click.IntRange(1), help="Copies of each shard, on as many leaves.")
+@click.option(
+    "--replicas", type=click.IntRange(1), help="Replicas of each shard, each on a different leaf."
+)
 @click.option(
     "--source",
     "sources",
@@ -77,7 +89,8 @@ def collection() -> None:
 @click.option(
     "--cluster-by",
     metavar="PATHS",
-    help="Keep rows ordered by these paths, such as 'kind, actor.login'; queries read less then.",
+    help="Sort rows by these paths, such as 'kind, actor.login', so that filters on them read "
+    "less data.",
 )
 @click.option(
     "--index",
@@ -85,26 +98,28 @@ def collection() -> None:
     metavar="PATH=KIND",
     multiple=True,
     callback=_index_settings,
-    help=f"Another index than the default for PATH: {', '.join(KINDS)}; repeatable.",
+    help=f"Override the default index of PATH. KIND is one of {', '.join(KINDS)}; repeatable.",
 )
 @click.option(
     "--retain",
     metavar="PERIOD",
     callback=_period,
-    help="Documents of an older event time go, such as '30 days' (default: none do).",
+    help="Delete documents whose event time is older than PERIOD, such as '30 days' (default: "
+    "keep all).",
 )
 @click.option(
     "--history",
     metavar="PERIOD",
     callback=_period,
-    help="How long replaced and deleted documents are kept for queries at earlier cuts of the log "
-    "(default: for ever, or an eighth of --retain).",
+    help="How long replaced and deleted documents are kept for AS OF queries "
+    "(default: forever, or an eighth of --retain).",
 )
 @click.option(
     "--transform",
     metavar="SQL",
-    help='A SELECT over _input that makes the document of a record, such as "SELECT '
-    "_doc->>'$.user' AS who FROM _input WHERE _doc->>'$.kind' = 'push'\"; @FILE reads it.",
+    help='A SELECT over _input that turns each record into a document, such as "SELECT '
+    "_doc->>'$.user' AS who FROM _input WHERE _doc->>'$.kind' = 'push'\"; @FILE reads it from "
+    "a file.",
 )
 @server_option
 def create(
@@ -129,7 +144,7 @@ def create(
 ) -> None:
     """Create the collection NAME.
 
-    A PATH is the keys from the document's root, joined by dots.
+    A PATH names a field; nested keys are joined by dots, as in actor.login.
     """
     with connect(server) as connection:
         made = connection.create_collection(
@@ -157,7 +172,7 @@ def create(
         copies = f" of {made.replicas} replicas" if made.replicas > 1 else ""
         click.echo(f"created {made.name} with {count} shard{'s' if count != 1 else ''}{copies}")
         if (placed := min(len(shard.leaves) for shard in made.shards)) < made.replicas:
-            click.echo(f"each has {placed} until there are more leaves", err=True)
+            click.echo(f"each shard has only {placed} replica(s) until more leaves join", err=True)
         warn_of_missing_topics(connection, made, sources)
 
 
@@ -238,7 +253,7 @@ def show(name: str, form: str, server: str | None) -> None:
 
 @collection.command()
 @click.argument("name")
-@click.option("--yes", is_flag=True, help="Don't ask.")
+@click.option("--yes", is_flag=True, help="Don't ask for confirmation.")
 @server_option
 def drop(name: str, yes: bool, server: str | None) -> None:
     """Drop the collection NAME with all its documents."""

@@ -1,4 +1,4 @@
-"""``alder doctor``: checks the machines of a running server, or this one before a start."""
+"""``alder doctor``: checks the machines of a running server, or this machine before startup."""
 
 import time
 from collections.abc import Iterator, Sequence
@@ -24,7 +24,9 @@ TIMEOUT_S: Final = 30.0
 
 
 @click.command()
-@click.option("--data", metavar="DIR", help="Ask no server: check this machine for a start.")
+@click.option(
+    "--data", metavar="DIR", help="Check this machine and data directory before starting a server."
+)
 @click.option(
     "--listen",
     metavar="HOST:PORT",
@@ -32,8 +34,8 @@ TIMEOUT_S: Final = 30.0
     help=f"With --data: an address that has to be free; repeatable [default: {DEFAULT_ADDRESS}].",
 )
 @click.option("--tls-cert", metavar="FILE", default="", help="With --data: the certificate.")
-@click.option("--tls-key", metavar="FILE", default="", help="With --data: its key.")
-@click.option("--tls-ca", metavar="FILE", default="", help="With --data: the authority.")
+@click.option("--tls-key", metavar="FILE", default="", help="With --data: the private key.")
+@click.option("--tls-ca", metavar="FILE", default="", help="With --data: the CA certificate.")
 @format_option
 @server_option
 def doctor(
@@ -47,14 +49,14 @@ def doctor(
 ) -> None:
     """Check disks, memory, open files, clocks, versions, certificates and ports.
 
-    It asks the server about all its nodes, and changes nothing. The exit code is 1 if a check has
-    failed, and 0 with warnings alone.
+    Checks all nodes of the server, and changes nothing. The exit code is 1 if a check failed, and 0
+    if there are only warnings.
     """
     if data:
         tls = TlsSettings(tls_cert, tls_key, tls_ca)
         found = list(_before_start(data, listen or [DEFAULT_ADDRESS], tls))
     elif listen or tls_cert or tls_key or tls_ca:
-        raise click.UsageError("--listen and --tls-... describe a start; give its --data, too")
+        raise click.UsageError("--listen and the --tls options require --data")
     else:
         found = [one for address in resolve_target(server).split(",") for one in _ask(address)]
     found = sorted(dict.fromkeys(found), key=lambda one: (-one.level, one.check))
@@ -105,18 +107,18 @@ def _ask(address: str) -> Iterator[Finding]:
 
 def _other_releases(state: ClusterStatus) -> Iterator[str]:
     if not state.machines:
-        yield "no machine was checked; ask with the right `operate`, or upgrade the server"
+        yield "no machine was checked; this needs the privilege `operate` and a recent server"
         return
     if (version := state.machines[0].version) != __version__:
-        yield f"this command is of {__version__}, the server of {version}; upgrade the older"
+        yield f"this command is version {__version__}, the server {version}; upgrade the older one"
     answered = {one.node_id for one in state.leaves} | {one.node_id for one in state.tailers}
     apart = {name for name, node in state.catalog.nodes.items() if node.address}
     for name in sorted((answered & apart) - {one.node for one in state.machines}):
-        yield f"{name} is of a release that does not describe its machine; upgrade it"
+        yield f"{name} runs a release that is too old to report on its machine; upgrade it"
 
 
 def _print(found: Sequence[Finding]) -> None:
-    """Each finding that needs action; of the others, one for each check."""
+    """Prints every warning and failure, and one line for each check that passed."""
     for (level, check), group in groupby(found, lambda one: (one.level, one.check)):
         lines = list(map(str, group))
         if level is Level.OK and len(lines) > 1:

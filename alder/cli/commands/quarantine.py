@@ -1,4 +1,4 @@
-"""``alder quarantine``: the records that could not be decoded, and what becomes of them."""
+"""``alder quarantine``: lists, redrives and drops records that could not be decoded."""
 
 import base64
 
@@ -17,7 +17,7 @@ VALUE_LENGTH_MAX = 80
 @click.argument("name")
 @click.pass_context
 def quarantine(ctx: click.Context, name: str) -> None:
-    """Records of the collection NAME that could not be decoded."""
+    """Manage the records of the collection NAME that could not be decoded."""
     ctx.obj = name
 
 
@@ -28,14 +28,14 @@ def quarantine(ctx: click.Context, name: str) -> None:
     type=click.Choice(["table", "jsonl"]),
     default="table",
     show_default=True,
-    help="How to print; jsonl has some kilobytes of each value, show all of it.",
+    help="Output format. jsonl has the first kilobytes of each value; use `show` for the rest.",
 )
-@click.option("--limit", type=click.IntRange(1), help="At most so many records.")
-@click.option("--dropped", is_flag=True, help="Those that were dropped, instead of those waiting.")
+@click.option("--limit", type=click.IntRange(1), help="List at most this many records.")
+@click.option("--dropped", is_flag=True, help="List the dropped records instead.")
 @server_option
 @click.pass_obj
 def list_(name: str, form: str, limit: int | None, dropped: bool, server: str | None) -> None:
-    """List them with offset and reason."""
+    """List the quarantined records with their offsets and reasons."""
     with connect(server) as connection:
         records = connection.quarantine(name, limit or 0, dropped=dropped)
         if form == "jsonl":
@@ -64,9 +64,9 @@ def list_(name: str, form: str, limit: int | None, dropped: bool, server: str | 
 @server_option
 @click.pass_obj
 def show(name: str, position: str, server: str | None) -> None:
-    """Print the record at POSITION (source/partition/offset), as it is kept, byte for byte.
+    """Print the stored bytes of the record at POSITION (source/partition/offset).
 
-    What is known of it goes to stderr.
+    Its size and the reason for its quarantine go to stderr.
     """
     with connect(server) as connection:
         record = connection.quarantined(name, RecordPosition.parse(position))
@@ -83,10 +83,10 @@ def show(name: str, position: str, server: str | None) -> None:
 @server_option
 @click.pass_obj
 def redrive(name: str, positions: tuple[str, ...], server: str | None) -> None:
-    """Read records again after what was wrong is mended, all of them or those at POSITIONS.
+    """Decode quarantined records again after the cause is fixed: all, or those at POSITIONS.
 
-    Those that can be decoded by now become documents at their own place in the log, as if they had
-    never been bad: an older one does not replace what came after it. The others wait on.
+    Records that can now be decoded become documents at their original log position, so an older
+    record does not replace a later one. The others stay in quarantine.
     """
     chosen = [RecordPosition.parse(position) for position in positions] or None
     waiting, applied = [], 0
@@ -102,19 +102,19 @@ def redrive(name: str, positions: tuple[str, ...], server: str | None) -> None:
 
 @quarantine.command()
 @click.argument("positions", nargs=-1)
-@click.option("--all", "everything", is_flag=True, help="All records that wait.")
-@click.option("--yes", is_flag=True, help="Don't ask.")
+@click.option("--all", "everything", is_flag=True, help="Drop all quarantined records.")
+@click.option("--yes", is_flag=True, help="Don't ask for confirmation.")
 @server_option
 @click.pass_obj
 def drop(
     name: str, positions: tuple[str, ...], everything: bool, yes: bool, server: str | None
 ) -> None:
-    """Give up records: those at POSITIONS, or all.
+    """Drop the quarantined records at POSITIONS, or all of them.
 
-    They are never redriven, and no longer counted; `list --dropped` names them.
+    Dropped records are never redriven and no longer counted; `list --dropped` shows them.
     """
     if bool(positions) == everything:
-        raise click.UsageError("name the positions of records, or --all")
+        raise click.UsageError("give either the positions of records or --all")
     chosen = None if everything else [RecordPosition.parse(position) for position in positions]
     what = "all records" if chosen is None else f"{len(chosen)} record(s)"
     if not yes:
@@ -125,7 +125,7 @@ def drop(
 
 
 def _as_json(record: QuarantinedRecord) -> dict[str, object]:
-    """``value`` is the text, or ``value_base64`` where the bytes are not UTF-8."""
+    """The record as JSON. A value that is not UTF-8 is in ``value_base64``, not ``value``."""
     fields: dict[str, object] = {
         "source": record.source,
         "partition": record.partition,

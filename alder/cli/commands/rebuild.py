@@ -20,33 +20,35 @@ POLL_S: Final = 0.5
 @click.command()
 @click.argument("name")
 @click.option(
-    "--transform", metavar="SQL", help="Another transformation; @FILE reads it (default: as it is)."
+    "--transform",
+    metavar="SQL",
+    help="A new transformation; @FILE reads it from a file (default: keep the current one).",
 )
-@click.option("--no-transform", is_flag=True, help="No transformation.")
-@click.option("--abort", is_flag=True, help="Give up what is being built; what serves goes on.")
+@click.option("--no-transform", is_flag=True, help="Rebuild without a transformation.")
+@click.option("--abort", is_flag=True, help="Abort the running rebuild and keep the old copy.")
 @server_option
 def rebuild(
     name: str, transform: str | None, no_transform: bool, abort: bool, server: str | None
 ) -> None:
-    """Build the collection NAME anew from the beginning of its log, and put it in its place.
+    """Rebuild the collection NAME from the beginning of its log, then replace the old copy.
 
-    Queries go on meanwhile, and see the old one or the new one, whole. If this command is ended,
-    building goes on; the same command again waits for it.
+    Queries continue meanwhile, and see either the complete old copy or the complete new one. If
+    this command is interrupted, the rebuild continues; run the same command again to wait for it.
     """
     if (transform is not None) + no_transform + abort > 1:
-        raise click.UsageError("give one of --transform, --no-transform and --abort")
+        raise click.UsageError("give at most one of --transform, --no-transform and --abort")
     with connect(server) as connection:
         if abort:
             connection.rebuild(name, catalog_pb2.REBUILD_STEP_ABORT)
-            click.echo(f"what was being built of {name} is given up")
+            click.echo(f"aborted the rebuild of {name}")
             return
         sql = "" if no_transform else None if transform is None else text_or_file(transform)
         finish_rebuild(connection, name, _begin(connection, name, sql))
-    click.echo(f"{name} is built anew")
+    click.echo(f"rebuilt {name}")
 
 
 def finish_rebuild(connection: Connection, name: str, collection_id: int) -> None:
-    """Waits for the new copy with this id, with progress on stderr, and puts it in place."""
+    """Waits for the new copy with this id to catch up, then switches to it. Progress on stderr."""
     for line, _ in groupby(_finishing(connection, name, collection_id)):
         click.echo(line, err=True)
 
@@ -71,7 +73,7 @@ def _finishing(connection: Connection, name: str, collection_id: int) -> Iterato
         else:
             target, at = _cut(state, name), _cut_of_all(connection.status(), next_name(name))
             if target is None:
-                # The old copy can't tell what it had, so the new one must have all there is now.
+                # The old copy's positions are unknown, so the new copy must reach the current end.
                 target = ends = _ends(state, next_name(name)) if ends is None else ends
             if target is not None and at is not None and at.reaches(target):
                 break
@@ -81,7 +83,7 @@ def _finishing(connection: Connection, name: str, collection_id: int) -> Iterato
 
 
 def _silent_leaves(state: ClusterStatus, name: str) -> list[str]:
-    """The leaves of those shards of the old or the new copy for which no leaf answered."""
+    """The leaves of the shards, in the old or new copy, of which no replica responded."""
     copies = map(state.catalog.collections.get, (name, next_name(name)))
     answered = {leaf.node_id for leaf in state.leaves}
     holders = (shard.leaves for copy in copies if copy is not None for shard in copy.shards)
@@ -98,14 +100,14 @@ def _cut(state: ClusterStatus, name: str) -> PositionVector | None:
 
 
 def _cut_of_all(state: ClusterStatus, name: str) -> PositionVector | None:
-    """Like :func:`_cut`, but by the slowest sound replicas, since a query may be sent to any."""
+    """Like :func:`_cut`, but for the slowest undamaged replicas, since a query may use any."""
     if _cut(state, name) is None:
         return None
     return cut(one.positions for one in state.replicas(name).values() if not one.damage)
 
 
 def _ends(state: ClusterStatus, name: str) -> PositionVector | None:
-    """Where all partitions end; None until that is known of each."""
+    """The end offsets of all partitions; None until all of them are known."""
     lags = [lag for lag in state.lags if lag.collection == name]
     ends = {
         (lag.source, lag.partition): lag.end_offset for lag in lags if lag.end_offset is not None

@@ -26,7 +26,7 @@ LATEST: Final = "latest"
 @click.argument("name")
 @click.pass_context
 def source(ctx: click.Context, name: str) -> None:
-    """What the collection NAME reads: its log, files and topics."""
+    """Manage the sources of the collection NAME: its log, files and Kafka topics."""
     ctx.obj = name
 
 
@@ -34,7 +34,7 @@ def source(ctx: click.Context, name: str) -> None:
 @server_option
 @click.pass_obj
 def list_(name: str, server: str | None) -> None:
-    """List the sources, and the offsets that are not read because somebody sought past them."""
+    """List the sources, and the offsets that were skipped by `seek`."""
     with connect(server) as connection:
         collection = _collection(connection, name)
     print_table(
@@ -61,7 +61,7 @@ def list_(name: str, server: str | None) -> None:
 @server_option
 @click.pass_obj
 def add(name: str, urls: tuple[str, ...], server: str | None) -> None:
-    """Also read these files or Kafka topics; URLs are as for `collection create --source`."""
+    """Add files or Kafka topics as sources. URLs are as for `collection create --source`."""
     with connect(server) as connection:
         collection = connection.change_sources(name, add_urls=list(map(checked_url, urls)))
         added = [one for one in collection.sources if one.url in urls]
@@ -79,8 +79,8 @@ def add(name: str, urls: tuple[str, ...], server: str | None) -> None:
 def pause(name: str, sources: tuple[str, ...], server: str | None) -> None:
     """Stop reading SOURCES (default: all), until they are resumed.
 
-    What was read stays and can be queried. The position is kept, over restarts, too. Retention of a
-    topic or log goes on meanwhile.
+    Data that was already read can still be queried. The read position is kept, also across
+    restarts. Meanwhile the retention of a topic or log continues to delete old records.
     """
     with connect(server) as connection:
         connection.change_sources(name, sources, paused=True)
@@ -92,7 +92,7 @@ def pause(name: str, sources: tuple[str, ...], server: str | None) -> None:
 @server_option
 @click.pass_obj
 def resume(name: str, sources: tuple[str, ...], server: str | None) -> None:
-    """Go on with SOURCES (default: all) exactly where they were paused."""
+    """Resume reading SOURCES (default: all) exactly where they were paused."""
     with connect(server) as connection:
         connection.change_sources(name, sources, paused=False)
     click.echo(f"resumed {', '.join(sources) or 'all sources'} of {name}")
@@ -101,8 +101,13 @@ def resume(name: str, sources: tuple[str, ...], server: str | None) -> None:
 @source.command()
 @click.argument("source_name", metavar="SOURCE")
 @click.argument("position", metavar="POSITION")
-@click.option("--partition", type=click.IntRange(0), multiple=True, help="Default: all of them.")
-@click.option("--yes", is_flag=True, help="Don't ask.")
+@click.option(
+    "--partition",
+    type=click.IntRange(0),
+    multiple=True,
+    help="Partition to move; repeatable (default: all).",
+)
+@click.option("--yes", is_flag=True, help="Don't ask for confirmation.")
 @server_option
 @click.pass_obj
 def seek(
@@ -113,19 +118,19 @@ def seek(
     yes: bool,
     server: str | None,
 ) -> None:
-    """Go on with the paused SOURCE at POSITION: an offset, `latest` or `earliest`.
+    """Move the paused SOURCE forward to POSITION: an offset, `latest` or `earliest`.
 
-    In a topic, `earliest` skips what retention removed before it was read.
+    In a Kafka topic, `earliest` skips the records that retention deleted before they were read.
 
-    What this does to exactly-once: the records between where the source stands and POSITION are
-    never read. They are named here and in `list`, and a rebuild or a verification passes them, too;
-    all other records stay there exactly once. With a key, a document whose last change is skipped
-    keeps the value that it had before, until it changes again.
+    The records between the current position and POSITION are never read. This command and `list`
+    show their offsets, and rebuilds and verification skip them too. All other records are still
+    stored exactly once. In a collection with a key, a document whose last change is skipped keeps
+    its previous value until it changes again.
 
-    To go back is refused, for collections with and without a key: every record before the position
-    is there once, and has its place in the log, so reading it again would change nothing. What was
-    skipped comes back only while the source has not gone on: seek again, to a smaller POSITION. To
-    build everything anew from the log, use `alder rebuild`.
+    Seeking backwards is refused, with or without a key: every earlier record is already stored once
+    at its log position, so reading it again would change nothing. A seek can be undone only before
+    the source has read further: seek again, to a smaller POSITION. To read the whole log again, use
+    `alder rebuild`.
     """
     with connect(server) as connection:
         collection = _collection(connection, name)
@@ -133,7 +138,7 @@ def seek(
         if not chosen.paused:
             raise AlderError(
                 Reason.CONFLICT,
-                f"{source_name} is being read; `alder source {name} pause {source_name}` first",
+                f"{source_name} is not paused; run `alder source {name} pause {source_name}` first",
             )
         state = _standing_still(connection, collection)
         stands = _positions(state, name)
@@ -143,16 +148,16 @@ def seek(
         for one in seeks:
             click.echo(_said(source_name, one))
         if not yes:
-            click.confirm("These records will never be read. Go on?", abort=True)
+            click.confirm("These records will never be read. Continue?", abort=True)
         connection.change_sources(name, [source_name], seeks=seeks, epoch=collection.epoch)
-    click.echo(f"`alder source {name} resume {source_name}` goes on from there")
+    click.echo(f"run `alder source {name} resume {source_name}` to continue from there")
 
 
 def _said(source_name: str, seek: catalog_pb2.PartitionSeek) -> str:
     where = f"{source_name}/{seek.partition}"
     count = seek.offset - seek.position
     if count <= 0:
-        return f"{where}: nothing is skipped, it stands at {seek.position}"
+        return f"{where}: nothing is skipped; the position stays at offset {seek.position}"
     return f"{where}: skips {count:,} offsets, {seek.position} to {seek.offset - 1}"
 
 
@@ -178,15 +183,15 @@ def _seeks(
             if offset < 0:
                 raise AlderError(
                     Reason.UNAVAILABLE,
-                    f"it is not known where {chosen.name}/{number} ends; try again, or give an "
-                    "offset",
+                    f"the end offset of {chosen.name}/{number} is not known yet; try again, or "
+                    "give an offset",
                 )
         elif position.isdecimal():
             offset = int(position)
         else:
             raise AlderError(
                 Reason.INVALID_ARGUMENT,
-                f"{position!r} is no position; give an offset, {EARLIEST} or {LATEST}",
+                f"{position!r} is not a valid position; give an offset, {EARLIEST} or {LATEST}",
             )
         seeks.append(
             catalog_pb2.PartitionSeek(partition=number, position=stands[key], offset=offset)
@@ -197,7 +202,7 @@ def _seeks(
 def _past_removed(
     seeks: list[catalog_pb2.PartitionSeek], firsts: Mapping[int, int]
 ) -> list[catalog_pb2.PartitionSeek]:
-    """If retention removed unread records of some partitions, only these move: past the loss."""
+    """If retention deleted unread records, moves only the affected partitions, past the gap."""
     moved = [
         catalog_pb2.PartitionSeek(partition=one.partition, position=one.position, offset=first)
         for one in seeks
@@ -207,7 +212,7 @@ def _past_removed(
 
 
 def _first_offsets(connection: Connection, name: str, chosen: Source) -> dict[int, int]:
-    """Where the partitions of a paused topic begin by now, as far as tailers tell it in time."""
+    """The first retained offset of each partition of a paused topic; 0 if not reported in time."""
     deadline = time.monotonic() + STAND_STILL_S_MAX
     while True:
         firsts = {
@@ -221,10 +226,10 @@ def _first_offsets(connection: Connection, name: str, chosen: Source) -> dict[in
 
 
 def _standing_still(connection: Connection, collection: Collection) -> ClusterStatus:
-    """Waits until every replica knows of the pause, so that positions don't change any more.
+    """Waits until every replica has seen the pause, so that its positions are final.
 
-    One that is away may have read what the others would skip, so all have to answer.
-    Returns the state of the cluster. Raises AlderError(UNAVAILABLE) if this takes too long.
+    All replicas must respond, because one that is down may have read records that the others would
+    skip. Returns the cluster status. Raises AlderError(UNAVAILABLE) on timeout.
     """
     deadline = time.monotonic() + STAND_STILL_S_MAX
     while True:
@@ -238,8 +243,8 @@ def _standing_still(connection: Connection, collection: Collection) -> ClusterSt
         if time.monotonic() > deadline:
             raise AlderError(
                 Reason.UNAVAILABLE,
-                f"replicas of {collection.name} on {', '.join(silent)} do not tell "
-                "where they stand; see `alder shards`",
+                f"replicas of {collection.name} on {', '.join(silent)} have not reported "
+                "their positions; see `alder shards`",
             )
         time.sleep(POLL_S)
 

@@ -1,4 +1,4 @@
-"""``alder sql``: statements in order on one connection, or the prompt.
+"""``alder sql``: runs statements in order on one connection, or opens the prompt.
 
 The client is imported late, so that the prompt opens at once.
 """
@@ -24,14 +24,14 @@ from alder.runtime.quick_import import quick_import
     "--format",
     "form",
     type=click.Choice(FORMATS),
-    help="How to print; arrow is an Arrow IPC stream [default: by the suffix of --output, table on "
-    "a terminal, csv in a pipe].",
+    help="Output format; arrow is an Arrow IPC stream [default: by the suffix of --output, table "
+    "on a terminal, csv in a pipe].",
 )
 @click.option(
     "--output",
     "target",
     type=click.Path(dir_okay=False, path_type=Path),
-    help="Write to this file, which appears once the result is whole.",
+    help="Write to this file, which is created only when the result is complete.",
 )
 @click.option(
     "--param",
@@ -45,16 +45,18 @@ from alder.runtime.quick_import import quick_import
     "timeout_s",
     metavar="SECONDS",
     type=click.FloatRange(min=0, min_open=True),
-    help="Give up after this time.",
+    help="Cancel the query after this time.",
 )
-@click.option("--latest", is_flag=True, help="Read the newest each shard has, not one cut.")
+@click.option(
+    "--latest", is_flag=True, help="Read each shard's newest data instead of one consistent cut."
+)
 @click.option(
     "--policy",
     metavar="POLICY",
-    help="What the answer must stand for: ALL (the default), 'COVERAGE >= 0.8', 'STALENESS <= 5s', "
-    "or both joined by AND. Missing shards are named on stderr.",
+    help="How complete and fresh the result must be: ALL (the default), 'COVERAGE >= 0.8', "
+    "'STALENESS <= 5s', or both joined by AND. Missing shards are reported on stderr.",
 )
-@click.option("--stats", is_flag=True, help="Say on stderr what was read and how long it took.")
+@click.option("--stats", is_flag=True, help="Print scan statistics and timings to stderr.")
 @server_option
 def sql(
     statement: str | None,
@@ -70,11 +72,11 @@ def sql(
 ) -> None:
     """Run STATEMENT, a SELECT in DuckDB's dialect; - reads it from stdin.
 
-    Without STATEMENT and --file, a terminal gets a prompt, and a pipe is read.
+    Without STATEMENT and --file, it opens a prompt on a terminal, or reads statements from a pipe.
 
     Several statements, separated by semicolons, run in order on one connection; SET name = value
-    holds for those that follow. EXPLAIN, EXPLAIN ANALYZE, DIFF, DESCRIBE NAME, SHOW TABLES, SHOW
-    QUERIES, CANCEL 'ID' and CHECK INDEX NAME are answered too.
+    applies to the statements that follow. EXPLAIN, EXPLAIN ANALYZE, DIFF, DESCRIBE NAME, SHOW
+    TABLES, SHOW QUERIES, CANCEL 'ID' and CHECK INDEX NAME are also supported.
 
     The result is a table on a terminal and CSV in a pipe, unless --format says otherwise.
     """

@@ -25,18 +25,18 @@ TIMEOUT_S: Final = 30.0
     type=click.Choice(["table", "json"]),
     default="table",
     show_default=True,
-    help="How to print; json has every shard and partition.",
+    help="Output format; json has every shard and partition.",
 )
-@click.option("--partitions", is_flag=True, help="A line for each partition of a source.")
-@click.option("--all", "everything", is_flag=True, help="All tables, however long, as in a pipe.")
+@click.option("--partitions", is_flag=True, help="Show one line per source partition.")
+@click.option("--all", "everything", is_flag=True, help="Show all tables in full, as in a pipe.")
 @server_option
 def status(form: str, partitions: bool, everything: bool, server: str | None) -> None:
-    """Show what is wrong, then nodes, collections, rows and lag.
+    """Show problems, then nodes, collections, rows and lag.
 
-    On a terminal it fits the screen. The lag of a source in time: all records that were appended
-    longer ago are there; "?" where it is not known. The newest record is the last one that all
-    shards have, by its time in the log. Rows and segments are those of one replica of each shard,
-    disk is what all replicas take.
+    On a terminal the output is shortened to fit the screen. A source's lag is a time: all records
+    appended longer ago are visible to queries; "?" means unknown. "newest record" is the log time
+    of the last record that all shards have. Rows and segments count one replica of each shard; disk
+    space counts all replicas.
     """
     with connect(server) as connection:
         state = connection.status(timeout_s=TIMEOUT_S)

@@ -1,1 +1,1 @@
-"""What `alder status` and `alder doctor` make of a status. No I/O."""
+"""Interprets a cluster status for `alder status` and `alder doctor`. Does no I/O."""

@@ -1,4 +1,4 @@
-"""Judges machines: disks, memory, open files, clocks, versions and certificates."""
+"""Checks machine reports: disks, memory, open files, clocks, versions and certificates."""
 
 import enum
 from collections.abc import Iterator, Sequence
@@ -10,7 +10,7 @@ from alder.v1.common_pb2 import Certificate, Disk, Machine
 
 DISK_SHARE_MIN: Final = 0.1
 DISK_BYTES_MIN: Final = 256 << 20
-"""Below it leaves take no rows, by default. The warning comes at twice as much."""
+"""By default, leaves accept no rows with less free space. The warning comes at twice this."""
 MEMORY_SHARE_MIN: Final = 0.05
 FILES_SHARE_MAX: Final = 0.8
 FILES_MIN: Final = 4_096
@@ -19,7 +19,7 @@ CERTIFICATE_DAYS_MIN: Final = 14
 
 
 class Level(enum.IntEnum):
-    """``WARNING``: it will do harm. ``FAILED``: it does."""
+    """A finding's severity. ``WARNING``: will cause harm later. ``FAILED``: causes harm now."""
 
     OK = 0
     WARNING = 1
@@ -28,7 +28,7 @@ class Level(enum.IntEnum):
 
 @dataclass(frozen=True, slots=True)
 class Finding:
-    """What a check found on a node; unless that is fine, the message ends with the cure."""
+    """The result of one check on a node. The message of a problem ends with the remedy."""
 
     check: str
     level: Level
@@ -40,7 +40,7 @@ class Finding:
 
 
 def of_machines(machines: Sequence[Machine]) -> Iterator[Finding]:
-    """Clocks are compared with that of the first."""
+    """Runs all checks on the machines. Clocks are compared with that of the first machine."""
     for one in machines:
         yield from (_disk(one.node, disk) for disk in one.disks)
         if one.memory_bytes:
@@ -55,12 +55,12 @@ def of_machines(machines: Sequence[Machine]) -> Iterator[Finding]:
 
 
 def clock(node: str, ahead_us: int, other: str) -> Finding:
-    """A clock that is so far ahead of another node's."""
+    """Checks the skew of a node's clock, which is ``ahead_us`` ahead of the clock of ``other``."""
     off_s = abs(ahead_us) / US_PER_S
     way = "ahead of" if ahead_us > 0 else "behind"
     is_off = off_s > CLOCK_OFF_S_MAX
     fact = f"its clock {f'is {off_s:,.1f} s {way}' if is_off else 'agrees with'} that of {other}"
-    return _judged("clocks", node, fact, "synchronise both by NTP", is_off)
+    return _judged("clocks", node, fact, "synchronise both clocks with NTP", is_off)
 
 
 def _judged(
@@ -72,18 +72,18 @@ def _judged(
 
 def _disk(node: str, disk: Disk) -> Finding:
     if not disk.writable:
-        message = f"{disk.path} is no writable directory; check its owner, and how it is mounted"
+        message = f"{disk.path} is not a writable directory; check its owner and mount options"
         return Finding("disk", Level.FAILED, node, message)
     fact = f"{_size(disk.free_bytes)} of {_size(disk.size_bytes)} free for {disk.path}"
     is_low = disk.free_bytes < max(disk.size_bytes * DISK_SHARE_MIN, 2 * DISK_BYTES_MIN)
     is_full = disk.free_bytes < DISK_BYTES_MIN
-    return _judged("disk", node, fact, "make room, or grow the disk", is_low, is_full)
+    return _judged("disk", node, fact, "free some space, or grow the disk", is_low, is_full)
 
 
 def _memory(machine: Machine) -> Finding:
     left, whole = machine.memory_available_bytes, machine.memory_bytes
     fact = f"{_size(left)} of {_size(whole)} of memory available"
-    cure = "add memory, or lower the settings of caches and queries"
+    cure = "add memory, or lower the memory limits of caches and queries"
     return _judged("memory", machine.node, fact, cure, left < whole * MEMORY_SHARE_MIN)
 
 
@@ -99,7 +99,7 @@ def _certificate(machine: Machine, certificate: Certificate) -> Finding:
     days = (certificate.expires_us - machine.time_us) / US_PER_S / 86_400
     state = f"expires in {days:,.1f} days" if days > 0 else "has expired"
     fact = f"{certificate.path} {state if certificate.expires_us else 'is unreadable'}"
-    cure = "put a new certificate in its place; no restart is needed"
+    cure = "replace the certificate file; no restart is needed"
     return _judged("certificates", machine.node, fact, cure, days < CERTIFICATE_DAYS_MIN, days <= 0)
 
 

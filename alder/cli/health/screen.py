@@ -1,4 +1,4 @@
-"""A status that fits a terminal: what is wrong, a line about the nodes, a line per collection."""
+"""Summarizes the status on one screen: problems, a line about nodes, a line per collection."""
 
 import textwrap
 from collections import Counter
@@ -13,11 +13,11 @@ from alder.contract.source_state import State
 
 _HEADS: Final = ("collection", "rows", "behind", "lag", "disk MB", "state")
 _BELOW_TROUBLES: Final = 10
-"""Lines for the nodes, a few collections, and the shell's prompt."""
+"""Screen lines reserved for the nodes, a few collections and the shell's prompt."""
 
 
 def screen(state: ClusterStatus, width: int, height: int) -> list[str]:
-    """Fewer lines than ``height``, none wider than ``width``, from 40 by 14 on."""
+    """The summary, in fewer than ``height`` lines. The screen must be at least 40 by 14."""
     lines = _first(troubles(state) or [NO_TROUBLE], width, max(height - _BELOW_TROUBLES, 4))
     lines += ["", _nodes(state), ""]
     lines += _collections(state, width, max(height - len(lines) - 3, 2))
@@ -26,7 +26,7 @@ def screen(state: ClusterStatus, width: int, height: int) -> list[str]:
 
 
 def _first(sentences: Sequence[str], width: int, height: int) -> list[str]:
-    """Whole sentences, since the cure is at their end."""
+    """Wraps as many messages as fit. Shows them whole, because the remedy is at the end."""
     wrapper = textwrap.TextWrapper(
         width, subsequent_indent="  ", break_on_hyphens=False, max_lines=height - 1
     )
@@ -46,7 +46,7 @@ def _nodes(state: ClusterStatus) -> str:
 
 
 def _collections(state: ClusterStatus, width: int, height: int) -> list[str]:
-    """Those that need a look come first."""
+    """The table of collections; those with problems or lag come first."""
     if not state.catalog.collections:
         return ["No collections yet; `alder ingest NAME FILE --create` makes one."]
     sources, unwell = source_rows(state, False), {one.collection for one in state.problems}

@@ -1,4 +1,4 @@
-"""What is wrong with a server and what to do, a line each. Causes come before their effects."""
+"""Lists a server's problems with their remedies, one per line. Causes come before effects."""
 
 from collections.abc import Iterator, Sequence
 from typing import Final
@@ -13,7 +13,7 @@ NO_TROUBLE: Final = "No problems."
 
 
 def troubles(state: ClusterStatus, by_partition: bool = False) -> list[str]:
-    """Nothing if all is well."""
+    """One line per problem or warning; empty if the server is healthy."""
     findings = [*of_nodes(state), *of_machines(state.machines)]
     lines = [
         *(str(one) for one in findings if one.level is Level.FAILED),
@@ -25,7 +25,7 @@ def troubles(state: ClusterStatus, by_partition: bool = False) -> list[str]:
 
 
 def of_nodes(state: ClusterStatus) -> Iterator[Finding]:
-    """Nodes that are down, or can't be reached at their port."""
+    """Reports nodes that are down, or can't be reached at their port."""
     catalog = state.catalog
     owners = {leaf for one in catalog.collections.values() for leaf in one.shards_by_leaf()}
     for name in state.unreachable:
@@ -34,18 +34,21 @@ def of_nodes(state: ClusterStatus) -> Iterator[Finding]:
             where = (
                 f" at {node.address}; check that this port is open, and" if node.address else ";"
             )
-            message = f"no answer{where} see its output"
+            message = f"no answer{where} see the node's log"
         elif name in owners:
-            message = "it is down, with its replicas; start it again"
+            message = "the node is down, so its replicas are unavailable; start it again"
         else:
-            level, message = Level.WARNING, f"it is down; start it, or `alder nodes remove {name}`"
+            level, message = (
+                Level.WARNING,
+                f"the node is down; start it, or run `alder nodes remove {name}`",
+            )
         yield Finding("ports", level, name, message)
 
 
 def of_data(state: ClusterStatus, by_partition: bool = False) -> Iterator[str]:
-    """Logs, replicas and sources."""
+    """Reports problems with logs, replicas and sources."""
     if state.catalog.collections and not state.catalog.live_nodes(catalog_pb2.NODE_ROLE_TAILER):
-        yield "no tailer runs, so queries see no new records; start one"
+        yield "no tailer is running, so queries see no new records; start one"
     yield from _problems(state.problems)
     for leaf in state.leaves:
         for one in (shard for shard in leaf.shards if shard.damage):

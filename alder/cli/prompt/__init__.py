@@ -1,1 +1,1 @@
-"""The prompt of `alder sql`, and `alder dev`, which opens it on a temporary server."""
+"""The interactive SQL prompt of `alder sql` and `alder dev`."""

@@ -1,4 +1,4 @@
-"""The names that can be completed. The server is asked each time, so new ones are there at once."""
+"""Fetches names for tab completion. Nothing is cached, so new names appear at once."""
 
 from collections.abc import Mapping
 from typing import Any, Final
@@ -17,13 +17,13 @@ Keys = tuple[str, ...]
 
 
 class Catalog:
-    """What a server shows to the user. Methods raise the errors of the client."""
+    """The names and columns that the user may see. Methods raise the client's exceptions."""
 
     def __init__(self, connection: Connection) -> None:
         self._connection = connection
 
     def names(self, *kinds: str) -> Mapping[str, str]:
-        """The names of these kinds, each with its kind."""
+        """Maps the names of all objects of these kinds, such as views, to their kind."""
         return {row[0]: kind for kind in kinds for row in self._rows(LISTINGS[kind])}
 
     def columns(self, name: str, kind: str) -> Mapping[Keys, str]:
@@ -38,5 +38,5 @@ class Catalog:
 
 
 def spelled(name: str) -> str:
-    """A name as SQL needs it: in quotes only if it is no plain word."""
+    """Quotes a name if it is a keyword or not a plain identifier."""
     return name if name.isidentifier() and name.lower() not in keywords() else quote(name)

@@ -1,4 +1,4 @@
-"""What may stand at the cursor, judged by the words around it."""
+"""Tab completion: suggests names and keywords from the words around the cursor."""
 
 import re
 from collections.abc import Iterable, Iterator, Mapping, Sequence
@@ -25,11 +25,11 @@ _KINDS_AFTER: Final[Mapping[str, Sequence[str]]] = {
 }
 _COMMAND: Final = re.compile(r"\s*\\(\S*)(?:\s+(.*))?")
 _GUESSED_MAX: Final = 5
-"""Before FROM is typed, the columns of all collections are offered if there are so few."""
+"""Before FROM is typed, all collections' columns are offered, up to this many collections."""
 
 
 def completions(document: Document, catalog: Catalog) -> Iterator[Completion]:
-    """The choices, the user's own names first."""
+    """Yields the completions at the cursor; catalog names come before keywords and functions."""
     if command := _COMMAND.fullmatch(document.current_line_before_cursor):
         return _in_command(command[1], command[2], catalog)
     return _in_statement(document, catalog)
@@ -89,7 +89,7 @@ def _parents(before: Sequence[Token]) -> Keys:
 
 
 def _members(parents: Keys, statement: Sequence[Token], catalog: Catalog) -> dict[str, str]:
-    """The keys that follow ``parents`` in paths of what the statement reads, with their types."""
+    """The child keys of the path ``parents`` in the statement's collections, with their types."""
     known = catalog.names(COLLECTION, VIEW)
     words = [(name_of(one) or "").lower() for one in statement if one.word != "AS"]
     read = [name for name in known if name.lower() in words]

@@ -1,4 +1,4 @@
-"""Keeps what was typed in a file that only its owner can read: statements may hold secrets."""
+"""Stores the prompt's history in a file that only its owner can read, as it may hold secrets."""
 
 import os
 from collections.abc import Iterable
@@ -9,13 +9,13 @@ from prompt_toolkit.history import FileHistory
 
 
 def history_file() -> Path:
-    """The user's history."""
+    """The path of the user's history file."""
     folder = os.environ.get("XDG_STATE_HOME") or os.path.expanduser("~/.local/state")
     return Path(folder, "alder", "history")
 
 
 class PrivateHistory(FileHistory):
-    """Where the file can't be used, the history lasts as long as the prompt."""
+    """A history file with private permissions. If it can't be used, history stays in memory."""
 
     def __init__(self, path: Path) -> None:
         super().__init__(path)

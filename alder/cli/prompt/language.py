@@ -1,4 +1,4 @@
-"""What is typed at the prompt: statements up to a semicolon, and commands after a backslash."""
+"""Parses prompt input into statements, ended by semicolons, and backslash commands."""
 
 import re
 from collections.abc import Iterator
@@ -8,7 +8,7 @@ from typing import Final
 from alder.sql.tokens import Kind, tokens
 
 COMMANDS: Final = {
-    "d": ("[NAME]", "columns of a collection or view; alone: all names"),
+    "d": ("[NAME]", "columns of a collection or view; without NAME: all names"),
     "dt": ("", "collections"),
     "dv": ("", "views"),
     "dq": ("", "saved queries"),
@@ -16,14 +16,14 @@ COMMANDS: Final = {
     "shards": ("[NAME]", "shards, their rows and their replicas"),
     "timing": ("[on|off]", "say how long each statement takes"),
     "watch": ("[SECONDS]", "repeat the last statement until Ctrl-C"),
-    "x": ("[on|off|auto]", "a line for each value, with nothing cut"),
-    "o": ("[FILE]", "write results to a file; alone: to the terminal"),
+    "x": ("[on|off|auto]", "show one line per value, without truncation"),
+    "o": ("[FILE]", "write results to a file; without FILE: to the terminal"),
     "i": ("FILE", "run the statements and commands in a file"),
-    "e": ("", "change the last statement in an editor"),
+    "e": ("", "edit the last statement in an editor"),
     "?": ("", "this help"),
     "q": ("", "leave"),
 }
-"""What each takes, and what it does."""
+"""The arguments and the help text of each backslash command."""
 _WORDS: Final = {"help": "?", "quit": "q", "exit": "q"}
 _COMMAND: Final = re.compile(r"\\([^\s;]*)(.*)")
 _KEYWORDS: Final = """ALL ALTER ANALYZE AND ANTI AS ASC ASOF BETWEEN BY CANCEL CASE CAST CHECK
@@ -33,13 +33,13 @@ LIKE LIMIT NOT NULL NULLS OF OFFSET ON OR ORDER OUTER OVER PARTITION PIVOT QUALI
 RECURSIVE REPLACE RESET RIGHT ROLLUP SAVED SELECT SEMI SET SHOW SUMMARIZE TABLES THEN TIMESTAMP TRUE
 UNION UNPIVOT USING VALUES VIEW VIEWS WHEN WHERE WINDOW WITH"""
 KEYWORDS: Final = frozenset(_KEYWORDS.split())
-"""Those that are highlighted and offered."""
+"""The keywords that are highlighted and offered for completion."""
 _STYLES: Final = {Kind.TEXT: "ansigreen", Kind.NUMBER: "ansimagenta"}
 
 
 @dataclass(frozen=True, slots=True)
 class Statement:
-    """``is_ended``: a semicolon follows."""
+    """An SQL statement from the prompt. ``is_ended`` is true if a semicolon follows it."""
 
     sql: str
     is_ended: bool
@@ -47,14 +47,14 @@ class Statement:
 
 @dataclass(frozen=True, slots=True)
 class Command:
-    """A backslash, a name, and the rest of the line."""
+    """A backslash command: its name, and the rest of the line as its argument."""
 
     name: str
     argument: str = ""
 
 
 def parse(text: str) -> list[Statement | Command]:
-    """The parts of a text, in order."""
+    """Splits the input into statements and commands, in order."""
     if name := _WORDS.get(text.strip().removesuffix(";").lower()):
         return [Command(name)]
     parts: list[Statement | Command] = []
@@ -72,7 +72,7 @@ def parse(text: str) -> list[Statement | Command]:
 
 
 def is_complete(text: str) -> bool:
-    """True if Enter runs the text; False if it begins another line."""
+    """True if the input is complete, so that Enter runs it instead of starting a new line."""
     # A literal or a comment that is still open would swallow a further semicolon.
     return parse(text + "\n;x")[-1:] == [Statement("x", False)] and all(
         isinstance(last, Command) or last.is_ended for last in parse(text)[-1:]
@@ -80,7 +80,7 @@ def is_complete(text: str) -> bool:
 
 
 def highlighted(text: str) -> Iterator[tuple[str, str]]:
-    """The whole text as pairs of a style and a piece."""
+    """Splits the input into pairs of style and text, for syntax highlighting."""
     if text.startswith("\\") and "\n" not in text:
         yield "ansicyan", text
         return

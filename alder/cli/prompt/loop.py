@@ -1,6 +1,6 @@
-"""Reads what is typed and has it run.
+"""The prompt's input loop.
 
-The client takes longer to load than all the rest, so a thread loads it while the user types.
+Importing the client takes longer than everything else, so a thread does it while the user types.
 """
 
 import asyncio
@@ -33,11 +33,11 @@ if TYPE_CHECKING:
     from alder.cli.prompt.session import Session
 
 TIDYING_S_MAX: Final = 120
-"""A signal can break off code that holds a lock, and then a thread waits for that lock for good."""
+"""Time limit for cleanup after a signal, which can leave a lock held and a thread deadlocked."""
 
 
 def run_prompt(server: str | None, choices: Choices, history: Path) -> None:
-    """Returns when the user leaves."""
+    """Runs the prompt until the user exits."""
     click.echo(f"Alder {__version__}. Statements end with ;  Tab completes, \\? helps, \\q leaves.")
     with exiting_on_signals(), ThreadPoolExecutor(1, "client") as thread, suppress(EOFError):
         _Prompt(server, choices, thread).run(history)
@@ -45,7 +45,7 @@ def run_prompt(server: str | None, choices: Choices, history: Path) -> None:
 
 @contextmanager
 def exiting_on_signals() -> Iterator[None]:
-    """Lets SIGTERM and a closed terminal raise SystemExit, so that all is tidied up."""
+    """Turns SIGTERM and SIGHUP (a closed terminal) into SystemExit, so that cleanup code runs."""
 
     def leave(number: int, _: object) -> None:
         for one in before:
@@ -100,7 +100,7 @@ class _Prompt(Completer):
         return self._thread.submit(load)
 
     async def _check_server(self) -> None:
-        """Says above the prompt if the server is away or refuses the user."""
+        """Prints an error above the prompt if the server is unreachable or rejects the user."""
         loading = self._session
 
         def check() -> None:
@@ -117,7 +117,7 @@ class _Prompt(Completer):
                 await run_in_terminal(error.show)
 
     def _obey(self, text: str) -> str:
-        """Returns the text with which the next prompt begins."""
+        """Runs the input and prints any error. Returns the initial text for the next prompt."""
         session = self._session.result()
         try:
             with one_sentence_errors():
@@ -125,7 +125,7 @@ class _Prompt(Completer):
         except click.ClickException as error:
             CommandError(error.message).show()
         except BrokenPipeError:
-            CommandError("the reader of the output is gone").show()
+            CommandError("the output pipe was closed by its reader").show()
         except click.exceptions.Exit as ended:
             if ended.exit_code != EXIT_INTERRUPTED:
                 raise

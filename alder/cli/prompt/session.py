@@ -1,4 +1,4 @@
-"""Carries out what was typed at the prompt, on one connection."""
+"""Executes the prompt's statements and backslash commands on one connection."""
 
 import os
 import shutil
@@ -38,7 +38,7 @@ _Value = TypeVar("_Value")
 
 
 class Session:
-    """``draft``: what an editor left, or was not finished, for the next prompt."""
+    """The state of one prompt. ``draft`` is edited or unfinished text for the next input line."""
 
     def __init__(self, server: str | None, choices: Choices) -> None:
         self.connection = connect(server)
@@ -67,7 +67,7 @@ class Session:
         }
 
     def completions(self, document: Document) -> Iterator[Completion]:
-        """What may stand at the cursor."""
+        """Yields the tab completions at the cursor."""
         return completions(document, self._catalog)
 
     def run(self, text: str) -> None:
@@ -80,7 +80,7 @@ class Session:
                 self._obey(part)
 
     def _take(self, statement: Statement, following: Statement | Command) -> None:
-        """A command in the middle of a statement must not run the half that is there."""
+        """Runs a statement, unless a backslash command interrupts it before its semicolon."""
         if statement.is_ended or isinstance(following, Statement):
             self._last = statement.sql
             self._deliver(ask(self.connection, statement.sql, self._choices))
@@ -96,7 +96,7 @@ class Session:
             raise CommandError(f"there is no command \\{command.name}; \\? lists them")
         argument = command.argument
         if argument and not COMMANDS[command.name][0]:
-            raise CommandError(f"\\{command.name} takes nothing after it")
+            raise CommandError(f"\\{command.name} takes no argument")
         if len(argument) > 1 and argument[0] == argument[-1] in "'\"":
             argument = argument[1:-1]
         self._commands[command.name](argument)
@@ -116,7 +116,7 @@ class Session:
             click.echo(f"time: {answer.elapsed_s * 1000:,.1f} ms")
 
     def _report(self, sql: str) -> None:
-        """Shows the answer as a table, wherever results go."""
+        """Prints a statement's result as a table, even if results are redirected to a file."""
         choices = Choices(expanded=self._choices.expanded)
         if answer := ask(self.connection, sql, choices):
             show(answer, choices)
@@ -159,7 +159,7 @@ class Session:
 
     def _include(self, name: str) -> None:
         if not name:
-            raise CommandError("write \\i FILE")
+            raise CommandError("\\i needs a file name: \\i FILE")
         file = Path(os.path.expanduser(name)).resolve()
         if file in self._including:
             raise CommandError(f"{name} includes itself")
@@ -193,7 +193,7 @@ class Session:
         click.echo("\r\x1b[K", nl=False)
 
     def _redrawn(self, answer: Answer, pause_s: float) -> Answer:
-        """Fills the screen with as much of the table as fits; returns the answer without it."""
+        """Redraws the screen with as many rows as fit. Returns the result without its rows."""
         if answer.rows is not None:
             width, height = shutil.get_terminal_size()
             room = max(height - 5, 3)
@@ -208,7 +208,7 @@ class Session:
 
 def _chosen(word: str, values: Mapping[str, _Value]) -> _Value:
     if word.lower() not in values:
-        raise CommandError(f"write {' or '.join(values)}, not {word}")
+        raise CommandError(f"the argument must be {' or '.join(values)}, not {word}")
     return values[word.lower()]
 
 

@@ -1,1 +1,1 @@
-"""Runs statements for `alder sql`, and gets their results to a terminal, a pipe or a file."""
+"""Runs statements for `alder sql`, and writes their results to a terminal, a pipe or a file."""

@@ -1,4 +1,4 @@
-"""What the user chose about how statements run and where their results go."""
+"""The user's options for running statements and for writing their results."""
 
 import sys
 from collections.abc import Mapping
@@ -11,7 +11,7 @@ import click
 FORMATS: Final = ("table", "csv", "jsonl", "json", "arrow", "parquet", "xlsx")
 _BINARY: Final = ("arrow", "parquet", "xlsx")
 ONE_RESULT: Final = ("json", *_BINARY)
-"""Formats in which no result can follow another."""
+"""The formats that can hold only one result."""
 _FORMATS_OF_SUFFIXES: Final = {
     ".json": "json",
     ".jsonl": "jsonl",
@@ -26,7 +26,7 @@ Scalar = str | int | float | bool | None
 
 @dataclass(frozen=True, slots=True)
 class Destination:
-    """A format, and a file or else stdout. ``append``: the file keeps what it holds."""
+    """An output format and a file; None means stdout. ``append``: add to the end of the file."""
 
     form: str
     file: Path | None = None
@@ -34,23 +34,25 @@ class Destination:
 
     @classmethod
     def of(cls, form: str | None = None, file: Path | None = None) -> "Destination":
-        """Chooses the format if none is named. Raises UsageError if the two don't go together."""
+        """Picks the default format if needed. Raises UsageError if it doesn't suit the target."""
         if file is not None:
             if form == "table":
                 raise click.UsageError(
-                    "a table is for the terminal; choose another --format for a file"
+                    "the format table can't be written to a file; choose another --format"
                 )
             return cls(form or _FORMATS_OF_SUFFIXES.get(file.suffix.lower(), "csv"), file)
         if form in _BINARY and sys.stdout.isatty():
-            raise click.UsageError(f"{form} is not for a terminal; use --output FILE or a pipe")
+            raise click.UsageError(
+                f"{form} is a binary format, not for a terminal; use --output FILE or a pipe"
+            )
         return cls(form or ("table" if sys.stdout.isatty() else "csv"))
 
 
 @dataclass(slots=True)
 class Choices:
-    """The flags of `alder sql`, and what commands of the prompt change.
+    """The options of `alder sql`, some of which the prompt's commands can change.
 
-    ``expanded``: a line for each value; None if only where a table would be too wide.
+    ``expanded``: print one line per value; None does so only if a table would be too wide.
     """
 
     destination: Destination = field(default_factory=Destination.of)

@@ -16,9 +16,9 @@ from rich.cells import cell_len, chop_cells, set_cell_size
 from alder.runtime.logs.lines import printable
 
 CUT_WIDTH_MIN: Final = 20
-"""No column is cut to less: a time keeps its seconds, and a text says something."""
+"""Columns are never truncated below this width, so that a timestamp keeps its seconds."""
 _CHARACTERS_MAX: Final = 2000
-"""More than any line holds; so a huge value is not measured only to be cut."""
+"""Values are truncated to this length before they are measured; no line is this wide."""
 _BETWEEN: Final = " │ "
 _DIM_BETWEEN: Final = style(_BETWEEN, dim=True)
 _NULL: Final = "NULL"
@@ -28,7 +28,7 @@ _Cells = Iterator[list[str]]
 
 @dataclass(frozen=True, slots=True)
 class Rows:
-    """The first rows of a result of ``total`` rows, as text. ``numeric`` is by column."""
+    """The first rows of a result of ``total`` rows, as text. ``numeric`` has a flag per column."""
 
     names: Sequence[str]
     numeric: Sequence[bool]
@@ -37,21 +37,22 @@ class Rows:
 
     @property
     def count(self) -> str:
-        """How many there are, in words."""
+        """The row count as text, such as "the first 10 of 50 rows"."""
         if len(self.values) < self.total:
             return f"the first {len(self.values):,} of {self.total:,} rows"
         return counted(self.total)
 
 
 def counted(rows: int) -> str:
-    """A number of rows in words."""
+    """A row count as text, such as "1 row" or "2,000 rows"."""
     return "1 row" if rows == 1 else f"{rows:,} rows"
 
 
 def lines(rows: Rows, width: int, expanded: bool | None = None, whole: bool = False) -> list[str]:
-    """A table, or a line for each value if ``expanded``; with None, if a table is too wide.
+    """Lays rows out as a table, or with one line per value if ``expanded``.
 
-    Long values go on in further lines if ``whole`` or ``expanded``, and are otherwise cut.
+    If ``expanded`` is None, one line per value is used when a table would be too wide. Long values
+    are wrapped if ``whole`` or ``expanded`` is set, and otherwise truncated.
     """
     if expanded:
         return list(_records(rows, width, whole=True))
@@ -99,7 +100,7 @@ def joined(lines: Iterable[str], styled: bool = True) -> str:
 
 
 def _needs(rows: Rows) -> tuple[list[int], list[int]]:
-    """The width that each column would like, and the least. A number is never cut."""
+    """The preferred and the minimum width of each column. Numbers are never truncated."""
     wanted, least = [], []
     for index, name in enumerate(rows.names):
         values = max((cell_len(_short(row[index])) for row in rows.values), default=0)
@@ -109,7 +110,7 @@ def _needs(rows: Rows) -> tuple[list[int], list[int]]:
 
 
 def _shared_out(wanted: list[int], least: list[int], room: int) -> list[int]:
-    """Narrow columns get all they want, and wide ones equal parts of the rest."""
+    """Distributes the width: narrow columns get all they need, and wide ones share the rest."""
     widths = list(least)
     for _ in range(min(room, sum(wanted)) - sum(least)):
         short = (index for index, width in enumerate(widths) if width < wanted[index])
@@ -154,7 +155,7 @@ def _records(rows: Rows, width: int, whole: bool) -> Iterator[str]:
 
 
 def _pieces(value: str | None, width: int, whole: bool) -> list[str]:
-    """The lines of one value."""
+    """The lines of one cell: wrapped if ``whole``, otherwise a single truncated line."""
     if whole and value:
         return [part for line in value.split("\n") for part in _wrapped(printable(line), width)]
     text = _short(value)
@@ -162,7 +163,7 @@ def _pieces(value: str | None, width: int, whole: bool) -> list[str]:
 
 
 def _wrapped(line: str, width: int) -> list[str]:
-    """Breaks between words where it can. The lines of a tree, as in a plan, go on downwards."""
+    """Wraps a line between words. Continues the vertical lines of a tree, as in EXPLAIN output."""
     if cell_len(line) <= width:
         return [line]
     tree = line[: len(line) - len(line.lstrip(" │├└─"))][: width // 2]

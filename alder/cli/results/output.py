@@ -2,8 +2,8 @@
 
 DuckDB converts whole batches to JSON and CSV, with one expression per column. This is much faster
 than Python code for each row, and large results need little memory. No digit of a number is lost.
-JSON columns stay unchanged, but in CSV and tables a single text loses its quotes. Times are written
-in ISO 8601 (UTC) and bytes in base64. In JSON, which has no NaN and no infinity, these become null.
+JSON columns stay unchanged, but in CSV and tables a JSON string loses its quotes. Times are written
+in ISO 8601 (UTC) and bytes in base64. In JSON, NaN and infinities become null.
 """
 
 import os
@@ -42,7 +42,7 @@ def write(form: str, schema: pa.Schema, batches: Iterable[pa.RecordBatch], sink:
 
 @contextmanager
 def text_engine() -> Iterator[duckdb.DuckDBPyConnection]:
-    """The DuckDB that evaluates :func:`json_text` and :func:`plain_text`."""
+    """A DuckDB connection for formatting values. Translates its errors for the command line."""
     try:
         with duckdb_engine.connect(os.cpu_count() or 1) as engine:
             yield engine
@@ -59,13 +59,13 @@ def text_engine() -> Iterator[duckdb.DuckDBPyConnection]:
 def evaluated(
     engine: duckdb.DuckDBPyConnection, batch: pa.RecordBatch, expressions: Iterable[str]
 ) -> duckdb.DuckDBPyRelation:
-    """Expressions over the :func:`column_names` of a batch."""
+    """Evaluates SQL expressions over a batch, whose columns have the :func:`column_names`."""
     engine.register("batch", pa.table(batch.columns, names=column_names(batch.schema)))
     return engine.sql(f"SELECT {', '.join(expressions)} FROM batch")
 
 
 def _lines(batches: Iterable[pa.RecordBatch], expression: str) -> Iterator[pa.ChunkedArray]:
-    """One text per row, batch by batch."""
+    """Evaluates the expression that formats a row, and yields the lines of each batch."""
     with text_engine() as engine:
         for batch in batches:
             if batch.num_rows:

@@ -1,4 +1,4 @@
-"""Shows on one line of the terminal how far a query is."""
+"""Shows the progress of a running query on one line of the terminal."""
 
 import secrets
 import shutil
@@ -24,7 +24,7 @@ _CLEAR_LINE: Final = "\r\x1b[K"
 
 
 class Progress:
-    """Stands between a cursor and its connection, to know the query's id before its answer."""
+    """Wraps a cursor's connection to assign a query id, and polls that query's progress."""
 
     def __init__(self, connection: Connection) -> None:
         self._connection = connection
@@ -38,7 +38,7 @@ class Progress:
 
     @property
     def settings(self) -> Settings:
-        """Those of the connection."""
+        """The settings of the wrapped connection."""
         return self._connection.settings
 
     def change(self, changes: Iterable[Change]) -> None:
@@ -51,7 +51,7 @@ class Progress:
         return self._connection.run(request, timeout_s)
 
     def counted(self, batches: Iterable[pa.RecordBatch]) -> Iterator[pa.RecordBatch]:
-        """The same batches. After the last one, ``elapsed_s`` is the time that they took."""
+        """Yields the batches and counts their rows. Sets ``elapsed_s`` after the last one."""
         for batch in batches:
             self._rows_received += batch.num_rows
             yield batch
@@ -59,7 +59,7 @@ class Progress:
 
     @contextmanager
     def shown(self) -> Iterator[None]:
-        """Shows the line meanwhile. Not beside a pipe, whose reader may draw on the terminal."""
+        """Shows progress during the block. Not with a pipe: its reader may use the terminal."""
         if sys.stdout.isatty() and sys.stderr.isatty():
             threading.Thread(target=self._follow, name="progress", daemon=True).start()
         try:
@@ -68,7 +68,7 @@ class Progress:
             self.hide()
 
     def hide(self) -> None:
-        """Removes the line for good."""
+        """Erases the progress line and stops updating it."""
         with self._drawing:
             self._ended.set()
             if self._is_drawn:
@@ -91,7 +91,7 @@ class Progress:
 
 
 def progress_line(elapsed_s: float, query: RunningQuery | None, rows_received: int) -> str:
-    """What is known of a query."""
+    """Formats the progress line: elapsed time, stage, shards, rows and lag."""
     parts = [f"{elapsed_s:.1f} s"]
     if rows_received:
         parts.append(f"{rows_received:,} rows received")

@@ -22,12 +22,12 @@ from alder.client.settings import is_setting
 from alder.sql.tokens import statements, tokens
 
 _REPORTS: Final = frozenset({"CHECK", "DESC", "DESCRIBE", "EXPLAIN", "SHOW"})
-"""Statements whose answers are read, not skimmed, so that nothing of them is cut."""
+"""Statements whose output is a report, so long values are wrapped instead of truncated."""
 
 
 @dataclass(frozen=True, slots=True)
 class Answer:
-    """``rows``: a table that is yet to be printed; None if the result is written already."""
+    """A finished statement. ``rows`` is a table to print; None if the result is already written."""
 
     rows: Rows | None
     is_report: bool
@@ -73,7 +73,7 @@ def ask(connection: Connection, sql: str, choices: Choices) -> Answer | None:
 
 
 def show(answer: Answer, choices: Choices) -> None:
-    """Prints the table if there is one, and what else is to be said about an answer."""
+    """Prints the result's table if there is one, then warnings and statistics."""
     if answer.rows is not None:
         tables.print_rows(answer.rows, choices.expanded, answer.is_report)
     _warn_of_missing(answer.info)
@@ -82,12 +82,14 @@ def show(answer: Answer, choices: Choices) -> None:
 
 
 def _statements(text: str, form: str, target: Path | None) -> list[str]:
-    """The statements in order. A single one stays unchanged, so that places in errors are right."""
+    """Splits a script. A single statement stays unchanged, so that error positions are right."""
     found = statements(text)
     queries = sum(1 for part in found if not is_setting(part))
     if queries > 1 and (target is not None or form in ONE_RESULT):
         where = "a file" if target is not None else form
-        raise click.UsageError(f"{where} holds one result, but {queries} statements give one")
+        raise click.UsageError(
+            f"{where} can hold only one result, but {queries} statements return one each"
+        )
     return found if len(found) > 1 else [text]
 
 
@@ -118,7 +120,7 @@ def _new_file(target: Path) -> Iterator[IO[bytes]]:
 
 @contextmanager
 def _continued(target: Path) -> Iterator[IO[bytes]]:
-    """Opens a file at its end; after an error it is as before."""
+    """Opens a file for appending. After an error, truncates it to its previous size."""
     size_bytes = target.stat().st_size
     try:
         with target.open("ab") as file:
@@ -129,11 +131,11 @@ def _continued(target: Path) -> Iterator[IO[bytes]]:
 
 
 def _warn_of_missing(info: ResultInfo) -> None:
-    """Always says on stderr what is missing from the answer (invariant I5)."""
+    """Warns on stderr about any data that is missing from the result (invariant I5)."""
     if info.stale_s:
         click.echo(
             f"alder: rows of the last {info.stale_s:.1f} s may be missing, because the server's "
-            "applying process does not answer; see the server's output",
+            "writer process is not responding; see the server's log",
             err=True,
         )
     for read in info.collections:
@@ -143,8 +145,8 @@ def _warn_of_missing(info: ResultInfo) -> None:
             )
             click.echo(
                 one_line(
-                    f"alder: the answer stands for {100 * read.coverage:.1f} % of "
-                    f"{read.collection}; missing are {shards}"
+                    f"alder: the result covers only {100 * read.coverage:.1f} % of "
+                    f"{read.collection}; missing: {shards}"
                 ),
                 err=True,
             )

@@ -1,4 +1,4 @@
-"""Writes a result as .xlsx. Text is never a formula or a link, and what doesn't fit is refused."""
+"""Writes a result as .xlsx. Strings never become formulas or links; oversized results fail."""
 
 import math
 import tempfile
@@ -18,13 +18,13 @@ COLUMNS_MAX: Final = 16_384
 CHARACTERS_MAX: Final = 32_767
 _DIGITS_MAX: Final = 15
 _FIRST_DAY: Final = datetime(1900, 3, 1)
-"""Programs disagree about what the numbers of earlier days mean."""
+"""Earlier dates are written as text: spreadsheet programs disagree about their serial numbers."""
 _OPTIONS: Final = {"constant_memory": True, "use_zip64": True}
 Cell = str | bool | float | datetime
 
 
 def within_limits(schema: pa.Schema, batches: Iterable[pa.RecordBatch]) -> list[pa.RecordBatch]:
-    """All batches. They are counted first, since writing a full sheet takes minutes."""
+    """Reads all batches and checks the sheet's limits first, because writing takes minutes."""
     if len(schema) > COLUMNS_MAX:
         raise _too_large(f"{COLUMNS_MAX:,} columns")
     kept, rows = [], 0
@@ -37,7 +37,7 @@ def within_limits(schema: pa.Schema, batches: Iterable[pa.RecordBatch]) -> list[
 
 
 def write_sheet(schema: pa.Schema, rows: Iterable[Sequence[str | None]], sink: IO[bytes]) -> None:
-    """Writes rows whose values are spelled as in CSV."""
+    """Writes a workbook from rows whose values are formatted as in CSV."""
     readers = list(map(_reader, schema.types))
     with tempfile.TemporaryDirectory(prefix="alder-") as scratch:
         book = xlsxwriter.Workbook(sink, _OPTIONS | {"tmpdir": scratch})
@@ -85,7 +85,7 @@ def _reader(kind: pa.DataType) -> Callable[[str], Cell]:
 
 
 def _exact_number(text: str) -> Cell:
-    """Text if a spreadsheet would round it, as it would a long id."""
+    """Parses a number, but keeps it as text if a spreadsheet would round it, such as a long id."""
     number = float(text)
     return number if Decimal(f"{number:.{_DIGITS_MAX}g}") == Decimal(text) else text
 
@@ -100,5 +100,5 @@ def _moment(text: str) -> Cell:
 
 def _too_large(limit: str) -> CommandError:
     return CommandError(
-        f"a spreadsheet holds at most {limit}; ask for less, or write .csv or .parquet"
+        f"a spreadsheet holds at most {limit}; select less data, or write .csv or .parquet"
     )

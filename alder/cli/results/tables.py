@@ -35,7 +35,7 @@ def first_rows(schema: pa.Schema, batches: Iterable[pa.RecordBatch]) -> Rows:
 
 
 def print_rows(rows: Rows, expanded: bool | None, whole: bool) -> None:
-    """Prints to stdout. The options are those of :func:`layout.lines`, for a terminal."""
+    """Prints rows to stdout. On a terminal, the options are passed to :func:`layout.lines`."""
     if not sys.stdout.isatty():
         layout.print_whole(rows, framed=True)
         if len(rows.values) < rows.total:
@@ -51,7 +51,7 @@ def print_rows(rows: Rows, expanded: bool | None, whole: bool) -> None:
 
 
 def _page(lines: Sequence[str]) -> bool:
-    """Shows lines in the pager. False if there is none, it fails, or nobody can press its keys."""
+    """Shows lines in the pager. False if there is none, it fails, or stdin is not a terminal."""
     pager = os.environ.get("PAGER", _LESS if shutil.which("less") else "more")
     try:
         command = shlex.split(pager)
@@ -61,7 +61,7 @@ def _page(lines: Sequence[str]) -> bool:
     program = shutil.which(command[0]) if command else None
     if not (program and sys.stdin.isatty()):
         return False
-    # Ctrl-C is meant for the pager. It would inherit SIG_IGN, but not a handler.
+    # Only the pager should react to Ctrl-C. It would inherit SIG_IGN, so use an empty handler.
     handler = signal.signal(signal.SIGINT, lambda *_: None)
     try:
         with subprocess.Popen([program, *command[1:]], stdin=subprocess.PIPE) as process:

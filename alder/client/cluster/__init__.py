@@ -1,1 +1,1 @@
-"""``connection.cluster``: where replicas are, and the jobs that change it."""
+"""``connection.cluster``: replica placement, and the jobs that change it."""

@@ -1,6 +1,6 @@
 """Lists shards and nodes; plans, submits and follows jobs.
 
-A plan is a job that is not submitted: making one changes nothing.
+A plan is a job that has not been submitted. Planning changes nothing in the cluster.
 """
 
 import time
@@ -21,23 +21,24 @@ CALL_S_MAX: Final = 30.0
 POLL_S: Final = 1.0
 RETRY_S: Final = 0.2
 _ANSWER_S_MAX: Final = 5.0
-"""A controller that takes longer to list one job may have been replaced."""
+"""Timeout for polling one job. A controller that is slower may have lost its leadership."""
 _PASSING: Final = frozenset({Reason.UNAVAILABLE, Reason.DEADLINE, Reason.OVERLOADED})
 
 
 class Cluster:
-    """The cluster of a connection. Every method that fails raises a subclass of Error.
+    """Inspects and changes replica placement. Failures raise subclasses of Error.
 
-    ``by`` is what is made even among the leaves: "replicas", "bytes", "rows" or "load".
-    ``min_serving``: no replica that answers is given up while that leaves its shard fewer.
-    ``max_concurrent``: operations at a time. None is the controller's default.
+    ``by`` is the quantity to balance across leaves: "replicas", "bytes", "rows" or "load".
+    ``min_serving``: a serving replica is not removed if its shard would then have fewer serving
+    replicas than this. ``max_concurrent``: how many operations run at a time. None selects the
+    controller's default.
     """
 
     def __init__(self, open_channel: Callable[[], Channel]) -> None:
         self._open_channel = open_channel
 
     def describe(self) -> ClusterDescription:
-        """Shards, nodes, problems, and what the controller does by itself, at one moment."""
+        """Returns a snapshot of shards, nodes, problems and the auto-balancing setting."""
         request = cluster_pb2.DescribeClusterRequest()
         return ClusterDescription.from_proto(self._call("describe_cluster", request))
 
@@ -51,22 +52,22 @@ class Cluster:
         return found
 
     def nodes(self) -> list[NodeInfo]:
-        """All nodes, also those that are down."""
+        """Lists all nodes, including those that are down."""
         return list(self.describe().nodes)
 
     def plan_move(self, collection: str, shard: int, to: str, from_leaf: str = "") -> Job:
-        """Plans to take a replica to the leaf ``to``; by default that of the fullest leaf."""
+        """Plans to move a replica to the leaf ``to``; by default from the fullest leaf."""
         request = _about_shards(cluster_pb2.JOB_KIND_MOVE, collection, shard)
         request.to_leaf = to
         request.from_leaves.extend([from_leaf] if from_leaf else [])
         return self._plan(request)
 
     def plan_split(self, collection: str, shard: int) -> Job:
-        """Plans to make two shards of one. They get new numbers."""
+        """Plans to split a shard in two. Both new shards get new numbers."""
         return self._plan(_about_shards(cluster_pb2.JOB_KIND_SPLIT, collection, shard))
 
     def plan_merge(self, collection: str, a: int, b: int) -> Job:
-        """Plans to make one shard of two whose slots are neighbours."""
+        """Plans to merge two shards whose slot ranges are adjacent."""
         return self._plan(_about_shards(cluster_pb2.JOB_KIND_MERGE, collection, a, b))
 
     def plan_rebalance(
@@ -76,7 +77,7 @@ class Cluster:
         min_serving: int | None = None,
         max_concurrent: int | None = None,
     ) -> Job:
-        """Plans the moves that even out the leaves; there may be none."""
+        """Plans the moves that balance the leaves. The plan may be empty."""
         rules = _rules(by, min_serving, max_concurrent)
         return self._plan(cluster_pb2.PlanJobRequest(kind=cluster_pb2.JOB_KIND_REBALANCE, **rules))
 
@@ -89,7 +90,10 @@ class Cluster:
         min_serving: int | None = None,
         max_concurrent: int | None = None,
     ) -> Job:
-        """Plans to empty leaves, onto ``to`` or all others. They then take no more replicas."""
+        """Plans to move all replicas off some leaves, which then accept no new replicas.
+
+        The replicas go to the leaf ``to``, or by default to all other leaves.
+        """
         request = cluster_pb2.PlanJobRequest(
             kind=cluster_pb2.JOB_KIND_DRAIN,
             from_leaves=[leaves] if isinstance(leaves, str) else leaves,
@@ -99,10 +103,10 @@ class Cluster:
         return self._plan(request)
 
     def submit(self, plan: Job) -> Job:
-        """Begins exactly this plan, or fails with CONFLICT if it is out of date.
+        """Starts exactly this plan as a job. Fails with CONFLICT if the plan is out of date.
 
-        A plan becomes one job, however often it is sent. So it is sent again for 30 seconds
-        while no controller answers.
+        Submitting is idempotent, so it is retried for up to 30 seconds while no controller
+        responds.
         """
         deadline_s = deadline_of(CALL_S_MAX)
         while True:
@@ -121,9 +125,9 @@ class Cluster:
     ) -> Job:
         """Returns the job once it has ended: its ``state`` is DONE, FAILED or CANCELLED.
 
-        Waiting goes on while no server or controller answers. After ``timeout_s`` it fails with
-        DEADLINE, and the job goes on. ``progress`` gets the job about once a second, or the error
-        that came in its place.
+        Keeps waiting while no server or controller responds. After ``timeout_s`` it fails with
+        DEADLINE, but the job continues. About once a second, ``progress`` is called with the job,
+        or with the error if the job could not be fetched.
         """
         deadline_s = deadline_of(timeout_s)
         request = cluster_pb2.ListJobsRequest(job_id=_id_of(job))
@@ -149,38 +153,38 @@ class Cluster:
                 )
 
     def jobs(self) -> list[Job]:
-        """Jobs that run, and the newest of those that ended; oldest first."""
+        """Lists running jobs and recently ended ones, the oldest first."""
         return self._listed(cluster_pb2.ListJobsRequest())
 
     def job(self, job: Job | int) -> Job:
-        """A job as it is now."""
+        """Fetches the current state of a job."""
         return self._listed(cluster_pb2.ListJobsRequest(job_id=_id_of(job)))[0]
 
     def pause(self, job: Job | int) -> Job:
-        """Lets no operation of a job begin, or put its new replicas to work."""
+        """Pauses a job: no operation starts, and no new replica begins to serve."""
         return self._change_job(job, cluster_pb2.JOB_STATE_PAUSED)
 
     def resume(self, job: Job | int) -> Job:
-        """Lets a paused job go on."""
+        """Resumes a paused job."""
         return self._change_job(job, cluster_pb2.JOB_STATE_RUNNING)
 
     def cancel(self, job: Job | int) -> Job:
-        """Begins to undo the operations whose new replicas do not answer yet; others stay."""
+        """Cancels a job: operations whose new replicas don't serve yet are rolled back."""
         return self._change_job(job, cluster_pb2.JOB_STATE_CANCELLING)
 
     def set_replicas(self, collection: str, replicas: int) -> None:
-        """Sets how many replicas each shard is to have. The controller makes the jobs."""
+        """Sets the number of replicas per shard. The controller starts the necessary jobs."""
         count = checked_count("replicas", replicas)
         request = cluster_pb2.SetReplicasRequest(collection=collection, replicas=count)
         self._call("set_replicas", request)
 
     def undrain(self, leaf: str) -> None:
-        """Lets a drained leaf take replicas again."""
+        """Allows a drained leaf to accept replicas again."""
         change = cluster_pb2.NODE_CHANGE_UNDRAIN
         self._call("change_node", cluster_pb2.ChangeNodeRequest(node_id=leaf, change=change))
 
     def remove_node(self, node_id: str) -> None:
-        """Forgets a node that is down and has no replicas."""
+        """Removes a node from the catalog. It must be down and have no replicas."""
         change = cluster_pb2.NODE_CHANGE_REMOVE
         self._call("change_node", cluster_pb2.ChangeNodeRequest(node_id=node_id, change=change))
 
@@ -192,7 +196,7 @@ class Cluster:
         min_serving: int | None = None,
         max_concurrent: int | None = None,
     ) -> None:
-        """Says whether the controller rebalances and splits by itself."""
+        """Turns automatic rebalancing and splitting by the controller on or off."""
         rules = _rules(by, min_serving, max_concurrent)
         self._call("set_auto_balance", cluster_pb2.AutoBalance(enabled=enabled, **rules))
 
@@ -212,7 +216,7 @@ class Cluster:
         try:
             return self._open_channel().unary(f"Cluster.{method}", request, timeout_s)
         except InternalError as error:
-            # gRPC's words, also where an aggregator passes them on from an older controller.
+            # This is gRPC's message; an aggregator may forward it from an older controller.
             if "Method not found" not in error.message:
                 raise
             raise NotSupportedError(

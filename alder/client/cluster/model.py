@@ -1,4 +1,4 @@
-"""Where replicas are: the catalog joined with what the leaves tell, as plain values."""
+"""Replica placement as plain values: the catalog combined with the leaves' reports."""
 
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
@@ -17,15 +17,16 @@ MEASURES: Final = {
     "rows": cluster_pb2.MEASURE_ROWS,
     "load": cluster_pb2.MEASURE_LOAD,
 }
-"""What can be made even among the leaves."""
+"""The quantities that can be balanced across leaves."""
 
 
 @dataclass(frozen=True, slots=True)
 class ReplicaInfo:
-    """A replica; its figures are 0 if its leaf does not tell them.
+    """A replica of a shard. Its statistics are 0 if its leaf did not report them.
 
-    ``problem``: why it can't answer; "" if it can. ``rows`` includes dead ones. ``load``: seconds
-    per second that its queries and pushes took, over about the last minute.
+    ``problem``: why the replica can't serve queries; "" if it can. ``rows`` includes replaced and
+    deleted rows. ``load``: the seconds per second spent on its queries and writes, over about the
+    last minute.
     """
 
     leaf: str
@@ -41,9 +42,9 @@ class ReplicaInfo:
 class ShardInfo:
     """A shard and all its replicas.
 
-    ``state`` is SERVING but for shards that a split or merge builds or has replaced. ``serving``:
-    replicas that can answer now, of ``replicas_wanted``. ``rows`` and ``disk_bytes`` are those of
-    the largest replica, ``load`` is that of all.
+    ``state`` is SERVING, except for shards that a split or merge is building or has replaced.
+    ``serving``: how many of the ``replicas_wanted`` replicas can serve queries now. ``rows`` and
+    ``disk_bytes`` are those of the largest replica, ``load`` is the sum over all replicas.
     """
 
     collection: str
@@ -61,7 +62,7 @@ class ShardInfo:
 
 @dataclass(frozen=True, slots=True)
 class NodeInfo:
-    """A node, with the sums of its replicas. Only a leaf that answers tells of its disk."""
+    """A node, with totals over its replicas. Disk space is None unless it is a responding leaf."""
 
     node_id: str
     role: str
@@ -80,7 +81,7 @@ class NodeInfo:
 
 @dataclass(frozen=True, slots=True)
 class AutoBalance:
-    """Whether the controller rebalances and splits by itself; None stands for its default."""
+    """The controller's settings for automatic rebalancing and splitting; None means the default."""
 
     enabled: bool
     by: str
@@ -89,14 +90,14 @@ class AutoBalance:
 
     @classmethod
     def from_proto(cls, message: cluster_pb2.AutoBalance) -> "AutoBalance":
-        """The setting in a description."""
+        """Converts the protobuf message."""
         by = next((name for name, one in MEASURES.items() if one == message.by), "unknown")
         return cls(message.enabled, by, message.min_serving or None, message.max_concurrent or None)
 
 
 @dataclass(frozen=True, slots=True)
 class ClusterDescription:
-    """The cluster at one moment: shards by collection and slot, nodes by id."""
+    """A snapshot of the cluster. Shards are sorted by collection and slot, nodes by id."""
 
     shards: tuple[ShardInfo, ...]
     nodes: tuple[NodeInfo, ...]
@@ -105,7 +106,7 @@ class ClusterDescription:
 
     @classmethod
     def from_proto(cls, message: cluster_pb2.DescribeClusterResponse) -> "ClusterDescription":
-        """The answer of a server."""
+        """Converts the server's response."""
         catalog, reports = Snapshot.from_proto(message.catalog), _Reports(message)
         shards = [
             shard

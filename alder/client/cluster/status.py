@@ -18,11 +18,12 @@ class ShardState:
     that were already older than the retention period when they arrived. ``tombstones``: marks of
     replaced or deleted rows, kept for queries of earlier states.
 
-    ``positions``: how far the shard has read the log. ``history_from``: the earliest positions for
-    which it can answer. ``retained_from_us``: the event time of the oldest rows in answers, in
-    microseconds since 1970 UTC; None for no limit. ``digest``: a checksum of all rows ever stored,
-    in any order. ``damage``: what can't be read, "" if nothing is known. ``epoch``: the shard
-    refuses rows from tailers that work with an earlier epoch of the collection.
+    ``positions``: how far the shard has read the log. ``history_from``: the earliest positions at
+    which it can be queried. ``retained_from_us``: the event time of the oldest rows that queries
+    return, in microseconds since 1970 UTC; None for no limit. ``digest``: a checksum of all rows
+    ever stored, independent of their order. ``damage``: describes unreadable data; "" if none was
+    found. ``epoch``: the shard refuses rows from tailers that work with an earlier epoch of the
+    collection.
     """
 
     collection: str
@@ -44,7 +45,7 @@ class ShardState:
 
     @classmethod
     def from_proto(cls, message: leaf_pb2.ShardDescription) -> "ShardState":
-        """The entry of a leaf's answer."""
+        """Converts the protobuf message."""
         return cls(
             collection=message.collection,
             shard=message.shard,
@@ -80,7 +81,7 @@ class CacheState:
 
     @classmethod
     def from_proto(cls, message: leaf_pb2.CacheDescription) -> "CacheState":
-        """The entry of a leaf's answer."""
+        """Converts the protobuf message."""
         return cls(
             name=message.name,
             size_bytes=message.size_bytes,
@@ -125,7 +126,7 @@ class PartitionLag:
 
     @classmethod
     def from_proto(cls, message: query_pb2.SourceLag) -> "PartitionLag":
-        """The entry of a status."""
+        """Converts the protobuf message."""
         end = message.end_offset if message.end_offset >= 0 else None
         return cls(
             message.collection,
@@ -142,9 +143,9 @@ class PartitionLag:
 class PartitionProgress:
     """How far a tailer has read one partition.
 
-    ``error``: why it can't go on, "" if it can. ``held_bytes``: the size of rows in the tailer's
-    memory that no leaf has confirmed yet. ``at_open_transaction``: the next record of a topic is
-    not committed yet. ``begin_offset``: the first offset that a paused topic still has.
+    ``error``: why the tailer is stalled; "" if it is not. ``held_bytes``: the size of rows in the
+    tailer's memory that no leaf has confirmed yet. ``at_open_transaction``: the next record of a
+    topic is not committed yet. ``begin_offset``: the first offset that a paused topic still has.
     """
 
     collection: str
@@ -162,7 +163,7 @@ class PartitionProgress:
 
     @classmethod
     def from_proto(cls, message: tailer_pb2.PartitionProgress) -> "PartitionProgress":
-        """The entry of a tailer's answer."""
+        """Converts the protobuf message."""
         return cls(
             collection=message.collection,
             source=message.source,
@@ -189,7 +190,7 @@ class TailerState:
 
 @dataclass(frozen=True, slots=True)
 class Problem:
-    """What is wrong with a ``part`` of a collection, its log or a shard, and what to do."""
+    """A problem with a ``part`` of a collection (its log or a shard), and how to fix it."""
 
     collection: str
     part: str
@@ -198,7 +199,7 @@ class Problem:
 
     @classmethod
     def from_proto(cls, message: common_pb2.Problem) -> "Problem":
-        """The entry of a server's answer."""
+        """Converts the protobuf message."""
         return cls(message.collection, message.part, message.state, message.message)
 
 
@@ -213,12 +214,12 @@ class ClusterStatus:
     unreachable: tuple[str, ...]
     problems: tuple[Problem, ...] = ()
     warnings: tuple[str, ...] = ()
-    """Unsafe settings, each with its cure."""
+    """Warnings about unsafe settings, each with its remedy."""
     machines: tuple[common_pb2.Machine, ...] = ()
 
     @classmethod
     def from_proto(cls, message: query_pb2.StatusResponse) -> "ClusterStatus":
-        """The answer of a server."""
+        """Converts the server's response."""
         return cls(
             catalog=Snapshot.from_proto(message.catalog),
             leaves=tuple(
@@ -243,12 +244,12 @@ class ClusterStatus:
         )
 
     def replicas(self, collection: str) -> dict[tuple[int, str], ShardState]:
-        """All replicas on the leaves that answered, also those in transit, by shard and leaf."""
+        """The replicas on responding leaves, including those in transit, by shard and leaf."""
         known = ((leaf.node_id, one) for leaf in self.leaves for one in leaf.shards)
         return {(one.shard, leaf): one for leaf, one in known if one.collection == collection}
 
     def shards(self, collection: str) -> list[ShardState]:
-        """Each serving shard that answered, once: by its sound replica that has read furthest."""
+        """One state per serving shard that responded: from its most advanced undamaged replica."""
         replicas, entry = self.replicas(collection), self.catalog.collections.get(collection)
         serving = (
             [replicas[key] for leaf in shard.leaves if (key := (shard.shard, leaf)) in replicas]
@@ -261,7 +262,7 @@ class ClusterStatus:
         ]
 
     def progress(self) -> list[PartitionProgress]:
-        """What the tailers that answered say about their partitions."""
+        """The progress of each partition, from the tailers that responded."""
         return [one for tailer in self.tailers for one in tailer.partitions]
 
     def rows(self, collection: str) -> int:

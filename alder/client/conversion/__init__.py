@@ -1,1 +1,1 @@
-"""Between values of Python, data frames, Arrow and JSON."""
+"""Converts between Python values, data frames, Arrow and JSON."""

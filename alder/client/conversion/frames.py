@@ -1,4 +1,4 @@
-"""Makes data frames of pandas and Polars of results."""
+"""Converts query results to pandas and Polars data frames."""
 
 from typing import TYPE_CHECKING, Any
 
@@ -16,7 +16,7 @@ if TYPE_CHECKING:
 
 
 def to_pandas(table: pa.Table) -> "pandas.DataFrame":
-    """The result as a data frame; 128-bit integers become int64 if all of a column fit."""
+    """Converts to pandas. A column of 128-bit integers becomes int64 if all its values fit."""
     table = _without_extensions(table)
     objects: dict[int, list[Any]] = {}
     for index, field in enumerate(table.schema):
@@ -37,7 +37,7 @@ def to_pandas(table: pa.Table) -> "pandas.DataFrame":
 
 
 def to_polars(table: pa.Table) -> "polars.DataFrame":
-    """The result as a data frame; a repeated column name gets a number."""
+    """Converts to Polars. A repeated column name gets a numeric suffix."""
     import polars
 
     table = table.rename_columns(values.unique_names(table.column_names))

@@ -1,8 +1,8 @@
-"""SQL that writes rows as JSON or CSV, with one expression per column.
+"""Builds SQL expressions that format rows as JSON or CSV.
 
-DuckDB converts whole batches with it, which is much faster than Python code for each row. No digit
-of a number is lost, and JSON columns stay unchanged. Times are written in ISO 8601 (UTC) and bytes
-in base64. NaN and infinities, which JSON doesn't have, become null.
+DuckDB evaluates them over whole batches, which is much faster than Python code for each row. No
+digit of a number is lost, and JSON columns stay unchanged. Times are written in ISO 8601 (UTC) and
+bytes in base64. NaN and infinities, which JSON doesn't have, become null.
 """
 
 import json
@@ -36,7 +36,7 @@ _WITH_COMMAS: Final = ", ',', "
 def json_object(schema: pa.Schema, columns: Iterable[str], stored: bool = False) -> str:
     """SQL for the JSON text of a row whose columns are the given SQL expressions.
 
-    ``stored``: the row becomes a document, in which maps and unions have the spelling of DuckDB.
+    ``stored``: the row is appended as a document; maps and unions then use DuckDB's ``to_json``.
     """
     keys = [json.dumps(name, ensure_ascii=False) for name in unique_names(schema.names)]
     members = [
@@ -55,11 +55,11 @@ def json_text(data_type: pa.DataType, column: str, stored: bool = False) -> str:
         return f"to_json({column})::VARCHAR"
     data_type = plain_type(data_type)
     if pa.types.is_floating(data_type):
-        # to_json makes a DOUBLE of a FLOAT, which shows digits that the value doesn't have.
+        # to_json widens a FLOAT to DOUBLE, which adds digits that the value doesn't have.
         text = column if pa.types.is_float32(data_type) else f"to_json({column})"
         return f"CASE WHEN isfinite({column}) THEN {text}::VARCHAR END"
     if pa.types.is_decimal(data_type) and data_type.scale == data_type.precision:
-        # The engine writes no zero before the point, which JSON wants.
+        # DuckDB omits the zero before the decimal point, but JSON requires it.
         return f"replace({column}::VARCHAR, '.', '0.')"
     if is_number(data_type) or pa.types.is_boolean(data_type):
         return f"{column}::VARCHAR"
@@ -93,7 +93,7 @@ def _nested_text(data_type: pa.DataType, column: str, stored: bool) -> str:
 
 
 def plain_text(data_type: pa.DataType, column: str) -> str:
-    """SQL for a column as text outside of JSON; NULL where the value is NULL."""
+    """SQL for the text of a column in CSV and tables; NULL where the value is NULL."""
     if is_json(data_type):
         text = f"{column}::VARCHAR"
         return f"CASE WHEN starts_with({text}, '\"') THEN {column}::JSON ->> '$' ELSE {text} END"
@@ -104,7 +104,7 @@ def plain_text(data_type: pa.DataType, column: str) -> str:
 
 
 def csv_row(schema: pa.Schema, columns: Iterable[str]) -> str:
-    """SQL for the CSV line of a row, without its end. An empty text has quotes, NULL has none."""
+    """SQL for a CSV line without the line break. An empty string is quoted; NULL is not."""
 
     def quoted(text: str) -> str:
         return (
@@ -118,7 +118,7 @@ def csv_row(schema: pa.Schema, columns: Iterable[str]) -> str:
 
 
 def csv_header(names: Iterable[str]) -> str:
-    """The first line of CSV, without its end."""
+    """The CSV header line, without the line break."""
     return ",".join(map(_csv_field, names))
 
 
@@ -134,7 +134,7 @@ def column_names(schema: pa.Schema) -> list[str]:
 
 
 def scalar_text(data_type: pa.DataType, column: str) -> str:
-    """SQL for a value that is no list or object, with times and bytes as text."""
+    """SQL for a scalar value, with timestamps and bytes converted to text."""
     if pa.types.is_timestamp(data_type):
         if data_type.tz is not None and data_type.unit == "ns":
             return f"replace(replace({column}::VARCHAR, ' ', 'T'), '+00', 'Z')"

@@ -1,9 +1,9 @@
-"""Writes Python values as JSON.
+"""Encodes Python values as JSON.
 
-Each value that JSON has no type for becomes what SQL can read: times and UUIDs are text, a Decimal
-is a number with all its digits, bytes are text in base64, a duration is ``hours:minutes:seconds``.
-pandas' missing values are null. A value that JSON can't hold exactly is refused, so none is changed
-silently.
+Types that JSON lacks are written in a form that SQL can read: times and UUIDs as strings, a Decimal
+as a number with all its digits, bytes in base64, and a duration as ``hours:minutes:seconds``.
+pandas' missing values become null. A value that JSON can't hold exactly is refused, so no value
+changes silently.
 """
 
 import base64
@@ -26,11 +26,11 @@ from alder.errors import Reason
 
 _HARMLESS: Final = frozenset({str, int, bool, type(None), datetime.datetime, datetime.date})
 _NUMBERS: Final = "biuf"
-"""Kinds of numpy that orjson writes itself. Of its times it writes missing ones as 1970."""
+"""The numpy dtype kinds that are left to orjson. Times are not: orjson writes NaT as 1970."""
 
 
 class Record(Protocol):
-    """An object of a dataclass."""
+    """An instance of a dataclass."""
 
     __dataclass_fields__: ClassVar[dict[str, dataclasses.Field[Any]]]
 
@@ -52,12 +52,12 @@ def encode(value: object) -> bytes:
 
 
 def is_record(value: object) -> TypeGuard[Record]:
-    """True for an object of a dataclass."""
+    """True for an instance of a dataclass."""
     return dataclasses.is_dataclass(value) and not isinstance(value, type)
 
 
 def _plain(value: Any) -> object:
-    """What orjson can write instead of a value that it doesn't know. Raises TypeError for none."""
+    """A substitute for a value that orjson can't encode. Raises TypeError if there is none."""
     if isinstance(value, np.generic | np.ndarray):
         return _plain_numpy(value)
     if is_missing(value):
@@ -95,7 +95,7 @@ def _plain_numpy(value: Any) -> object:
 
 
 def _duration(value: datetime.timedelta) -> str:
-    """Hours may be more than 24, as in the engine's text for an interval of this length."""
+    """Formats a duration as DuckDB formats an interval: the hours may exceed 24."""
     seconds, rest = divmod(abs(value), datetime.timedelta(seconds=1))
     minutes, second = divmod(seconds, 60)
     hour, minute = divmod(minutes, 60)
@@ -135,21 +135,27 @@ def _inside(value: Any) -> Iterable[object]:
 
 
 def _encoded_exactly(value: object) -> bytes:
-    """Encodes values that JSON allows but orjson refuses: long integers, lone surrogates, keys of
-    classes below str, and deep nesting.
+    """Encodes values that JSON allows but orjson refuses.
+
+    These are long integers, lone surrogates, keys whose type is a subclass of str, and deep
+    nesting.
     """
     try:
         return _written(value).encode("ascii")
     except RecursionError as error:
-        raise DataError(Reason.LIMIT, "it is nested too deep for JSON; flatten it") from error
+        raise DataError(
+            Reason.LIMIT, "the value is nested too deeply for JSON; flatten it"
+        ) from error
     except (TypeError, ValueError) as error:
-        raise DataError(Reason.WRONG_TYPE, f"it can't be written as JSON: {error}") from error
+        raise DataError(
+            Reason.WRONG_TYPE, f"the value can't be written as JSON: {error}"
+        ) from error
 
 
 def _written(value: Any) -> str:
     if isinstance(value, Mapping):
         if not all(isinstance(key, str) for key in value):
-            raise DataError(Reason.WRONG_TYPE, "a key is not text; JSON keys are strings")
+            raise DataError(Reason.WRONG_TYPE, "a dict key is not a string, which JSON requires")
         members = [f"{json.dumps(key)}:{_written(value[key])}" for key in value]
         return "{" + ",".join(members) + "}"
     if isinstance(value, list | tuple):
@@ -171,6 +177,6 @@ def _written(value: Any) -> str:
 def _not_finite() -> DataError:
     return DataError(
         Reason.WRONG_TYPE,
-        "it holds NaN or an infinity, which JSON doesn't have; use None, or append a data frame "
-        "as it is",
+        "the value contains NaN or an infinity, which JSON doesn't have; use None instead, or pass "
+        "a data frame directly to append, which stores NaN as null",
     )

@@ -1,9 +1,9 @@
-"""Looks into modules that a program may have imported, without importing them."""
+"""Accesses optional modules such as pandas only if the program has already imported them."""
 
 import sys
 from typing import Any
 
 
 def loaded(module: str, name: str) -> Any:
-    """An object of a module; None without the module, and while another thread imports it."""
+    """An attribute of a module; None if the module is not imported, or is still being imported."""
     return getattr(sys.modules.get(module), name, None)

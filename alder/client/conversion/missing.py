@@ -1,4 +1,4 @@
-"""The missing values of pandas, which are not None. Works without pandas."""
+"""Recognizes pandas' markers for missing values, without importing pandas."""
 
 from alder.client.conversion.loaded import loaded
 

@@ -1,7 +1,7 @@
-"""Reads data frames and Arrow tables as documents, one for each row.
+"""Converts data frames and Arrow tables to JSON documents, one for each row.
 
-DuckDB turns whole batches into JSON, with the same SQL as for files and results. Only columns of
-Python objects, which pandas has, are written value by value.
+DuckDB converts whole batches, with the same SQL that is used for files and results. Only pandas
+columns of Python objects are converted value by value.
 """
 
 import os
@@ -21,9 +21,9 @@ from alder.errors import Reason
 
 ROWS_MAX: Final = 50_000
 BYTES_MAX: Final = 32 << 20
-"""What becomes JSON at a time, so that a large table needs little more memory."""
+"""Limits on the batch that is converted at once, so a large table needs little extra memory."""
 _OBJECTS: Final = ("string", "bytes", "date", "time")
-"""Types of Python objects, as pandas calls them, that are one type in Arrow as well."""
+"""pandas' names for the object columns that map to a single Arrow type."""
 
 
 class Table(Protocol):
@@ -37,12 +37,12 @@ class Table(Protocol):
 def batches_of(value: Any) -> Iterator[pa.RecordBatch] | None:
     """The rows of a data frame or an Arrow table; None for any other value.
 
-    Raises ProgrammingError if names of columns can't be the keys of a document.
+    Raises ProgrammingError if a column name is repeated or is not a string.
     """
     if _is(value, "pandas", "DataFrame"):
         _check_names(value.columns)
         if len(value) and not len(value.columns):
-            raise _wrong("the data frame has only an index; reset_index() makes it a column")
+            raise _wrong("the data frame has only an index; call reset_index() to make it a column")
         return _of_pandas(value)
     if _is(value, "pandas", "Series"):
         return None
@@ -64,9 +64,9 @@ def _is(value: object, module: str, name: str) -> bool:
 
 
 def documents_of(batches: Iterable[pa.RecordBatch]) -> Iterator[tuple[pa.Array, str | None]]:
-    """The JSON of each row, as binary arrays, and the types that it lacks.
+    """Yields the rows as binary arrays of JSON, each with the column types that JSON can't express.
 
-    Raises DataError for values that JSON lacks.
+    Raises DataError for a value that JSON can't hold.
     """
     # Most programs that import this module never need DuckDB, which takes long to import.
     import duckdb
@@ -100,7 +100,7 @@ def _check_names(names: Iterable[object]) -> None:
     seen = set()
     for name in names:
         if not isinstance(name, str):
-            raise _wrong(f"the column name {name!r} is not text; rename the column")
+            raise _wrong(f"the column name {name!r} is not a string; rename the column")
         if name in seen:
             raise _wrong(f"two columns are called {name!r}; rename one")
         seen.add(name)
@@ -118,7 +118,7 @@ def _pieces(batches: Iterable[pa.RecordBatch]) -> Iterator[pa.RecordBatch]:
 
 
 def _for_arrow(frame: Any) -> Any:
-    """A Polars frame with types that Arrow has, too."""
+    """Casts a Polars frame to types that Arrow supports."""
     import polars
 
     for name, kind in frame.schema.items():
@@ -136,10 +136,11 @@ def _of_pandas(frame: Any) -> Iterator[pa.RecordBatch]:
 
 
 def _of_series(name: str, series: Any, begin: int) -> pa.Array:
-    """A column of pandas in Arrow, with null for its missing values.
+    """Converts a pandas column to Arrow; missing values become null.
 
-    Arrow would give objects a common type, and dicts each other's keys. So they are written as they
-    are, unless all are of a type of :data:`_OBJECTS`, and so is what only pandas has a type for.
+    Arrow would coerce Python objects to a common type, and add the keys of each dict to all others.
+    So an object column is encoded as JSON value by value, unless its type is in :data:`_OBJECTS`.
+    The same is done for types that only pandas has.
     """
     import pandas
 
@@ -168,7 +169,7 @@ def _written(name: str, series: Any, begin: int) -> pa.Array:
 
 
 def _writable(name: str, column: pa.Array) -> pa.Array:
-    """The column with a type that DuckDB writes exactly. Raises DataError for infinities."""
+    """Casts a column to a type that DuckDB formats exactly. Raises DataError for infinities."""
     kind = column.type
     if pa.types.is_dictionary(kind) and not pa.types.is_string(kind.value_type):
         column = column.dictionary_decode()

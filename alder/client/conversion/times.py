@@ -1,7 +1,7 @@
-"""Times that SQL has and Python lacks: years outside 1 to 9999, infinity, and 24:00:00.
+"""Handles times that SQL has and Python lacks: years outside 1 to 9999, infinity and 24:00:00.
 
-In Python values each of them alone becomes text in ISO 8601, such as ``20000-01-01T00:00:00``. The
-year before 1 is 0, as the standard has it.
+In Python rows such a value becomes a string in ISO 8601, such as ``20000-01-01T00:00:00``; the
+other values of its column keep their type. As in ISO 8601, the year before 1 is 0.
 """
 
 import datetime
@@ -21,11 +21,11 @@ _DURATION_DAYS_MAX: Final = 10**8
 _FINITE_MAX: Final = (1 << 63) - 2
 _CYCLE_YEARS: Final = 400
 _CYCLE_DAYS: Final = 146_097
-"""After so many years and days the calendar repeats itself."""
+"""The Gregorian calendar repeats after this many years and days."""
 
 
 def has_other_times(column: pa.Array) -> bool:
-    """True if Python lacks one of the times in a column, also inside lists and structs."""
+    """True if a column, at any depth, contains a time that Python can't represent."""
     return any(map(_has_other_times, innermost(column)))
 
 
@@ -64,7 +64,7 @@ def _has_other_times(column: pa.Array) -> bool:
 
 
 def durations(column: pa.Array) -> pa.Array | None:
-    """Intervals as durations of microseconds; None if one has months or is too long for that."""
+    """Converts intervals to microsecond durations; None if any has months or would overflow."""
     if not len(column):
         return pa.array([], pa.duration("us"))
     parts = np.frombuffer(column.buffers()[1], _INTERVAL)[column.offset :][: len(column)]
@@ -77,7 +77,7 @@ def durations(column: pa.Array) -> pa.Array | None:
 
 
 def python_value(value: pa.Scalar) -> Any:
-    """A value as Python has it, with text for the times that Python lacks."""
+    """Converts an Arrow scalar to Python. Times that Python can't represent become strings."""
     if not value.is_valid:
         return None
     if isinstance(value, pa.UnionScalar):
@@ -106,7 +106,7 @@ def in_microseconds(kind: pa.DataType) -> pa.DataType | None:
 
 
 def _limits(kind: pa.DataType) -> tuple[int, int] | None:
-    """The first and the last time of a type that Python has, as stored; None for other types."""
+    """The range of stored integers that Python can represent as times; None for other types."""
     if pa.types.is_date32(kind):
         return _FIRST_DAY, _LAST_DAY
     if pa.types.is_timestamp(kind):
@@ -133,7 +133,7 @@ def _iso_text(value: pa.Scalar) -> str:
 
 
 def _date_text(day: int) -> str:
-    """A date in days since 1970, of any year."""
+    """Formats a number of days since 1970 as an ISO date, for any year."""
     cycles, rest = divmod(day, _CYCLE_DAYS)
     date = datetime.date(1970, 1, 1) + datetime.timedelta(days=rest)
     year = date.year + cycles * _CYCLE_YEARS

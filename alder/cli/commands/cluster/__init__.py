@@ -1,1 +1,1 @@
-"""Commands that show where replicas are, and move, split and merge them."""
+"""Commands that show replica placement, and move, split and merge shards."""

@@ -1,4 +1,4 @@
-"""Jobs and plans as text for people and as JSON for programs, and a plan from that JSON."""
+"""Formats jobs and plans as text or JSON, and parses a plan from that JSON."""
 
 from collections.abc import Sequence
 from typing import Any, cast
@@ -25,7 +25,7 @@ def as_json(job: Job) -> dict[str, Any]:
 
 
 def plan_of(text: bytes) -> Job:
-    """The plan that a dry run printed as JSON. Raises CommandError for any other text."""
+    """Parses the JSON plan that a dry run printed. Raises CommandError for any other text."""
     try:
         fields = orjson.loads(text)
         del fields["size_bytes"], fields["serving_min"]
@@ -38,7 +38,7 @@ def plan_of(text: bytes) -> Job:
     except (ValueError, TypeError, KeyError, json_format.ParseError) as error:
         reason = f"it lacks {error}" if isinstance(error, KeyError) else error
         raise CommandError(
-            f"this is no plan ({reason}); save one with --dry-run --format json"
+            f"the file is not a valid plan ({reason}); save one with --dry-run --format json"
         ) from error
 
 
@@ -48,12 +48,12 @@ def _name_as_in_proto(fields: dict[str, Any], **prefixes: str) -> None:
 
 
 def size_bytes(job: Job) -> int:
-    """What all its operations copy."""
+    """The total number of bytes that the job's operations copy."""
     return sum(one.size_bytes for one in job.operations)
 
 
 def print_job(job: Job, form: str) -> None:
-    """A plan or a job with all its operations, on stdout."""
+    """Prints a plan or a job with all its operations to stdout."""
     if form == "json":
         print_json(as_json(job))
         return
@@ -86,23 +86,23 @@ def _totals(plan: Job) -> str:
 
 
 def state_text(job: Job) -> str:
-    """How far a job is."""
+    """One line with the state and progress of a job."""
     return f"job {job.job_id}: {plain(job.state)}, {done_text(job)} operations done"
 
 
 def done_text(job: Job) -> str:
-    """How many of its operations are done, such as ``3 of 5``."""
+    """How many of the job's operations are done, such as ``3 of 5``."""
     return f"{sum(one.step is Step.DONE for one in job.operations):,} of {len(job.operations):,}"
 
 
 def step_text(operation: Operation) -> str:
-    """How far an operation is, and what it waits for or why it was undone."""
+    """The current step of an operation, and what it waits for or why it was rolled back."""
     step = operation.step.name.lower().replace("_", " ")
     return f"{step}: {operation.detail}" if operation.detail else step
 
 
 def operation_text(operation: Operation) -> str:
-    """Such as ``move events/3 from leaf-0 to leaf-2``."""
+    """Describes an operation, such as ``move events/3 from leaf-0 to leaf-2``."""
     old, new = _leaves_by_shard(operation.removed), _leaves_by_shard(operation.added)
 
     def placed(shards: dict[int, str]) -> str:

@@ -24,7 +24,7 @@ def jobs() -> None:
 @format_option
 @server_option
 def list_(form: str, server: str | None) -> None:
-    """List the jobs that run, and the newest of those that ended."""
+    """List running and recently ended jobs."""
     with connect(server) as connection:
         found = connection.cluster.jobs()
     if form == "json":
@@ -57,7 +57,7 @@ def _moment(time_us: int) -> str:
 @format_option
 @server_option
 def show(job: int, form: str, server: str | None) -> None:
-    """Show how far each operation of JOB is, and what it waits for."""
+    """Show the progress of each operation of JOB, and what it waits for."""
     with connect(server) as connection:
         job_text.print_job(connection.cluster.job(job), form)
 
@@ -68,7 +68,7 @@ def show(job: int, form: str, server: str | None) -> None:
 @format_option
 @server_option
 def wait(job: int, timeout_s: float | None, form: str, server: str | None) -> None:
-    """Wait until JOB has ended, also while no controller answers."""
+    """Wait until JOB has ended. Keeps waiting while no controller responds."""
     with connect(server) as connection:
         wait_for(connection.cluster, job, timeout_s, form)
 
@@ -83,6 +83,6 @@ def _add_change(change: Callable[[Cluster, int], Job], summary: str) -> None:
             print_state(change(connection.cluster, job), form)
 
 
-_add_change(Cluster.pause, "Let no operation of JOB begin, or put its new replicas to work.")
-_add_change(Cluster.resume, "Let a paused JOB go on.")
-_add_change(Cluster.cancel, "Undo the operations of JOB whose new replicas do not answer yet.")
+_add_change(Cluster.pause, "Pause JOB: no operation starts, and no new replica begins to serve.")
+_add_change(Cluster.resume, "Resume a paused JOB.")
+_add_change(Cluster.cancel, "Cancel JOB: roll back operations whose replicas don't serve yet.")

@@ -1,4 +1,4 @@
-"""``alder shards`` and ``alder nodes``: where replicas are, seen from either side."""
+"""``alder shards`` and ``alder nodes``: replica placement by shard and by node."""
 
 from collections.abc import Callable, Iterable
 
@@ -19,7 +19,7 @@ from alder.client.cluster.model import AutoBalance, NodeInfo, ReplicaInfo, Shard
 def shards(name: str | None, form: str, server: str | None) -> None:
     """Show the shards of the collection NAME, or of all, and where their replicas are.
 
-    Load is the seconds per second that queries and pushes took, over about the last minute.
+    Load is the seconds per second spent on queries and writes, over about the last minute.
     """
     with connect(server) as connection:
         found = connection.cluster.shards(name)
@@ -63,13 +63,13 @@ def _replica_text(replica: ReplicaInfo) -> str:
 @server_option
 @click.pass_context
 def nodes(context: click.Context, form: str, server: str | None) -> None:
-    """Show the nodes and what each leaf holds; undrain or remove some."""
+    """Show the nodes and what each leaf stores, or undrain or remove nodes."""
     if context.invoked_subcommand is None:
         with connect(server) as connection:
             _print_nodes(connection.cluster, form)
     elif ParameterSource.COMMANDLINE in map(context.get_parameter_source, context.params):
         # Ignoring --server here would change another cluster.
-        raise click.UsageError(f"give the options after {context.invoked_subcommand}")
+        raise click.UsageError(f"put the options after {context.invoked_subcommand}")
 
 
 def _add_change(name: str, change: Callable[[Cluster, str], None], summary: str) -> None:
@@ -84,8 +84,8 @@ def _add_change(name: str, change: Callable[[Cluster, str], None], summary: str)
             _print_nodes(connection.cluster, form)
 
 
-_add_change("undrain", Cluster.undrain, "Let drained leaves take replicas again.")
-_add_change("remove", Cluster.remove_node, "Forget nodes that are down and have no replicas.")
+_add_change("undrain", Cluster.undrain, "Allow drained leaves to accept replicas again.")
+_add_change("remove", Cluster.remove_node, "Remove nodes that are down and have no replicas.")
 
 
 def _print_nodes(cluster: Cluster, form: str) -> None:
@@ -112,5 +112,5 @@ def _node_row(node: NodeInfo) -> tuple[object, ...]:
 
 
 def auto_text(auto: AutoBalance) -> str:
-    """What the controller does by itself."""
+    """One line that says whether automatic balancing is on."""
     return f"automatic balancing is {f'on, by {auto.by}' if auto.enabled else 'off'}"

@@ -1,4 +1,4 @@
-"""``alder move|split|merge|rebalance|drain``: each asks for a plan, prints it and submits it."""
+"""``alder move|split|merge|rebalance|drain``: each requests a plan, prints it and submits it."""
 
 import re
 from collections.abc import Callable
@@ -24,7 +24,9 @@ _RULES: Final = ("by", "min_serving", "max_concurrent")
 def _shard(context: click.Context, parameter: click.Parameter, text: str) -> tuple[str, int]:
     found = _SHARD.fullmatch(text)
     if found is None:
-        raise click.BadParameter(f"{text!r} is no shard; write it as `alder shards` does: events/3")
+        raise click.BadParameter(
+            f"{text!r} is not a shard name; write COLLECTION/NUMBER, such as events/3"
+        )
     return found[1], int(found[2])
 
 
@@ -42,19 +44,19 @@ def _rule_options(function: Function) -> Function:
         type=click.Choice(list(MEASURES)),
         default="replicas",
         show_default=True,
-        help="What is made even among the leaves.",
+        help="The quantity to balance across leaves.",
     )
     min_serving = click.option(
         "--min-serving",
         metavar="N",
         type=click.IntRange(1),
-        help="Give up no replica while that leaves its shard fewer that answer (default: 1).",
+        help="Never remove a replica if its shard would have fewer than N serving (default: 1).",
     )
     max_concurrent = click.option(
         "--max-concurrent",
         metavar="N",
         type=click.IntRange(1),
-        help="Operations at a time (default: the controller's).",
+        help="How many operations run at a time (default: the controller's setting).",
     )
     return by(min_serving(max_concurrent(function)))
 
@@ -83,13 +85,13 @@ def _run(
 
 @click.command(epilog=EXIT_CODES)
 @click.argument("shard", callback=_shard)
-@click.option("--to", metavar="LEAF", required=True, help="The leaf that gets the replica.")
+@click.option("--to", metavar="LEAF", required=True, help="The destination leaf.")
 @click.option(
     "--from",
     "from_leaf",
     metavar="LEAF",
     default="",
-    help="The leaf that gives it up (default: the fullest).",
+    help="The leaf to move the replica from (default: the fullest).",
 )
 @_run_options
 def move(shard: tuple[str, int], to: str, from_leaf: str, **options: Any) -> None:
@@ -101,7 +103,7 @@ def move(shard: tuple[str, int], to: str, from_leaf: str, **options: Any) -> Non
 @click.argument("shard", callback=_shard)
 @_run_options
 def split(shard: tuple[str, int], **options: Any) -> None:
-    """Make two shards of SHARD, such as events/3. They get new numbers."""
+    """Split SHARD, such as events/3, in two. Both new shards get new numbers."""
     _run(lambda cluster: cluster.plan_split(*shard), **options)
 
 
@@ -110,9 +112,9 @@ def split(shard: tuple[str, int], **options: Any) -> None:
 @click.argument("other", callback=_shard)
 @_run_options
 def merge(shard: tuple[str, int], other: tuple[str, int], **options: Any) -> None:
-    """Make one shard of two that follow each other in `alder shards`."""
+    """Merge two shards that are adjacent in `alder shards`."""
     if shard[0] != other[0]:
-        raise click.UsageError("both shards must be of one collection")
+        raise click.UsageError("both shards must belong to the same collection")
     _run(lambda cluster: cluster.plan_merge(*shard, other[1]), **options)
 
 
@@ -122,16 +124,17 @@ def merge(shard: tuple[str, int], other: tuple[str, int], **options: Any) -> Non
     "--plan",
     type=click.File("rb"),
     metavar="FILE",
-    help="Run what --dry-run --format json printed, also that of move, split, merge or drain.",
+    help="Run a plan that was saved with --dry-run --format json, by this command or by move, "
+    "split, merge or drain.",
 )
 @click.option(
     "--auto/--no-auto",
     default=None,
-    help="Let the controller rebalance and split by itself from now on, or no longer.",
+    help="Turn automatic rebalancing and splitting on or off.",
 )
 @_run_options
 def rebalance(plan: IO[bytes] | None, auto: bool | None, **options: Any) -> None:
-    """Move replicas until the leaves are even."""
+    """Move replicas until the leaves are balanced."""
     rules = {name: options.pop(name) for name in _RULES}
     if auto is not None:
         _refuse_beside("--auto or --no-auto", "plan", "dry_run", "wait", "timeout_s")
@@ -160,16 +163,16 @@ def _refuse_beside(given: str, *names: str) -> None:
 
 @click.command(epilog=EXIT_CODES)
 @click.argument("leaves", nargs=-1, metavar="[LEAF]...")
-@click.option("--zone", metavar="ZONE", help="All leaves of this zone.")
+@click.option("--zone", metavar="ZONE", help="Drain all leaves of this zone.")
 @click.option(
-    "--to", metavar="LEAF", default="", help="The leaf that gets their replicas, if it can."
+    "--to", metavar="LEAF", default="", help="Move the replicas to this leaf where possible."
 )
 @_rule_options
 @_run_options
 def drain(leaves: tuple[str, ...], zone: str | None, to: str, **options: Any) -> None:
-    """Move all replicas off some leaves, which take no more until `alder nodes undrain`."""
+    """Move all replicas off some leaves. They accept no replicas until `alder nodes undrain`."""
     if not leaves and not zone:
-        raise click.UsageError("name leaves, or a zone with --zone")
+        raise click.UsageError("give the leaves to drain, or a zone with --zone")
     rules = {name: options.pop(name) for name in _RULES}
 
     def planner(cluster: Cluster) -> Job:

@@ -1,4 +1,4 @@
-"""Waits for a job with progress on stderr, and tells its outcome by the exit code."""
+"""Waits for a job, prints its progress to stderr, and reports its outcome as the exit code."""
 
 import math
 from typing import Final
@@ -14,7 +14,7 @@ from alder.errors import Reason
 
 EXIT_CODES: Final = (
     "Exit codes: 0 done, or submitted if the command does not wait; 1 an error; 3 the job failed "
-    "or was cancelled; 4 the timeout is over, and the job goes on."
+    "or was cancelled; 4 the timeout expired, and the job continues."
 )
 
 
@@ -25,14 +25,14 @@ class JobNotDone(CommandError):
 
 
 class JobGoesOn(CommandError):
-    """The time is over, and the job is not known to have ended."""
+    """The timeout expired, and the job may still be running."""
 
     exit_code = 4
 
 
 def _seconds(context: click.Context, option: click.Parameter, value: float | None) -> float | None:
     if value is not None and math.isnan(value):
-        raise click.BadParameter("nan is no time")
+        raise click.BadParameter("nan is not a number of seconds")
     return value
 
 
@@ -44,12 +44,12 @@ def timeout_option(function: Function) -> Function:
         metavar="SECONDS",
         type=click.FloatRange(0),
         callback=_seconds,
-        help="Wait for the job, but no longer than this; it goes on then.",
+        help="Wait at most this long for the job. The job continues after the timeout.",
     )(function)
 
 
 def wait_for(cluster: Cluster, job: Job | int, timeout_s: float | None, form: str) -> None:
-    """Prints the job as it was last seen, and raises unless it is done."""
+    """Waits for a job and prints its last known state. Raises unless it succeeded."""
     progress = _Progress(job if isinstance(job, Job) else None)
     try:
         ended = cluster.wait(job, timeout_s, progress.tell)
@@ -74,7 +74,7 @@ def report(job: Job, form: str) -> None:
 
 
 def print_state(job: Job, form: str) -> None:
-    """One line for people, the whole job for programs."""
+    """Prints the job's state as one line, or the whole job as JSON."""
     if form == "json":
         print_json(job_text.as_json(job))
     else:
@@ -82,7 +82,7 @@ def print_state(job: Job, form: str) -> None:
 
 
 class _Progress:
-    """Writes each line when it becomes true, and not again while it stays so."""
+    """Prints progress to stderr, leaving out lines that have not changed since the last update."""
 
     def __init__(self, job: Job | None) -> None:
         self.job = job

@@ -52,7 +52,7 @@ def test_create_with_every_option(server: tuple[str, Model], model: Model) -> No
     assert "'a while' is not a period" in refused.stderr
     refused = run(server, "collection", "create", "x", "--index", "tags")
     assert refused.exit_code == 2
-    assert "'tags' is no index setting; write PATH=KIND" in refused.stderr
+    assert "'tags' is not a valid index setting; write PATH=KIND" in refused.stderr
 
 
 def test_list_and_show(server: tuple[str, Model]) -> None:
@@ -94,7 +94,7 @@ def test_status(server: tuple[str, Model], model: Model) -> None:
     assert ["gh", "1", "0", "9", "4", "5", "0", "0", "2.0"] in lines
     assert ["leaf-1", "pages", "1.0", "2.0", "3", "4", "5"] in lines
     assert "gh/0 is damaged: a page is" in result.stdout
-    assert "gh/log/0 stands still at 3: the topic changed" in result.stdout
+    assert "gh/log/0 is stalled at 3: the topic changed" in result.stdout
     assert result.stderr == "no answer from: tailer-1\n"
     state = json.loads(run(server, "status", "--format", "json").stdout)
     assert state["collections"][0]["lag_records"] == 5
@@ -128,7 +128,7 @@ def test_nothing_is_skipped_while_a_replica_is_away(
     collection.sources[0].paused = True
     collection.shards[0].other_leaves.append("leaf-2")
     refused = run(server, "source", "gh", "seek", "log", "5", "--yes")
-    assert "replicas of gh on leaf-2 do not tell" in refused.stderr
+    assert "replicas of gh on leaf-2 have not reported their positions" in refused.stderr
 
 
 def test_quarantine(server: tuple[str, Model], model: Model) -> None:
@@ -197,7 +197,7 @@ def test_quarantine_redrives_and_drops(server: tuple[str, Model], model: Model) 
 
 
 def test_rebuild_is_given_up(server: tuple[str, Model], model: Model) -> None:
-    assert "given up" in run(server, "rebuild", "gh", "--abort").stdout
+    assert "aborted the rebuild of gh" in run(server, "rebuild", "gh", "--abort").stdout
     step = catalog_pb2.REBUILD_STEP_ABORT
     assert model.requests == [catalog_pb2.RebuildRequest(name="gh", step=step)]
     assert run(server, "rebuild", "gh", "--abort", "--no-transform").exit_code == 2
@@ -214,8 +214,10 @@ def test_sources_are_paused_sought_and_resumed(server: tuple[str, Model], model:
     assert "`alder source gh pause kafka1` first" in early.stderr
     assert run(server, "source", "gh", "pause", "kafka1").stdout == "paused kafka1 of gh\n"
     unknown = run(server, "source", "gh", "seek", "kafka1", "latest", "--yes")
-    assert "it is not known where kafka1/0 ends" in unknown.stderr
-    assert "'x' is no position" in run(server, "source", "gh", "seek", "kafka1", "x").stderr
+    assert "the end offset of kafka1/0 is not known" in unknown.stderr
+    assert (
+        "'x' is not a valid position" in run(server, "source", "gh", "seek", "kafka1", "x").stderr
+    )
     assert run(server, "source", "gh", "seek", "kafka1", "7").exit_code == 1, "nobody said yes"
     sought = run(server, "source", "gh", "seek", "kafka1", "7", "--yes").stdout
     assert "kafka1/0: skips 7 offsets, 0 to 6" in sought

@@ -1,4 +1,4 @@
-"""Exit codes for each way in which a job can go, and plans that are read from files."""
+"""Exit codes for each outcome of a job, and plans that are read from files."""
 
 import json
 import random
@@ -31,7 +31,7 @@ def listed(state: JobState, step: Step, detail: str = "") -> cluster_pb2.ListJob
 
 
 def run(line: str, *answers):
-    """The result, and the requests. The last answer is given again and again."""
+    """Returns the command's result and its requests. The last response is repeated forever."""
     given = chain(answers, repeat(answers[-1]))
     with (
         patch("alder.cli.connecting.wait_until_heard"),

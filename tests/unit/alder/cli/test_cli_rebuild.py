@@ -1,4 +1,4 @@
-"""How far a new copy has to come before it replaces one that can't say where it stands."""
+"""Which positions a new copy must reach before it replaces the old copy of a collection."""
 
 from unittest.mock import Mock
 

@@ -194,7 +194,7 @@ def test_a_failed_query_leaves_the_file_alone(
     model.break_answer = True
     result = run(server, "--output", str(target), "SELECT * FROM range(100000) t(n)")
     assert (result.exit_code, target.read_text()) == (1, "precious")
-    assert result.stderr == "alder: the answer ended before it was complete; ask again\n"
+    assert result.stderr == "alder: the result ended before it was complete; retry the query\n"
     model.break_answer = False
     assert run(server, "--output", str(target), "SELECT 1 AS a").exit_code == 0
     assert target.read_text() == "a\n1\n"
@@ -252,7 +252,7 @@ def test_errors_are_one_sentence(
     assert nobody.exit_code == 1
     assert nobody.stderr.startswith("alder: no server answers at 127.0.0.1:1")
     malformed = CliRunner().invoke(cli, ["sql", "SELECT 1", "--server", "x"])
-    assert malformed.stderr.startswith("alder: 'x' is not a server's address")
+    assert malformed.stderr.startswith("alder: 'x' is not a valid server address")
     model.query_error = None
     missing = run(server, "--output", "/nonexistent/dir/out.csv", "SELECT 1")
     assert missing.exit_code == 1
@@ -290,7 +290,7 @@ def test_a_script_stops_at_its_first_error(
     ):
         refused = run(server, *options, "SELECT 1; SELECT 2")
         assert refused.exit_code == 2
-        assert "holds one result, but 2 statements give one" in refused.stderr
+        assert "can hold only one result, but 2 statements return one each" in refused.stderr
     assert len(model.queries) == 1
     assert not list(tmp_path.iterdir())
 
@@ -338,7 +338,7 @@ def test_an_interrupted_conversion_is_an_interrupted_command() -> None:
 
 @pytest.fixture
 def heeds_ctrl_c() -> Iterator[None]:
-    """Commands started here heed SIGINT, though a job in the background begins by ignoring it."""
+    """Makes subprocesses react to SIGINT, which a background job would ignore by default."""
     before = signal.signal(signal.SIGINT, signal.default_int_handler)
     try:
         yield
@@ -383,7 +383,7 @@ def test_missing_shards_are_named_whatever_else_is_asked(server: tuple[str, Mode
     assert told.exit_code == 0
     assert told.stdout == quiet.stdout
     assert told.stderr == (
-        "alder: the answer stands for 50.0 % of gh; missing are shard 1 on leaf-1: it is gone\n"
+        "alder: the result covers only 50.0 % of gh; missing: shard 1 on leaf-1: it is gone\n"
     )
     assert run(server, "--policy", "most", "SELECT 1").exit_code == 1
 

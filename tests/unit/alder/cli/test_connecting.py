@@ -11,7 +11,7 @@ from alder.cli import connecting
 
 @pytest.fixture
 def starting() -> Iterator[socket.socket]:
-    """Has an address, and refuses connections until it listens."""
+    """A bound socket, which refuses connections until it listens."""
     with socket.socket() as made:
         made.bind(("127.0.0.1", 0))
         yield made

@@ -51,10 +51,10 @@ def doctor(*arguments):
 @pytest.mark.parametrize(
     ("changes", "level", "said"),
     [
-        (disk(9 * GIB), Level.WARNING, "9.0 GiB of 100.0 GiB free for /d; make room"),
+        (disk(9 * GIB), Level.WARNING, "9.0 GiB of 100.0 GiB free for /d; free some space"),
         (disk(300 << 20, GIB), Level.WARNING, "300 MiB"),
         (disk(200 << 20, GIB), Level.FAILED, "200 MiB"),
-        (disk(50 * GIB, writable=False), Level.FAILED, "no writable directory"),
+        (disk(50 * GIB, writable=False), Level.FAILED, "not a writable directory"),
         ({"memory_available_bytes": GIB // 4}, Level.WARNING, "add memory"),
         ({"open_files": 8_001}, Level.WARNING, "ulimit"),
         ({"open_files_max": 1_024}, Level.WARNING, "ulimit"),

@@ -1,4 +1,4 @@
-"""Small appends that threads make at the same time go in one call, and end as if each was alone."""
+"""Concurrent small appends share one RPC, and each has the outcome that it would have alone."""
 
 import threading
 from collections.abc import Iterator
@@ -20,7 +20,7 @@ TARGET = Target("c", None)
 
 
 class Scene:
-    """A channel to a log that answers a call with the document ``held`` only when it is let."""
+    """A channel to a fake log that blocks a call with the document ``held`` until released."""
 
     def __init__(self, threads: ThreadPoolExecutor) -> None:
         self.calls: list[pa.Table] = []
@@ -64,7 +64,7 @@ class Scene:
         return future
 
     def sent(self) -> list[list[bytes]]:
-        """Lets the first call end; the documents of each later one."""
+        """Releases the first call, and returns the documents of each later call."""
         self.answers.release()
         self._threads.shutdown()
         eventually(lambda: not self.appends._queues, "the end of all calls")

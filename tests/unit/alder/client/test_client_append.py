@@ -105,12 +105,12 @@ def test_python_documents_are_exact(connection: Connection, model: Model) -> Non
 @pytest.mark.parametrize(
     ("document", "message"),
     [
-        ({"a": float("nan")}, "document 1: it holds NaN"),
-        ({"a": [{"b": float("-inf")}]}, "document 1: it holds NaN"),
+        ({"a": float("nan")}, "document 1: the value contains NaN"),
+        ({"a": [{"b": float("-inf")}]}, "document 1: the value contains NaN"),
         ({"a": 10**30, "b": float("nan")}, "document 1"),
-        ({"a": np.array([1.0, np.nan])}, "document 1: it holds NaN"),
-        ({1: "a"}, "document 1: a key is not text"),
-        ({"a": {2: "a"}, "b": 10**30}, "document 1: a key is not text"),
+        ({"a": np.array([1.0, np.nan])}, "document 1: the value contains NaN"),
+        ({1: "a"}, "document 1: a dict key is not a string"),
+        ({"a": {2: "a"}, "b": 10**30}, "document 1: a dict key is not a string"),
         ({"a": object()}, "document 1: .*object has no JSON form"),
     ],
 )
@@ -260,7 +260,7 @@ def test_merged_tokens_reach_both(first: Token, second: Token) -> None:
     "text", ["", "[]", "{", '{"a": 1}', '{"a": {"log": {"x": 1}}}', '{"a": {"log": {"0": -1}}}']
 )
 def test_what_is_no_token(text: str) -> None:
-    with pytest.raises(dbapi.ProgrammingError, match="not a token"):
+    with pytest.raises(dbapi.ProgrammingError, match="not a valid position token"):
         Token.from_json(text)
 
 

@@ -162,15 +162,15 @@ def test_what_makes_no_sense_says_so(connection: Connection) -> None:
         connection.cursor().executemany("SELECT ?", [[1]])
     with pytest.raises(dbapi.ProgrammingError, match="call execute first"):
         connection.cursor().fetchone()
-    with pytest.raises(dbapi.ProgrammingError, match="a number from 0"):
+    with pytest.raises(dbapi.ProgrammingError, match="must not be negative"):
         connection.execute("SELECT 1").fetchmany(-1)
-    with pytest.raises(dbapi.ProgrammingError, match="lone surrogate"):
+    with pytest.raises(dbapi.ProgrammingError, match="unpaired Unicode surrogate"):
         connection.execute("SELECT '\ud800'")
 
 
 @pytest.mark.parametrize("target", ["localhost", "host:", ":1", "h:70000", "h:x", "::1:5", "a b:1"])
 def test_malformed_targets(target: str) -> None:
-    with pytest.raises(dbapi.ProgrammingError, match="not a server's address"):
+    with pytest.raises(dbapi.ProgrammingError, match="not a valid server address"):
         connect(target)
 
 

@@ -1,4 +1,4 @@
-"""Where a client finds its token, and that no error repeats one."""
+"""Where a client finds its token, and that no error message contains the token."""
 
 import random
 import traceback

@@ -324,11 +324,11 @@ def test_lists_travel_as_lists(
         ([np.timedelta64(5, "ns")], "timedelta64 can't be a parameter"),
         ([np.datetime64("20000-01-01")], "outside the years 1 to 9999"),
         ([object()], "object can't be a parameter"),
-        ("abc", "parameters are a list"),
-        ({"": 1}, "can't name a parameter"),
+        ("abc", "parameters must be a list"),
+        ({"": 1}, "is not a valid parameter name"),
         ([10**40], "at most 38 digits"),
         ([Decimal("NaN")], "not a decimal number"),
-        (["\ud800"], "lone surrogate"),
+        (["\ud800"], "unpaired Unicode surrogate"),
     ],
 )
 def test_what_cannot_be_a_parameter(

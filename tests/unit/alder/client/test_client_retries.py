@@ -1,4 +1,4 @@
-"""Appends are sent again and stored once; calls go on to another address where that is safe."""
+"""Retried appends are stored once, and calls fail over to another address where that is safe."""
 
 import random
 import subprocess
@@ -35,7 +35,7 @@ def connection(server: tuple[str, Model]) -> Iterator[Connection]:
 
 @pytest.fixture
 def breaking(server: tuple[str, Model]) -> Iterator[Connection]:
-    """Has two addresses; the first breaks when the server has got a message."""
+    """A connection with two addresses; the first breaks once the server has received a message."""
     address, model = server
     with closing(Gateway(address)) as gateway, connect(f"{gateway.address},{address}") as opened:
         gateway.open()
@@ -178,7 +178,7 @@ def test_a_query_goes_on_at_the_next_address(breaking: Connection, model: Model)
 
 def test_a_change_that_was_sent_is_not_repeated(breaking: Connection, model: Model) -> None:
     model.query_error = AlderError(Reason.ALREADY_EXISTS, "there is a view v")
-    with pytest.raises(OperationalError, match="broke before the answer") as caught:
+    with pytest.raises(OperationalError, match="broke before the response") as caught:
         breaking.execute("/* new */ create VIEW v AS SELECT 1")
     assert [query.query_id for query in model.queries] == [caught.value.metadata["query_id"]]
     assert breaking.describe("gh").collection.name == "gh"
@@ -204,7 +204,7 @@ _SPELLINGS = {"a:1": "a:1", " alder://a:1/": "a:1", "[::1]:2 ": "[::1]:2", "": N
 def test_a_list_of_addresses_is_right_if_each_is(parts: list[str]) -> None:
     meant = [_SPELLINGS[part] for part in parts]
     if None in meant:
-        with pytest.raises(ProgrammingError, match="not a server's address"):
+        with pytest.raises(ProgrammingError, match="not a valid server address"):
             resolve_target(",".join(parts))
     else:
         assert resolve_target(",".join(parts)).split(",") == sorted(set(meant), key=meant.index)

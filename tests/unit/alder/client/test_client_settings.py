@@ -71,7 +71,7 @@ def test_settings_travel_with_every_query(
     assert (policy.coverage_min, policy.staleness_us_max) == (0.8, 5_000_000)
     connection.execute("SELECT 1", policy="ALL").fetchall()
     assert model.queries[-1].policy == query_pb2.Policy()
-    with pytest.raises(alder.client.ProgrammingError, match="a policy is ALL, COVERAGE"):
+    with pytest.raises(alder.client.ProgrammingError, match="a policy must be ALL, COVERAGE"):
         connection.execute("SET policy = most")
     connection.execute("RESET policy")
     connection.execute("SET index_kinds = none; SELECT 1").fetchall()
@@ -92,7 +92,7 @@ def test_plan_classes_travel_as_their_letters(
         assert model.queries[-1].plan_class == code
         connection.execute("SELECT 1", plan_class="auto").fetchall()
         assert model.queries[-1].plan_class == ""
-    with pytest.raises(alder.client.ProgrammingError, match="plan_class is 'partials' or"):
+    with pytest.raises(alder.client.ProgrammingError, match="plan_class must be 'partials' or"):
         connection.execute("SELECT 1", plan_class="c")
 
 
@@ -120,18 +120,21 @@ def test_connections_do_not_share_settings() -> None:
     [
         ("SET memoize_partials = false", "there is no setting memoize_partials; did you mean memo"),
         ("SET zzz = 1", "there is no setting zzz; settings are consistency, plan_class"),
-        ("SET memoise_partials = maybe", "memoise_partials is true or false, not 'maybe'"),
+        ("SET memoise_partials = maybe", "memoise_partials must be true or false, not 'maybe'"),
         (
             "SET plan_class = 'c'",
-            "plan_class is 'partials' or 'rows' or 'gather' or 'auto', not 'c'",
+            "plan_class must be 'partials' or 'rows' or 'gather' or 'auto', not 'c'",
         ),
-        ("SET consistency = cut latest", "consistency is 'cut' or 'latest', not 'cutlatest'"),
-        ('SET consistency = "cut"', "consistency is 'cut' or 'latest', not '\"cut\"'"),
-        ("SET as_of = 'log/0'", "'log/0' is no position"),
-        ("SET index_kinds = 'terms, tems'", "index_kinds is all, none, or some of 'births, elem"),
-        ("SET timeout_s = 0", "timeout_s is a number of seconds above 0"),
-        ("SET timeout_s = -1", "timeout_s is a number of seconds above 0"),
-        ("SET timeout_s = nan", "timeout_s is a number of seconds above 0"),
+        ("SET consistency = cut latest", "consistency must be 'cut' or 'latest', not 'cutlatest'"),
+        ('SET consistency = "cut"', "consistency must be 'cut' or 'latest', not '\"cut\"'"),
+        ("SET as_of = 'log/0'", "'log/0' is not a valid position"),
+        (
+            "SET index_kinds = 'terms, tems'",
+            "index_kinds must be all, none, or some of 'births, elem",
+        ),
+        ("SET timeout_s = 0", "timeout_s must be a number of seconds above 0"),
+        ("SET timeout_s = -1", "timeout_s must be a number of seconds above 0"),
+        ("SET timeout_s = nan", "timeout_s must be a number of seconds above 0"),
         ("SET plan_class", "write SET name = value"),
         ("SET plan_class =", "write SET name = value"),
         ("SET = 5", "write SET name = value"),

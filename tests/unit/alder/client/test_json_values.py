@@ -100,7 +100,7 @@ LONG = 1 << 70
 )
 def test_values_become_what_sql_reads(value: object, text: str) -> None:
     assert json_values.encode({"a": value}) == f'{{"a":{text}}}'.encode()
-    # Beside a value that orjson refuses, another way of writing is taken.
+    # A value that orjson refuses forces the fallback encoder.
     assert json_values.encode([value, LONG]) == f"[{text},{LONG}]".encode()
 
 
@@ -126,7 +126,7 @@ NAN = float("nan")
 )  # fmt: skip
 def test_what_is_not_finite_is_refused(value: object) -> None:
     for document in ({"a": value}, {"a": [value, LONG]}, {"a": [None, {"b": value}]}):
-        with pytest.raises(DataError, match="it holds NaN or an infinity"):
+        with pytest.raises(DataError, match="the value contains NaN or an infinity"):
             json_values.encode(document)
 
 

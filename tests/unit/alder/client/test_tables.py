@@ -140,7 +140,7 @@ def test_a_series_holds_documents() -> None:
 @pytest.mark.parametrize(
     ("rows", "message"),
     [
-        (pandas.DataFrame([[1, 2]]), "the column name 0 is not text"),
+        (pandas.DataFrame([[1, 2]]), "the column name 0 is not a string"),
         (pandas.DataFrame([[1, 2]], columns=["a", "a"]), "two columns are called 'a'"),
         (pa.table([[1], [2]], names=["a", "a"]), "two columns are called 'a'"),
         (pandas.DataFrame(index=[1]), "only an index"),
