@@ -34,7 +34,7 @@ def wait_until_heard(server: str | None) -> str:
     target = resolve_target(server)
     addresses = target.split(",")
     begin = time.monotonic()
-    told = False
+    is_reported = False
     while True:
         refusals = 0
         for address in addresses:
@@ -44,8 +44,8 @@ def wait_until_heard(server: str | None) -> str:
             refusals += isinstance(failure, ConnectionRefusedError)
         if refusals < len(addresses) or time.monotonic() - begin >= WAIT_S_MAX:
             return addresses[0]
-        if not told and time.monotonic() - begin >= SILENT_S:
-            told = True
+        if not is_reported and time.monotonic() - begin >= SILENT_S:
+            is_reported = True
             click.echo(f"waiting for a server to start at {target} ...", err=True)
         time.sleep(_PAUSE_S)
 

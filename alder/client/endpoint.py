@@ -28,7 +28,7 @@ from alder.v1 import access_pb2, catalog_pb2, cluster_pb2, log_pb2, query_pb2
 _OPTIONS: Final = (*CHANNEL_OPTIONS, (ChannelOptions.SingleThreadedUnaryStream, 1))
 # If there is another address, the client leaves a hung server after 25 s. Servers allow a ping
 # every 10 s, and respond to it even while their Python interpreter is busy.
-_IMPATIENT: Final = {
+_FAILOVER_KEEPALIVE: Final = {
     "grpc.keepalive_time_ms": 15_000,
     "grpc.keepalive_timeout_ms": 10_000,
     "grpc.http2.ping_timeout_ms": 10_000,
@@ -66,7 +66,7 @@ class Endpoint:
         self.was_reached = False
         self._address = address
         self._closed = False
-        options = dict(_OPTIONS) | (_IMPATIENT if has_spare else {})
+        options = dict(_OPTIONS) | (_FAILOVER_KEEPALIVE if has_spare else {})
         self._channel = security.open_blocking_channel(address, list(options.items()))
         self._metadata = security.metadata
         self._calls: dict[str, Any] = {}

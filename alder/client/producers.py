@@ -69,12 +69,18 @@ class Producer:
     def progress(self, timeout_s: float | None = None) -> Progress:
         """Returns how many documents the log has. Raises NotSupportedError on an older server."""
         limit = Limit(deadline_of(timeout_s))
-        return _retried(self._channel, limit, lambda endpoint: self._ask(endpoint, limit))
+        return _retried(
+            self._channel, limit, lambda endpoint: self._fetch_progress(endpoint, limit)
+        )
 
     def forget(self, timeout_s: float | None = None) -> None:
         """Resets the log's count for this producer to 0. The stored documents stay."""
         limit = Limit(deadline_of(timeout_s))
-        _retried(self._channel, limit, lambda endpoint: self._ask(endpoint, limit, forget=True))
+        _retried(
+            self._channel,
+            limit,
+            lambda endpoint: self._fetch_progress(endpoint, limit, forget=True),
+        )
 
     def append(
         self, docs: Iterable[Document] | Table, first: int, timeout_s: float | None = None
@@ -138,11 +144,11 @@ class Producer:
     def _has_counted(self, endpoint: Endpoint, records: int, limit: Limit) -> bool:
         """False if the log ignores or has lost the sequence numbers, so a retry would duplicate."""
         try:
-            return self._ask(endpoint, limit).documents >= records
+            return self._fetch_progress(endpoint, limit).documents >= records
         except NotSupportedError:
             return False
 
-    def _ask(self, endpoint: Endpoint, limit: Limit, forget: bool = False) -> Progress:
+    def _fetch_progress(self, endpoint: Endpoint, limit: Limit, forget: bool = False) -> Progress:
         request = log_pb2.ProducerRequest(
             topic=self._collection, producer=self._name, forget=forget
         )

@@ -9,7 +9,7 @@ import click
 
 from alder import __version__, client
 from alder.cli.health.checks import Finding, Level, clock, of_machines
-from alder.cli.health.troubles import of_data, of_nodes
+from alder.cli.health.problems import of_data, of_nodes
 from alder.cli.options import format_option, plain, print_json, server_option
 from alder.client.channel import resolve_target
 from alder.client.model import ClusterStatus

@@ -17,7 +17,7 @@ from alder.errors import AlderError, Reason
 from alder.v1 import catalog_pb2
 
 POLL_S: Final = 0.2
-STAND_STILL_S_MAX: Final = 30.0
+PAUSE_WAIT_S_MAX: Final = 30.0
 EARLIEST: Final = "earliest"
 LATEST: Final = "latest"
 
@@ -140,20 +140,20 @@ def seek(
                 Reason.CONFLICT,
                 f"{source_name} is not paused; run `alder source {name} pause {source_name}` first",
             )
-        state = _standing_still(connection, collection)
-        stands = _positions(state, name)
-        seeks = _seeks(chosen, position, partition, stands, _ends(state, name))
+        state = _wait_until_paused(connection, collection)
+        current = _positions(state, name)
+        seeks = _seeks(chosen, position, partition, current, _ends(state, name))
         if position == EARLIEST and chosen.is_topic:
             seeks = _past_removed(seeks, _first_offsets(connection, name, chosen))
         for one in seeks:
-            click.echo(_said(source_name, one))
+            click.echo(_seek_text(source_name, one))
         if not yes:
             click.confirm("These records will never be read. Continue?", abort=True)
         connection.change_sources(name, [source_name], seeks=seeks, epoch=collection.epoch)
     click.echo(f"run `alder source {name} resume {source_name}` to continue from there")
 
 
-def _said(source_name: str, seek: catalog_pb2.PartitionSeek) -> str:
+def _seek_text(source_name: str, seek: catalog_pb2.PartitionSeek) -> str:
     where = f"{source_name}/{seek.partition}"
     count = seek.offset - seek.position
     if count <= 0:
@@ -165,7 +165,7 @@ def _seeks(
     chosen: Source,
     position: str,
     partitions: Iterable[int],
-    stands: PositionVector,
+    current: PositionVector,
     ends: Mapping[tuple[str, int], int],
 ) -> list[catalog_pb2.PartitionSeek]:
     """The old and the new offset of each partition.
@@ -194,7 +194,7 @@ def _seeks(
                 f"{position!r} is not a valid position; give an offset, {EARLIEST} or {LATEST}",
             )
         seeks.append(
-            catalog_pb2.PartitionSeek(partition=number, position=stands[key], offset=offset)
+            catalog_pb2.PartitionSeek(partition=number, position=current[key], offset=offset)
         )
     return seeks
 
@@ -213,7 +213,7 @@ def _past_removed(
 
 def _first_offsets(connection: Connection, name: str, chosen: Source) -> dict[int, int]:
     """The first retained offset of each partition of a paused topic; 0 if not reported in time."""
-    deadline = time.monotonic() + STAND_STILL_S_MAX
+    deadline = time.monotonic() + PAUSE_WAIT_S_MAX
     while True:
         firsts = {
             one.partition: one.begin_offset
@@ -225,19 +225,19 @@ def _first_offsets(connection: Connection, name: str, chosen: Source) -> dict[in
         time.sleep(POLL_S)
 
 
-def _standing_still(connection: Connection, collection: Collection) -> ClusterStatus:
+def _wait_until_paused(connection: Connection, collection: Collection) -> ClusterStatus:
     """Waits until every replica has seen the pause, so that its positions are final.
 
     All replicas must respond, because one that is down may have read records that the others would
     skip. Returns the cluster status. Raises AlderError(UNAVAILABLE) on timeout.
     """
-    deadline = time.monotonic() + STAND_STILL_S_MAX
+    deadline = time.monotonic() + PAUSE_WAIT_S_MAX
     while True:
         state = connection.status()
         replicas = state.replicas(collection.name)
-        told = {key for key, one in replicas.items() if one.epoch >= collection.epoch}
+        paused = {key for key, one in replicas.items() if one.epoch >= collection.epoch}
         fed = state.catalog.collections.get(collection.name, collection).fed_replicas()
-        silent = sorted({one.leaf for one in fed if (one.shard, one.leaf) not in told})
+        silent = sorted({one.leaf for one in fed if (one.shard, one.leaf) not in paused})
         if not silent:
             return state
         if time.monotonic() > deadline:

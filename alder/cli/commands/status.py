@@ -8,8 +8,8 @@ import click
 
 from alder.catalog.model import Node
 from alder.cli.connecting import connect
+from alder.cli.health.problems import NO_PROBLEMS, problem_lines
 from alder.cli.health.screen import screen
-from alder.cli.health.troubles import NO_TROUBLE, troubles
 from alder.cli.options import plain, print_json, print_table, server_option
 from alder.cli.source_table import behind, print_sources, source_rows
 from alder.client import ClusterStatus
@@ -45,7 +45,7 @@ def status(form: str, partitions: bool, everything: bool, server: str | None) ->
     elif sys.stdout.isatty() and not (everything or partitions):
         click.echo("\n".join(screen(state, *shutil.get_terminal_size())))
     else:
-        click.echo("\n".join(troubles(state, partitions) or [NO_TROUBLE]) + "\n")
+        click.echo("\n".join(problem_lines(state, partitions) or [NO_PROBLEMS]) + "\n")
         _print_tables(state, partitions)
 
 

@@ -60,14 +60,14 @@ def clock(node: str, ahead_us: int, other: str) -> Finding:
     way = "ahead of" if ahead_us > 0 else "behind"
     is_off = off_s > CLOCK_OFF_S_MAX
     fact = f"its clock {f'is {off_s:,.1f} s {way}' if is_off else 'agrees with'} that of {other}"
-    return _judged("clocks", node, fact, "synchronise both clocks with NTP", is_off)
+    return _finding("clocks", node, fact, "synchronise both clocks with NTP", is_off)
 
 
-def _judged(
-    check: str, node: str, fact: str, cure: str, warns: bool, fails: bool = False
+def _finding(
+    check: str, node: str, fact: str, remedy: str, warns: bool, fails: bool = False
 ) -> Finding:
     level = Level.FAILED if fails else Level.WARNING if warns else Level.OK
-    return Finding(check, level, node, f"{fact}; {cure}" if level else fact)
+    return Finding(check, level, node, f"{fact}; {remedy}" if level else fact)
 
 
 def _disk(node: str, disk: Disk) -> Finding:
@@ -77,30 +77,32 @@ def _disk(node: str, disk: Disk) -> Finding:
     fact = f"{_size(disk.free_bytes)} of {_size(disk.size_bytes)} free for {disk.path}"
     is_low = disk.free_bytes < max(disk.size_bytes * DISK_SHARE_MIN, 2 * DISK_BYTES_MIN)
     is_full = disk.free_bytes < DISK_BYTES_MIN
-    return _judged("disk", node, fact, "free some space, or grow the disk", is_low, is_full)
+    return _finding("disk", node, fact, "free some space, or grow the disk", is_low, is_full)
 
 
 def _memory(machine: Machine) -> Finding:
     left, whole = machine.memory_available_bytes, machine.memory_bytes
     fact = f"{_size(left)} of {_size(whole)} of memory available"
-    cure = "add memory, or lower the memory limits of caches and queries"
-    return _judged("memory", machine.node, fact, cure, left < whole * MEMORY_SHARE_MIN)
+    remedy = "add memory, or lower the memory limits of caches and queries"
+    return _finding("memory", machine.node, fact, remedy, left < whole * MEMORY_SHARE_MIN)
 
 
 def _open_files(machine: Machine) -> Finding:
     used, limit = machine.open_files, machine.open_files_max
     fact = f"{used:,} of {limit:,} files open"
-    cure = "raise the hard limit (`ulimit -Hn`, LimitNOFILE of systemd): a shard needs about 16"
+    remedy = "raise the hard limit (`ulimit -Hn`, LimitNOFILE of systemd): a shard needs about 16"
     is_low = limit < FILES_MIN or used > limit * FILES_SHARE_MAX
-    return _judged("open files", machine.node, fact, cure, is_low)
+    return _finding("open files", machine.node, fact, remedy, is_low)
 
 
 def _certificate(machine: Machine, certificate: Certificate) -> Finding:
     days = (certificate.expires_us - machine.time_us) / US_PER_S / 86_400
     state = f"expires in {days:,.1f} days" if days > 0 else "has expired"
     fact = f"{certificate.path} {state if certificate.expires_us else 'is unreadable'}"
-    cure = "replace the certificate file; no restart is needed"
-    return _judged("certificates", machine.node, fact, cure, days < CERTIFICATE_DAYS_MIN, days <= 0)
+    remedy = "replace the certificate file; no restart is needed"
+    return _finding(
+        "certificates", machine.node, fact, remedy, days < CERTIFICATE_DAYS_MIN, days <= 0
+    )
 
 
 def _versions(machines: Sequence[Machine]) -> Finding:

@@ -5,20 +5,22 @@ from collections import Counter
 from collections.abc import Sequence
 from typing import Final
 
-from alder.cli.health.troubles import NO_TROUBLE, troubles
+from alder.cli.health.problems import NO_PROBLEMS, problem_lines
 from alder.cli.source_table import Row, behind, source_rows
 from alder.client.cluster.model import role_name
 from alder.client.model import ClusterStatus
 from alder.contract.source_state import State
 
 _HEADS: Final = ("collection", "rows", "behind", "lag", "disk MB", "state")
-_BELOW_TROUBLES: Final = 10
+_LINES_BELOW_PROBLEMS: Final = 10
 """Screen lines reserved for the nodes, a few collections and the shell's prompt."""
 
 
 def screen(state: ClusterStatus, width: int, height: int) -> list[str]:
     """The summary, in fewer than ``height`` lines. The screen must be at least 40 by 14."""
-    lines = _first(troubles(state) or [NO_TROUBLE], width, max(height - _BELOW_TROUBLES, 4))
+    lines = _first(
+        problem_lines(state) or [NO_PROBLEMS], width, max(height - _LINES_BELOW_PROBLEMS, 4)
+    )
     lines += ["", _nodes(state), ""]
     lines += _collections(state, width, max(height - len(lines) - 3, 2))
     lines.append("`alder status --all` shows everything.")
@@ -49,11 +51,11 @@ def _collections(state: ClusterStatus, width: int, height: int) -> list[str]:
     """The table of collections; those with problems or lag come first."""
     if not state.catalog.collections:
         return ["No collections yet; `alder ingest NAME FILE --create` makes one."]
-    sources, unwell = source_rows(state, False), {one.collection for one in state.problems}
+    sources, unhealthy = source_rows(state, False), {one.collection for one in state.problems}
     names = sorted(
         state.catalog.collections,
         key=lambda one: (
-            one not in unwell,
+            one not in unhealthy,
             not _states(sources[one]),
             behind(sources[one]) == "0",
             one,

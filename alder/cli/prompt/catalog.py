@@ -12,7 +12,7 @@ COLLECTION: Final = "collection"
 VIEW: Final = "view"
 SAVED_QUERY: Final = "saved query"
 LISTINGS: Final = {COLLECTION: "SHOW TABLES", VIEW: "SHOW VIEWS", SAVED_QUERY: "SHOW SAVED QUERIES"}
-_ASK_S_MAX: Final = 30.0
+_TIMEOUT_S: Final = 30.0
 Keys = tuple[str, ...]
 
 
@@ -34,7 +34,7 @@ class Catalog:
         }
 
     def _rows(self, sql: str) -> list[Any]:
-        return self._connection.execute(sql, timeout_s=_ASK_S_MAX, as_of="").fetchall()
+        return self._connection.execute(sql, timeout_s=_TIMEOUT_S, as_of="").fetchall()
 
 
 def spelled(name: str) -> str:

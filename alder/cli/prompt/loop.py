@@ -32,7 +32,7 @@ from alder.cli.results.choices import Choices
 if TYPE_CHECKING:
     from alder.cli.prompt.session import Session
 
-TIDYING_S_MAX: Final = 120
+CLEANUP_S_MAX: Final = 120
 """Time limit for cleanup after a signal, which can leave a lock held and a thread deadlocked."""
 
 
@@ -51,7 +51,7 @@ def exiting_on_signals() -> Iterator[None]:
         for one in before:
             signal.signal(one, signal.SIG_IGN)
         if hasattr(signal, "alarm"):  # Windows has neither this nor SIGHUP.
-            signal.alarm(TIDYING_S_MAX)  # SIGALRM has no handler, so it ends the process.
+            signal.alarm(CLEANUP_S_MAX)  # SIGALRM has no handler, so it ends the process.
         sys.exit(128 + number)
 
     signals = {signal.SIGTERM, getattr(signal, "SIGHUP", signal.SIGTERM)}
@@ -81,7 +81,7 @@ class _Prompt(Completer):
             while True:
                 with suppress(KeyboardInterrupt):
                     default, draft = draft, ""
-                    draft = self._obey(reader.prompt(default=default))
+                    draft = self._run_input(reader.prompt(default=default))
         finally:
             self._session.result().connection.close()
 
@@ -116,7 +116,7 @@ class _Prompt(Completer):
             else:
                 await run_in_terminal(error.show)
 
-    def _obey(self, text: str) -> str:
+    def _run_input(self, text: str) -> str:
         """Runs the input and prints any error. Returns the initial text for the next prompt."""
         session = self._session.result()
         try:

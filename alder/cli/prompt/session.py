@@ -23,7 +23,7 @@ from alder.cli.prompt.completion import completions
 from alder.cli.prompt.language import COMMANDS, Command, Statement, parse
 from alder.cli.results import layout, tables
 from alder.cli.results.choices import ONE_RESULT, Choices, Destination
-from alder.cli.results.running import Answer, ask, show
+from alder.cli.results.running import Result, run_statement, show
 from alder.cli.source_table import print_sources, source_rows
 from alder.client import OperationalError, connect
 
@@ -75,15 +75,15 @@ class Session:
         parts = parse(text)
         for part, following in pairwise([*parts, Statement("", True)]):
             if isinstance(part, Statement):
-                self._take(part, following)
+                self._handle_statement(part, following)
             else:
-                self._obey(part)
+                self._run_command(part)
 
-    def _take(self, statement: Statement, following: Statement | Command) -> None:
+    def _handle_statement(self, statement: Statement, following: Statement | Command) -> None:
         """Runs a statement, unless a backslash command interrupts it before its semicolon."""
         if statement.is_ended or isinstance(following, Statement):
             self._last = statement.sql
-            self._deliver(ask(self.connection, statement.sql, self._choices))
+            self._deliver(run_statement(self.connection, statement.sql, self._choices))
         elif following.name in ("e", "watch"):
             self._last = statement.sql
         elif self._including:
@@ -91,7 +91,7 @@ class Session:
         else:
             self.draft = statement.sql + "\n"
 
-    def _obey(self, command: Command) -> None:
+    def _run_command(self, command: Command) -> None:
         if command.name not in COMMANDS:
             raise CommandError(f"there is no command \\{command.name}; \\? lists them")
         argument = command.argument
@@ -101,25 +101,25 @@ class Session:
             argument = argument[1:-1]
         self._commands[command.name](argument)
 
-    def _deliver(self, answer: Answer | None) -> None:
-        if answer is None:
+    def _deliver(self, result: Result | None) -> None:
+        if result is None:
             return
-        show(answer, self._choices)
+        show(result, self._choices)
         to = self._choices.destination
         if to.file is not None:
-            click.echo(one_line(f"{layout.counted(answer.info.rows)} written to {to.file}"))
+            click.echo(one_line(f"{layout.counted(result.info.rows)} written to {to.file}"))
             if to.form in ONE_RESULT:
                 self._redirect("")
             else:
                 self._choices.destination = replace(to, append=True)
         if self._is_timing:
-            click.echo(f"time: {answer.elapsed_s * 1000:,.1f} ms")
+            click.echo(f"time: {result.elapsed_s * 1000:,.1f} ms")
 
     def _report(self, sql: str) -> None:
         """Prints a statement's result as a table, even if results are redirected to a file."""
         choices = Choices(expanded=self._choices.expanded)
-        if answer := ask(self.connection, sql, choices):
-            show(answer, choices)
+        if result := run_statement(self.connection, sql, choices):
+            show(result, choices)
 
     def _describe(self, name: str) -> None:
         if name:
@@ -184,26 +184,26 @@ class Session:
         with suppress(KeyboardInterrupt):
             while True:
                 try:
-                    answer = ask(self.connection, self._last, self._choices)
+                    result = run_statement(self.connection, self._last, self._choices)
                 except OperationalError as error:
                     CommandError(f"{time.strftime('%X')} {error.message}").show()
                 else:
-                    self._deliver(answer and self._redrawn(answer, pause_s))
+                    self._deliver(result and self._redrawn(result, pause_s))
                 time.sleep(pause_s)
         click.echo("\r\x1b[K", nl=False)
 
-    def _redrawn(self, answer: Answer, pause_s: float) -> Answer:
+    def _redrawn(self, result: Result, pause_s: float) -> Result:
         """Redraws the screen with as many rows as fit. Returns the result without its rows."""
-        if answer.rows is not None:
+        if result.rows is not None:
             width, height = shutil.get_terminal_size()
             room = max(height - 5, 3)
-            first = replace(answer.rows, values=answer.rows.values[:room])
-            lines = layout.lines(first, width, self._choices.expanded, answer.is_report)
-            count = layout.counted(answer.rows.total)
+            first = replace(result.rows, values=result.rows.values[:room])
+            lines = layout.lines(first, width, self._choices.expanded, result.is_report)
+            count = layout.counted(result.rows.total)
             title = f"{time.strftime('%X')} · {count} · every {pause_s:g} s until Ctrl-C"
             click.clear()
             layout.print_lines([title, *lines[:room], *["…"] * (len(lines) > room)])
-        return replace(answer, rows=None)
+        return replace(result, rows=None)
 
 
 def _chosen(word: str, values: Mapping[str, _Value]) -> _Value:

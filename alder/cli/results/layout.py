@@ -60,7 +60,7 @@ def lines(rows: Rows, width: int, expanded: bool | None = None, whole: bool = Fa
     room = width - len(_BETWEEN) * (len(wanted) - 1)
     if expanded is None and len(wanted) > 1 and sum(least) > room:
         return list(_records(rows, width, whole))
-    return list(_table(rows, _shared_out(wanted, least, room), whole))
+    return list(_table(rows, _distributed(wanted, least, room), whole))
 
 
 def print_whole(rows: Rows, framed: bool = False) -> None:
@@ -70,7 +70,7 @@ def print_whole(rows: Rows, framed: bool = False) -> None:
     wanted, _ = _needs(rows)
     width = shutil.get_terminal_size().columns if sys.stdout.isatty() else _PIPE_WIDTH
     borders = 3 * len(wanted) + 1 if framed else 2 * (len(wanted) - 1)
-    widths = _shared_out(wanted, [min(one, 2) for one in wanted], width - borders)
+    widths = _distributed(wanted, [min(one, 2) for one in wanted], width - borders)
     head, body = _cells(rows, widths, whole=True)
     if not framed:
         print_lines(map("  ".join, chain(head, body)))
@@ -109,7 +109,7 @@ def _needs(rows: Rows) -> tuple[list[int], list[int]]:
     return wanted, least
 
 
-def _shared_out(wanted: list[int], least: list[int], room: int) -> list[int]:
+def _distributed(wanted: list[int], least: list[int], room: int) -> list[int]:
     """Distributes the width: narrow columns get all they need, and wide ones share the rest."""
     widths = list(least)
     for _ in range(min(room, sum(wanted)) - sum(least)):

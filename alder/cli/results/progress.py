@@ -19,7 +19,7 @@ from alder.client.settings import Change
 from alder.v1 import query_pb2
 
 INTERVAL_S: Final = 0.3
-_ASK_S_MAX: Final = 2.0
+_TIMEOUT_S: Final = 2.0
 _CLEAR_LINE: Final = "\r\x1b[K"
 
 
@@ -80,7 +80,7 @@ class Progress:
         while not self._ended.wait(INTERVAL_S):
             with suppress(Error):
                 # An older server lists all queries.
-                listed = self._connection.queries(_ASK_S_MAX, query_id=self._query_id)
+                listed = self._connection.queries(_TIMEOUT_S, query_id=self._query_id)
                 query = next((one for one in listed if one.query_id == self._query_id), None)
             line = progress_line(time.monotonic() - self._begin_s, query, self._rows_received)
             with self._drawing, suppress(OSError):

@@ -26,7 +26,7 @@ _REPORTS: Final = frozenset({"CHECK", "DESC", "DESCRIBE", "EXPLAIN", "SHOW"})
 
 
 @dataclass(frozen=True, slots=True)
-class Answer:
+class Result:
     """A finished statement. ``rows`` is a table to print; None if the result is already written."""
 
     rows: Rows | None
@@ -40,11 +40,11 @@ def run_script(server: str | None, text: str, choices: Choices) -> None:
     parts = _statements(text, choices.destination.form, choices.destination.file)
     with connect(server) as connection:
         for part in parts:
-            if answer := ask(connection, part, choices):
-                show(answer, choices)
+            if result := run_statement(connection, part, choices):
+                show(result, choices)
 
 
-def ask(connection: Connection, sql: str, choices: Choices) -> Answer | None:
+def run_statement(connection: Connection, sql: str, choices: Choices) -> Result | None:
     """Runs one statement; None if it has no result. Ctrl-C cancels it on the server."""
     progress, to = Progress(connection), choices.destination
     with progress.shown(), Cursor(progress) as cursor:
@@ -69,16 +69,16 @@ def ask(connection: Connection, sql: str, choices: Choices) -> Answer | None:
             with (_continued if to.append and to.file.is_file() else _new_file)(to.file) as sink:
                 output.write(to.form, reader.schema, batches, sink)
         is_report = next((token.word for token in tokens(sql)), "") in _REPORTS
-        return Answer(rows, is_report, cursor.trailer, progress.elapsed_s)
+        return Result(rows, is_report, cursor.trailer, progress.elapsed_s)
 
 
-def show(answer: Answer, choices: Choices) -> None:
+def show(result: Result, choices: Choices) -> None:
     """Prints the result's table if there is one, then warnings and statistics."""
-    if answer.rows is not None:
-        tables.print_rows(answer.rows, choices.expanded, answer.is_report)
-    _warn_of_missing(answer.info)
+    if result.rows is not None:
+        tables.print_rows(result.rows, choices.expanded, result.is_report)
+    _warn_of_missing(result.info)
     if choices.stats:
-        _print_stats(answer.info)
+        _print_stats(result.info)
 
 
 def _statements(text: str, form: str, target: Path | None) -> list[str]:

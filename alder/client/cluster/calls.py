@@ -20,9 +20,9 @@ from alder.v1 import cluster_pb2
 CALL_S_MAX: Final = 30.0
 POLL_S: Final = 1.0
 RETRY_S: Final = 0.2
-_ANSWER_S_MAX: Final = 5.0
+_RESPONSE_S_MAX: Final = 5.0
 """Timeout for polling one job. A controller that is slower may have lost its leadership."""
-_PASSING: Final = frozenset({Reason.UNAVAILABLE, Reason.DEADLINE, Reason.OVERLOADED})
+_TRANSIENT: Final = frozenset({Reason.UNAVAILABLE, Reason.DEADLINE, Reason.OVERLOADED})
 
 
 class Cluster:
@@ -113,7 +113,7 @@ class Cluster:
             try:
                 return Job.from_proto(self._call("submit_job", plan.to_proto()))
             except OperationalError as error:
-                if error.reason not in _PASSING or time.monotonic() >= deadline_s:
+                if error.reason not in _TRANSIENT or time.monotonic() >= deadline_s:
                     raise
             time.sleep(RETRY_S)
 
@@ -135,9 +135,9 @@ class Cluster:
             wait_s = min(max(deadline_s - time.monotonic(), 0), POLL_S)
             request.wait_ms = round(wait_s * 1_000)
             try:
-                (found,) = self._listed(request, wait_s + _ANSWER_S_MAX)
+                (found,) = self._listed(request, wait_s + _RESPONSE_S_MAX)
             except OperationalError as error:
-                if error.reason not in _PASSING:
+                if error.reason not in _TRANSIENT:
                     raise
                 progress(error)
                 state = f"its state is unknown: {error.message}"

@@ -143,17 +143,17 @@ class _Reports:
     def info(self, collection: Collection, replica: Replica) -> ReplicaInfo:
         if replica.leaf in self._by_leaf:
             key = collection.collection_id, replica.shard
-            told = self._by_leaf[replica.leaf].get(key, leaf_pb2.ReplicaReport())
+            report = self._by_leaf[replica.leaf].get(key, leaf_pb2.ReplicaReport())
         else:
-            told = leaf_pb2.ReplicaReport(incomplete="its leaf does not answer")
+            report = leaf_pb2.ReplicaReport(incomplete="its leaf does not answer")
         return ReplicaInfo(
             replica.leaf,
             replica.state,
-            told.failure or told.incomplete or ("" if told.open else "it is not open"),
-            told.rows,
-            told.disk_bytes,
-            told.load,
-            PositionVector.from_proto(told.positions),
+            report.failure or report.incomplete or ("" if report.open else "it is not open"),
+            report.rows,
+            report.disk_bytes,
+            report.load,
+            PositionVector.from_proto(report.positions),
         )
 
 
@@ -179,7 +179,7 @@ def _shards(collection: Collection, reports: _Reports) -> Iterator[ShardInfo]:
 
 
 def _node(
-    node: Node, replicas: Sequence[ReplicaInfo], told: leaf_pb2.ReplicasResponse | None
+    node: Node, replicas: Sequence[ReplicaInfo], report: leaf_pb2.ReplicasResponse | None
 ) -> NodeInfo:
     return NodeInfo(
         node.node_id,
@@ -193,6 +193,6 @@ def _node(
         rows=sum(one.rows for one in replicas),
         disk_bytes=sum(one.disk_bytes for one in replicas),
         load=sum(one.load for one in replicas),
-        disk_free_bytes=None if told is None else told.disk_free_bytes,
-        disk_total_bytes=None if told is None else told.disk_total_bytes,
+        disk_free_bytes=None if report is None else report.disk_free_bytes,
+        disk_total_bytes=None if report is None else report.disk_total_bytes,
     )

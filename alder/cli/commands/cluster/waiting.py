@@ -24,7 +24,7 @@ class JobNotDone(CommandError):
     exit_code = 3
 
 
-class JobGoesOn(CommandError):
+class JobStillRunning(CommandError):
     """The timeout expired, and the job may still be running."""
 
     exit_code = 4
@@ -52,13 +52,13 @@ def wait_for(cluster: Cluster, job: Job | int, timeout_s: float | None, form: st
     """Waits for a job and prints its last known state. Raises unless it succeeded."""
     progress = _Progress(job if isinstance(job, Job) else None)
     try:
-        ended = cluster.wait(job, timeout_s, progress.tell)
+        ended = cluster.wait(job, timeout_s, progress.update)
     except OperationalError as error:
         if error.reason is not Reason.DEADLINE:
             raise
         if progress.job is not None:
             print_state(progress.job, form)
-        raise JobGoesOn(error.message) from error
+        raise JobStillRunning(error.message) from error
     report(ended, form)
 
 
@@ -86,20 +86,20 @@ class _Progress:
 
     def __init__(self, job: Job | None) -> None:
         self.job = job
-        self._told: set[str] = set()
+        self._printed: set[str] = set()
 
-    def tell(self, news: Job | OperationalError) -> None:
-        if isinstance(news, Job):
-            self.job = news
+    def update(self, outcome: Job | OperationalError) -> None:
+        if isinstance(outcome, Job):
+            self.job = outcome
             lines = [
                 f"{job_text.operation_text(one)}: {job_text.step_text(one)}"
-                for one in news.operations
+                for one in outcome.operations
                 if one.step is not Step.WAITING or one.detail
             ]
-            lines += [] if news.has_ended else [job_text.state_text(news)]
+            lines += [] if outcome.has_ended else [job_text.state_text(outcome)]
         else:
-            lines = [*self._told, f"still waiting: {news.message}"]
+            lines = [*self._printed, f"still waiting: {outcome.message}"]
         for line in lines:
-            if line not in self._told:
+            if line not in self._printed:
                 click.echo(one_line(line), err=True)
-        self._told = set(lines)
+        self._printed = set(lines)

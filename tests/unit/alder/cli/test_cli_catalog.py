@@ -74,7 +74,7 @@ def test_list_and_show(server: tuple[str, Model]) -> None:
     assert (unknown.exit_code, unknown.stderr) == (1, "alder: there is no collection 'nope'\n")
 
 
-def test_drop_asks_first(server: tuple[str, Model], model: Model) -> None:
+def test_drop_asks_for_confirmation(server: tuple[str, Model], model: Model) -> None:
     for answer in ("n\n", ""):
         assert run(server, "collection", "drop", "gh", stdin=answer).exit_code == 1
         assert "gh" in model.collections
@@ -111,19 +111,19 @@ def test_status_begins_with_problems(
         answer.problems.add(collection=name, part="log", state="unavailable", message="no room")
     monkeypatch.setattr(Connection, "status", lambda *_, **__: ClusterStatus.from_proto(answer))
     assert run(server, "status").stdout.startswith("a, log (and 2 more): unavailable: no room\n\n")
-    told = json.loads(run(server, "status", "--format", "json").stdout)["problems"]
-    assert [one["collection"] for one in told] == ["a", "b", "c"]
+    paused = json.loads(run(server, "status", "--format", "json").stdout)["problems"]
+    assert [one["collection"] for one in paused] == ["a", "b", "c"]
 
 
-def test_a_server_without_replicas_is_named_as_too_old(server: tuple[str, Model]) -> None:
+def test_a_server_without_replica_support_is_reported_as_too_old(server: tuple[str, Model]) -> None:
     assert "too old" in run(server, "shards").stderr
     assert "too old" in run(server, "collection", "create", "c", "--replicas", "2").stderr
 
 
-def test_nothing_is_skipped_while_a_replica_is_away(
+def test_seek_is_refused_while_a_replica_is_down(
     server: tuple[str, Model], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("alder.cli.commands.source.STAND_STILL_S_MAX", 0)
+    monkeypatch.setattr("alder.cli.commands.source.PAUSE_WAIT_S_MAX", 0)
     collection = server[1].collections["gh"]
     collection.sources[0].paused = True
     collection.shards[0].other_leaves.append("leaf-2")
@@ -196,14 +196,14 @@ def test_quarantine_redrives_and_drops(server: tuple[str, Model], model: Model) 
     assert dropped == "dropped 1\n"
 
 
-def test_rebuild_is_given_up(server: tuple[str, Model], model: Model) -> None:
+def test_rebuild_can_be_aborted(server: tuple[str, Model], model: Model) -> None:
     assert "aborted the rebuild of gh" in run(server, "rebuild", "gh", "--abort").stdout
     step = catalog_pb2.REBUILD_STEP_ABORT
     assert model.requests == [catalog_pb2.RebuildRequest(name="gh", step=step)]
     assert run(server, "rebuild", "gh", "--abort", "--no-transform").exit_code == 2
 
 
-def test_sources_are_paused_sought_and_resumed(server: tuple[str, Model], model: Model) -> None:
+def test_source_pause_seek_and_resume(server: tuple[str, Model], model: Model) -> None:
     model.create("gh")
     source = model.collections["gh"].sources.add(name="kafka1", url="kafka://h/t", topic_id="t")
     source.partitions.add(partition=0, skipped=[catalog_pb2.SkippedRange(begin=4, end=1004)])
@@ -235,7 +235,7 @@ def test_sources_are_paused_sought_and_resumed(server: tuple[str, Model], model:
     assert "no source 'k'" in run(server, "source", "gh", "seek", "k", "3").stderr
 
 
-def test_a_server_that_ignores_new_sources_is_named(
+def test_a_server_that_ignores_new_sources_is_reported(
     server: tuple[str, Model], model: Model
 ) -> None:
     model.create("gh")

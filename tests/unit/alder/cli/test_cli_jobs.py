@@ -51,13 +51,13 @@ def run(line: str, *answers):
         (AWAY, 4, "running", "its state is unknown: no controller"),
     ],
 )
-def test_the_exit_code_tells_the_outcome(last, code: int, state: str, said: str) -> None:
+def test_the_exit_code_reports_the_outcome(last, code: int, state: str, said: str) -> None:
     result, _ = run("move c/0 --to b --timeout 0 --format json", PLAN.to_proto(), RUNNING, last)
     assert (result.exit_code, json.loads(result.stdout)["state"]) == (code, state)
     assert said in result.stderr
 
 
-def test_the_same_plan_is_sent_again_and_progress_is_told_once() -> None:
+def test_submit_retries_the_same_plan_and_progress_is_printed_once() -> None:
     copying, plan = listed(JobState.RUNNING, Step.COPYING), PLAN.to_proto()
     answers = plan, AWAY, RUNNING, copying, AWAY, AWAY, copying, listed(JobState.DONE, Step.DONE)
     result, requests = run("move c/0 --to b --wait", *answers)
@@ -70,7 +70,7 @@ def test_the_same_plan_is_sent_again_and_progress_is_told_once() -> None:
     ]
 
 
-def test_a_plan_is_read_back_as_it_was_and_a_changed_one_is_read_or_refused() -> None:
+def test_a_saved_plan_round_trips_and_an_edited_one_is_parsed_or_refused() -> None:
     for chance in map(random.Random, range(400)):
         name = chance.choice(["c", 'ü"\n'])
         one = replace(MOVE, collection=name, size_bytes=chance.getrandbits(63))

@@ -45,7 +45,7 @@ def replicated(old: dict[str, int], new: dict[str, int]) -> ClusterStatus:
     return ClusterStatus.from_proto(message)
 
 
-def test_all_replicas_that_answer_have_to_reach_the_furthest(
+def test_all_responding_replicas_must_reach_the_furthest_position(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(rebuild, "POLL_S", 0)

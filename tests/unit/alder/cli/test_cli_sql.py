@@ -115,7 +115,9 @@ def test_json_is_one_array(server: tuple[str, Model], rich_result: pa.Table) -> 
     assert len(rows) == 2
 
 
-def test_csv_tells_null_from_empty(server: tuple[str, Model], rich_result: pa.Table) -> None:
+def test_csv_distinguishes_null_from_the_empty_string(
+    server: tuple[str, Model], rich_result: pa.Table
+) -> None:
     text = run(server, "--format", "csv", "SELECT 1").stdout_bytes.decode()
     rows = list(csv.reader(io.StringIO(text, newline="")))
     assert rows[0] == rich_result.column_names
@@ -140,7 +142,7 @@ def test_empty_results(server: tuple[str, Model], model: Model) -> None:
     assert "b," in table
 
 
-def test_repeated_names_stay_apart_in_json(server: tuple[str, Model]) -> None:
+def test_repeated_column_names_get_distinct_json_keys(server: tuple[str, Model]) -> None:
     result = run(server, "--format", "jsonl", "SELECT 1 AS a, 2 AS a, 3 AS a_1, 4 AS A")
     assert json.loads(result.stdout) == {"a": 1, "a_2": 2, "a_1": 3, "A": 4}
 
@@ -173,20 +175,20 @@ def test_a_pipe_gets_csv_and_a_terminal_a_table(
     assert "not for a terminal" in refused.stderr
 
 
-def test_a_table_can_not_steer_the_terminal(server: tuple[str, Model]) -> None:
+def test_a_table_escapes_terminal_control_characters(server: tuple[str, Model]) -> None:
     result = run(server, "--format", "table", "SELECT chr(27) || '[2J' || chr(7) AS \"\x1b[1m\"")
     assert "\x1b" not in result.stdout
     assert "\\x1b[2J\\x07" in result.stdout
 
 
-def test_a_long_table_says_what_it_leaves_out(server: tuple[str, Model]) -> None:
+def test_a_truncated_table_reports_the_total_row_count(server: tuple[str, Model]) -> None:
     result = run(server, "--format", "table", "SELECT * FROM range(2500) t(n)")
     assert f"{tables.ROWS_MAX - 1} " in result.stdout
     assert " 1000 " not in result.stdout
     assert "the first 1,000 of 2,500 rows" in result.stderr
 
 
-def test_a_failed_query_leaves_the_file_alone(
+def test_a_failed_query_leaves_the_output_file_unchanged(
     server: tuple[str, Model], model: Model, tmp_path: Path
 ) -> None:
     target = tmp_path / "out.csv"
@@ -295,7 +297,7 @@ def test_a_script_stops_at_its_first_error(
     assert not list(tmp_path.iterdir())
 
 
-def test_defects_of_the_command_line_are_one_sentence(
+def test_internal_errors_are_one_sentence(
     server: tuple[str, Model], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def fail(*_: object) -> None:
@@ -371,7 +373,7 @@ def test_ctrl_c_and_a_closed_pipe(server: tuple[str, Model], model: Model) -> No
     assert model.cancelled.wait(WAIT_S_MAX)
 
 
-def test_missing_shards_are_named_whatever_else_is_asked(server: tuple[str, Model]) -> None:
+def test_missing_shards_are_always_reported(server: tuple[str, Model]) -> None:
     model = server[1]
     model.answer = pa.table({"n": [1]})
     quiet = run(server, "--policy", "coverage >= 0.5", "SELECT 1")

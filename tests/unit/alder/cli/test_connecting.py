@@ -21,7 +21,7 @@ def address_of(server: socket.socket) -> str:
     return f"127.0.0.1:{server.getsockname()[1]}"
 
 
-def test_a_command_waits_until_somebody_listens(
+def test_a_command_waits_until_the_server_listens(
     starting: socket.socket, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     pauses: list[float] = []
@@ -54,14 +54,14 @@ def test_one_of_several_addresses_is_enough(
         assert connecting.wait_until_heard(both) == address_of(ready)
 
 
-def test_it_does_not_wait_for_ever(
+def test_the_wait_for_a_server_is_limited(
     starting: socket.socket, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(connecting, "WAIT_S_MAX", 0.01)
     connecting.wait_until_heard(address_of(starting))
 
 
-def test_it_waits_for_no_other_failure(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_only_a_refused_connection_causes_a_wait(monkeypatch: pytest.MonkeyPatch) -> None:
     def fail(*arguments: object, **options: object) -> None:
         raise OSError(errno.EHOSTUNREACH, "no route")
 

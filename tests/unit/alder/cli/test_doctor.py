@@ -71,11 +71,11 @@ def test_one_fault_is_one_finding(changes, level, said):
     assert said in found.message
 
 
-def test_a_slow_answer_is_no_wrong_clock():
+def test_a_slow_response_is_not_reported_as_clock_skew():
     assert [clock_ahead_us(read, 100, 900) for read in (40, 100, 899, 950)] == [-60, 0, 0, 50]
 
 
-def test_memory_is_that_of_the_tightest_group_and_cached_files_are_available(tmp_path):
+def test_the_smallest_cgroup_limit_applies_and_page_cache_counts_as_available(tmp_path):
     for name, text in {
         "proc/meminfo": "MemTotal:  900 kB\nMemAvailable:  800 kB\nHugePages_Total:  0\n",
         "proc/self/cgroup": "0::/pod/leaf\n",
@@ -89,7 +89,7 @@ def test_memory_is_that_of_the_tightest_group_and_cached_files_are_available(tmp
     assert memory(tmp_path) == (310, 1000)
 
 
-def test_before_a_start_real_ports_and_certificates_are_checked(tmp_path):
+def test_doctor_with_data_checks_real_ports_and_certificates(tmp_path):
     issued = trustme.CA().issue_cert("a", not_after=datetime.now(UTC) + timedelta(days=3))
     issued.private_key_and_cert_chain_pem.write_to_path(pem := tmp_path / "node.pem")
     with socket.create_server(("127.0.0.1", port := free_port())):
@@ -109,7 +109,7 @@ def test_before_a_start_real_ports_and_certificates_are_checked(tmp_path):
 
 
 @pytest.mark.parametrize("seed", range(30))
-def test_any_status_fits_the_screen_and_begins_with_what_is_wrong(seed):
+def test_any_status_fits_the_screen_and_begins_with_problems(seed):
     chance, answer = random.Random(seed), query_pb2.StatusResponse()
     for number in range(chance.randint(1, 200)):
         answer.catalog.nodes.add(node_id=f"t{number}", role=catalog_pb2.NODE_ROLE_TAILER, live=True)

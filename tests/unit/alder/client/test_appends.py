@@ -79,7 +79,7 @@ def scene() -> Iterator[Scene]:
         made.answers.release(2)
 
 
-def test_one_call_keeps_the_order_and_gives_each_its_own_token(scene: Scene) -> None:
+def test_combined_appends_keep_their_order_and_get_their_own_tokens(scene: Scene) -> None:
     typed = TypedDocument("t", '{"d":"date"}')
     appended = [[b"a", b"b"], pa.table({"n": [1]}), [typed], [TruncatedDocument(b"cut", 99)]]
     tokens = [scene.queued(docs) for docs in appended]
@@ -96,7 +96,7 @@ def test_a_document_that_the_log_refuses_fails_its_own_append_only(scene: Scene)
     assert bad.exception().reason is Reason.LIMIT
 
 
-def test_what_may_be_in_the_log_is_not_sent_again_to_an_older_server(scene: Scene) -> None:
+def test_appends_in_doubt_are_not_resent_to_an_older_server(scene: Scene) -> None:
     both = scene.queued([b"a"]), scene.queued([b"lost"])
     assert scene.sent() == [[b"a", b"lost"]]
     assert [one.exception().reason for one in both] == [Reason.UNAVAILABLE] * 2
@@ -110,7 +110,7 @@ def test_each_append_has_its_own_deadline(scene: Scene) -> None:
     assert scene.timeouts_s[1] is None
 
 
-def test_large_appends_and_those_to_other_places_do_not_wait(scene: Scene) -> None:
+def test_large_appends_and_other_targets_are_not_queued(scene: Scene) -> None:
     scene.appends.append(TARGET, [bytes(SMALL_BYTES_MAX + 1)], None)
     scene.appends.append(Target("c", 1), [b"a"], None)
     scene.appends.append(Target("d", None), [b"a"], None)

@@ -55,7 +55,7 @@ def test_messages_are_bounded(connection: Connection, model: Model) -> None:
     assert model.documents("gh") == [large] * 5 + [small] * 20_500
 
 
-def test_a_stream_of_documents_is_drawn_as_it_is_sent(connection: Connection) -> None:
+def test_an_iterator_of_documents_is_consumed_while_it_is_sent(connection: Connection) -> None:
     drawn = 0
     caller = threading.get_ident()
 
@@ -114,7 +114,7 @@ def test_python_documents_are_exact(connection: Connection, model: Model) -> Non
         ({"a": object()}, "document 1: .*object has no JSON form"),
     ],
 )
-def test_what_json_does_not_have_is_refused(
+def test_values_that_json_lacks_are_refused(
     connection: Connection, model: Model, document: Mapping[str, object], message: str
 ) -> None:
     with pytest.raises(dbapi.DataError, match=message):
@@ -134,7 +134,9 @@ def test_circular_and_deep_documents_are_refused(connection: Connection) -> None
 
 
 @pytest.mark.parametrize("documents", [{"a": 1}, '{"a":1}', b"{}", 5, Event("x")])
-def test_a_single_document_is_not_taken_for_many(connection: Connection, documents: object) -> None:
+def test_a_single_document_outside_a_list_is_refused(
+    connection: Connection, documents: object
+) -> None:
     with pytest.raises(dbapi.ProgrammingError, match="put a single one into a list"):
         connection.append("gh", documents)
 
@@ -148,12 +150,12 @@ def test_other_wrong_arguments(connection: Connection) -> None:
         connection.create_collection("x", shards=-1)
 
 
-def test_objects_of_dataclasses_are_documents(connection: Connection, model: Model) -> None:
+def test_dataclass_instances_are_documents(connection: Connection, model: Model) -> None:
     connection.append("gh", [Event("x"), {"event": Event("y")}])
     assert model.documents("gh") == [b'{"name":"x"}', b'{"event":{"name":"y"}}']
 
 
-def test_an_error_of_the_callers_iterator_is_the_callers(connection: Connection) -> None:
+def test_an_error_in_the_callers_iterator_reaches_the_caller(connection: Connection) -> None:
     def documents() -> Iterator[bytes]:
         for _ in range(5000):
             yield b"{}"
@@ -166,7 +168,9 @@ def test_an_error_of_the_callers_iterator_is_the_callers(connection: Connection)
     eventually(lambda: threading.active_count() <= threads, "the end of its threads")
 
 
-def test_a_slow_server_slows_the_drawing(connection: Connection, model: Model) -> None:
+def test_a_slow_server_applies_backpressure_to_the_iterator(
+    connection: Connection, model: Model
+) -> None:
     drawn = 0
 
     def documents() -> Iterator[bytes]:
@@ -247,7 +251,7 @@ def test_tokens_survive_json(token: Token) -> None:
 
 
 @given(_TOKENS, _TOKENS)
-def test_merged_tokens_reach_both(first: Token, second: Token) -> None:
+def test_a_merged_token_covers_both_tokens(first: Token, second: Token) -> None:
     merged = first | second
     assert merged == second | first
     assert merged | first == merged
@@ -259,7 +263,7 @@ def test_merged_tokens_reach_both(first: Token, second: Token) -> None:
 @pytest.mark.parametrize(
     "text", ["", "[]", "{", '{"a": 1}', '{"a": {"log": {"x": 1}}}', '{"a": {"log": {"0": -1}}}']
 )
-def test_what_is_no_token(text: str) -> None:
+def test_invalid_token_json_is_refused(text: str) -> None:
     with pytest.raises(dbapi.ProgrammingError, match="not a valid position token"):
         Token.from_json(text)
 

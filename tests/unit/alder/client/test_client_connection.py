@@ -55,14 +55,14 @@ def test_every_reason_has_an_exception() -> None:
     assert all(as_client_error(AlderError(reason, "x")).reason is reason for reason in Reason)
 
 
-def test_a_defect_of_the_server_keeps_its_secrets(connection: Connection, model: Model) -> None:
+def test_an_internal_server_error_reveals_no_details(connection: Connection, model: Model) -> None:
     model.query_error = RuntimeError("secret")
     with pytest.raises(dbapi.InternalError) as caught:
         connection.execute("SELECT 1")
     assert "secret" not in str(caught.value)
 
 
-def test_an_answer_without_its_end_is_an_error(connection: Connection, model: Model) -> None:
+def test_a_truncated_result_is_an_error(connection: Connection, model: Model) -> None:
     model.break_answer = True
     with pytest.raises(dbapi.InternalError, match="ended before it was complete"):
         connection.execute(NUMBERS).fetchall()
@@ -70,7 +70,7 @@ def test_an_answer_without_its_end_is_an_error(connection: Connection, model: Mo
         connection.execute(NUMBERS).fetch_arrow_table()
 
 
-def test_an_answer_without_a_trailer_is_an_error(
+def test_a_result_without_a_trailer_is_an_error(
     connection: Connection, model: Model, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     model.break_answer = True
@@ -154,7 +154,7 @@ def test_running_queries_are_listed_and_cancelled(connection: Connection, model:
         connection.cancel("q-2")
 
 
-def test_what_makes_no_sense_says_so(connection: Connection) -> None:
+def test_misuse_of_the_api_raises_clear_errors(connection: Connection) -> None:
     connection.commit()
     with pytest.raises(dbapi.NotSupportedError, match="nothing to roll back"):
         connection.rollback()

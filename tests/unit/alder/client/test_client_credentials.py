@@ -22,7 +22,7 @@ def file(tmp_path, monkeypatch):
     return path
 
 
-def test_arguments_go_before_the_environment_and_that_before_the_file(file, tmp_path, monkeypatch):
+def test_arguments_override_the_environment_which_overrides_the_file(file, tmp_path, monkeypatch):
     assert [credentials_for(one).token for one in ("a:1", "a:2")] == ["stored", ""]
     (tmp_path / "token").write_text("mounted\n")
     monkeypatch.setenv("ALDER_TOKEN_FILE", str(tmp_path / "token"))
@@ -51,14 +51,14 @@ def test_a_file_that_others_have_access_to_is_refused(file, mode):
         ("a:1", None, SECRET),
     ],
 )
-def test_a_token_in_the_wrong_place_is_not_repeated(target, token, token_file, monkeypatch):
+def test_errors_never_quote_a_misplaced_token(target, token, token_file, monkeypatch):
     monkeypatch.setenv("ALDER_TOKEN_FILE", token_file)
     with pytest.raises(ProgrammingError) as refused:
         connect(target, token=token)
     assert SECRET not in "".join(traceback.format_exception(refused.value))
 
 
-def test_any_file_is_taken_or_refused_without_its_token(file):
+def test_any_file_is_accepted_or_refused_without_revealing_its_token(file):
     chance, outcomes = random.Random(1), set()
     lines = [
         '["a:1"]',

@@ -248,7 +248,7 @@ def test_trailer(connection: Connection) -> None:
     assert info.token == Token({"gh": PositionVector({("log", 0): 7})})
 
 
-def test_parameters_travel_typed(connection: Connection, model: Model) -> None:
+def test_parameters_are_sent_with_their_types(connection: Connection, model: Model) -> None:
     zone = datetime.timezone(datetime.timedelta(hours=2))
     values = [
         None,
@@ -308,7 +308,7 @@ def test_parameters_travel_typed(connection: Connection, model: Model) -> None:
         (np.array([1, None, "x"], object), [1, None, "x"]),
     ],
 )
-def test_lists_travel_as_lists(
+def test_list_parameters_are_sent_as_lists(
     connection: Connection, model: Model, values: object, same: list[object]
 ) -> None:
     connection.execute("SELECT 1", [values])
@@ -331,7 +331,7 @@ def test_lists_travel_as_lists(
         (["\ud800"], "unpaired Unicode surrogate"),
     ],
 )
-def test_what_cannot_be_a_parameter(
+def test_invalid_parameters_are_refused(
     connection: Connection, model: Model, parameters: object, message: str
 ) -> None:
     with pytest.raises(dbapi.DatabaseError, match=message):
@@ -339,7 +339,7 @@ def test_what_cannot_be_a_parameter(
     assert model.queries == []
 
 
-def test_query_options_travel(connection: Connection, model: Model) -> None:
+def test_query_options_are_sent(connection: Connection, model: Model) -> None:
     early = Token({"gh": PositionVector({("log", 0): 5, ("log", 1): 9})})
     late = Token({"gh": PositionVector({("log", 0): 6}), "other": PositionVector({("f", 2): 1})})
     connection.execute(

@@ -65,7 +65,7 @@ def test_a_small_append_is_one_call(connection: Connection, model: Model) -> Non
 
 
 @pytest.mark.parametrize("count", [3, 500])
-def test_an_append_goes_on_at_the_next_address(
+def test_an_append_fails_over_to_the_next_address(
     breaking: Connection, model: Model, count: int
 ) -> None:
     token = breaking.append("gh", iter(numbered(count)))
@@ -73,7 +73,7 @@ def test_an_append_goes_on_at_the_next_address(
     assert (token.positions["gh"]["log", 0], model.producer_calls) == (count, 1)
 
 
-def test_of_a_long_iterator_only_the_last_part_is_kept_and_repeated(
+def test_only_the_last_window_of_a_long_iterator_is_kept_and_resent(
     connection: Connection, model: Model, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(producers, "WINDOW_BYTES", 1000)
@@ -93,7 +93,7 @@ def test_joined_appends_are_stored_once(connection: Connection, model: Model) ->
     assert [stored[token.positions["gh"]["log", 0] - 1] for token in tokens] == numbered(200)
 
 
-def test_a_failure_of_the_source_is_not_taken_for_one_of_the_call(connection: Connection) -> None:
+def test_an_error_of_the_document_source_is_not_retried(connection: Connection) -> None:
     def rows() -> Iterator[bytes]:
         yield from numbered(55)
         raise OperationalError(Reason.UNAVAILABLE, "the cursor broke")
@@ -102,7 +102,7 @@ def test_a_failure_of_the_source_is_not_taken_for_one_of_the_call(connection: Co
         connection.append("gh", rows())
 
 
-def test_after_giving_up_the_next_documents_are_not_skipped(
+def test_documents_after_a_failed_append_are_not_skipped(
     connection: Connection, model: Model, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(producers, "RETRY_S", 0.05)
@@ -115,7 +115,7 @@ def test_after_giving_up_the_next_documents_are_not_skipped(
     assert model.documents("gh") == [b"a", b"b", b"c"]
 
 
-def test_a_timeout_or_closing_ends_the_tries(connection: Connection, model: Model) -> None:
+def test_a_timeout_or_close_ends_the_retries(connection: Connection, model: Model) -> None:
     lose_answers(model, 1)
     with pytest.raises(OperationalError):
         connection.append("gh", [b"a"], timeout_s=0.1)
@@ -126,7 +126,7 @@ def test_a_timeout_or_closing_ends_the_tries(connection: Connection, model: Mode
         assert "connection was closed" in str(appending.exception())
 
 
-def test_a_forgotten_producer_is_replaced(connection: Connection, model: Model) -> None:
+def test_an_expired_producer_is_replaced(connection: Connection, model: Model) -> None:
     connection.append("gh", [b"a"])
     model.sequences.clear()
     connection.append("gh", [b"b"])
@@ -134,7 +134,7 @@ def test_a_forgotten_producer_is_replaced(connection: Connection, model: Model) 
 
 
 @pytest.mark.parametrize("upgraded", [False, True])
-def test_what_an_older_server_may_have_is_not_repeated(
+def test_an_append_in_doubt_is_not_retried_on_an_older_server(
     connection: Connection, model: Model, upgraded: bool
 ) -> None:
     def restart() -> None:
@@ -149,14 +149,16 @@ def test_what_an_older_server_may_have_is_not_repeated(
     assert model.documents("gh") == [b"a", b"b"]
 
 
-def test_a_log_that_went_back_is_not_asked_again(connection: Connection, model: Model) -> None:
+def test_an_append_is_not_retried_after_the_log_was_rolled_back(
+    connection: Connection, model: Model
+) -> None:
     lose_answers(model, 1, Reason.IDENTITY_CHANGED)
     with pytest.raises(OperationalError):
         connection.append("gh", [b"a"])
     assert len(model.appends) == 1
 
 
-def test_a_forked_process_has_numbers_of_its_own(server: tuple[str, Model], model: Model) -> None:
+def test_a_forked_process_uses_its_own_producers(server: tuple[str, Model], model: Model) -> None:
     program = f"""
 import alder, os
 connection = alder.connect("{server[0]}")
@@ -171,7 +173,7 @@ connection.append("gh", [b"parent"])
     assert model.documents("gh") == [b"before", b"child", b"parent"]
 
 
-def test_a_query_goes_on_at_the_next_address(breaking: Connection, model: Model) -> None:
+def test_a_query_fails_over_to_the_next_address(breaking: Connection, model: Model) -> None:
     assert breaking.execute("SELECT 7").fetchall() == [(7,)]
     assert len(model.queries) == 2
 
@@ -189,7 +191,7 @@ def test_a_change_that_was_not_sent_goes_to_the_next_address(server: tuple[str, 
         assert connection.create_collection("new").name == "new"
 
 
-def test_nobody_waits_for_addresses_that_never_answered(caplog: pytest.LogCaptureFixture) -> None:
+def test_addresses_that_never_responded_are_not_retried(caplog: pytest.LogCaptureFixture) -> None:
     target = f"127.0.0.1:{free_port()},127.0.0.1:{free_port()}"
     with connect(target) as nobody, pytest.raises(OperationalError, match=f"answers at {target};"):
         nobody.append("gh", [{}])
@@ -201,7 +203,7 @@ _SPELLINGS = {"a:1": "a:1", " alder://a:1/": "a:1", "[::1]:2 ": "[::1]:2", "": N
 
 @seed(1)
 @given(st.lists(st.sampled_from(list(_SPELLINGS)), min_size=2, max_size=4))
-def test_a_list_of_addresses_is_right_if_each_is(parts: list[str]) -> None:
+def test_a_list_of_addresses_is_valid_only_if_each_address_is(parts: list[str]) -> None:
     meant = [_SPELLINGS[part] for part in parts]
     if None in meant:
         with pytest.raises(ProgrammingError, match="not a valid server address"):

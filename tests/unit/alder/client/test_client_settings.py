@@ -22,7 +22,7 @@ def model_and_connection() -> Iterator[tuple[Model, Connection]]:
         yield model, connection
 
 
-def test_settings_travel_with_every_query(
+def test_settings_are_sent_with_every_query(
     model_and_connection: tuple[Model, Connection],
 ) -> None:
     model, connection = model_and_connection
@@ -81,7 +81,7 @@ def test_settings_travel_with_every_query(
 
 
 @pytest.mark.parametrize(("name", "code"), [("partials", "a"), ("ROWS", "b"), ("gather", "e")])
-def test_plan_classes_travel_as_their_letters(
+def test_plan_classes_are_sent_as_their_letters(
     model_and_connection: tuple[Model, Connection], name: str, code: str
 ) -> None:
     model, connection = model_and_connection
@@ -146,7 +146,7 @@ def test_connections_do_not_share_settings() -> None:
         ("SET plan_class = 'a'; SET zzz = 1; SELECT 1", "there is no setting zzz"),
     ],
 )
-def test_what_is_no_setting_is_an_error_and_changes_nothing(
+def test_an_invalid_setting_is_an_error_and_changes_nothing(
     model_and_connection: tuple[Model, Connection], sql: str, sentence: str
 ) -> None:
     model, connection = model_and_connection
@@ -158,7 +158,7 @@ def test_what_is_no_setting_is_an_error_and_changes_nothing(
     assert model.queries == []
 
 
-def test_parameters_that_do_not_travel_change_nothing(
+def test_invalid_parameters_leave_the_settings_unchanged(
     model_and_connection: tuple[Model, Connection],
 ) -> None:
     _, connection = model_and_connection
@@ -170,7 +170,7 @@ def test_parameters_that_do_not_travel_change_nothing(
         connection.execute("SET plan_class = 'a'")
 
 
-def test_the_rest_of_a_text_is_what_the_server_gets() -> None:
+def test_the_server_gets_only_the_text_after_set_and_reset() -> None:
     for text in ["SELECT 1; SELECT 2", "", ";", "-- nothing", "settle", '"set" = 1', "SELECT set"]:
         script = leading(text)
         assert (script.changes, script.rest) == ((), text)

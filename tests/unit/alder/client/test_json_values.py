@@ -98,14 +98,14 @@ LONG = 1 << 70
 @pytest.mark.parametrize(
     ("value", "text"), CASES, ids=[str(number) for number in range(len(CASES))]
 )
-def test_values_become_what_sql_reads(value: object, text: str) -> None:
+def test_values_are_encoded_in_a_form_that_sql_reads(value: object, text: str) -> None:
     assert json_values.encode({"a": value}) == f'{{"a":{text}}}'.encode()
     # A value that orjson refuses forces the fallback encoder.
     assert json_values.encode([value, LONG]) == f"[{text},{LONG}]".encode()
 
 
 @given(st.lists(st.sampled_from(CASES) | st.decimals(allow_nan=False, allow_infinity=False)))
-def test_both_ways_of_writing_agree(found: list[object]) -> None:
+def test_the_fast_and_the_fallback_encoder_agree(found: list[object]) -> None:
     values = [one[0] if type(one) is tuple else one for one in found]
     text = json_values.encode({"deep": [values], "n": 1})
     assert json_values._encoded_exactly({"deep": [values], "n": 1}) == text
@@ -124,14 +124,14 @@ NAN = float("nan")
      OrderedDict(a=NAN)],
     ids=repr,
 )  # fmt: skip
-def test_what_is_not_finite_is_refused(value: object) -> None:
+def test_nan_and_infinities_are_refused(value: object) -> None:
     for document in ({"a": value}, {"a": [value, LONG]}, {"a": [None, {"b": value}]}):
         with pytest.raises(DataError, match="the value contains NaN or an infinity"):
             json_values.encode(document)
 
 
 @pytest.mark.parametrize("value", [object(), {1, 2}, 1j, Event, pandas.Period("2021-01")])
-def test_what_has_no_json_form_is_named(value: object) -> None:
+def test_the_error_names_the_type_that_has_no_json_form(value: object) -> None:
     for document in ({"a": value}, {"a": [value, LONG]}):
         with pytest.raises(DataError, match=f"a {type(value).__name__} has no JSON form"):
             json_values.encode(document)

@@ -48,9 +48,7 @@ def test_a_data_frame_is_appended_whole(connection: Connection, server: tuple[st
     assert documents_of(server[1], "gh") == [{"n": n, "s": "x"} for n in range(120_000)]
 
 
-def test_an_answer_is_appended_as_it_comes(
-    connection: Connection, server: tuple[str, Model]
-) -> None:
+def test_a_query_result_can_be_appended(connection: Connection, server: tuple[str, Model]) -> None:
     connection.append("gh", connection.execute("SELECT x AS a, [x] AS l FROM range(3) t(x)"))
     assert server[1].documents("gh") == [f'{{"a":{n},"l":[{n}]}}'.encode() for n in range(3)]
 
@@ -121,7 +119,7 @@ def test_types_that_json_lacks_are_sent_beside_the_rows() -> None:
         assert from_bytes(message.records).column_names == ["value"]
 
 
-def test_whatever_gives_an_arrow_stream_is_a_table() -> None:
+def test_any_object_with_an_arrow_stream_can_be_appended() -> None:
     rows = {"a": [1, 2], "b": ["x", None]}
     wanted = ['{"a":1,"b":"x"}', '{"a":2,"b":null}']
     frame = polars.DataFrame(rows)
@@ -147,7 +145,7 @@ def test_a_series_holds_documents() -> None:
         (polars.DataFrame({"a": [object()]}), "'a' holds Python objects"),
     ],
 )
-def test_names_and_types_that_no_document_has(
+def test_invalid_column_names_and_types_are_refused(
     connection: Connection, server: tuple[str, Model], rows: object, message: str
 ) -> None:
     with pytest.raises(ProgrammingError, match=message):
@@ -155,7 +153,7 @@ def test_names_and_types_that_no_document_has(
     assert server[1].appends == []
 
 
-def test_values_that_json_lacks_are_named() -> None:
+def test_errors_name_the_column_of_a_value_that_json_lacks() -> None:
     for values in ([math.inf], [[1.0, -math.inf]]):
         with pytest.raises(DataError, match="the column 'a' holds an infinity"):
             texts(pa.table({"a": values}))
@@ -163,7 +161,7 @@ def test_values_that_json_lacks_are_named() -> None:
         texts(pandas.DataFrame({"a": [{}, {1}]}))
 
 
-def test_nothing_is_nothing() -> None:
+def test_an_empty_table_gives_no_documents() -> None:
     for empty in (
         pandas.DataFrame(),
         pandas.DataFrame({"a": []}),

@@ -59,7 +59,7 @@ def test_only_times_that_python_lacks_are_text(
     assert list(values.rows(batch.slice(1))) == [(None, 2)]
 
 
-def test_neighbours_keep_their_type() -> None:
+def test_other_values_of_the_column_keep_their_type() -> None:
     days = pa.array([0, 10**7, None, 1], pa.int32()).cast(pa.date32())
     (found,) = zip(*values.rows(pa.record_batch({"d": days})), strict=True)
     assert found == (datetime.date(1970, 1, 1), "29349-01-26", None, datetime.date(1970, 1, 2))

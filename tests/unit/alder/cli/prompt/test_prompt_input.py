@@ -12,7 +12,7 @@ from alder.sql.tokens import statements
 from alder_server.commands.dev import collection_names
 
 
-def test_enter_runs_only_what_has_come_to_its_end() -> None:
+def test_enter_runs_only_complete_input() -> None:
     ended = ["", "SELECT 1;", "SELECT 1; -- it's", "\\i it's.sql", "SELECT 1\n\\e", "exit", "-- a"]
     assert [text for text in ended if not is_complete(text)] == []
     begun = ["SELECT 1", "SELECT ';", "SELECT 1 -- ;", "SELECT 1; SELECT", "/* ;", "SELECT $$\\q"]
@@ -32,7 +32,7 @@ def test_statements_and_commands_are_found_in_any_order() -> None:
         assert parse(" ".join(chosen)) == [parts[one] for one in chosen]
 
 
-def test_any_text_is_shown_whole_and_split_as_a_script_is() -> None:
+def test_any_input_is_highlighted_whole_and_split_like_a_script() -> None:
     chance = random.Random(17)
     for _ in range(2000):
         text = "".join(chance.choices([*"\\;'\"e1 \n", "--", "/*", "*/", "$$"], k=9))
@@ -55,7 +55,7 @@ def test_the_history_is_private(tmp_path: Path) -> None:
     assert unwritable.get_strings() == ["SELECT 2;"]
 
 
-def test_files_give_their_names_to_collections() -> None:
+def test_collections_are_named_after_their_files() -> None:
     files = ["a/Trips.csv", "b/trips.jsonl.gz", "2024 Umsätze.v2.xlsx", "東京.csv"]
     assert collection_names(files) == ["trips", "trips_2", "t_2024_umsatze_v2", "data"]
 
@@ -89,7 +89,7 @@ def test_a_closed_terminal_ends_the_process_although_a_thread_hangs() -> None:
     program = """
 import signal, threading
 from alder.cli.prompt import loop
-loop.TIDYING_S_MAX = 1
+loop.CLEANUP_S_MAX = 1
 threading.Thread(target=threading.Event().wait, args=[20]).start()
 with loop.exiting_on_signals():
     signal.raise_signal(signal.SIGHUP)

@@ -14,7 +14,7 @@ def plain(rows: Rows, width: int, **options) -> list[str]:
     return [unstyle(line) for line in lines(rows, width, **options)]
 
 
-def test_the_width_is_shared_out_by_content() -> None:
+def test_column_widths_depend_on_content() -> None:
     values = [("7", "東京", "x" * 99), ("1234", None, "short")]
     assert plain(Rows(("n", "at", "text"), (True, False, False), values, 2), 40) == [
         "   n │ at   │ text",
@@ -24,7 +24,7 @@ def test_the_width_is_shared_out_by_content() -> None:
     ]
 
 
-def test_what_is_too_wide_is_expanded_and_no_number_is_cut() -> None:
+def test_wide_tables_are_expanded_and_numbers_are_never_truncated() -> None:
     rows = Rows(("n", "text"), (True, False), [("9" * 30, "x" * 40)], 1)
     assert plain(rows, 40)[1:] == ["n    │ " + "9" * 30, "text │ " + "x" * 32 + "…"]
     assert plain(rows, 40, expanded=True)[2:] == ["text │ " + "x" * 33, "     │ " + "x" * 7]
@@ -36,7 +36,7 @@ def test_a_plan_is_wrapped_inside_its_tree() -> None:
     assert plain(rows, 30, whole=True)[2:] == ["│  ├─ fragment: SELECT kind", "│  │  FROM events"]
 
 
-def test_any_text_fits_and_stays_text() -> None:
+def test_any_text_fits_the_width_and_is_printable() -> None:
     chance = random.Random(17)
     signs = ["Z", " ", "東", "e\u0301", "🙂", "\n", "\r", "\t", "\x1b]0;", "\x9b", "\u202e"]
     for _ in range(150):
@@ -52,7 +52,7 @@ def test_any_text_fits_and_stays_text() -> None:
             assert is_whole or (not options and "…" in "".join(shown))
 
 
-def test_progress_says_what_the_server_knows() -> None:
+def test_the_progress_line_shows_what_the_server_reports() -> None:
     known = {"shards_done": 1, "shards_total": 4, "rows_read": 1200, "lag_s": 2.5}
     query = RunningQuery("id", "", "", 0, "gathering", 0, 0, **known)
     assert (

@@ -39,7 +39,7 @@ def test_values_keep_their_types_and_digits(server, tmp_path: Path) -> None:
     assert cells(tmp_path / "x.xlsx")[1] == list(values.values())
 
 
-def test_text_stays_text(server, model, tmp_path: Path) -> None:
+def test_strings_never_become_formulas_or_links(server, model, tmp_path: Path) -> None:
     texts = [
         "=1+1",
         "{=A1}",
@@ -66,7 +66,9 @@ def test_text_stays_text(server, model, tmp_path: Path) -> None:
         ("SELECT true FROM range(1048576)", "1,048,575 rows"),
     ],
 )
-def test_what_does_not_fit_is_refused(server, tmp_path: Path, sql: str, limit: str) -> None:
+def test_results_beyond_the_limits_of_a_sheet_are_refused(
+    server, tmp_path: Path, sql: str, limit: str
+) -> None:
     result = written(server, tmp_path / "x.xlsx", sql)
     assert result.exit_code == 1
     assert f"a spreadsheet holds at most {limit}" in result.stderr

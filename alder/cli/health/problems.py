@@ -9,10 +9,10 @@ from alder.contract.source_state import problems
 from alder.runtime.logs.lines import printable
 from alder.v1 import catalog_pb2
 
-NO_TROUBLE: Final = "No problems."
+NO_PROBLEMS: Final = "No problems."
 
 
-def troubles(state: ClusterStatus, by_partition: bool = False) -> list[str]:
+def problem_lines(state: ClusterStatus, by_partition: bool = False) -> list[str]:
     """One line per problem or warning; empty if the server is healthy."""
     findings = [*of_nodes(state), *of_machines(state.machines)]
     lines = [
