@@ -87,7 +87,7 @@ class Endpoint:
     def stream(self, method: str, request: Message, timeout_s: float | None) -> "ResponseStream":
         """Starts a streaming call, and returns its responses once the first has arrived."""
         if self._closed:
-            raise _closed()
+            raise closed_error()
         query_id = request.query_id if isinstance(request, query_pb2.ExecuteRequest) else ""
         return ResponseStream(self, self._calls[method](request, timeout=timeout_s), query_id)
 
@@ -99,7 +99,7 @@ class Endpoint:
         sent.
         """
         if self._closed:
-            raise _closed()
+            raise closed_error()
         head = list(islice(requests, 2))
         if len(head) < 2:
             return self.unary(method, head[0], timeout_s)
@@ -141,7 +141,7 @@ class Endpoint:
             raise failure from error
         except (grpc.FutureCancelledError, ValueError) as error:
             if self._closed:
-                raise _closed() from error
+                raise closed_error() from error
             raise
         self.was_reached = True
         return response
@@ -152,7 +152,7 @@ class Endpoint:
         if _is_from_server(error):
             return found
         if self._closed:
-            return _closed()
+            return closed_error()
         if call.code() is grpc.StatusCode.CANCELLED:
             return NoAnswer(found.reason, found.message, found.retry_s)
         if call.code() is not grpc.StatusCode.UNAVAILABLE:
@@ -206,7 +206,8 @@ def _is_from_server(error: object) -> bool:
     return any(key == DETAILS_KEY for key, _ in trailing or ())
 
 
-def _closed() -> OperationalError:
+def closed_error() -> OperationalError:
+    """The error for a call that ended because the program closed its connection."""
     return OperationalError(Reason.UNAVAILABLE, "the connection was closed; connect again")
 
 

@@ -17,7 +17,7 @@ from alder.client import documents
 from alder.client.channel import Channel, deadline_of, left_s
 from alder.client.conversion.tables import Table
 from alder.client.documents import Batch, Document, Target
-from alder.client.endpoint import Endpoint, NotSent
+from alder.client.endpoint import Endpoint, NotSent, closed_error
 from alder.client.errors import Error, NotSupportedError, OperationalError
 from alder.client.token import Token
 from alder.errors import Reason
@@ -212,9 +212,10 @@ def _retried(channel: Channel, limit: Limit, call: Callable[[Endpoint], _Result]
         try:
             return channel.at_any(attempt, may_repeat=lambda: True)
         except Error as error:
-            is_final = error.reason not in _TRANSIENT or isinstance(error, InDoubt)
-            if is_final or channel.closed.is_set():
+            if error.reason not in _TRANSIENT or isinstance(error, InDoubt):
                 raise
+            if channel.closed.is_set():
+                raise closed_error() from error
             is_first, now_s = until_s is None, time.monotonic()
             until_s = until_s or _retry_until_s(limit, now_s, channel.was_reached)
             wait_s = max(error.retry_s or 0.0, random.uniform(pause_s / 2, pause_s))
