@@ -51,7 +51,7 @@ from tailer.sources.open import open_partition
 
 logger = logging.getLogger(__name__)
 PartitionId = tuple[int, str, int]
-_DEFECT: Final = "unexpected failure, retrying; see the tailer's log for the cause"
+_CRASH_MESSAGE: Final = "unexpected failure, retrying; see the tailer's log for the cause"
 
 
 class Follower(Protocol):
@@ -138,7 +138,7 @@ class Tailer:
         with suppress(TimeoutError):
             async with asyncio.timeout(self._settings.look_interval_s):
                 looks = [self._ends.look()] if request.look else []
-                await asyncio.gather(self._ends.look_beside_reads(asked), *looks)
+                await asyncio.gather(self._ends.poll_waiting_reads(asked), *looks)
         partitions = [
             self._partitions[key][0].progress() for key in asked if key in self._partitions
         ]
@@ -335,11 +335,11 @@ class Tailer:
         for key in before & self._partitions.keys():
             work, task = self._partitions[key]
             if task.done() and not task.cancelled():
-                defects[key] = _DEFECT
-                if work.error != _DEFECT:
+                defects[key] = _CRASH_MESSAGE
+                if work.error != _CRASH_MESSAGE:
                     failure = task.exception()
                     logger.error("partition %s failed; restarting it", work.name, exc_info=failure)
-            if key not in wanted or task.done() or not work.is_of(collections[key[0]]):
+            if key not in wanted or task.done() or not work.matches_catalog(collections[key[0]]):
                 task.cancel()
                 del self._partitions[key]
         self._unopened = {key: one for key, one in self._unopened.items() if key not in before}
@@ -361,7 +361,7 @@ class Tailer:
                 )
                 self._changes.repeat(key[0])
                 continue
-            work.note_defect(defects.get(key, ""))
+            work.note_crash(defects.get(key, ""))
             self._partitions[key] = (work, self._start(key[0], work.run()))
 
     def _start(self, collection_id: int, work: Coroutine[None, None, None]) -> asyncio.Task[None]:

@@ -53,7 +53,7 @@ _TIMES: Final = {
 }
 
 
-def meant(values: pa.Array, schema: Schema, engine: Engine) -> pa.Array:
+def convert(values: pa.Array, schema: Schema, engine: Engine) -> pa.Array:
     """Converts JSON values that share one schema to their logical type. Nulls stay null."""
     name, kind = schema.get("name"), schema.get("type")
     if name in _TIMES:
@@ -61,21 +61,21 @@ def meant(values: pa.Array, schema: Schema, engine: Engine) -> pa.Array:
         return pc.coalesce(texts.cast(pa.string()), values)
     if name in _DECIMALS:
         return _decimals(values, schema, _DECIMALS[name])
-    if not _has_meaning(schema):
+    if not _has_logical_type(schema):
         return values
     return (_items if kind == "array" else _members)(values, schema, engine)
 
 
-def meant_by_schemas(
+def convert_by_schemas(
     values: pa.Array, schemas: pa.Array, parse: Callable[[str], Schema], engine: Engine
 ) -> pa.Array:
-    """Like :func:`meant`, but each value has its own schema text, or null for no schema."""
+    """Like :func:`convert`, but each value has its own schema text, or null for no schema."""
     distinct = schemas.dictionary_encode()
     for code, text in enumerate(distinct.dictionary.to_pylist()):
         schema = parse(text)
         if schema:
             chosen = pc.fill_null(pc.equal(distinct.indices, code), False)
-            converted = meant(values.filter(chosen), schema, engine)
+            converted = convert(values.filter(chosen), schema, engine)
             values = pc.replace_with_mask(values, chosen, converted)
     return values
 
@@ -95,7 +95,7 @@ def value_schema(text: str) -> Schema:
         schema: Schema = orjson.loads(text)
     except ValueError:
         return {}
-    return schema if _has_meaning(schema) else {}
+    return schema if _has_logical_type(schema) else {}
 
 
 @lru_cache(maxsize=64)
@@ -107,12 +107,12 @@ def row_schema(envelope_schema: str) -> Schema:
         return {}
     fields = schema.get("fields") if isinstance(schema, dict) else None
     for field in fields if isinstance(fields, list) else []:
-        if isinstance(field, dict) and field.get("field") == "after" and _has_meaning(field):
+        if isinstance(field, dict) and field.get("field") == "after" and _has_logical_type(field):
             return field
     return {}
 
 
-def _has_meaning(schema: object, depth: int = 0) -> bool:
+def _has_logical_type(schema: object, depth: int = 0) -> bool:
     """True if the schema contains a logical type (date, time or decimal) that needs conversion."""
     if not isinstance(schema, dict) or isinstance(schema.get("name"), list | dict):
         return False
@@ -121,18 +121,20 @@ def _has_meaning(schema: object, depth: int = 0) -> bool:
     if schema.get("name") in _TIMES or schema.get("name") in _DECIMALS:
         return True
     if schema.get("type") == "array":
-        return _has_meaning(schema.get("items"), depth + 1)
+        return _has_logical_type(schema.get("items"), depth + 1)
     fields = schema.get("fields")
     return (
         schema.get("type") == "struct"
         and isinstance(fields, list)
-        and any(_has_meaning(field, depth + 1) for field in fields)
+        and any(_has_logical_type(field, depth + 1) for field in fields)
     )
 
 
 def _members(values: pa.Array, schema: Schema, engine: Engine) -> pa.Array:
     """Converts the members of objects. Member order and members without a schema are kept."""
-    schemas = {str(field.get("field")): field for field in schema["fields"] if _has_meaning(field)}
+    schemas = {
+        str(field.get("field")): field for field in schema["fields"] if _has_logical_type(field)
+    }
     names = engine.map("to_json(json_keys(v))", values).cast(pa.string()).dictionary_encode()
     codes = pc.fill_null(names.indices, -1).to_numpy()
     found = [pa.nulls(0, pa.string())]
@@ -157,7 +159,7 @@ def _object(
     for place, key in enumerate(keys):
         member = flat.take(pa.array(np.arange(place, len(flat), len(keys))))
         if key in schemas:
-            member = meant(member, schemas[key], engine)
+            member = convert(member, schemas[key], engine)
         pieces += [f"{',' if place else '{'}{orjson.dumps(key).decode()}:", member]
     return pc.binary_join_element_wise(*pieces, "}", "")
 
@@ -167,7 +169,7 @@ def _items(values: pa.Array, schema: Schema, engine: Engine) -> pa.Array:
     items = pc.fill_null(lists.flatten().cast(pa.string()), "null")
     lengths = pc.fill_null(pc.list_value_length(lists), 0).to_numpy()
     ends = np.concatenate([[0], np.cumsum(lengths)]).astype(np.int32)
-    converted = pa.ListArray.from_arrays(pa.array(ends), meant(items, schema["items"], engine))
+    converted = pa.ListArray.from_arrays(pa.array(ends), convert(items, schema["items"], engine))
     texts = pc.binary_join_element_wise("[", pc.binary_join(converted, ","), "]", "")
     return pc.if_else(lists.is_valid(), texts, values)
 

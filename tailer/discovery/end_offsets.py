@@ -52,7 +52,7 @@ class EndOffsets:
         self._settings = settings
         self._monotonic_s = monotonic_s
         self._partitions: dict[Hashable, tuple[FollowedPartition, EndsSeen]] = {}
-        self._looking: asyncio.Task[None] | None = None
+        self._polling: asyncio.Task[None] | None = None
 
     def follow(
         self, partitions: Mapping[Hashable, FollowedPartition], before: Iterable[Hashable]
@@ -74,20 +74,20 @@ class EndOffsets:
 
     async def look(self) -> None:
         """Polls once. Concurrent callers share the poll, and failing sources are ignored."""
-        if self._looking is None or self._looking.done():
-            self._looking = asyncio.create_task(self._look())
-        await asyncio.shield(self._looking)
+        if self._polling is None or self._polling.done():
+            self._polling = asyncio.create_task(self._look())
+        await asyncio.shield(self._polling)
 
-    async def look_beside_reads(self, keys: Iterable[Hashable]) -> None:
+    async def poll_waiting_reads(self, keys: Iterable[Hashable]) -> None:
         """Polls those of the given log partitions whose reads have been waiting a long time."""
         known = filter(None, map(self._partitions.get, keys))
-        await self._look_at_old((one, ends) for one, ends in known if ends.reads)
+        await self._poll_stale((one, ends) for one, ends in known if ends.reads)
 
     async def close(self) -> None:
         """Cancels the poll in progress."""
-        if self._looking is not None:
-            self._looking.cancel()
-            await asyncio.gather(self._looking, return_exceptions=True)
+        if self._polling is not None:
+            self._polling.cancel()
+            await asyncio.gather(self._polling, return_exceptions=True)
 
     async def _look(self) -> None:
         topics: dict[str, list[tuple[FollowedPartition, EndsSeen]]] = {}
@@ -96,10 +96,10 @@ class EndOffsets:
         for one, ends in unread:
             if one.source.is_topic:
                 topics.setdefault(one.source.url, []).append((one, ends))
-        calls = [self._look_at_topic(url, some) for url, some in topics.items()]
-        await asyncio.gather(self._look_at_old(unread), *calls)
+        calls = [self._poll_topic(url, some) for url, some in topics.items()]
+        await asyncio.gather(self._poll_stale(unread), *calls)
 
-    async def _look_at_old(self, partitions: Iterable[tuple[FollowedPartition, EndsSeen]]) -> None:
+    async def _poll_stale(self, partitions: Iterable[tuple[FollowedPartition, EndsSeen]]) -> None:
         """Polls the log partitions whose end offset is stale, the stalest first."""
         old = [
             (one, ends)
@@ -110,7 +110,7 @@ class EndOffsets:
 
         async def ask() -> None:
             while old:
-                await self._look_at_log(*old.pop())
+                await self._poll_log(*old.pop())
                 # An in-process log responds without yielding to the event loop.
                 await asyncio.sleep(0)
 
@@ -120,7 +120,7 @@ class EndOffsets:
         usual_s = self._settings.read_wait_ms / 1_000 + self._settings.look_interval_s
         return self._monotonic_s() - ends.seen_at_s() > usual_s
 
-    async def _look_at_topic(
+    async def _poll_topic(
         self, source_url: str, partitions: list[tuple[FollowedPartition, EndsSeen]]
     ) -> None:
         kafka = self._kafka
@@ -139,7 +139,7 @@ class EndOffsets:
                 ends.stable_offset = stable[one.partition]
                 ends.begin_offset = begins.get(one.partition)
 
-    async def _look_at_log(self, one: FollowedPartition, ends: EndsSeen) -> None:
+    async def _poll_log(self, one: FollowedPartition, ends: EndsSeen) -> None:
         request = log_pb2.ReadRequest(
             topic=one.topic,
             topic_id=one.source.topic_id,

@@ -72,7 +72,7 @@ class Discovery:
             )
         elif not listing.files and not self.source.partitions:
             self.errors[WHOLE_SOURCE] = (
-                f"no accessible file matches {self.source.url} yet; "
+                f"no file matches {self.source.url} yet, or none is accessible; "
                 "matching files are read as soon as they appear"
             )
         else:

@@ -14,7 +14,7 @@ from alder.catalog.sources import Source
 from tailer.sources.files.storage import stored_file
 from tailer.sources.kafka.clients import KafkaClients
 
-TOLD_MAX: Final = 3
+NAMED_PARTITIONS_MAX: Final = 3
 """The most partitions that one message names."""
 
 
@@ -46,7 +46,7 @@ def reach_of(source: Source, clients: KafkaClients) -> Iterator[Reach]:
         yield from _reach_of_topic(source, clients)
         return
     for entry in source.partitions:
-        yield Reach(source.name, entry.partition, lost=_why_not(entry.name, entry.identity))
+        yield Reach(source.name, entry.partition, lost=_file_problem(entry.name, entry.identity))
 
 
 def missing_of(collection: Collection, clients: KafkaClients) -> str:
@@ -55,14 +55,14 @@ def missing_of(collection: Collection, clients: KafkaClients) -> str:
     Raises AlderError(UNAVAILABLE) if the brokers don't respond.
     """
     found = [
-        _told(source, one)
+        _describe(source, one)
         for source in collection.sources
         if source.url != LOG_SOURCE
         for one in reach_of(source, clients)
         if not one.whole
     ]
-    more = len(found) - TOLD_MAX
-    told = ", and ".join(found[:TOLD_MAX])
+    more = len(found) - NAMED_PARTITIONS_MAX
+    told = ", and ".join(found[:NAMED_PARTITIONS_MAX])
     return f"{told}, and {more} more partitions lack records" if more > 0 else told
 
 
@@ -87,7 +87,7 @@ def _reach_of_topic(source: Source, clients: KafkaClients) -> Iterator[Reach]:
             yield Reach(source.name, one.partition, begin if begin > one.begin_offset else 0)
 
 
-def _why_not(name: str, identity: str) -> str:
+def _file_problem(name: str, identity: str) -> str:
     """Why a file can't be read as it was registered; empty if it can."""
     try:
         found = stored_file(name, identity).identity()
@@ -96,7 +96,7 @@ def _why_not(name: str, identity: str) -> str:
     return "" if found == identity else f"the file {name} has changed since it was registered"
 
 
-def _told(source: Source, one: Reach) -> str:
+def _describe(source: Source, one: Reach) -> str:
     if one.lost:
         return one.lost
     topic = TopicUrl.parse(source.url).topic

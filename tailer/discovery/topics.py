@@ -55,7 +55,7 @@ class TopicDiscovery:
             request = await self._clients.in_thread(self._news)
         except TopicMissing:
             if not (self.source.topic_id or self.source.listed):
-                await self._tell_listed([])
+                await self._report_topics([])
             raise
         if request is not None:
             answer = await self._catalog.register_partitions(request, timeout_s=10)
@@ -65,11 +65,11 @@ class TopicDiscovery:
         url = TopicUrl.parse(self.source.url)
         topics = await self._clients.in_thread(self._clients.matching_topics, url)
         if topics != self._listed:
-            await self._tell_listed(topics)
+            await self._report_topics(topics)
         if not topics:
             raise unreadable(url, "the brokers list no topic that matches yet")
 
-    async def _tell_listed(self, topics: list[str]) -> None:
+    async def _report_topics(self, topics: list[str]) -> None:
         listed = catalog_pb2.ListedTopics(source=self.source.name, topics=topics)
         request = catalog_pb2.ChangeSourcesRequest(collection=self.collection, listed=listed)
         try:

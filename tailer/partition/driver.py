@@ -22,8 +22,8 @@ from alder.v1 import leaf_pb2, tailer_pb2
 from tailer.partition import events, state_machine
 from tailer.partition.encoded_range import PreparedRange, check_generations, covers
 from tailer.partition.fence import Fence
-from tailer.partition.grouping import Standing
-from tailer.partition.leaf_calls import LeafAnswers, PositionCalls, failure_of, joined, push
+from tailer.partition.grouping import LaneStatus
+from tailer.partition.leaf_calls import LeafPositions, PositionCalls, failure_of, joined, push
 from tailer.partition.losses import check_may_skip
 from tailer.partition.reader import PartitionReader
 from tailer.partition.workload import Workload
@@ -128,17 +128,17 @@ class Lane:
         return self.state.shard_map.replicas
 
     @property
-    def standing(self) -> Standing:
+    def status(self) -> LaneStatus:
         """The state that decides whether this lane can merge with another."""
         reader = self._reader
-        return Standing(self.state, reader.reads_at_end, not reader.error, self._generations)
+        return LaneStatus(self.state, reader.reads_at_end, not reader.error, self._generations)
 
     @property
     def error(self) -> str:
         """The error that blocks this lane; empty if there is none."""
         return self.state.error or self._reader.error
 
-    def note_defect(self, defect: str) -> None:
+    def note_crash(self, defect: str) -> None:
         """Reports the crash of the previous task as this lane's error, until a read succeeds."""
         self._reader.error = defect
 
@@ -149,20 +149,20 @@ class Lane:
     def change_map(self, shard_map: events.ShardMap, positions: events.Offsets) -> None:
         """Switches to a new epoch or set of replicas. ``positions`` are of the added replicas."""
         keeps = all(covers(held, shard_map.replicas) for held in self._prepared.values())
-        self._tell(events.MapChanged(shard_map, positions, keeps))
+        self._handle(events.MapChanged(shard_map, positions, keeps))
 
     def release(self, replicas: events.Replicas) -> None:
         """Hands replicas back to the owner, unless that would leave the lane empty."""
         if replicas and replicas < self.replicas:
-            self._tell(events.FellBehind(replicas))
+            self._handle(events.FellBehind(replicas))
 
-    def observe(self, idle_at: int, answers: LeafAnswers) -> None:
+    def observe(self, idle_at: int, answers: LeafPositions) -> None:
         """Applies an audit's positions, if the lane has been idle since step ``idle_at``."""
         if idle_at == self.state.sequence:
             known = self.state.positions
             silent = {one: at for one, at in known.items() if one.leaf in answers.errors}
             if (positions := silent | self._positions(answers)) != known:
-                self._tell(events.Observed(idle_at, positions))
+                self._handle(events.Observed(idle_at, positions))
 
     def progress(self) -> tailer_pb2.PartitionProgress:
         """The lane's position, the partition's end offset and the memory held, for status."""
@@ -231,7 +231,7 @@ class Lane:
             self.quarantined += prepared.quarantined
             self._note_generations([prepared.leader_epoch])
             self._prepared[prepared.range] = prepared
-            self._tell(events.RangeRead(effect.number, prepared.range))
+            self._handle(events.RangeRead(effect.number, prepared.range))
 
     async def _next_range(self, offset: int) -> PreparedRange | None:
         """Reads the next range, retrying on errors. Returns None if the source was replaced."""
@@ -251,7 +251,7 @@ class Lane:
                 # An operator can repair the embedded log, but a replaced topic or file is
                 # permanent.
                 if error.reason is Reason.IDENTITY_CHANGED and not self._reads_log:
-                    self._tell(events.Refused(error.message))
+                    self._handle(events.Refused(error.message))
                     return None
                 failures += 1
                 self._reader.error = error.message
@@ -260,7 +260,7 @@ class Lane:
                     self.release(frozenset(one for one in known if known[one] == offset))
                 await asyncio.sleep(self._feed.settings.delay_s(failures))
 
-    def _tell(self, event: events.Event) -> None:
+    def _handle(self, event: events.Event) -> None:
         if self._is_closed:
             return
         before = self.state.shard_map
@@ -272,9 +272,9 @@ class Lane:
             leaves = self.state.shard_map.leaves
             self._reader.change_gate(self._feed.workload.file_gate(self._owner.collection, leaves))
             for leaf in self._unanswered.keys() - leaves:
-                self._hears(leaf)
+                self._note_response(leaf)
             for leaf in self._unanswered:
-                self._calls(leaf)
+                self._note_call(leaf)
         self._owner.stepped(effects)
 
     def _request(self, effect: events.Push, prepared: PreparedRange) -> Callable[[], Push]:
@@ -309,28 +309,28 @@ class Lane:
             # A thread is needed only if part of the range must be sliced and encoded again.
             request = make() if is_whole else await loop.run_in_executor(self._feed.executor, make)
             self._feed.fence.check()
-            self._calls(effect.leaf)
+            self._note_call(effect.leaf)
             results = await push(
                 self._feed.directory, effect.leaf, request, self._feed.settings.push_timeout_s
             )
-            self._hears(effect.leaf)
+            self._note_response(effect.leaf)
         except AlderError as error:
-            self._tell(events.PushFailed(effect.number, failure_of(effect.leaf, error)))
+            self._handle(events.PushFailed(effect.number, failure_of(effect.leaf, error)))
         else:
             statuses = {result.status for result in results.values()}
             if leaf_pb2.APPLY_STATUS_STALE_ASSIGNMENT in statuses:
                 self._refused_assignment = request.assignment
-            self._tell(events.Pushed(effect.number, results))
+            self._handle(events.Pushed(effect.number, results))
 
     async def _ask(self, effect: events.Ask) -> None:
         # The shards of a new collection open one by one. Wait, so that they start in one lane.
         is_first = not (self.state.positions or self.state.failures)
         replicas, patient = self.replicas, is_first or len(self.replicas) == 1
 
-        async def ask(leaf: str) -> LeafAnswers:
-            self._calls(leaf)
+        async def ask(leaf: str) -> LeafPositions:
+            self._note_call(leaf)
             answer = await self._feed.positions.ask(self._owner.collection, leaf, replicas, patient)
-            self._hears(leaf)
+            self._note_response(leaf)
             return answer
 
         begun_s = time.monotonic()
@@ -339,18 +339,18 @@ class Lane:
             return
         if answers.errors and replicas.isdisjoint(answers.positions):
             self._waited_s = time.monotonic() - begun_s
-            self._tell(events.AskFailed(effect.number, failure_of(*min(answers.errors.items()))))
+            self._handle(events.AskFailed(effect.number, failure_of(*min(answers.errors.items()))))
         else:
             self._paths = answers.paths
-            self._tell(events.Positions(effect.number, self._positions(answers)))
+            self._handle(events.Positions(effect.number, self._positions(answers)))
 
-    def _calls(self, leaf: str) -> None:
+    def _note_call(self, leaf: str) -> None:
         if leaf in self.state.shard_map.leaves:
             self._unanswered.setdefault(leaf, time.monotonic())
             if len(self.state.shard_map.leaves) > 1:
                 self.owed.set()
 
-    def _hears(self, leaf: str) -> None:
+    def _note_response(self, leaf: str) -> None:
         self._unanswered.pop(leaf, None)
         if not self._unanswered:
             self.owed.clear()
@@ -359,13 +359,13 @@ class Lane:
         # Time that the leaf spent waiting for a replica to open counts towards the delay.
         waited_s, self._waited_s = self._waited_s, 0.0
         await asyncio.sleep(self._feed.settings.delay_s(effect.failures) - waited_s)
-        self._tell(events.WaitOver(effect.number))
+        self._handle(events.WaitOver(effect.number))
 
     async def _await_assignment(self, effect: events.AwaitAssignment) -> None:
         await self._feed.fence.newer_than(self._refused_assignment)
-        self._tell(events.WaitOver(effect.number))
+        self._handle(events.WaitOver(effect.number))
 
-    def _positions(self, answers: LeafAnswers) -> dict[events.ReplicaId, int]:
+    def _positions(self, answers: LeafPositions) -> dict[events.ReplicaId, int]:
         self._leader_epochs = answers.leader_epochs_at(self._key, self.replicas)
         self._note_generations(self._leader_epochs.values())
         return answers.of_partition(self._key, self.replicas)

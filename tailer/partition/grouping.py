@@ -13,12 +13,12 @@ from tailer.partition.state_machine import PartitionState, Phase
 
 READS_AT_END_MAX: Final = 8
 """A lane that still trails after this many consecutive reads to the end won't catch up."""
-SPARE_PATIENCE: Final = 0.2
+UNNEEDED_LEAF_WAIT_FRACTION: Final = 0.2
 """The fraction of ``slow_leaf_s`` that a lane waits for a leaf that no query needs."""
 
 
 @dataclass(frozen=True, slots=True)
-class Standing:
+class LaneStatus:
     """The state of a lane, as needed to decide whether it can merge with another lane.
 
     ``reads_at_end``: how many consecutive reads reached the partition's end; 0 during a backlog.
@@ -61,14 +61,14 @@ def falling_behind(
     def silent_for(limit_s: float) -> Replicas:
         return frozenset(one for one in lane.replicas if unanswered_s.get(one.leaf, 0.0) > limit_s)
 
-    slow = silent_for(SPARE_PATIENCE * slow_leaf_s)
+    slow = silent_for(UNNEEDED_LEAF_WAIT_FRACTION * slow_leaf_s)
     served = {one.shard for one in lane.replicas - lane.joining - slow}
     if any(one.shard not in served for one in slow - lane.joining):
         slow = silent_for(slow_leaf_s)
     return slow if slow < lane.replicas else frozenset()
 
 
-def next_merge(lanes: Sequence[Standing]) -> tuple[int, int] | None:
+def next_merge(lanes: Sequence[LaneStatus]) -> tuple[int, int] | None:
     """Finds two lanes that can merge now: the index of the lane that stays, then the other."""
     running = [
         at for at, one in enumerate(lanes) if one.state.phase is Phase.RUNNING and one.can_read
@@ -76,7 +76,7 @@ def next_merge(lanes: Sequence[Standing]) -> tuple[int, int] | None:
     return next(((a, b) for a, b in combinations(running, 2) if _takes(lanes[a], lanes[b])), None)
 
 
-def _takes(lane: Standing, other: Standing) -> bool:
+def _takes(lane: LaneStatus, other: LaneStatus) -> bool:
     # Only a read from a replica's own position detects that it has another log history (I12).
     if not other.generations <= lane.generations:
         return False

@@ -21,7 +21,7 @@ from alder.v1 import tailer_pb2
 from tailer.partition import grouping
 from tailer.partition.driver import Feed, Lane
 from tailer.partition.events import Effect, Offsets, Release, ReplicaId, Replicas
-from tailer.partition.leaf_calls import LeafAnswers
+from tailer.partition.leaf_calls import LeafPositions
 
 
 class PartitionLanes:
@@ -55,9 +55,9 @@ class PartitionLanes:
         """True if every replica has applied all known records."""
         return all(lane.state.idle for lane in self._lanes)
 
-    def note_defect(self, defect: str) -> None:
+    def note_crash(self, defect: str) -> None:
         """Reports the crash of the previous task as the partition's error."""
-        self._lanes[0].note_defect(defect)
+        self._lanes[0].note_crash(defect)
 
     async def run(self) -> None:
         """Runs until cancelled. An exception from here means a bug."""
@@ -87,15 +87,15 @@ class PartitionLanes:
                 self._remove(lane)
         self._is_regrouping = False
 
-    def is_of(self, collection: Collection) -> bool:
+    def matches_catalog(self, collection: Collection) -> bool:
         """False if the partition's catalog entry has changed, for example by a seek."""
         return self._feed.partition in collection.source(self._feed.source.name).partitions
 
-    def audit(self) -> tuple[Replicas, Callable[[LeafAnswers], None]]:
+    def audit(self) -> tuple[Replicas, Callable[[LeafPositions], None]]:
         """Returns the replicas of idle lanes, and the callback that receives their positions."""
         idle = {lane: lane.state.sequence for lane in self._lanes if lane.state.idle}
 
-        def observe(answers: LeafAnswers) -> None:
+        def observe(answers: LeafPositions) -> None:
             for lane, sequence in idle.items():
                 lane.observe(sequence, answers)
 
@@ -109,7 +109,7 @@ class PartitionLanes:
         if len(self._lanes) == 1 or self._is_regrouping:
             return
         self._is_regrouping = True
-        while places := grouping.next_merge([lane.standing for lane in self._lanes]):
+        while places := grouping.next_merge([lane.status for lane in self._lanes]):
             lane, other = (self._lanes[at] for at in places)
             self._remove(other)
             both = replace(self._map, replicas=lane.replicas | other.replicas)
@@ -157,7 +157,7 @@ class PartitionLanes:
         while True:
             # Most partitions are idle; they should not wake up again and again.
             await lane.owed.wait()
-            await asyncio.sleep(slow_s * grouping.SPARE_PATIENCE / 2)
+            await asyncio.sleep(slow_s * grouping.UNNEEDED_LEAF_WAIT_FRACTION / 2)
             silent_s = lane.unanswered_s(time.monotonic())
             lane.release(grouping.falling_behind(lane.state.shard_map, silent_s, slow_s))
 

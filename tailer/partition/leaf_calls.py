@@ -14,7 +14,7 @@ from tailer.partition.events import ReplicaId, Replicas, ShardResult
 
 
 @dataclass(frozen=True, slots=True)
-class LeafAnswers:
+class LeafPositions:
     """The positions that leaves reported for their replicas, and the paths that have columns.
 
     ``leader_epochs``: for each replica and partition, the leader epoch of the record just before
@@ -41,9 +41,9 @@ class LeafAnswers:
         }
 
 
-def joined(answers: Sequence[LeafAnswers]) -> LeafAnswers:
+def joined(answers: Sequence[LeafPositions]) -> LeafPositions:
     """Merges several responses into one."""
-    return LeafAnswers(
+    return LeafPositions(
         {one: vector for answer in answers for one, vector in answer.positions.items()},
         frozenset().union(*(answer.paths for answer in answers)),
         {one: epochs for answer in answers for one, epochs in answer.leader_epochs.items()},
@@ -59,9 +59,9 @@ class PositionCalls:
         self._directory = directory
         self._timeout_s = timeout_s
         self._with_paths = with_paths
-        self._calls: dict[object, asyncio.Task[LeafAnswers]] = {}
+        self._calls: dict[object, asyncio.Task[LeafPositions]] = {}
 
-    async def ask_all(self, collection: Collection, replicas: Replicas) -> LeafAnswers:
+    async def ask_all(self, collection: Collection, replicas: Replicas) -> LeafPositions:
         """Like :meth:`ask`, for all leaves that hold one of the replicas."""
         leaves = sorted({one.leaf for one in replicas})
         return joined(
@@ -70,7 +70,7 @@ class PositionCalls:
 
     async def ask(
         self, collection: Collection, leaf: str, replicas: Replicas, patient: bool = False
-    ) -> LeafAnswers:
+    ) -> LeafPositions:
         """Requests the positions of the open replicas on one leaf.
 
         The leaf waits briefly for replicas in transit to open; with ``patient``, for all replicas.
@@ -79,7 +79,7 @@ class PositionCalls:
         in_transit = {one.shard for one in collection.in_transit if one.leaf == leaf}
         # A call that names shards fails if one is closed. One without names returns only serving
         # ones.
-        first = await self._shared(collection, leaf, ()) if wanted - in_transit else LeafAnswers()
+        first = await self._shared(collection, leaf, ()) if wanted - in_transit else LeafPositions()
         missing = wanted.difference(one.shard for one in first.positions)
         named = missing if patient else missing & in_transit
         if first.errors or not named:
@@ -94,14 +94,16 @@ class PositionCalls:
 
     async def _shared(
         self, collection: Collection, leaf: str, shards: tuple[int, ...]
-    ) -> LeafAnswers:
+    ) -> LeafPositions:
         key = collection.collection_id, leaf, shards
         if key not in self._calls:
             self._calls[key] = asyncio.create_task(self._call(collection, leaf, shards))
             self._calls[key].add_done_callback(lambda _: self._calls.pop(key))
         return await asyncio.shield(self._calls[key])
 
-    async def _call(self, collection: Collection, leaf: str, shards: Iterable[int]) -> LeafAnswers:
+    async def _call(
+        self, collection: Collection, leaf: str, shards: Iterable[int]
+    ) -> LeafPositions:
         request = leaf_pb2.PositionsRequest(
             collection=collection.name,
             collection_id=collection.collection_id,
@@ -111,9 +113,9 @@ class PositionCalls:
         try:
             answer = await self._directory.leaf(leaf).positions(request, self._timeout_s)
         except AlderError as error:
-            return LeafAnswers(errors={leaf: error})
+            return LeafPositions(errors={leaf: error})
         told = {ReplicaId(entry.shard, leaf): entry for entry in answer.shards}
-        return LeafAnswers(
+        return LeafPositions(
             {one: PositionVector.from_proto(entry.positions) for one, entry in told.items()},
             frozenset(entry.path for entry in answer.schema.fields),
             {

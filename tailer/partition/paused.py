@@ -14,7 +14,7 @@ from alder.v1 import tailer_pb2
 from tailer.partition import grouping
 from tailer.partition.driver import Feed, Lane
 from tailer.partition.events import Effect, Offsets, Replicas, ShardMap
-from tailer.partition.leaf_calls import LeafAnswers
+from tailer.partition.leaf_calls import LeafPositions
 from tailer.sources.model import PartitionSource, RawBatch
 
 
@@ -48,7 +48,7 @@ class PausedPartition:
                     lane = self._lane(*key)
                     self._lanes[key] = lane, tasks.create_task(lane.run())
 
-    def audit(self) -> tuple[Replicas, Callable[[LeafAnswers], None]]:
+    def audit(self) -> tuple[Replicas, Callable[[LeafPositions], None]]:
         """Returns the replicas to audit (all), and the callback that receives their positions."""
         return self._map.replicas, self._observe
 
@@ -75,7 +75,7 @@ class PausedPartition:
             replica_error=max((lane.error for lane, _ in self._lanes.values()), default=""),
         )
 
-    def _observe(self, answers: LeafAnswers) -> None:
+    def _observe(self, answers: LeafPositions) -> None:
         key = self._feed.source.name, self._feed.partition.partition
         told = answers.of_partition(key, self._map.replicas)
         self._positions = {**self._positions, **told}

@@ -73,7 +73,7 @@ class PartitionReader:
         self._built_to = 0
         self._pending: deque[Rows] = deque()
         self._preparing = threading.Lock()
-        self._rests_until_s = 0.0
+        self._next_read_s = 0.0
 
     async def next(
         self,
@@ -97,7 +97,7 @@ class PartitionReader:
         ended_s = time.monotonic()
         LATENCIES.observe(Timed.PUSH_DECODE, ended_s - begun_s)
         if raw.end == self.source_end:
-            self._rests_until_s = begun_s + tick_s(raw.log_times_us, ended_s - begun_s)
+            self._next_read_s = begun_s + tick_s(raw.log_times_us, ended_s - begun_s)
         self._pending.extend(rest)
         return prepared
 
@@ -121,7 +121,7 @@ class PartitionReader:
 
     async def _read(self, offset: int, leader_epoch: int) -> RawBatch:
         if not self._source.finite:
-            await asyncio.sleep(self._rests_until_s - time.monotonic())
+            await asyncio.sleep(self._next_read_s - time.monotonic())
         # After a failure, don't wait for records, so that recovery is noticed at once.
         wait_ms = 0 if self.error else self._wait_ms()
         while True:

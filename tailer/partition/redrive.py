@@ -32,7 +32,7 @@ from tailer.partition.encoded_range import without_empty_columns
 from tailer.partition.events import ReplicaId
 from tailer.partition.fence import Fence
 from tailer.partition.grouping import map_of
-from tailer.partition.leaf_calls import LeafAnswers, PositionCalls
+from tailer.partition.leaf_calls import LeafPositions, PositionCalls
 from tailer.rows.routing import rows_by_shard, take_rows
 from tailer.rows.row_builder import Builder, Rows
 from tailer.settings import TailerSettings
@@ -58,7 +58,7 @@ async def ask_all_replicas(
     calls: PositionCalls,
     collection: model.Collection,
     records: Iterable[quarantine_pb2.RecordPosition],
-) -> LeafAnswers:
+) -> LeafPositions:
     """Requests the positions of all replicas before a redrive.
 
     Raises AlderError(CONFLICT, UNAVAILABLE) if a replica would miss the redrive.
@@ -80,11 +80,11 @@ async def ask_all_replicas(
             "redrive them when it is back or replaced, see `alder shards`",
         )
     if len(fed.replicas) > len(collection.shards):
-        _check_alike(collection, answers.positions, records)
+        _check_replicas_agree(collection, answers.positions, records)
     return answers
 
 
-def _check_alike(
+def _check_replicas_agree(
     collection: model.Collection,
     positions: Mapping[ReplicaId, PositionVector],
     records: Iterable[quarantine_pb2.RecordPosition],

@@ -241,7 +241,7 @@ def _with_results(
         elif result.status == leaf_pb2.APPLY_STATUS_STALE_ASSIGNMENT:
             fenced = trouble = True
             error = (
-                "a leaf has a newer partition assignment than this tailer, which is waiting for "
+                "a leaf has a newer assignment of partitions than this tailer, which waits for "
                 "the catalog update; check that the tailer can reach the controller"
             )
         else:

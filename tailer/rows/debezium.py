@@ -21,7 +21,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from alder.catalog.paths import json_pointer, split
-from tailer.decode.connect_values import meant_by_schemas, row_schema
+from tailer.decode.connect_values import convert_by_schemas, row_schema
 from tailer.decode.engine import Engine, sql_text
 from tailer.rows.deletes import Mask, Split, delete_rows, is_delete
 from tailer.rows.record_keys import document_keys, with_bare_keys
@@ -62,7 +62,7 @@ def unwrapped(
         schemas = pc.coalesce(raw.schemas, schemas)
     if rules.meanings:
         after, before = (
-            meant_by_schemas(rows, schemas, row_schema, engine) for rows in (after, before)
+            convert_by_schemas(rows, schemas, row_schema, engine) for rows in (after, before)
         )
     is_tombstone = is_delete(raw)
     has_row = _is_in(op, "c", "u", "r") & ~is_tombstone

@@ -49,7 +49,7 @@ def text_at(keys: Sequence[str], documents: pa.Array, engine: Engine) -> pa.Arra
     return engine.map("IF(starts_with(v, '\"'), v ->> '$', v)", found).cast(pa.string())
 
 
-def nested_alike(texts: pa.Array) -> pa.Array:
+def canonical_nested(texts: pa.Array) -> pa.Array:
     """Rewrites texts that are JSON objects or lists in canonical form; keeps the others."""
     is_nested = pc.fill_null(pc.match_substring_regex(texts, _NESTED), False)
     if not is_nested.true_count:

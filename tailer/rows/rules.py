@@ -17,7 +17,7 @@ from alder.catalog.paths import json_pointer
 from alder.errors import AlderError, Reason
 from tailer.decode.engine import Engine, sql_text
 from tailer.rows.epochs import Times, database_times, epoch_times
-from tailer.rows.equal_values import nested_alike, text_at, value_at
+from tailer.rows.equal_values import canonical_nested, text_at, value_at
 from tailer.rows.text_times import times_in_texts
 
 Read = Callable[[Sequence[str], pa.Array, Engine], pa.Array]
@@ -63,11 +63,11 @@ def rules_of(version: int, envelope: str = "") -> Rules:
     return replace(rules, number_times=database_times) if envelope and rules.meanings else rules
 
 
-def _text_as_spelt(keys: Sequence[str], documents: pa.Array, engine: Engine) -> pa.Array:
+def _text_as_written(keys: Sequence[str], documents: pa.Array, engine: Engine) -> pa.Array:
     return engine.map(f"v ->> {sql_text(json_pointer(keys))}", documents).cast(pa.string())
 
 
-def _value_as_spelt(keys: Sequence[str], documents: pa.Array, engine: Engine) -> pa.Array:
+def _value_as_written(keys: Sequence[str], documents: pa.Array, engine: Engine) -> pa.Array:
     expression = f"nullif((v -> {sql_text(json_pointer(keys))})::VARCHAR, 'null')"
     return engine.map(expression, documents).cast(pa.string())
 
@@ -88,8 +88,8 @@ def _integers_or_times(texts: pa.Array, engine: Engine) -> pa.Array:
 
 
 _RULES_0: Final = Rules(
-    text_at=_text_as_spelt,
-    value_at=_value_as_spelt,
+    text_at=_text_as_written,
+    value_at=_value_as_written,
     same_keys=_unchanged,
     text_times=_engine_times,
     text_versions=_engine_times,
@@ -98,7 +98,7 @@ _RULES_0: Final = Rules(
 _RULES_1: Final = Rules(
     text_at=text_at,
     value_at=value_at,
-    same_keys=nested_alike,
+    same_keys=canonical_nested,
     text_times=times_in_texts,
     text_versions=_integers_or_times,
     deleting=frozenset({"true", '"true"', "1", '"1"'}),

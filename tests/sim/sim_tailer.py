@@ -65,9 +65,9 @@ class Tailer:
         self.lanes += [Lane(self, group, released) for group in groups]
 
     def merge(self) -> None:
-        while places := grouping.next_merge([lane.standing for lane in self.lanes]):
+        while places := grouping.next_merge([lane.status for lane in self.lanes]):
             lane, other = self.lanes[places[0]], self.lanes.pop(places[1])
-            lane.feed(lane.replicas | other.replicas, other.standing.state.positions)
+            lane.feed(lane.replicas | other.replicas, other.status.state.positions)
 
 
 class Lane:
@@ -91,8 +91,8 @@ class Lane:
         return self._state.shard_map.replicas
 
     @property
-    def standing(self) -> grouping.Standing:
-        return grouping.Standing(self._state, self._reads_at_end)
+    def status(self) -> grouping.LaneStatus:
+        return grouping.LaneStatus(self._state, self._reads_at_end)
 
     @property
     def _alive(self) -> bool:

@@ -75,7 +75,7 @@ def _typed_columns(
     for name in columns.column_names:
         tag, path = split_column_name(name)
         by_path[path][tag] = name
-    for path, tag, rows in _told(types):
+    for path, tag, rows in _declared(types):
         if tag == "json":
             _keep_objects(path, rows, held, by_path, documents, engine)
         if path not in by_path:
@@ -120,7 +120,7 @@ def _keep_objects(
     held[name] = pc.coalesce(objects, held[name]) if name in held else objects
 
 
-def _told(types: pa.Array) -> Iterator[tuple[str, str, Mask]]:
+def _declared(types: pa.Array) -> Iterator[tuple[str, str, Mask]]:
     """Yields each declared path and type, with a mask of the rows that declare it."""
     encoded = types.dictionary_encode()
     codes = pc.fill_null(encoded.indices, -1).to_numpy(zero_copy_only=False)

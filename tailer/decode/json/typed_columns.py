@@ -54,7 +54,7 @@ _LISTS: Final = (
 _FEW: Final = 512
 """Up to this many texts, Python's JSON parser is faster than a DuckDB statement."""
 # Lists that match this have only one JSON representation, so DuckDB would not change them.
-_SPELT_AS_EXTRACTED: Final = r'\A(?:[\[\]{},:]|"[^"\\]*"|true|false|null|0|-?[1-9][0-9]{0,17})*\z'
+_NORMALISED: Final = r'\A(?:[\[\]{},:]|"[^"\\]*"|true|false|null|0|-?[1-9][0-9]{0,17})*\z'
 _NOT_JSON_IN_LIST: Final = r"(?i)[\[,:]-?(?:nan|inf)"
 
 
@@ -101,7 +101,7 @@ def type_cells(cells: pa.Array, engine: Engine, *, null_marks: bool) -> Typed:
         if null_marks:
             lists = pc.replace_substring(lists, NULL_MARK.decode(), "null")
         else:
-            lists = _spelt_as_extracted(lists, engine)
+            lists = _normalised_lists(lists, engine)
         typed = _lists(lists, engine)
         if typed.refused is not None:
             refused[rows] = typed.refused
@@ -186,9 +186,9 @@ def _parsed(texts: pa.Array, expression: str, kind: pa.DataType, engine: Engine)
     return engine.map(expression, texts)
 
 
-def _spelt_as_extracted(lists: pa.Array, engine: Engine) -> pa.Array:
+def _normalised_lists(lists: pa.Array, engine: Engine) -> pa.Array:
     """Normalises numbers and escapes in lists to the form that the vectorised path returns."""
-    spelt = pc.match_substring_regex(lists, _SPELT_AS_EXTRACTED)
+    spelt = pc.match_substring_regex(lists, _NORMALISED)
     others = np.flatnonzero(~spelt.to_numpy(zero_copy_only=False))
     if not len(others):
         return lists

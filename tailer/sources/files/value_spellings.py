@@ -26,7 +26,7 @@ _MINUS: Final = pa.array(["-", "−"])
 
 
 @dataclass(slots=True)
-class Undressed:
+class StrippedValues:
     """Values with their spaces, units and sign notations removed.
 
     ``bare`` has plain numbers, and trimmed text for other values. ``units`` has the removed units,
@@ -42,10 +42,10 @@ class Undressed:
 
 def bare(texts: Texts) -> Texts:
     """Returns the values as plain numbers, without spaces, units and sign notations."""
-    return undressed(texts).bare
+    return strip_decoration(texts).bare
 
 
-def undressed(texts: Texts) -> Undressed:
+def strip_decoration(texts: Texts) -> StrippedValues:
     """Strips spaces, units and sign notations from numbers, and reports what was removed."""
     parts = pc.extract_regex(texts, f"^{NUMBER}$")
 
@@ -71,7 +71,7 @@ def undressed(texts: Texts) -> Undressed:
     is_odd = pc.or_(has("last"), pc.match_substring_regex(part("number"), "[.,]$"))
     is_odd = _is_true(pc.and_(is_number, pc.or_(in_brackets, is_odd)))
     unit = pc.binary_join_element_wise(part("before"), part("after"), "")
-    return Undressed(
+    return StrippedValues(
         plain,
         frozenset(unit.unique().drop_null().to_pylist()),
         pc.or_(is_odd, _is_true(pc.not_equal(unit, ""))),

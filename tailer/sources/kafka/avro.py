@@ -48,7 +48,7 @@ def avro_decoder(registry: SchemaRegistry, number: int) -> PayloadDecoder:
     return decode
 
 
-def avro_meanings(registry: SchemaRegistry, number: int) -> str:
+def avro_connect_schema(registry: SchemaRegistry, number: int) -> str:
     """The Kafka Connect schema for an Avro schema, as JSON. Raises as :func:`avro_decoder`."""
     named: dict[str, dict[str, object]] = {}
     return connect_schema(_parsed(registry, number, named), named)

@@ -15,7 +15,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from alder.catalog.kafka_url import TopicUrl
-from tailer.decode.connect_values import meant_by_schemas, value_schema
+from tailer.decode.connect_values import convert_by_schemas, value_schema
 from tailer.decode.engine import Engine, sql_text
 from tailer.sources.kafka.records import binary_array
 from tailer.sources.kafka.registry import HEADER_BYTES
@@ -101,7 +101,7 @@ def _payload(values: pa.Array, engine: Engine) -> pa.Array:
     both = engine.map(f"json_extract({_JSON}, ['/schema', '/payload'])", values)
     schemas, payloads = (pc.list_element(both, at).cast(pa.string()) for at in (0, 1))
     payloads = pc.if_else(schemas.is_valid(), payloads, None)
-    payloads = meant_by_schemas(payloads, schemas, value_schema, engine)
+    payloads = convert_by_schemas(payloads, schemas, value_schema, engine)
     return pc.if_else(pc.equal(payloads, "null"), "", payloads)
 
 

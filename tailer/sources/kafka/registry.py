@@ -51,7 +51,7 @@ class SchemaRegistry:
 
         Raises SchemaUnknown, and AlderError(UNAVAILABLE) if the registry does not respond.
         """
-        return self._asked(f"schema {number}", lambda: self._client.get_schema(number, fmt=form))
+        return self._fetch(f"schema {number}", lambda: self._client.get_schema(number, fmt=form))
 
     def referenced(
         self, schema: "Schema", form: str | None = None
@@ -79,12 +79,12 @@ class SchemaRegistry:
             yield name, found
 
     def _version(self, subject: str, version: int, form: str | None) -> "Schema":
-        return self._asked(
+        return self._fetch(
             f"version {version} of {subject}",
             lambda: self._client.get_version(subject, version, fmt=form).schema,
         )
 
-    def _asked(self, what: str, ask: "Callable[[], Schema]") -> "Schema":
+    def _fetch(self, what: str, ask: "Callable[[], Schema]") -> "Schema":
         from confluent_kafka.schema_registry.error import SchemaRegistryError
         from httpx2 import HTTPError
 

@@ -86,7 +86,7 @@ class KafkaSource(PartitionSource):
         self._consumer: Consumer | None = None
         # Where the last batch ended, and whether the consumer can continue from there.
         self._end, self._leader_epoch = _UNKNOWN, _UNKNOWN
-        self._goes_on = False
+        self._can_continue = False
         self._was_served = False
         """True once the brokers have returned a record or an end of partition to this consumer."""
 
@@ -108,12 +108,12 @@ class KafkaSource(PartitionSource):
         except KafkaException as error:
             raise self._clients.failure(self._url, error.args[0]) from error
         finally:
-            if not self._goes_on:
+            if not self._can_continue:
                 self._close()
 
     def _fetched(self, offset: int, wait_ms: int, leader_epoch: int) -> RawBatch:
-        consumer = self._placed(offset, leader_epoch)
-        self._goes_on = False
+        consumer = self._consumer_at(offset, leader_epoch)
+        self._can_continue = False
         # Wait for one record only: if more are asked for, the call waits until it has all of them.
         messages = consumer.consume(1, wait_ms / 1_000)
         if messages:
@@ -133,17 +133,17 @@ class KafkaSource(PartitionSource):
             end = int(offsets_of(records[-1:])[0]) + 1
             epoch = _epoch(records[-1].leader_epoch())
         batch = self._batch(consumer, offset, records)
-        self._end, self._leader_epoch, self._goes_on = end, epoch, trouble is None
+        self._end, self._leader_epoch, self._can_continue = end, epoch, trouble is None
         return replace(batch, end=end, leader_epoch=epoch)
 
-    def _placed(self, offset: int, leader_epoch: int) -> Consumer:
+    def _consumer_at(self, offset: int, leader_epoch: int) -> Consumer:
         """Returns a consumer positioned at ``offset``.
 
         Each seek uses a new consumer, because only a consumer's first position is reliably checked
         against the leader epoch. If a rejected consumer is assigned the same position again, the
         check may be skipped.
         """
-        if self._consumer is not None and self._goes_on and self._end == offset:
+        if self._consumer is not None and self._can_continue and self._end == offset:
             return self._consumer
         if leader_epoch == _UNKNOWN and self._end == offset:
             leader_epoch = self._leader_epoch

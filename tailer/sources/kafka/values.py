@@ -13,7 +13,7 @@ import orjson
 import pyarrow as pa
 
 from alder.catalog.kafka_url import TopicUrl
-from tailer.sources.kafka.avro import avro_decoder, avro_meanings
+from tailer.sources.kafka.avro import avro_connect_schema, avro_decoder
 from tailer.sources.kafka.protobuf import protobuf_decoder
 from tailer.sources.kafka.registry import (
     HEADER_BYTES,
@@ -125,5 +125,5 @@ def _bare(text: bytes) -> bytes:
 def schema_values(url: TopicUrl, registry: SchemaRegistry) -> SchemaValues:
     """The format that a URL names, by its registry."""
     if url.value_format == "avro":
-        return SchemaValues(registry, avro_decoder, avro_meanings)
+        return SchemaValues(registry, avro_decoder, avro_connect_schema)
     return SchemaValues(registry, protobuf_decoder)

@@ -18,7 +18,7 @@ from tailer.sources.files.value_forms import (
     POINT,
     Form,
 )
-from tailer.sources.files.value_spellings import Texts, bare, undressed
+from tailer.sources.files.value_spellings import Texts, bare, strip_decoration
 
 _NO_VALUES: Final = (
     "", "-", ".", "..", "NA", "N/A", "n/a", "NULL", "null", "None", "\\N", "NaN", "nan",
@@ -41,10 +41,8 @@ _DATE: Final = "^[0-9]{1,4}[-/.][0-9]{1,2}[-/.][0-9]{1,4}(?:[ T].*)?$"
 class ColumnForms:
     """Tracks the formats (:class:`Form`) that all values of a column have matched so far."""
 
-    def __init__(
-        self, forms: Iterable[Form], nulls: pa.Array = NULLS, undresses: bool = True
-    ) -> None:
-        """``undresses``: if no format matches, retry without surrounding spaces and units."""
+    def __init__(self, forms: Iterable[Form], nulls: pa.Array = NULLS, strips: bool = True) -> None:
+        """``strips``: if no format matches, retry without surrounding spaces and units."""
         self.has_values = False
         self.first = ""
         self.example: str | None = None
@@ -55,8 +53,8 @@ class ColumnForms:
         """Why a column that looks numeric or temporal matches no format."""
         self._forms = dict.fromkeys(forms, False)
         self._nulls = nulls
-        self._undresses = undresses
-        self._is_undressed = False
+        self._strips = strips
+        self._is_stripped = False
         self._units: frozenset[str] = frozenset()
         self._is_sure = False
 
@@ -69,12 +67,12 @@ class ColumnForms:
 
     def _add(self, column: pa.ChunkedArray) -> None:
         values = self._filled(column.cast(pa.string()))
-        forms = self._remaining(values) if len(values) and not self._is_undressed else {}
-        if len(values) and not forms and self._forms and self._undresses:
-            values, forms = self._undress(values)
+        forms = self._remaining(values) if len(values) and not self._is_stripped else {}
+        if len(values) and not forms and self._forms and self._strips:
+            values, forms = self._strip(values)
         if not len(values):
             return
-        if not forms and self._forms and self._undresses:
+        if not forms and self._forms and self._strips:
             self.obstacle = _obstacle(values, self.has_values)
         self.first = self.first or values[0].as_py()
         self.has_values = True
@@ -85,28 +83,28 @@ class ColumnForms:
     def readings(self) -> list[Form]:
         """The formats that match the column, in order of preference."""
         forms = [form for form, is_proven in self._forms.items() if is_proven or not form.proof]
-        if not self._is_undressed:
+        if not self._is_stripped:
             return forms
-        return [_of_dressed(form) for form in forms] if self._is_sure else []
+        return [_with_stripping(form) for form in forms] if self._is_sure else []
 
     def _filled(self, texts: Texts) -> pa.Array:
         values = texts.filter(pc.invert(pc.is_in(texts, self._nulls))).drop_null()
         return values.combine_chunks() if isinstance(values, pa.ChunkedArray) else values
 
-    def _undress(self, dressed: pa.Array) -> tuple[pa.Array, dict[Form, bool]]:
+    def _strip(self, decorated: pa.Array) -> tuple[pa.Array, dict[Form, bool]]:
         """Strips spaces and units. Returns the stripped values and the formats that match."""
-        found = undressed(dressed)
-        if self.has_values and not self._is_undressed:
+        found = strip_decoration(decorated)
+        if self.has_values and not self._is_stripped:
             # Earlier values matched a format without stripping.
             self._is_sure, self._units = True, frozenset({""})
-        self._is_undressed = True
+        self._is_stripped = True
         self._is_sure |= found.is_sure
         self._units |= found.units
         values = self._filled(found.bare)
         if not len(values) or len(self._units) > 1:
             return values, {}
         if not self.doubtful and pc.any(found.doubtful).as_py():
-            self.doubtful = dressed[pc.index(found.doubtful, True).as_py()].as_py()
+            self.doubtful = decorated[pc.index(found.doubtful, True).as_py()].as_py()
         return values, self._remaining(values)
 
     def _remaining(self, values: pa.Array) -> dict[Form, bool]:
@@ -128,7 +126,7 @@ class ColumnForms:
 
 
 @cache
-def _of_dressed(form: Form) -> Form:
+def _with_stripping(form: Form) -> Form:
     return replace(form, clean=bare)
 
 

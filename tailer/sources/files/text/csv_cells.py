@@ -79,11 +79,11 @@ def read_cells(
     """
     if not stream.skip(layout.begin):
         return
-    handed = _Handed(stream.read, numbers.refuse)
+    callbacks = _Callbacks(stream.read, numbers.refuse)
     is_released = threading.Event()
-    weakref.finalize(handed, is_released.set).atexit = False
+    weakref.finalize(callbacks, is_released.set).atexit = False
     reader = pcsv.open_csv(
-        handed,
+        callbacks,
         read_options=pcsv.ReadOptions(
             use_threads=False,
             block_size=record_size_bytes_max + _BLOCK_MARGIN_BYTES,
@@ -92,7 +92,7 @@ def read_cells(
         parse_options=pcsv.ParseOptions(
             delimiter=layout.delimiter,
             newlines_in_values=True,
-            invalid_row_handler=handed.refuse,
+            invalid_row_handler=callbacks.refuse,
         ),
         convert_options=pcsv.ConvertOptions(
             column_types={name: pa.binary() for name in layout.names},
@@ -101,7 +101,7 @@ def read_cells(
             quoted_strings_can_be_null=layout.quotes_all,
         ),
     )
-    del handed
+    del callbacks
     try:
         for block in reader:
             yield _without_padding(pa.Table.from_batches([block]), layout)
@@ -112,7 +112,7 @@ def read_cells(
         is_released.wait(_RELEASE_S_MAX)
 
 
-class _Handed:
+class _Callbacks:
     """The callbacks given to pyarrow. Its finalizer signals that pyarrow's threads are done."""
 
     closed = False
@@ -135,7 +135,7 @@ class _Handed:
 
 
 class _Block(np.ndarray):
-    owner: _Handed
+    owner: _Callbacks
 
 
 def _without_padding(cells: pa.Table, layout: Layout) -> pa.Table:

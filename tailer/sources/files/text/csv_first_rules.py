@@ -30,7 +30,7 @@ _NULLS: Final = pa.array(["", "NA"])
 def survey_by_first_rules(file: StoredFile, limits: ReadLimits) -> Survey:
     """Reads the whole file. Raises OSError, and pa.ArrowInvalid if its header can't be read."""
     layout = _layout(file)
-    columns = {name: ColumnForms(EXACT_FORMS, _NULLS, undresses=False) for name in layout.names}
+    columns = {name: ColumnForms(EXACT_FORMS, _NULLS, strips=False) for name in layout.names}
     with Utf8Stream(file, UTF_8) as stream:
         read_columns(stream, layout, limits, columns)
     forms = {

@@ -113,7 +113,7 @@ class _Table:
         values = sum(map(is_value, cells)) / len(cells) if cells else 0.0
         return True, share, values, width
 
-    def parts_rows(self) -> bool:
+    def splits_rows(self) -> bool:
         """Whether nearly all rows have several fields."""
         several = sum(len(row) > 1 for row in self._below)
         return bool(several) and several >= _MOST * len(self._below)
@@ -167,7 +167,7 @@ class _Table:
 def _other_delimiter(layout: Layout, tables: Sequence[_Table]) -> Iterator[str]:
     """Yields a note if the table has one column, but another delimiter splits nearly all rows."""
     for table in tables if len(layout.names) == 1 else ():
-        if table.delimiter != layout.delimiter and table.parts_rows():
+        if table.delimiter != layout.delimiter and table.splits_rows():
             sign = _DELIMITERS[table.delimiter]
             yield (
                 f"the file was read as one column, though nearly every row has a {sign}; "

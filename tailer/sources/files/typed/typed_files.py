@@ -108,10 +108,10 @@ class TableRows:
 
 
 def _is_valid(records: Records) -> bool:
-    return not _complaint(records)
+    return not _validation_error(records)
 
 
-def _complaint(records: Records) -> str:
+def _validation_error(records: Records) -> str:
     """What is wrong with some of the records; empty if nothing is."""
     try:
         records.validate(full=True)
@@ -125,11 +125,11 @@ def _complaint(records: Records) -> str:
 
 def _bad_rows(records: Records) -> dict[int, str]:
     """The rows that are not valid, ascending, with what is wrong with them."""
-    complaint = _complaint(records)
-    if not complaint:
+    problem = _validation_error(records)
+    if not problem:
         return {}
     if len(records) == 1:
-        return {0: complaint}
+        return {0: problem}
     half = len(records) // 2
     later = _bad_rows(records.slice(half))
     return _bad_rows(records.slice(0, half)) | {half + row: why for row, why in later.items()}

@@ -11,7 +11,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from alder.catalog.model import DEBEZIUM, RULES_NEWEST, Collection, CollectionSettings
-from tailer.decode.connect_values import meant
+from tailer.decode.connect_values import convert
 from tailer.decode.engine import Engine
 from tailer.rows.factory import builder_of
 from tailer.settings import TailerSettings
@@ -30,7 +30,7 @@ def encoded(number: int) -> str:
 def one(value: object, name: str, **schema: object) -> str:
     """The JSON text of a value of this semantic type."""
     whole = {"type": "int64", "name": name, **schema}
-    return meant(pa.array([json.dumps(value)]), whole, ENGINE)[0].as_py()
+    return convert(pa.array([json.dumps(value)]), whole, ENGINE)[0].as_py()
 
 
 @pytest.mark.parametrize(
@@ -74,7 +74,7 @@ def test_lists_and_objects_are_converted_within_and_keep_their_order() -> None:
     inner = {"field": "o", "type": "struct", "fields": [{"field": "d", **day}]}
     schema = {"type": "struct", "fields": [{"field": "l", "type": "array", "items": day}, inner]}
     texts = ['{"x":"é,\\"","l":[1,null,2],"b":1}', '{"o":{"d":0,"e":0},"l":[]}', "{}", "null", None]
-    assert meant(pa.array(texts), schema, ENGINE).to_pylist() == [
+    assert convert(pa.array(texts), schema, ENGINE).to_pylist() == [
         '{"x":"é,\\"","l":["1970-01-02",null,"1970-01-03"],"b":1}',
         '{"o":{"d":"1970-01-01","e":0},"l":[]}',
         *texts[2:],

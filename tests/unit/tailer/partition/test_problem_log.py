@@ -32,8 +32,8 @@ def test_partitions_with_one_cause_share_a_line() -> None:
     *lines, held = problems([*others, *down, report(-1, "no list")]).values()
     assert lines == [
         "c/s: no list",
-        "c/s/0 stands still at 7, like 79 more partitions: partition 0: no answer (try )",
-        "c/s/81 stands still at 7: cut back",
+        "c/s/0 is stalled at 7, like 79 more partitions: partition 0: no answer (try )",
+        "c/s/81 is stalled at 7: cut back",
     ]
     assert held.startswith("c/s/83 waits at 7: an open transaction")
 
@@ -112,6 +112,6 @@ def test_a_partition_that_can_not_be_opened_has_an_error() -> None:
             await until(lambda: any(one._unopened for one in tailers))
             (owner,) = [one for one in tailers if one._unopened]
             (told,) = (await owner.describe(DescribeTailerRequest(look=True))).partitions
-            assert "its format is none of" in told.error
+            assert "its format must be one of" in told.error
 
     asyncio.run(main())

@@ -244,11 +244,11 @@ def test_a_redrive_is_refused_while_a_replica_would_miss_it() -> None:
     asyncio.run(main())
 
 
-def lane(leaf: str, offset: int, reads_at_end: int = 1, generation: int = 1) -> grouping.Standing:
+def lane(leaf: str, offset: int, reads_at_end: int = 1, generation: int = 1) -> grouping.LaneStatus:
     replica = ReplicaId(0, leaf)
     state, (ask,) = state_machine.start(ShardMap(1, frozenset({replica})), 100)
     state, _ = state_machine.step(state, Positions(ask.number, {replica: offset}))
-    return grouping.Standing(state, reads_at_end, generations=frozenset({generation}))
+    return grouping.LaneStatus(state, reads_at_end, generations=frozenset({generation}))
 
 
 def test_lanes_merge_where_they_meet_or_if_waiting_once_costs_less() -> None:

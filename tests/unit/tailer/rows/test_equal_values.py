@@ -9,7 +9,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from tailer.decode.engine import Engine
-from tailer.rows.equal_values import equal_text, nested_alike, text_at, value_at
+from tailer.rows.equal_values import canonical_nested, equal_text, text_at, value_at
 
 ENGINE = Engine()
 SCALARS = (
@@ -80,4 +80,4 @@ def test_strings_differ_from_numbers_where_they_have_to() -> None:
 def test_only_texts_that_are_objects_or_lists_are_rewritten() -> None:
     texts = ['{"b": 1, "a": 2}', "{3F25-04E0}", "[2, 1.0]", "1.0", "{}", None, "[x", " x"]
     expected = ['{"a":2,"b":1}', "{3F25-04E0}", "[2,1]", "1.0", "{}", None, "[x", " x"]
-    assert nested_alike(pa.array(texts)).to_pylist() == expected
+    assert canonical_nested(pa.array(texts)).to_pylist() == expected

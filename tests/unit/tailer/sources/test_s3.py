@@ -18,7 +18,7 @@ from waiting import until
 from alder.catalog.sources import Source, SourcePartition
 from alder.errors import AlderError
 from tailer.discovery.files import Discovery
-from tailer.discovery.reach import _why_not
+from tailer.discovery.reach import _file_problem
 from tailer.settings import TailerSettings
 from tailer.sources.files.listing import list_files
 from tailer.sources.files.partition import FileSource
@@ -124,4 +124,4 @@ def test_the_same_bytes_with_another_time_are_not_a_change(bucket: Bucket) -> No
 
     asyncio.run(look())
     assert list(discovery.errors) == [1]
-    assert [bool(_why_not(one.name, identity)) for one in known] == [False, True]
+    assert [bool(_file_problem(one.name, identity)) for one in known] == [False, True]

@@ -13,7 +13,7 @@ from file_reading import LIMITS
 from alder.catalog.read_options import ReadOptions
 from tailer.sources.files.storage import LocalFile
 from tailer.sources.files.text.csv import CsvRows
-from tailer.sources.files.text.csv_cells import _Handed
+from tailer.sources.files.text.csv_cells import _Callbacks
 from tailer.sources.files.text_encoding import Utf8Stream
 
 DAY, TIME = dt.date(2026, 12, 31), dt.datetime(2026, 2, 1, 17, 5)
@@ -303,4 +303,4 @@ def test_pyarrow_releases_a_table_that_was_not_read_to_the_end(tmp_path: Path) -
         batches = CsvRows(LocalFile(str(path)), 0, LIMITS).batches(0)
         assert list(itertools.islice(batches, wanted))
         batches.close()
-        assert not [one for one in gc.get_objects() if type(one) is _Handed]
+        assert not [one for one in gc.get_objects() if type(one) is _Callbacks]

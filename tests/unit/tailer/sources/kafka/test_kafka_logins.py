@@ -52,8 +52,8 @@ def test_other_brokers_get_nothing(tmp_path: Path) -> None:
     [
         ('"sasl.password" = "env:ALDER_TEST_UNSET"', "the environment has no variable"),
         ('"sasl.password" = "file:/nonexistent"', "can't read /nonexistent"),
-        ('"enable.auto.commit" = true', "enable.auto.commit .* is decided by Alder"),
-        ('"auto.offset.reset" = "latest"', "auto.offset.reset .* is decided by Alder"),
+        ('"enable.auto.commit" = true', "enable.auto.commit .* is managed by Alder"),
+        ('"auto.offset.reset" = "latest"', "auto.offset.reset .* is managed by Alder"),
         ('"no.such.property" = "x"', 'No such configuration property: "no.such.property"'),
     ],
 )
