@@ -15,9 +15,9 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final
 
+from alder.common_errors import invalid
 from alder.defaults import DEFAULT_ADDRESS as DEFAULT_ADDRESS
 from alder.defaults import SERVER_VARIABLE as SERVER_VARIABLE
-from alder.errors import AlderError, Reason
 
 SYSTEM_CA: Final = "system"
 """The value that selects the system's public CAs instead of a CA file."""
@@ -73,10 +73,9 @@ def check_listen(address: str) -> None:
     port if there is none.
     """
     if not is_address(address, port_min=0):
-        raise AlderError(
-            Reason.INVALID_ARGUMENT,
+        raise invalid(
             f"can't listen on {address!r}: write host:port, for example {DEFAULT_ADDRESS}, with a "
-            "port up to 65535",
+            "port up to 65535"
         )
 
 
@@ -98,11 +97,10 @@ class TlsSettings:
 
     def __post_init__(self) -> None:
         if bool(self.cert) != bool(self.key):
-            message = "TLS needs both a certificate and its key; specify both files"
-            raise AlderError(Reason.INVALID_ARGUMENT, message)
+            raise invalid("TLS needs both a certificate and its key; specify both files")
         if self.mutual and self.ca in ("", SYSTEM_CA):
             message = "mutual TLS needs your own CA; specify its certificate file with --tls-ca"
-            raise AlderError(Reason.INVALID_ARGUMENT, message)
+            raise invalid(message)
 
 
 @dataclass(frozen=True, slots=True)
@@ -174,11 +172,9 @@ def load_table(path: Path) -> dict[str, object]:
         with path.open("rb") as file:
             return tomllib.load(file)
     except OSError as error:
-        message = f"can't read the settings file {path}: {error.strerror}"
-        raise AlderError(Reason.INVALID_ARGUMENT, message) from error
+        raise invalid(f"can't read the settings file {path}: {error.strerror}") from error
     except (tomllib.TOMLDecodeError, UnicodeDecodeError) as error:
-        message = f"{path} is not valid TOML: {error}"
-        raise AlderError(Reason.INVALID_ARGUMENT, message) from error
+        raise invalid(f"{path} is not valid TOML: {error}") from error
 
 
 T = typing.TypeVar("T")
@@ -199,11 +195,10 @@ def settings_from(kind: type[T], table: Mapping[str, object], where: str) -> T:
         if name not in hints:
             near = difflib.get_close_matches(name, hints, n=1)
             advice = f"; did you mean {near[0]!r}?" if near else f"; known: {', '.join(hints)}"
-            message = f"{where}: there is no setting {name!r}{advice}"
-            raise AlderError(Reason.INVALID_ARGUMENT, message)
+            raise invalid(f"{where}: there is no setting {name!r}{advice}")
         if not _fits(value, hints[name]):
             message = f"{where}: {name} must be of type {_type_name(hints[name])}, not {value!r}"
-            raise AlderError(Reason.INVALID_ARGUMENT, message)
+            raise invalid(message)
     missing = [
         entry.name
         for entry in dataclasses.fields(kind)
@@ -212,8 +207,7 @@ def settings_from(kind: type[T], table: Mapping[str, object], where: str) -> T:
         and entry.default_factory is dataclasses.MISSING
     ]
     if missing:
-        message = f"{where}: {', '.join(missing)} must be set"
-        raise AlderError(Reason.INVALID_ARGUMENT, message)
+        raise invalid(f"{where}: {', '.join(missing)} must be set")
     values = {
         name: settings_from(hints[name], value, f"{where}: {name}")
         if dataclasses.is_dataclass(hints[name]) and isinstance(value, Mapping)

@@ -8,8 +8,9 @@ import numpy as np
 import pyarrow as pa
 
 from alder.catalog.model import LOG_SOURCE
+from alder.common_errors import over_limit
 from alder.contract import log_records
-from alder.errors import AlderError, Reason
+from alder.errors import AlderError
 from alder.v1 import common_pb2, log_pb2
 from alder_log.budget import ByteBudget
 from alder_log.settings import LogSettings
@@ -99,10 +100,9 @@ def payloads(request: log_pb2.AppendRequest, settings: LogSettings) -> list[Payl
     """
     data = request.records
     if len(data) > settings.message_bytes_max:
-        raise AlderError(
-            Reason.LIMIT,
+        raise over_limit(
             f"an append message has {len(data)} bytes, the limit is {settings.message_bytes_max}; "
-            "send its records in several messages of one call",
+            "send its records in several messages of one call"
         )
     if not data:
         return []
@@ -113,10 +113,9 @@ def payloads(request: log_pb2.AppendRequest, settings: LogSettings) -> list[Payl
     may_exceed = len(data) > settings.record_bytes_max
     largest = int(log_records.sizes_bytes(table).max()) if may_exceed else 0
     if largest > settings.record_bytes_max:
-        raise AlderError(
-            Reason.LIMIT,
+        raise over_limit(
             f"a record has {largest} bytes, the limit is {settings.record_bytes_max}; split the "
-            "document, or send its beginning with original_size_bytes set to have it quarantined",
+            "document, or send its beginning with original_size_bytes set to have it quarantined"
         )
     if len(data) <= settings.block_bytes_max:
         return [Payload(table, len(data))]

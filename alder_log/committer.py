@@ -8,7 +8,9 @@ visible to readers, and are acknowledged, only after the fsync, so a crash can't
 import asyncio
 from collections import deque
 from collections.abc import Awaitable, Callable
+from dataclasses import dataclass, field
 
+from alder.common_errors import unavailable
 from alder.errors import AlderError, Reason
 from alder_log.appending import Submission
 from alder_log.group import Group
@@ -38,30 +40,23 @@ class Timestamps:
         return max(ahead_us, 0)
 
 
+@dataclass(eq=False)
 class GroupCommitter:
     """The only writer of blocks. The lock ``exclusive`` serializes it with other store writes."""
 
-    def __init__(
-        self,
-        new_group: Callable[[], Group],
-        write: Callable[[Group], Awaitable[None]],
-        exclusive: asyncio.Lock,
-        group_bytes_max: int,
-        release: Callable[[int], None],
-    ) -> None:
-        self._new_group = new_group
-        self._write = write
-        self._exclusive = exclusive
-        self._group_bytes_max = group_bytes_max
-        self._release = release
-        self._queue: deque[Submission] = deque()
-        self._arrived = asyncio.Event()
-        self._closing = False
+    new_group: Callable[[], Group]
+    write: Callable[[Group], Awaitable[None]]
+    exclusive: asyncio.Lock
+    group_bytes_max: int
+    release: Callable[[int], None]
+    _queue: deque[Submission] = field(default_factory=deque)
+    _arrived: asyncio.Event = field(default_factory=asyncio.Event)
+    _closing: bool = False
 
     def submit(self, submission: Submission) -> None:
         """Queues a payload. Its call is notified when the payload is on disk, or has failed."""
         if self._closing:
-            self._fail(submission, AlderError(Reason.UNAVAILABLE, "the log is closing"))
+            self._fail(submission, unavailable("the log is closing"))
             return
         self._queue.append(submission)
         self._arrived.set()
@@ -73,7 +68,7 @@ class GroupCommitter:
                 self._arrived.clear()
                 await self._arrived.wait()
                 continue
-            async with self._exclusive:
+            async with self.exclusive:
                 await self._commit(self._take_group())
 
     def close(self) -> None:
@@ -83,14 +78,14 @@ class GroupCommitter:
 
     def _take_group(self) -> list[Submission]:
         group = [self._queue.popleft()]
-        room = self._group_bytes_max - group[0].payload.size_bytes
+        room = self.group_bytes_max - group[0].payload.size_bytes
         while self._queue and self._queue[0].payload.size_bytes <= room:
             group.append(self._queue.popleft())
             room -= group[-1].payload.size_bytes
         return group
 
     async def _commit(self, entries: list[Submission]) -> None:
-        group, placed = self._new_group(), []
+        group, placed = self.new_group(), []
         for entry in entries:
             try:
                 # After a failed payload, reject the rest of its call, so that the log has no gap.
@@ -101,7 +96,7 @@ class GroupCommitter:
             except AlderError as error:
                 self._fail(entry, error)
         try:
-            await self._write(group)
+            await self.write(group)
         except AlderError as error:
             for entry, _ in placed:
                 self._fail(entry, error)
@@ -118,7 +113,7 @@ class GroupCommitter:
     def _settle(self, entry: Submission) -> None:
         size_bytes = entry.payload.size_bytes
         entry.call.budget.give_back(size_bytes)
-        self._release(size_bytes)
+        self.release(size_bytes)
 
 
 def _deleted(entry: Submission) -> AlderError:

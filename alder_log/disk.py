@@ -11,6 +11,7 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from typing import TypeVar
 
+from alder.common_errors import unavailable
 from alder.errors import AlderError, Reason
 from alder_log.place import Place, Recovered, Storage
 from alder_log.settings import LogSettings
@@ -150,6 +151,4 @@ class LogDisk:
 
 def closed() -> AlderError:
     """The error for a call that arrives while the server is stopping."""
-    return AlderError(
-        Reason.UNAVAILABLE, "the log is closed, because its server is stopping; try again"
-    )
+    return unavailable("the log is closed, because its server is stopping; try again")

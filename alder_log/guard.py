@@ -15,6 +15,7 @@ from typing import Final, NamedTuple
 
 from alder.catalog.model import LOG_SOURCE, Collection, Snapshot
 from alder.catalog.shards import Replica, ReplicaState
+from alder.common_errors import unavailable
 from alder.contract.health import State, state_of
 from alder.contract.interfaces import PushDirectory
 from alder.errors import AlderError, Reason, Unreachable
@@ -149,10 +150,9 @@ class LogGuard:
                     continue
                 if error.reason is Reason.DEADLINE or isinstance(error, Unreachable):
                     silent[shard.leaf] = error
-                raise AlderError(
-                    Reason.UNAVAILABLE,
+                raise unavailable(
                     f"can't get the position of shard {shard.shard} from {shard.leaf}: "
-                    f"{error.message}",
+                    f"{error.message}"
                 ) from error
         if collection.name in self._topics.held:
             # An older copy of the log would assign skipped offsets to new records.

@@ -10,9 +10,8 @@ import pyarrow as pa
 
 from alder.contract.log_records import FIXED_BYTES
 from alder.runtime.lru import Recent
-from alder_log.place import PlacedBlock
+from alder_log.place import PlacedBlock, ReadRange
 from alder_log.records import as_response, with_timestamps
-from alder_log.topics import TopicSpec
 
 KEPT_BYTES_MAX: Final = 8 << 20
 RESPONSE_BYTES_MAX: Final = 1 << 20
@@ -43,20 +42,13 @@ class NewestBlocks:
         key = block.topic.key, block.partition, block.first_offset
         self._blocks.put(key, _Kept(block.table, block.first_timestamp_us, size_bytes), size_bytes)
 
-    def read(
-        self,
-        topic: TopicSpec,
-        partition: int,
-        offset: int,
-        end: int,
-        size_bytes_max: int,
-        types: bool,
-    ) -> memoryview | None:
+    def read(self, wanted: ReadRange) -> memoryview | None:
         """Like ``LogStorage.read``, but None unless cached whole blocks cover the range and fit.
 
         A read of only the first record of a block is also served, because lag is computed from its
         time.
         """
+        topic, partition, offset, end, size_bytes_max, types = wanted
         first = self._blocks.peek((topic.key, partition, offset))
         if first is not None and size_bytes_max <= FIXED_BYTES:
             record = first.table.slice(0, 1)

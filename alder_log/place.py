@@ -40,6 +40,20 @@ class PlacedBlock:
         return Block(self.first_offset, self.records, self.first_timestamp_us, payload, has_types)
 
 
+class ReadRange(NamedTuple):
+    """A read of the records from ``offset`` on and before ``end``, up to ``size_bytes_max``.
+
+    ``types``: whether to include the column with the types that the records declare.
+    """
+
+    topic: TopicSpec
+    partition: int
+    offset: int
+    end: int
+    size_bytes_max: int
+    types: bool
+
+
 class StoredTopic(NamedTuple):
     """A topic, with the bounds and the history of each partition."""
 
@@ -82,15 +96,7 @@ class Storage(Protocol):
         producers: Mapping[bytes, bytes | None],
     ) -> None: ...
 
-    def read(
-        self,
-        topic: TopicSpec,
-        partition: int,
-        offset: int,
-        end: int,
-        size_bytes_max: int,
-        types: bool,
-    ) -> memoryview: ...
+    def read(self, wanted: ReadRange) -> memoryview: ...
 
     def first_after(
         self, topic: TopicSpec, partition: int, bounds: Bounds, moment_us: int

@@ -10,6 +10,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Final
 
+from alder.common_errors import over_limit
 from alder.errors import AlderError, Reason
 from alder_log.history import META_FORMAT, check_format
 
@@ -77,9 +78,7 @@ class Producer:
 def producer_key(topic_id: bytes, name: str) -> bytes:
     """The store key of a producer in a topic. Raises AlderError(LIMIT) if the name is too long."""
     if len(name) > NAME_CHARACTERS_MAX:
-        raise AlderError(
-            Reason.LIMIT, f"a producer's name has at most {NAME_CHARACTERS_MAX} characters"
-        )
+        raise over_limit(f"a producer's name has at most {NAME_CHARACTERS_MAX} characters")
     return topic_id + name.encode()
 
 

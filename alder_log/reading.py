@@ -4,12 +4,14 @@ import asyncio
 import time
 from typing import Final
 
+from alder.common_errors import invalid
 from alder.contract.log_read import Read
 from alder.errors import AlderError, Reason
 from alder.v1 import log_pb2
 from alder_log.disk import LogDisk
 from alder_log.history import UNKNOWN, Bounds
 from alder_log.newest_blocks import NewestBlocks
+from alder_log.place import ReadRange
 from alder_log.registry import Topics
 from alder_log.topics import Partition
 
@@ -39,9 +41,7 @@ class Reads:
         ``begin_offset`` in the metadata is where to resume), CORRUPT, UNAVAILABLE.
         """
         if request.offset < 0 or request.size_bytes_max < 0 or request.wait_ms < 0:
-            raise AlderError(
-                Reason.INVALID_ARGUMENT, "offset, size_bytes_max and wait_ms must not be negative"
-            )
+            raise invalid("offset, size_bytes_max and wait_ms must not be negative")
         partition = self._topics.get(request.topic).partition(request.partition)
         self._check(partition, request)
         wait_s = min(request.wait_ms / 1000, WAIT_S_MAX)
@@ -89,11 +89,13 @@ class Reads:
         self, partition: Partition, request: log_pb2.ReadRequest, end: int
     ) -> memoryview:
         spec, size_bytes_max = partition.topic.spec, min(request.size_bytes_max, READ_BYTES_MAX)
-        asked = spec, partition.number, request.offset, end, size_bytes_max, request.types
-        if newest := self._newest.read(*asked):
+        asked = ReadRange(
+            spec, partition.number, request.offset, end, size_bytes_max, request.types
+        )
+        if newest := self._newest.read(asked):
             return newest
         try:
-            return await self._disk.read(lambda storage: storage.read(*asked))
+            return await self._disk.read(lambda storage: storage.read(asked))
         except AlderError as error:
             # Records that were deleted meanwhile must not be reported as damaged.
             self._check(partition, request)

@@ -8,6 +8,7 @@ it. That state is not stored: it is detected again after each start (:mod:`alder
 import logging
 from collections.abc import Iterable
 
+from alder.common_errors import unavailable
 from alder.contract.health import State
 from alder.errors import AlderError, Reason
 from alder_log.disk import closed
@@ -99,9 +100,7 @@ class Topics:
         name, number, end = partition.topic.spec.name, partition.number, partition.bounds.end
         if end < position <= partition.sent_end:
             # Kafka may deliver records to readers before it acknowledges them to the writer.
-            raise AlderError(
-                Reason.UNAVAILABLE, f"a write to {name} is still in progress; try again"
-            )
+            raise unavailable(f"a write to {name} is still in progress; try again")
         if position > end:
             how = f"partition {number} ends at offset {end}, and was read up to {position}"
             raise self.mark_rolled_back(

@@ -12,6 +12,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
 from pathlib import Path
 from typing import Final, TypeVar, TypeVarTuple
 
+from alder.common_errors import invalid
 from alder.contract.health import LOG_PART, problem_of
 from alder.contract.log_read import message_of
 from alder.errors import AlderError, Reason
@@ -128,21 +129,16 @@ class EmbeddedLog:
         """
         self.topics.check_open()
         if not 0 < len(request.topic) <= _NAME_CHARACTERS_MAX:
-            raise AlderError(
-                Reason.INVALID_ARGUMENT,
-                f"a topic's name must have 1 to {_NAME_CHARACTERS_MAX} characters; choose another",
+            raise invalid(
+                f"a topic's name must have 1 to {_NAME_CHARACTERS_MAX} characters; choose another"
             )
         if not 1 <= request.partitions <= self._settings.partitions_max:
-            raise AlderError(
-                Reason.INVALID_ARGUMENT,
+            raise invalid(
                 f"a topic has 1 to {self._settings.partitions_max} partitions, "
-                f"not {request.partitions}",
+                f"not {request.partitions}"
             )
         if request.retention_ms < 0:
-            raise AlderError(
-                Reason.INVALID_ARGUMENT,
-                "the retention must not be negative; 0 keeps records forever",
-            )
+            raise invalid("the retention must not be negative; 0 keeps records forever")
         spec = TopicSpec(request.topic, self._new_id(), request.partitions, request.retention_ms)
         topic = await self._change(self._writes.create, spec)
         return log_pb2.CreateTopicResponse(
@@ -271,10 +267,9 @@ class EmbeddedLog:
             if topic is None:
                 topic = self.topics.get(request.topic)
             elif request.topic not in ("", topic.spec.name):
-                raise AlderError(
-                    Reason.INVALID_ARGUMENT,
+                raise invalid(
                     f"one append call writes to one topic, not to {topic.spec.name} and "
-                    f"{request.topic}; use a call for each",
+                    f"{request.topic}; use a call for each"
                 )
             await self._submit(call, topic, request)
         await call.budget.emptied()
@@ -290,7 +285,7 @@ class EmbeddedLog:
             partition = topic.partition(request.partition)
         producer = producer_key(topic.spec.key, request.producer) if request.producer else b""
         if (sequence := request.sequence) < 0:
-            raise AlderError(Reason.INVALID_ARGUMENT, "the sequence number must not be negative")
+            raise invalid("the sequence number must not be negative")
         for payload in payloads(request, self._settings):
             await call.budget.take(payload.size_bytes)
             call.check()

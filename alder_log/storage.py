@@ -20,7 +20,7 @@ from alder.runtime.store.rocksdb import Store, prefix_end
 from alder_log import block as blocks
 from alder_log.block import block_key, corrupt, partition_prefix
 from alder_log.history import Bounds, History
-from alder_log.place import PlacedBlock, Recovered, Storage, StoredTopic
+from alder_log.place import PlacedBlock, ReadRange, Recovered, Storage, StoredTopic
 from alder_log.records import read_blocks
 from alder_log.topics import TopicSpec
 
@@ -110,16 +110,9 @@ class LogStorage:
             batch.put(BLOCKS, key, blocks.encode(key, placed.block()))
         self._store.write(batch, sync=True)
 
-    def read(
-        self,
-        topic: TopicSpec,
-        partition: int,
-        offset: int,
-        end: int,
-        size_bytes_max: int,
-        types: bool = False,
-    ) -> memoryview:
-        """Records from ``offset`` on, before ``end``, as :func:`read_blocks` gives them."""
+    def read(self, wanted: ReadRange) -> memoryview:
+        """The records of the range, as :func:`read_blocks` gives them."""
+        topic, partition, offset, end, size_bytes_max, types = wanted
         with closing(self._blocks(topic, partition, offset, end)) as following:
             return read_blocks(topic.name, partition, following, offset, size_bytes_max, types)
 

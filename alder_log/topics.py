@@ -5,9 +5,10 @@ The bounds of a partition change on the event loop only; the end moves after rec
 
 import json
 import uuid
-from dataclasses import dataclass
+from dataclasses import asdict, dataclass
 from typing import Final
 
+from alder.common_errors import invalid
 from alder.errors import AlderError, Reason
 from alder.runtime.signal import Signal
 from alder_log.block import partition_prefix
@@ -33,14 +34,7 @@ class TopicSpec:
 
     def to_json(self) -> bytes:
         """The definition as it is stored."""
-        return json.dumps(
-            {
-                "name": self.name,
-                "topic_id": str(self.topic_id),
-                "partitions": self.partitions,
-                "retention_ms": self.retention_ms,
-            }
-        ).encode()
+        return json.dumps(asdict(self), default=str).encode()
 
     @classmethod
     def from_json(cls, data: bytes) -> "TopicSpec":
@@ -100,10 +94,9 @@ class Topic:
     def partition(self, number: int) -> Partition:
         """The partition with this number. Raises AlderError(INVALID_ARGUMENT) if there is none."""
         if not 0 <= number < len(self.partitions):
-            raise AlderError(
-                Reason.INVALID_ARGUMENT,
+            raise invalid(
                 f"topic {self.spec.name} has partitions 0 to {len(self.partitions) - 1}, "
-                f"there is no {number}",
+                f"there is no {number}"
             )
         return self.partitions[number]
 

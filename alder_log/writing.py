@@ -9,6 +9,7 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Final
 
+from alder.common_errors import over_limit
 from alder.contract.health import State
 from alder.errors import AlderError, Reason
 from alder.runtime.latency import LATENCIES, Timed
@@ -96,9 +97,8 @@ class Writes:
         topics = self._topics.by_name
         if spec.name not in topics:
             if len(topics) >= TOPICS_MAX:
-                raise AlderError(
-                    Reason.LIMIT,
-                    f"the log has {len(topics)} topics, which is the limit; drop some first",
+                raise over_limit(
+                    f"the log has {len(topics)} topics, which is the limit; drop some first"
                 )
             await self._disk.write(lambda store: store.put_topic(spec))
             topics[spec.name] = Topic(spec)

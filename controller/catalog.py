@@ -16,6 +16,7 @@ from typing import Final, Protocol, TypeVar
 from alder.catalog.model import Snapshot
 from alder.catalog.snapshot_messages import SnapshotEncoder
 from alder.cluster.catalog_events import log_changes
+from alder.common_errors import conflict, over_limit, unavailable
 from alder.errors import AlderError, Reason
 from alder.runtime.signal import Signal
 from alder.v1 import catalog_pb2
@@ -82,7 +83,8 @@ class Catalog:
         self._committing = asyncio.Lock()
         self._snapshot_bytes_max = snapshot_bytes_max
         self._live = live
-        self._state = CatalogState(Snapshot())
+        self.state = CatalogState(Snapshot())
+        """The newest committed state."""
         self._message = catalog_pb2.CatalogSnapshot()
         self._encoder = SnapshotEncoder()
         self._changed = Signal()
@@ -90,11 +92,6 @@ class Catalog:
         self.is_open = False
         """True from :meth:`begin` to :meth:`close`, while changes can be committed."""
         self._takes_requests = False
-
-    @property
-    def state(self) -> CatalogState:
-        """The newest state."""
-        return self._state
 
     async def load(self) -> CatalogState:
         """Opens the store and reads it. Raises AlderError(UNAVAILABLE, CORRUPT)."""
@@ -130,7 +127,7 @@ class Catalog:
     def check_open(self) -> None:
         """Raises AlderError(UNAVAILABLE) before :meth:`begin` and after :meth:`drain`."""
         if not self._takes_requests:
-            raise AlderError(Reason.UNAVAILABLE, "the controller is stopping; try again later")
+            raise unavailable("the controller is stopping; try again later")
 
     async def changed(self) -> None:
         """Returns at the next change, or when the catalog is drained."""
@@ -182,7 +179,7 @@ class Catalog:
 
     async def _commit(self, decide: Decision) -> CatalogState:
         for _ in range(_ATTEMPTS_MAX):
-            before = self._state
+            before = self.state
             changes = decide(before)
             if not changes:
                 return before
@@ -196,21 +193,20 @@ class Catalog:
                 continue
             self._publish(after)
             return after
-        raise AlderError(Reason.CONFLICT, "the catalog changes too fast; try again")
+        raise conflict("the catalog changes too fast; try again")
 
     def _check_size(self, state: CatalogState) -> None:
         size_bytes = self._encoder.encode(state.snapshot).ByteSize()
         if size_bytes > self._snapshot_bytes_max:
-            raise AlderError(
-                Reason.LIMIT,
+            raise over_limit(
                 f"the catalog would have {size_bytes} bytes, the limit is "
-                f"{self._snapshot_bytes_max}; drop collections, or combine small source files",
+                f"{self._snapshot_bytes_max}; drop collections, or combine small source files"
             )
 
     def _publish(self, state: CatalogState) -> None:
-        if state.snapshot.revision <= self._state.snapshot.revision:
+        if state.snapshot.revision <= self.state.snapshot.revision:
             return
-        log_changes(self._state.snapshot, state.snapshot)
-        self._state = state
+        log_changes(self.state.snapshot, state.snapshot)
+        self.state = state
         self._message = self._encoder.encode(state.snapshot)
         self._changed.notify()

@@ -13,7 +13,6 @@ from alder.errors import AlderError
 from alder.runtime.logs.repeats import ALWAYS
 from controller.catalog import Catalog
 from controller.changes import CatalogState, Change, PutNode
-from controller.leases import Leases
 
 logger = logging.getLogger(__name__)
 SWEEPS_PER_LEASE: Final = 10
@@ -26,25 +25,31 @@ class Liveness:
         """``monotonic_s`` is the clock of the leases."""
         self._lease_s = lease_s
         self._monotonic_s = monotonic_s
-        self._leases = Leases(lease_s)
+        self._ends_s: dict[str, float] = {}
+        """When the lease of each node ends."""
 
     def holds(self, node_id: str) -> bool:
         """True if the node has a lease that :meth:`expire` has not removed."""
-        return self._leases.holds(node_id)
+        return node_id in self._ends_s
 
     def renew(self, node_ids: Iterable[str]) -> None:
         """Renews the leases of these nodes."""
-        self._leases = self._leases.renewed(node_ids, self._monotonic_s())
+        self._ends_s |= dict.fromkeys(node_ids, self._monotonic_s() + self._lease_s)
 
     def end(self, node_id: str) -> None:
         """Ends the lease of a node that left."""
         logger.info("node %s has left", node_id, extra=ALWAYS)
-        self._leases = self._leases.ended(node_id)
+        self._ends_s.pop(node_id, None)
+
+    def extend_all(self, by_s: float) -> None:
+        """Extends all leases, after a pause in which no heartbeats could be received."""
+        self._ends_s = {name: end_s + by_s for name, end_s in self._ends_s.items()}
 
     async def expire(self, catalog: Catalog) -> None:
         """Removes leases that have run out, and notes in the catalog which nodes are live."""
-        before, self._leases = self._leases, self._leases.swept(self._monotonic_s())
-        for node_id in sorted(before.ends_s.keys() - self._leases.ends_s.keys()):
+        now_s = self._monotonic_s()
+        for node_id in sorted(name for name, end_s in self._ends_s.items() if end_s <= now_s):
+            del self._ends_s[node_id]
             logger.warning(
                 "node %s is down: no heartbeat for %g s", node_id, self._lease_s, extra=ALWAYS
             )
@@ -72,7 +77,7 @@ class Liveness:
             now_s = self._monotonic_s()
             overslept_s = now_s - before_s - pause_s
             if overslept_s > pause_s:
-                self._leases = self._leases.postponed(overslept_s)
+                self.extend_all(overslept_s)
             before_s = now_s
             try:
                 await self.expire(catalog)

@@ -4,6 +4,7 @@ from collections.abc import Sequence
 from dataclasses import replace
 
 from alder.catalog.model import Node, Snapshot
+from alder.common_errors import conflict, invalid, over_limit
 from alder.errors import AlderError, Reason
 from alder.v1 import catalog_pb2, cluster_pb2
 from controller.changes import CatalogState, Change, PutCollection, PutNode, RemoveNode
@@ -16,9 +17,9 @@ def announced(snapshot: Snapshot, node: Node, nodes_max: int) -> Sequence[Change
     Raises AlderError(INVALID_ARGUMENT, LIMIT, UNSUPPORTED).
     """
     if not node.node_id or not node.role:
-        raise AlderError(Reason.INVALID_ARGUMENT, "a node needs an id and a role")
+        raise invalid("a node needs an id and a role")
     if max(map(len, (node.node_id, node.address, node.zone))) > TEXT_CHARACTERS_MAX:
-        raise AlderError(Reason.LIMIT, "the id, the address or the zone of the node is too long")
+        raise over_limit("the id, the address or the zone of the node is too long")
     if not node.protocol and node.live and has_replicas(snapshot):
         raise AlderError(
             Reason.UNSUPPORTED,
@@ -28,9 +29,7 @@ def announced(snapshot: Snapshot, node: Node, nodes_max: int) -> Sequence[Change
     known = snapshot.nodes.get(node.node_id)
     if known is None:
         if len(snapshot.nodes) >= nodes_max:
-            raise AlderError(
-                Reason.LIMIT, f"the catalog has {len(snapshot.nodes)} nodes, which is the limit"
-            )
+            raise over_limit(f"the catalog has {len(snapshot.nodes)} nodes, which is the limit")
         return (PutNode(replace(node, drained=False)),)
     # Nodes of earlier versions send no generation. Keep the known one: leaves need it to
     # recognise outdated copies of shards.
@@ -47,34 +46,28 @@ def changed(state: CatalogState, request: cluster_pb2.ChangeNodeRequest) -> Sequ
             job.drained_leaves if request.change == cluster_pb2.NODE_CHANGE_UNDRAIN else leaves
         )
         if not job.has_ended and name in in_the_way:
-            raise AlderError(
-                Reason.CONFLICT,
-                f"job {job.job_id} is working on {name}; wait for it or cancel it first",
-            )
+            raise conflict(f"job {job.job_id} is working on {name}; wait for it or cancel it first")
     if request.change == cluster_pb2.NODE_CHANGE_UNDRAIN:
         return (PutNode(replace(found_leaf(state.snapshot, name), drained=False)),)
     if request.change != cluster_pb2.NODE_CHANGE_REMOVE:
-        raise AlderError(
-            Reason.INVALID_ARGUMENT, f"the request must say whether to undrain or remove {name}"
-        )
+        raise invalid(f"the request must say whether to undrain or remove {name}")
     return _removed(state.snapshot, name)
 
 
 def _removed(snapshot: Snapshot, name: str) -> Sequence[Change]:
     if name not in snapshot.nodes:
-        raise AlderError(Reason.INVALID_ARGUMENT, f"there is no node {name!r}; see `alder nodes`")
+        raise invalid(f"there is no node {name!r}; see `alder nodes`")
     changes: list[Change] = [RemoveNode(name)]
     for collection in snapshot.collections.values():
         if any(one.leaf == name for one in collection.fed_replicas()):
-            raise AlderError(
-                Reason.CONFLICT,
-                f"{name} has replicas of {collection.name}; run `alder drain {name}` first",
+            raise conflict(
+                f"{name} has replicas of {collection.name}; run `alder drain {name}` first"
             )
         others = tuple(one for one in collection.in_transit if one.leaf != name)
         if others != collection.in_transit:
             changes.append(PutCollection(replace(collection, in_transit=others)))
     if snapshot.nodes[name].live:
-        raise AlderError(Reason.CONFLICT, f"{name} is running; stop it first")
+        raise conflict(f"{name} is running; stop it first")
     return changes
 
 
@@ -99,7 +92,7 @@ def found_leaf(snapshot: Snapshot, name: str) -> Node:
     """Looks up a leaf. Raises AlderError(INVALID_ARGUMENT) if there is no such leaf."""
     node = snapshot.nodes.get(name)
     if node is None or node.role != catalog_pb2.NODE_ROLE_LEAF:
-        raise AlderError(Reason.INVALID_ARGUMENT, f"there is no leaf {name!r}; see `alder nodes`")
+        raise invalid(f"there is no leaf {name!r}; see `alder nodes`")
     return node
 
 
@@ -107,8 +100,7 @@ def check_takes_replicas(snapshot: Snapshot, name: str) -> None:
     """Raises AlderError(INVALID_ARGUMENT, CONFLICT) unless this is a live leaf, and not drained."""
     node = found_leaf(snapshot, name)
     if node.drained or not node.live:
-        raise AlderError(
-            Reason.CONFLICT,
+        raise conflict(
             f"{name} is {('drained' if node.live else 'down')}, so it can't take replicas; see "
-            "`alder nodes`",
+            "`alder nodes`"
         )

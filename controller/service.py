@@ -19,6 +19,7 @@ from alder.catalog.model import (
     next_name,
 )
 from alder.cluster.source_history import SourceHistory
+from alder.common_errors import invalid
 from alder.contract.interfaces import LogClient, NodeDirectory, SourceReach
 from alder.contract.log_reach import missing_in_log
 from alder.contract.log_validator import LogValidator
@@ -225,10 +226,7 @@ class Controller:
                     return rebuild.aborted(state, self._collection(state, request.name))
 
             case _:
-                raise AlderError(
-                    Reason.INVALID_ARGUMENT,
-                    "a rebuild request must have a step: begin, finish or abort",
-                )
+                raise invalid("a rebuild request must have a step: begin, finish or abort")
         state = await self._redefine(decide)
         begins = request.step == catalog_pb2.REBUILD_STEP_BEGIN
         name = next_name(request.name) if begins else request.name
@@ -323,10 +321,6 @@ class Controller:
         A slow watcher misses snapshots in between, never the newest. Raises AlderError(DEADLINE).
         """
         return self._catalog.watch(request.revision, timeout_s)
-
-    async def expire_leases(self) -> None:
-        """Reports nodes whose lease ran out as not live."""
-        await self._liveness.expire(self._catalog)
 
     async def _create(
         self, request: catalog_pb2.CreateCollectionRequest, timeout_s: float | None

@@ -10,20 +10,21 @@ journal, because a damaged write-ahead log would silently undo commits.
 """
 
 import sqlite3
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import closing, contextmanager, suppress
 from dataclasses import replace
 from pathlib import Path
-from typing import Final
+from typing import Any, Final, TypeVar
 
 import xxhash
-from google.protobuf.message import DecodeError
+from google.protobuf.message import DecodeError, Message
 
 from alder.auth.access_list import AccessList
 from alder.catalog.definitions import Definition
 from alder.catalog.model import Collection, Node, Snapshot
 from alder.catalog.origins import Origins
 from alder.cluster.jobs import Job
+from alder.common_errors import conflict, unavailable
 from alder.errors import AlderError, Reason
 from alder.runtime.store.failures import gone
 from alder.v1 import access_pb2, catalog_pb2, cluster_pb2
@@ -100,6 +101,8 @@ _TRANSIENT: Final = (
     sqlite3.SQLITE_PERM,
     sqlite3.SQLITE_READONLY,
 )
+M = TypeVar("M", bound=Message)
+T = TypeVar("T")
 _Values = tuple[bytes | str | int, ...]
 
 
@@ -127,29 +130,11 @@ class CatalogStore:
         with self._translated(), self._transaction("DEFERRED"):
             self._check_intact()
             revision, next_collection_id = self._numbers()
-            collections = {
-                name: Collection.from_proto(catalog_pb2.Collection.FromString(message))
-                for name, message in self._connection.execute(
-                    "SELECT name, message FROM collections ORDER BY name"
-                )
-            }
-            nodes = {
-                node_id: Node.from_proto(catalog_pb2.Node.FromString(message))
-                for node_id, message in self._connection.execute(
-                    "SELECT node_id, message FROM nodes ORDER BY node_id"
-                )
-            }
-            definitions = {
-                name: Definition.from_proto(catalog_pb2.Definition.FromString(message))
-                for name, message in self._connection.execute(
-                    "SELECT name, message FROM definitions ORDER BY name"
-                )
-            }
+            collections = self._load("collections", catalog_pb2.Collection, Collection.from_proto)
+            nodes = self._load("nodes", catalog_pb2.Node, Node.from_proto)
+            definitions = self._load("definitions", catalog_pb2.Definition, Definition.from_proto)
             origins = Origins(dict(self._connection.execute("SELECT * FROM origins")))
-            jobs = {
-                job_id: Job.from_proto(cluster_pb2.Job.FromString(message))
-                for job_id, message in self._connection.execute("SELECT * FROM jobs ORDER BY 1")
-            }
+            jobs = self._load("jobs", cluster_pb2.Job, Job.from_proto)
             auto_balance = cluster_pb2.AutoBalance()
             for (message,) in self._connection.execute("SELECT message FROM auto_balance"):
                 auto_balance.ParseFromString(message)
@@ -172,7 +157,7 @@ class CatalogStore:
                 raise gone(self._path)
         with self._translated(), self._transaction("IMMEDIATE"):
             if self._numbers()[0] != expected.snapshot.revision:
-                raise AlderError(Reason.CONFLICT, "the catalog changed meanwhile; try again")
+                raise conflict("the catalog changed meanwhile; try again")
             self._write(changes, following)
         return following
 
@@ -202,6 +187,11 @@ class CatalogStore:
     def close(self) -> None:
         """Closes the file."""
         self._connection.close()
+
+    def _load(self, table: str, kind: type[M], from_proto: Callable[[M], T]) -> dict[Any, T]:
+        """Decodes the messages of a table, in the order of their keys."""
+        rows = self._connection.execute(f"SELECT {_KEYS[table]}, message FROM {table} ORDER BY 1")
+        return {key: from_proto(kind.FromString(message)) for key, message in rows}
 
     def _write(self, changes: Sequence[Change], following: CatalogState) -> None:
         _, checksum = self._stored_checksum()
@@ -300,10 +290,9 @@ class CatalogStore:
                 isinstance(error, OSError)
                 or getattr(error, "sqlite_errorcode", 0) & 255 in _TRANSIENT
             ):
-                raise AlderError(
-                    Reason.UNAVAILABLE,
+                raise unavailable(
                     f"the catalog {self._path} can't be used for now ({error}); check its "
-                    "directory, the disk's space and the limit of open files",
+                    "directory, the disk's space and the limit of open files"
                 ) from error
             message = f"the catalog {self._path} is damaged; {self._advice} ({error})"
             raise AlderError(Reason.CORRUPT, message) from error

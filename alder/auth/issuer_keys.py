@@ -16,6 +16,7 @@ import orjson
 from joserfc.errors import JoseError
 from joserfc.jwk import ECKey, OKPKey, RSAKey
 
+from alder.common_errors import invalid
 from alder.errors import AlderError, Reason
 
 logger = logging.getLogger(__name__)
@@ -99,7 +100,7 @@ def _check_url(url: str) -> None:
         if (parts.scheme == "https" or is_local) and "@" not in parts.netloc:
             return
     message = "auth.jwt.keys must be a file, or an https:// URL without a user name or password"
-    raise AlderError(Reason.INVALID_ARGUMENT, message)
+    raise invalid(message)
 
 
 def _read(place: str) -> tuple[Key, ...]:
@@ -112,13 +113,12 @@ def _read(place: str) -> tuple[Key, ...]:
             keys = keys_in(file.read(_BYTES_MAX))
     except (OSError, HTTPException, ValueError) as error:
         message = f"can't read the keys for JWTs at {place} ({error}); check auth.jwt.keys"
-        raise AlderError(Reason.INVALID_ARGUMENT, message) from error
+        raise invalid(message) from error
     if not keys:
-        message = (
+        raise invalid(
             f"{place} has no public key for JWTs; it must be a JWK Set, or a single key in PEM "
             "format"
         )
-        raise AlderError(Reason.INVALID_ARGUMENT, message)
     return keys
 
 

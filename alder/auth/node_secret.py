@@ -10,7 +10,7 @@ from tempfile import NamedTemporaryFile
 from typing import Final
 
 from alder.auth.settings import AuthSettings
-from alder.errors import AlderError, Reason
+from alder.common_errors import invalid
 
 logger = logging.getLogger(__name__)
 SECRET_FILE: Final = "node-secret"
@@ -30,11 +30,10 @@ def node_secrets(settings: AuthSettings, data: Path | None) -> tuple[str, ...]:
             new_secret_file(data / SECRET_FILE)
         return read_secrets(data / SECRET_FILE)
     if settings.required and not settings.node_certificate:
-        raise AlderError(
-            Reason.INVALID_ARGUMENT,
+        raise invalid(
             "authentication is required, but the nodes have no credentials for each other; give "
             "all nodes the same secret_file in [auth] (`alder certs dev` creates one), or set "
-            "node_certificate",
+            "node_certificate"
         )
     return ()
 
@@ -48,12 +47,11 @@ def read_secrets(path: Path) -> tuple[str, ...]:
     except OSError as error:
         # Don't show the path: the user may have given the secret itself by mistake.
         message = f"can't read the file with the nodes' secret ({error.strerror}); check its path"
-        raise AlderError(Reason.INVALID_ARGUMENT, message) from None
+        raise invalid(message) from None
     if not lines or not all(map(_SECRET.fullmatch, lines)):
-        raise AlderError(
-            Reason.INVALID_ARGUMENT,
+        raise invalid(
             f"{path} must have a line of 32 to 512 random ASCII characters without spaces, such as "
-            "`openssl rand -hex 32` prints",
+            "`openssl rand -hex 32` prints"
         )
     if mode & stat.S_IROTH:
         logger.warning("all users of this machine may read the secret in %s; chmod o-r it", path)

@@ -3,7 +3,7 @@
 from dataclasses import dataclass
 from typing import Final
 
-from alder.errors import AlderError, Reason
+from alder.common_errors import invalid
 
 MODES: Final = ("off", "required")
 
@@ -21,8 +21,7 @@ class JwtSettings:
     def __post_init__(self) -> None:
         needed = self.issuer, self.audience, self.keys
         if any(needed) and not all(needed):
-            message = "auth.jwt needs all of issuer, audience and keys"
-            raise AlderError(Reason.INVALID_ARGUMENT, message)
+            raise invalid("auth.jwt needs all of issuer, audience and keys")
 
 
 @dataclass(frozen=True, slots=True)
@@ -45,8 +44,7 @@ class AuthSettings:
 
     def __post_init__(self) -> None:
         if self.mode not in MODES:
-            message = f"auth.mode must be {' or '.join(MODES)}, not {self.mode!r}"
-            raise AlderError(Reason.INVALID_ARGUMENT, message)
+            raise invalid(f"auth.mode must be {' or '.join(MODES)}, not {self.mode!r}")
 
     @property
     def required(self) -> bool:

@@ -15,6 +15,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from alder.backup.pieces import read_ahead
+from alder.common_errors import unavailable
 from alder.contract.checkpoints import CheckpointClient
 from alder.errors import AlderError, Reason
 from alder.runtime.lru import Recent
@@ -127,10 +128,9 @@ class Checkpoints:
         """Reads a chunk of a held checkpoint. Raises AlderError(UNAVAILABLE) if it is gone."""
         held = self._held.get(request.checkpoint_id)
         if held is None or request.sha256 not in held.places:
-            raise AlderError(
-                Reason.UNAVAILABLE,
+            raise unavailable(
                 "the checkpoint with this chunk is gone because the node restarted or the "
-                "connection to it broke; take the backup again",
+                "connection to it broke; take the backup again"
             )
         with self._disk_errors():
             data = await asyncio.to_thread(_chunk_at, *held.places[request.sha256])
@@ -171,10 +171,9 @@ class Checkpoints:
         try:
             yield
         except OSError as error:
-            raise AlderError(
-                Reason.UNAVAILABLE,
+            raise unavailable(
                 f"a checkpoint in {self._directory} failed ({error.strerror}); check the server's "
-                "disk, and take the backup again",
+                "disk, and take the backup again"
             ) from error
 
 
@@ -200,9 +199,7 @@ class CheckpointRouter:
     def _named(self, node_id: str) -> CheckpointClient:
         found = self.node(node_id)
         if found is None:
-            raise AlderError(
-                Reason.UNAVAILABLE, f"this server has no node {node_id}; see alder status"
-            )
+            raise unavailable(f"this server has no node {node_id}; see alder status")
         return found
 
 

@@ -16,7 +16,8 @@ from typing import Final
 
 from alder.backup.objects import Objects
 from alder.backup.transfer import Tell
-from alder.errors import AlderError, Reason
+from alder.common_errors import conflict
+from alder.errors import AlderError
 
 CLAIMS: Final = "claims"
 DELETIONS: Final = "deletions"
@@ -49,10 +50,9 @@ class Notice:
         """Returns when the notice was stored. Raises AlderError(CONFLICT) if it is gone."""
         if listed := self._objects.listing(self._folder).get(self._name):
             return listed.written_s
-        raise AlderError(
-            Reason.CONFLICT,
+        raise conflict(
             "the operation took so long that its lock on chunks in the backup store expired; "
-            "try again",
+            "try again"
         )
 
     def contested(self, folder: str) -> frozenset[str]:

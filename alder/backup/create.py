@@ -23,8 +23,9 @@ from alder.backup.store import BackupStore
 from alder.backup.transfer import Move, Tell, move_all
 from alder.catalog.model import LOG_SOURCE, Snapshot
 from alder.catalog.positions import PositionVector
+from alder.common_errors import conflict
 from alder.contract.checkpoints import CONTROLLER, CheckpointClient
-from alder.errors import AlderError, Reason
+from alder.errors import AlderError
 from alder.v1.backup_pb2 import (
     BackupManifest,
     Checkpoint,
@@ -64,11 +65,10 @@ class Backup:
                 if held := await self._hold_all(stack):
                     await self._copy(held, manifest)
                     return manifest
-        raise AlderError(
-            Reason.CONFLICT,
+        raise conflict(
             f"the backup failed {ATTEMPTS_MAX} times because a collection was being created, "
             "dropped, rebuilt, split, merged or redriven, or was missing in the log; see alder "
-            "status, and try again",
+            "status, and try again"
         )
 
     async def _hold_all(self, stack: AsyncExitStack) -> list[_Held]:
@@ -206,10 +206,9 @@ def _check_log_is_ahead(held: Sequence[_Held], catalog: Snapshot) -> None:
                 # A seek may have taken the shard beyond the end of the log.
                 sought = {one.end: one.begin for one in entry.skipped}
                 if sought.get(positions[key], positions[key]) > end[key]:
-                    raise AlderError(
-                        Reason.CONFLICT,
+                    raise conflict(
                         f"{leaf.node_id} is ahead of the log of {part.topic}, which ends at "
-                        f"{end}; see alder status, and take the backup after that is fixed",
+                        f"{end}; see alder status, and take the backup after that is fixed"
                     )
 
 

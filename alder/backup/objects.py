@@ -10,7 +10,7 @@ from typing import Final, NamedTuple, Protocol
 
 import obstore
 
-from alder.errors import AlderError, Reason
+from alder.common_errors import invalid
 from alder.runtime.s3 import as_unavailable, open_s3
 
 _UNFINISHED: Final = ".unfinished"
@@ -63,9 +63,8 @@ def objects_at(location: str, retries: int) -> Objects:
     bucket, _, prefix = rest.partition("/")
     if scheme == "s3" and bucket:
         return S3Objects(bucket, prefix.strip("/"), retries)
-    raise AlderError(
-        Reason.INVALID_ARGUMENT,
-        f"{location!r} is not a valid backup location; use a directory or s3://BUCKET/PREFIX",
+    raise invalid(
+        f"{location!r} is not a valid backup location; use a directory or s3://BUCKET/PREFIX"
     )
 
 

@@ -17,8 +17,8 @@ from zlib_ng.zlib_ng import crc32
 
 from alder.backup.objects import make_directory, sync
 from alder.backup.transfer import Tell
+from alder.common_errors import unavailable
 from alder.contract.piece import piece_response
-from alder.errors import AlderError, Reason
 from alder.v1.backup_pb2 import FilePiece, HoldCheckpointResponse
 
 PIECE_BYTES: Final = 1 << 20
@@ -66,7 +66,7 @@ async def receive(next_piece: Callable[[], Awaitable[FilePiece]], target: Path, 
         nonlocal size_bytes
         data = piece.data
         if os.sep in piece.name or crc32(data) != piece.crc32:
-            raise AlderError(Reason.UNAVAILABLE, f"{piece.name} was corrupted in transit")
+            raise unavailable(f"{piece.name} was corrupted in transit")
         with (target / piece.name).open("ab") as file:
             size_bytes += file.write(data)
         if not data:

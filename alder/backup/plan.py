@@ -7,6 +7,7 @@ from dataclasses import dataclass
 from alder.backup.manifest import LOG, owner
 from alder.catalog.model import LOG_SOURCE
 from alder.catalog.positions import EVERY_COLLECTION, PositionVector
+from alder.common_errors import invalid
 from alder.errors import AlderError, Reason
 from alder.v1.backup_pb2 import BackupManifest, CheckpointPart
 
@@ -151,4 +152,4 @@ def _shard_of(part: CheckpointPart) -> str:
 
 
 def _invalid(backup: BackupManifest, problem: str) -> AlderError:
-    return AlderError(Reason.INVALID_ARGUMENT, f"backup {backup.backup_id} {problem}")
+    return invalid(f"backup {backup.backup_id} {problem}")

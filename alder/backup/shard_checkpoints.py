@@ -19,6 +19,7 @@ from alder.backup.store import BackupStore
 from alder.backup.transfer import AT_ONCE, Tell, download, move_all
 from alder.catalog.model import Collection, Snapshot
 from alder.catalog.shards import Replica, Shard
+from alder.common_errors import ignoring, unavailable
 from alder.contract.checkpoints import CheckpointClient
 from alder.errors import AlderError, Reason
 from alder.v1.backup_pb2 import BackupManifest, CheckpointPart, FileChunk, HoldCheckpointRequest
@@ -82,11 +83,8 @@ class ShardCheckpoints:
     async def newest(self, name: ShardName, passed_over: int = 0) -> BackupManifest | None:
         """Returns the newest checkpoint with an intact manifest, skipping ``passed_over`` ones."""
         for one in (await self.run(partial(self.store.ids, name.folder)))[::-1][passed_over:]:
-            try:
+            with ignoring(Reason.CORRUPT):
                 return await self.run(partial(self.store.manifest, one, name.folder))
-            except AlderError as error:
-                if error.reason is not Reason.CORRUPT:
-                    raise
         return None
 
     async def download(
@@ -104,9 +102,7 @@ class ShardCheckpoints:
         except AlderError as error:
             if stored.backup_id in await self.run(partial(self.store.ids, name.folder)):
                 raise
-            raise AlderError(
-                Reason.UNAVAILABLE, "the checkpoint was replaced by a newer one"
-            ) from error
+            raise unavailable("the checkpoint was replaced by a newer one") from error
 
     async def upload(
         self, node: CheckpointClient, name: ShardName, revision: int, content: str
@@ -144,10 +140,7 @@ class ShardCheckpoints:
 
     def _unusable(self, error: OSError) -> AlderError:
         problem = f"{self.store.location} can't be used ({error.strerror})"
-        return AlderError(
-            Reason.UNAVAILABLE,
-            f"{problem}; check the setting checkpoints in the leaf's settings file",
-        )
+        return unavailable(f"{problem}; check the setting checkpoints in the leaf's settings file")
 
 
 def _ignore(progress: str) -> None:

@@ -14,6 +14,7 @@ from pathlib import Path
 from alder.backup.manifest import CATALOG, CATALOG_FILE, RESTORING, size_bytes
 from alder.backup.objects import make_directory, sync
 from alder.backup.plan import Plan
+from alder.common_errors import conflict, invalid, over_limit
 from alder.errors import AlderError, Reason
 
 
@@ -50,8 +51,8 @@ def _locked(data: Path) -> Iterator[None]:
         try:
             fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
         except BlockingIOError as error:
-            raise AlderError(
-                Reason.CONFLICT, f"another restore into {data} is running; wait until it finishes"
+            raise conflict(
+                f"another restore into {data} is running; wait until it finishes"
             ) from error
         yield
     finally:
@@ -71,10 +72,9 @@ def _check_vacant(data: Path, plan: Plan) -> None:
                 "directory, or stop the server and move it away",
             )
         if path.is_symlink() or path.is_mount():
-            raise AlderError(
-                Reason.INVALID_ARGUMENT,
+            raise invalid(
                 f"{path} is a symbolic link or a mount point; restore this part with --only into "
-                "a directory on that disk, and move its files into place",
+                "a directory on that disk, and move its files into place"
             )
 
 
@@ -89,8 +89,7 @@ def _has_commits(journal: Path) -> bool:
 def _check_free_space(data: Path, needed: int) -> None:
     free = shutil.disk_usage(data).free
     if free < needed:
-        raise AlderError(
-            Reason.LIMIT,
+        raise over_limit(
             f"the backup needs {needed / 1e6:,.1f} MB, but {data} has {free / 1e6:,.1f} MB free; "
-            "free some space, or choose another directory",
+            "free some space, or choose another directory"
         )

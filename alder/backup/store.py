@@ -12,6 +12,7 @@ from typing import Final
 from alder.backup import manifest
 from alder.backup.checkpoints import chunk_of
 from alder.backup.objects import objects_at
+from alder.common_errors import invalid
 from alder.errors import AlderError, Reason
 from alder.v1.backup_pb2 import BackupManifest, FileChunk
 
@@ -53,7 +54,7 @@ class BackupStore:
             problem = f"the backups {' and '.join(found)}; name one of them"
         else:
             problem = f"no backup {wanted!r}; alder backup list shows the available ones"
-        raise AlderError(Reason.INVALID_ARGUMENT, f"{self.location} has {problem}")
+        raise invalid(f"{self.location} has {problem}")
 
     def manifest(self, backup_id: str, folder: str = MANIFESTS) -> BackupManifest:
         """Reads the manifest of an existing backup."""

@@ -9,6 +9,7 @@ from dataclasses import asdict, dataclass
 from typing import Final
 
 from alder.auth.model import Publisher
+from alder.catalog.proto_fields import from_message, to_message
 from alder.errors import AlderError, Reason
 from alder.v1 import catalog_pb2
 
@@ -115,20 +116,14 @@ class Definition:
     @classmethod
     def from_proto(cls, message: catalog_pb2.Definition) -> "Definition":
         """The definition in a snapshot."""
-        return cls(
-            message.name,
-            message.kind,
-            tuple(Version.from_proto(entry) for entry in message.versions),
-            message.accelerate,
+        return from_message(
+            cls, message, versions=tuple(Version.from_proto(entry) for entry in message.versions)
         )
 
     def to_proto(self) -> catalog_pb2.Definition:
         """The definition as a protobuf message."""
-        return catalog_pb2.Definition(
-            name=self.name,
-            kind=self.kind,
-            versions=[entry.to_proto() for entry in self.versions],
-            accelerate=self.accelerate,
+        return to_message(
+            catalog_pb2.Definition, self, versions=[entry.to_proto() for entry in self.versions]
         )
 
     @property

@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from typing import Final
 from urllib.parse import parse_qsl
 
-from alder.errors import AlderError, Reason
+from alder.common_errors import invalid
 
 OPTIONS: Final = (
     "format", "encoding", "delimiter", "header", "skip", "decimal", "thousands", "dates", "types",
@@ -48,12 +48,8 @@ def check_options(url: str) -> None:
     for name in sorted(names - {*OPTIONS}):
         near = difflib.get_close_matches(name, OPTIONS, n=1)
         if near or names & {*OPTIONS}:
-            hint = (
-                f"did you mean {near[0]}" if near else f"valid options are {', '.join(OPTIONS)}"
-            )
-            raise AlderError(
-                Reason.INVALID_ARGUMENT, f"{url!r} has an unknown file option {name!r}; {hint}"
-            )
+            hint = f"did you mean {near[0]}" if near else f"valid options are {', '.join(OPTIONS)}"
+            raise invalid(f"{url!r} has an unknown file option {name!r}; {hint}")
 
 
 def _names(query: str) -> set[str]:

@@ -16,7 +16,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from alder.catalog import paths
-from alder.errors import AlderError, Reason
+from alder.common_errors import invalid, over_limit
 
 AUTO: Final = "auto"
 NONE: Final = "none"
@@ -41,9 +41,8 @@ class IndexSetting:
         """Parses ``PATH=KIND``. Raises AlderError(INVALID_ARGUMENT)."""
         path, equals, kind = text.rpartition("=")
         if not equals or not path.strip():
-            raise AlderError(
-                Reason.INVALID_ARGUMENT,
-                f"{text!r} is not a valid index setting; write PATH=KIND, such as 'tags=none'",
+            raise invalid(
+                f"{text!r} is not a valid index setting; write PATH=KIND, such as 'tags=none'"
             )
         return cls(path.strip(), kind.strip())
 
@@ -63,27 +62,23 @@ def check_index_settings(
     known: set[str] = set()
     for setting in settings:
         if setting.kind not in KINDS:
-            raise AlderError(
-                Reason.INVALID_ARGUMENT,
+            raise invalid(
                 f"there is no index {setting.kind!r}; for {setting.path}, use one of "
-                f"{', '.join(KINDS)}",
+                f"{', '.join(KINDS)}"
             )
         if setting.path in paths.SYSTEM_FIELDS:
-            raise AlderError(
-                Reason.INVALID_ARGUMENT,
+            raise invalid(
                 f"the index of {setting.path} is fixed; index settings apply only to document "
-                "fields",
+                "fields"
             )
         if len(setting.path) > characters_max:
-            raise AlderError(Reason.LIMIT, f"a path has at most {characters_max} characters")
+            raise over_limit(f"a path has at most {characters_max} characters")
         try:
             paths.split(setting.path)
         except ValueError as error:
-            raise AlderError(Reason.INVALID_ARGUMENT, f"invalid index path: {error}") from error
+            raise invalid(f"invalid index path: {error}") from error
         if setting.path in known:
-            raise AlderError(
-                Reason.INVALID_ARGUMENT, f"{setting.path} has two index settings; keep only one"
-            )
+            raise invalid(f"{setting.path} has two index settings; keep only one")
         known.add(setting.path)
     if len(known) > settings_max:
-        raise AlderError(Reason.LIMIT, f"a collection has at most {settings_max} index settings")
+        raise over_limit(f"a collection has at most {settings_max} index settings")

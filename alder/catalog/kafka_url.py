@@ -12,7 +12,8 @@ from fnmatch import fnmatchcase
 from typing import Final
 from urllib.parse import parse_qsl, unquote, urlsplit
 
-from alder.errors import AlderError, Reason
+from alder.common_errors import invalid
+from alder.errors import AlderError
 
 KAFKA_SCHEME: Final = "kafka://"
 REGISTRY_FORMATS: Final = ("avro", "protobuf")
@@ -126,11 +127,10 @@ def without_login(url: str) -> str:
 def check_new(url: str) -> None:
     """Raises AlderError(INVALID_ARGUMENT) unless a new source may have this URL."""
     if "@" in TopicUrl.parse(url).registry:
-        raise AlderError(
-            Reason.INVALID_ARGUMENT,
+        raise invalid(
             "the URL of the schema registry contains credentials, which anyone who lists "
             "collections could read; remove them, and set basic.auth.user.info for the registry "
-            "in the tailers' kafka.config_file",
+            "in the tailers' kafka.config_file"
         )
 
 
@@ -206,7 +206,6 @@ def _columns(text: str) -> tuple[CsvColumn, ...]:
 
 
 def _wrong(why: str) -> AlderError:
-    return AlderError(
-        Reason.INVALID_ARGUMENT,
-        f"the source can't be read as a Kafka topic: {why}; a valid example is {_EXAMPLE}",
+    return invalid(
+        f"the source can't be read as a Kafka topic: {why}; a valid example is {_EXAMPLE}"
     )

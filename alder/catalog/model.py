@@ -15,10 +15,11 @@ from alder.auth.access_list import AccessList
 from alder.catalog.definitions import Definition
 from alder.catalog.index_settings import IndexSetting
 from alder.catalog.origins import Origins
+from alder.catalog.proto_fields import from_message, to_message
 from alder.catalog.shards import Replica, ReplicaState
 from alder.catalog.shards import Shard as Shard
 from alder.catalog.sources import Source
-from alder.errors import AlderError, Reason
+from alder.common_errors import invalid
 from alder.v1 import catalog_pb2
 
 LOG_SOURCE: Final = "log"
@@ -75,34 +76,21 @@ class CollectionSettings:
     @classmethod
     def from_proto(cls, message: catalog_pb2.CollectionSettings) -> "CollectionSettings":
         """The settings in a snapshot or a request."""
-        return cls(
-            tuple(message.cluster_by_paths),
-            message.retain_us,
-            message.history_us,
-            tuple(IndexSetting(entry.path, entry.kind) for entry in message.indexes),
-            message.version_path,
-            message.deleted_path,
-            message.merge,
-            message.envelope,
-            transform_sql=message.transform_sql,
-            ordinal_bits=message.ordinal_bits,
+        return from_message(
+            cls,
+            message,
+            cluster_by_paths=tuple(message.cluster_by_paths),
+            indexes=tuple(IndexSetting(entry.path, entry.kind) for entry in message.indexes),
         )
 
     def to_proto(self) -> catalog_pb2.CollectionSettings:
         """The settings as a protobuf message."""
-        return catalog_pb2.CollectionSettings(
-            cluster_by_paths=self.cluster_by_paths,
-            retain_us=self.retain_us,
-            history_us=self.history_us,
+        return to_message(
+            catalog_pb2.CollectionSettings,
+            self,
             indexes=[
                 catalog_pb2.IndexSetting(path=entry.path, kind=entry.kind) for entry in self.indexes
             ],
-            version_path=self.version_path,
-            deleted_path=self.deleted_path,
-            merge=self.merge,
-            envelope=self.envelope,
-            transform_sql=self.transform_sql,
-            ordinal_bits=self.ordinal_bits,
         )
 
 
@@ -142,42 +130,25 @@ class Collection:
     @classmethod
     def from_proto(cls, message: catalog_pb2.Collection) -> "Collection":
         """The collection in a snapshot."""
-        return cls(
-            name=message.name,
-            collection_id=message.collection_id,
-            key_path=message.key_path,
-            time_path=message.time_path,
-            shard_by_path=message.shard_by_path,
+        return from_message(
+            cls,
+            message,
             sources=tuple(Source.from_proto(source) for source in message.sources),
             shards=tuple(map(Shard.from_proto, message.shards)),
-            epoch=message.epoch,
             settings=CollectionSettings.from_proto(message.settings),
-            topic=message.topic,
-            rules=message.rules,
             replicas=message.replicas or 1,
             in_transit=tuple(map(Replica.from_proto, message.in_transit)),
-            next_shard=message.next_shard,
-            restore_id=message.restore_id,
         )
 
     def to_proto(self) -> catalog_pb2.Collection:
         """The collection as a protobuf message."""
-        return catalog_pb2.Collection(
-            name=self.name,
-            collection_id=self.collection_id,
-            key_path=self.key_path,
-            time_path=self.time_path,
-            shard_by_path=self.shard_by_path,
+        return to_message(
+            catalog_pb2.Collection,
+            self,
             sources=[source.to_proto() for source in self.sources],
             shards=[shard.to_proto() for shard in self.shards],
-            epoch=self.epoch,
             settings=self.settings.to_proto(),
-            topic=self.topic,
-            rules=self.rules,
-            replicas=self.replicas,
             in_transit=[one.to_proto() for one in self.in_transit],
-            next_shard=self.next_shard,
-            restore_id=self.restore_id,
         )
 
     @property
@@ -252,31 +223,11 @@ class Node:
     @classmethod
     def from_proto(cls, message: catalog_pb2.Node) -> "Node":
         """The node in a snapshot or a heartbeat."""
-        return cls(
-            message.node_id,
-            message.role,
-            message.address,
-            message.live,
-            message.generation,
-            message.zone,
-            message.drained,
-            message.protocol,
-            message.unprotected,
-        )
+        return from_message(cls, message)
 
     def to_proto(self) -> catalog_pb2.Node:
         """The node as a protobuf message."""
-        return catalog_pb2.Node(
-            node_id=self.node_id,
-            role=self.role,
-            address=self.address,
-            live=self.live,
-            generation=self.generation,
-            zone=self.zone,
-            drained=self.drained,
-            protocol=self.protocol,
-            unprotected=self.unprotected,
-        )
+        return to_message(catalog_pb2.Node, self)
 
 
 @dataclass(frozen=True, slots=True)
@@ -335,8 +286,7 @@ class Snapshot:
 def check_collection_name(name: str) -> None:
     """Raises AlderError(INVALID_ARGUMENT) unless ``name`` is a valid collection name."""
     if not _NAME.match(name):
-        raise AlderError(
-            Reason.INVALID_ARGUMENT,
+        raise invalid(
             f"{name!r} is not a valid collection name; use at most 63 letters, digits and "
-            "underscores, not beginning with a digit",
+            "underscores, not beginning with a digit"
         )

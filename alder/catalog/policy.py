@@ -14,7 +14,8 @@ from dataclasses import dataclass
 from typing import Final
 
 from alder.catalog.periods import parse_period, period_text
-from alder.errors import AlderError, Reason
+from alder.common_errors import invalid
+from alder.errors import AlderError
 from alder.v1 import query_pb2
 
 FORMS: Final = "ALL, COVERAGE >= 0.8, STALENESS <= 5 seconds, or the last two joined by AND"
@@ -81,18 +82,16 @@ def _period_us(text: str) -> int:
     try:
         return parse_period(text)
     except ValueError as error:
-        raise AlderError(Reason.INVALID_ARGUMENT, f"STALENESS: {error}") from error
+        raise invalid(f"STALENESS: {error}") from error
 
 
 def _checked(policy: Policy) -> Policy:
     if not (math.isfinite(policy.coverage_min) and 0.0 < policy.coverage_min <= 1.0):
-        raise AlderError(
-            Reason.INVALID_ARGUMENT, "COVERAGE must be a fraction above 0 and at most 1"
-        )
+        raise invalid("COVERAGE must be a fraction above 0 and at most 1")
     if policy.staleness_us_max is not None and policy.staleness_us_max < 0:
-        raise AlderError(Reason.INVALID_ARGUMENT, "STALENESS must not be negative")
+        raise invalid("STALENESS must not be negative")
     return policy
 
 
 def _wrong(text: str) -> AlderError:
-    return AlderError(Reason.INVALID_ARGUMENT, f"a policy must be {FORMS}, not {text[:80]!r}")
+    return invalid(f"a policy must be {FORMS}, not {text[:80]!r}")

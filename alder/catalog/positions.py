@@ -13,7 +13,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 from typing import Final
 
-from alder.errors import AlderError, Reason
+from alder.common_errors import invalid
 from alder.v1 import common_pb2
 
 PartitionKey = tuple[str, int]
@@ -50,10 +50,9 @@ class PositionVector:
         for part in text.split(",") if text.strip() else []:
             found = _POSITION.fullmatch(part)
             if found is None or (found[1], int(found[2])) in offsets:
-                raise AlderError(
-                    Reason.INVALID_ARGUMENT,
+                raise invalid(
                     f"{part.strip()[:80]!r} is not a valid position; write each partition once, "
-                    "as in 'log/0:12, log/1:7', which is how results print it",
+                    "as in 'log/0:12, log/1:7', which is how results print it"
                 )
             offsets[found[1], int(found[2])] = int(found[3])
         return cls(offsets)
@@ -112,10 +111,9 @@ def vectors_of_text(text: str) -> dict[str, PositionVector]:
         named = _NAMED.fullmatch(part)
         name, rest = (named[1], named[2]) if named is not None else (EVERY_COLLECTION, part)
         if name in found or (name == EVERY_COLLECTION and ";" in text):
-            raise AlderError(
-                Reason.INVALID_ARGUMENT,
+            raise invalid(
                 f"{text[:80]!r} is not a valid list of positions; write each collection once, as "
-                "in 'ev=log/0:12, log/1:7; users=log/0:3'",
+                "in 'ev=log/0:12, log/1:7; users=log/0:3'"
             )
         found[name] = PositionVector.from_text(rest)
     return found

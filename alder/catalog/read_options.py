@@ -9,7 +9,7 @@ from dataclasses import dataclass, field
 from typing import Final, TypeVar
 
 from alder.catalog.date_formats import date_pattern
-from alder.errors import AlderError, Reason
+from alder.common_errors import invalid
 
 FORMATS: Final = (
     "csv", "json", "jsonl", "xlsx", "parquet", "arrow", "orc", "avro",
@@ -60,7 +60,7 @@ class ReadOptions:
         unknown = sorted(texts.keys() - set(cls.__dataclass_fields__))
         if unknown:
             known = ", ".join(cls.__dataclass_fields__)
-            raise _wrong(f"there is no option {unknown[0]!r} for files; valid options are {known}")
+            raise invalid(f"there is no option {unknown[0]!r} for files; valid options are {known}")
         options = cls(
             format=_one_of("format", texts, {name: name for name in FORMATS}),
             encoding=_encoding(texts.get("encoding")),
@@ -74,7 +74,7 @@ class ReadOptions:
             sheet=texts.get("sheet") or None,
         )
         if options.decimal is not None and options.decimal == options.thousands:
-            raise _wrong("decimal and thousands are the same character; they must differ")
+            raise invalid("decimal and thousands are the same character; they must differ")
         return options
 
 
@@ -83,7 +83,7 @@ def _one_of(name: str, texts: Mapping[str, str], values: Mapping[str, _Value]) -
     if text is None:
         return None
     if text.lower() not in values:
-        raise _wrong(f"{name}={text} is not known; use one of {' '.join(values)}")
+        raise invalid(f"{name}={text} is not known; use one of {' '.join(values)}")
     return values[text.lower()]
 
 
@@ -93,7 +93,7 @@ def _delimiter(text: str | None) -> str | None:
         return None
     sign = _DELIMITERS.get(text.lower(), text)
     if len(sign) != 1 or not sign.isascii() or sign in '"\r\n' or sign.isalnum():
-        raise _wrong(
+        raise invalid(
             f"delimiter={text} is not valid; use a single character, or one of "
             f"{' '.join(_DELIMITERS)}"
         )
@@ -105,7 +105,7 @@ def _count(name: str, texts: Mapping[str, str]) -> int | None:
     if text is None:
         return None
     if not (text.isascii() and text.isdigit()):
-        raise _wrong(f"{name}={text} is not a number of lines; use 0, 1, 2 ...")
+        raise invalid(f"{name}={text} is not a number of lines; use 0, 1, 2 ...")
     return int(text)
 
 
@@ -115,7 +115,7 @@ def _encoding(text: str | None) -> str | None:
     try:
         return codecs.lookup(text).name
     except LookupError:
-        raise _wrong(
+        raise invalid(
             f"encoding={text} is not known; use a name like utf-8, utf-16, windows-1252, shift_jis"
         ) from None
 
@@ -127,7 +127,7 @@ def _dates(text: str | None) -> str | None:
         date_pattern(text)
     except ValueError as error:
         right = f"use {DAY_FIRST}, {MONTH_FIRST} or a format like %d.%m.%Y %H:%M"
-        raise _wrong(f"dates={text} is wrong: {error}; {right}") from None
+        raise invalid(f"dates={text} is wrong: {error}; {right}") from None
     return text
 
 
@@ -136,13 +136,9 @@ def _types(text: str) -> dict[str, str]:
     for part in filter(None, text.split(",")):
         column, colon, kind = part.rpartition(":")
         if not colon or kind not in KINDS:
-            raise _wrong(
+            raise invalid(
                 f"types={text} is wrong at {part!r}; write column:type, with one of "
                 f"{' '.join(KINDS)}, and commas between them"
             )
         types[column] = kind
     return types
-
-
-def _wrong(why: str) -> AlderError:
-    return AlderError(Reason.INVALID_ARGUMENT, why)

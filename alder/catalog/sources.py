@@ -3,6 +3,7 @@
 from dataclasses import dataclass
 
 from alder.catalog.kafka_url import KAFKA_SCHEME, is_pattern, without_login
+from alder.catalog.proto_fields import from_message, to_message
 from alder.v1 import catalog_pb2
 
 
@@ -40,6 +41,17 @@ class SourcePartition:
             message.begin_offset,
             skipped,
             message.rules,
+        )
+
+    def to_proto(self) -> catalog_pb2.SourcePartition:
+        """Converts the partition to its message."""
+        return catalog_pb2.SourcePartition(
+            partition=self.partition,
+            name=self.name,
+            identity=self.identity,
+            begin_offset=self.begin_offset,
+            skipped=[catalog_pb2.SkippedRange(begin=s.begin, end=s.end) for s in self.skipped],
+            rules=self.rules,
         )
 
 
@@ -89,39 +101,10 @@ class Source:
     def from_proto(cls, message: catalog_pb2.Source) -> "Source":
         """The source in a snapshot."""
         partitions = tuple(map(SourcePartition.from_proto, message.partitions))
-        return cls(
-            message.name,
-            message.url,
-            message.topic_id,
-            partitions,
-            message.paused,
-            message.added_us,
-            message.listed,
-            message.found_by,
-        )
+        return from_message(cls, message, partitions=partitions)
 
     def to_proto(self) -> catalog_pb2.Source:
         """The source as a protobuf message."""
-        return catalog_pb2.Source(
-            name=self.name,
-            url=self.url,
-            topic_id=self.topic_id,
-            partitions=[
-                catalog_pb2.SourcePartition(
-                    partition=entry.partition,
-                    name=entry.name,
-                    identity=entry.identity,
-                    begin_offset=entry.begin_offset,
-                    skipped=[
-                        catalog_pb2.SkippedRange(begin=one.begin, end=one.end)
-                        for one in entry.skipped
-                    ],
-                    rules=entry.rules,
-                )
-                for entry in self.partitions
-            ],
-            paused=self.paused,
-            added_us=self.added_us,
-            listed=self.listed,
-            found_by=self.found_by,
+        return to_message(
+            catalog_pb2.Source, self, partitions=[one.to_proto() for one in self.partitions]
         )

@@ -6,6 +6,7 @@ Moves, splits and merges share one model: an operation that replaces some replic
 import enum
 from dataclasses import dataclass
 
+from alder.catalog.proto_fields import from_message, to_message
 from alder.catalog.shards import Replica
 from alder.v1 import cluster_pb2
 
@@ -139,36 +140,23 @@ class Job:
     @classmethod
     def from_proto(cls, message: cluster_pb2.Job) -> "Job":
         """Decodes a job. Raises ValueError for an unknown kind, state or step."""
-        return cls(
-            JobKind(message.kind),
-            tuple(map(Operation.from_proto, message.operations)),
-            message.job_id,
-            message.plan_id,
-            JobState(message.state),
-            tuple(message.drained_leaves),
-            message.min_serving,
-            message.max_concurrent,
-            message.estimated_s,
-            message.automatic,
-            message.created_us,
-            message.ended_us,
+        return from_message(
+            cls,
+            message,
+            kind=JobKind(message.kind),
+            operations=tuple(map(Operation.from_proto, message.operations)),
+            state=JobState(message.state),
+            drained_leaves=tuple(message.drained_leaves),
         )
 
     def to_proto(self) -> cluster_pb2.Job:
         """The job as a protobuf message."""
-        return cluster_pb2.Job(
+        return to_message(
+            cluster_pb2.Job,
+            self,
             kind=cluster_pb2.JobKind.Name(self.kind),
             operations=[one.to_proto() for one in self.operations],
-            job_id=self.job_id,
-            plan_id=self.plan_id,
             state=cluster_pb2.JobState.Name(self.state),
-            drained_leaves=self.drained_leaves,
-            min_serving=self.min_serving,
-            max_concurrent=self.max_concurrent,
-            estimated_s=self.estimated_s,
-            automatic=self.automatic,
-            created_us=self.created_us,
-            ended_us=self.ended_us,
         )
 
     @property

@@ -25,19 +25,15 @@ class Lease:
 
     def __init__(self, monotonic_s: Callable[[], float] = time.monotonic) -> None:
         self._monotonic_s = monotonic_s
-        self._lease_s = 0.0
+        self.lease_s = 0.0
+        """The duration of the lease, or 0 before the first renewal."""
         self._ends_s = self._awake_s = monotonic_s()
         self._held = False
-
-    @property
-    def lease_s(self) -> float:
-        """The length of the lease in seconds; 0 before the first one."""
-        return self._lease_s
 
     def observe(self) -> float:
         """Records that the process is running, and returns the time. Must be called often."""
         now_s = self._monotonic_s()
-        was_asleep = now_s - self._awake_s >= SHARE_ASLEEP * self._lease_s
+        was_asleep = now_s - self._awake_s >= SHARE_ASLEEP * self.lease_s
         if was_asleep and now_s >= self._ends_s:
             self._held = False
         self._awake_s = now_s
@@ -45,7 +41,7 @@ class Lease:
 
     def renewed(self, asked_s: float, lease_s: float) -> None:
         """Records a granted lease. ``asked_s`` is the :meth:`observe` time before the request."""
-        self._lease_s, self._ends_s = lease_s, asked_s + lease_s
+        self.lease_s, self._ends_s = lease_s, asked_s + lease_s
         self._held = self.observe() < self._ends_s
 
     def end(self) -> None:

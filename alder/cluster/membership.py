@@ -17,6 +17,7 @@ import grpc.aio
 from alder.catalog.model import Collection, Node, Snapshot
 from alder.catalog.snapshot_messages import SnapshotDecoder
 from alder.cluster.lease import Lease
+from alder.common_errors import unavailable
 from alder.contract.checkpoints import CheckpointClient
 from alder.contract.interfaces import CatalogClient, LeafClient, ProofClient, TailerClient
 from alder.errors import AlderError, Reason, Unreachable
@@ -194,57 +195,53 @@ class Directory:
     def __init__(self, follower: CatalogFollower, open_channel: OpenChannel = open_channel) -> None:
         self._open_channel = open_channel
         self._follower = follower
-        self._leaves: dict[str, LeafClient] = {}
-        self._provers: dict[str, ProofClient] = {}
-        self._checkpoints: dict[str, CheckpointClient] = {}
-        self._tailers: dict[str, TailerClient] = {}
+        self._local: dict[tuple[str, Callable[..., Any]], Any] = {}
+        """The services in this process, by node id and the function that makes a remote client."""
         self._channels: dict[tuple[str, int], grpc.aio.Channel] = {}
         self._clients: dict[tuple[tuple[str, int], Callable[..., Any]], Any] = {}
 
     def add_leaf(self, node_id: str, leaf: LeafClient, prover: ProofClient) -> None:
         """Registers a leaf of this process, and its verification service."""
-        self._leaves[node_id] = leaf
-        self._provers[node_id] = prover
+        self._local[node_id, leaf_client] = leaf
+        self._local[node_id, proof_client] = prover
 
     def add_checkpoints(self, node_id: str, checkpoints: CheckpointClient) -> None:
         """Registers the checkpoints of a leaf of this process, or of the controller."""
-        self._checkpoints[node_id] = checkpoints
+        self._local[node_id, checkpoint_client] = checkpoints
 
     def add_tailer(self, node_id: str, tailer: TailerClient) -> None:
         """Registers a tailer of this process."""
-        self._tailers[node_id] = tailer
+        self._local[node_id, tailer_client] = tailer
 
     def leaf(self, node_id: str) -> LeafClient:
         """Returns a leaf's client. Raises AlderError(UNAVAILABLE) if it is not in the catalog."""
-        local = self._leaves.get(node_id)
-        return local if local is not None else self._remote(node_id, leaf_client)
+        return self._find(node_id, leaf_client)
 
     def prover(self, node_id: str) -> ProofClient:
         """Returns a leaf's verification client. Raises AlderError(UNAVAILABLE) if it is unknown."""
-        local = self._provers.get(node_id)
-        return local if local is not None else self._remote(node_id, proof_client)
+        return self._find(node_id, proof_client)
 
     def checkpoints(self, node_id: str) -> CheckpointClient:
         """Returns a node's checkpoint client. Raises AlderError(UNAVAILABLE) if it is unknown."""
-        local = self._checkpoints.get(node_id)
-        return local if local is not None else self._remote(node_id, checkpoint_client)
+        return self._find(node_id, checkpoint_client)
 
     def tailer(self, node_id: str) -> TailerClient:
         """Returns a tailer's client. Raises AlderError(UNAVAILABLE) if it is not in the catalog."""
-        local = self._tailers.get(node_id)
-        return local if local is not None else self._remote(node_id, tailer_client)
+        return self._find(node_id, tailer_client)
 
     async def close(self) -> None:
         """Closes every channel."""
         for channel in self._channels.values():
             await channel.close()
 
+    def _find(self, node_id: str, client: Callable[[grpc.aio.Channel], T]) -> T:
+        local: T | None = self._local.get((node_id, client))
+        return local if local is not None else self._remote(node_id, client)
+
     def _remote(self, node_id: str, client: Callable[[grpc.aio.Channel], T]) -> T:
         node = self._follower.snapshot.nodes.get(node_id)
         if node is None or not node.address:
-            raise AlderError(
-                Reason.UNAVAILABLE, f"node {node_id} is not known here (yet); is it running?"
-            )
+            raise unavailable(f"node {node_id} is not known here (yet); is it running?")
         # A restarted leaf gets a new channel, because the old one is in its reconnect backoff.
         run = node.address, node.generation
         key = run, client

@@ -10,8 +10,9 @@ from itertools import chain
 from alder.catalog.model import Collection
 from alder.catalog.positions import PositionVector
 from alder.cluster.membership import CatalogFollower
+from alder.common_errors import unavailable
 from alder.contract.interfaces import NodeDirectory
-from alder.errors import AlderError, Reason
+from alder.errors import AlderError
 from alder.v1 import catalog_pb2, tailer_pb2
 
 
@@ -31,10 +32,9 @@ class TailersReach:
         """
         tailers = self._follower.snapshot.live_nodes(catalog_pb2.NODE_ROLE_TAILER)
         if not tailers:
-            raise AlderError(
-                Reason.UNAVAILABLE,
+            raise unavailable(
                 f"no tailer is running that could check whether the sources of {collection.name} "
-                "still have all records; start one",
+                "still have all records; start one"
             )
         request = tailer_pb2.ReachRequest(
             collection=collection.name,

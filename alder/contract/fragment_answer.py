@@ -11,8 +11,8 @@ from dataclasses import dataclass
 
 import pyarrow as pa
 
+from alder.common_errors import unavailable
 from alder.contract.arrow_ipc import SMALL_BYTES, join_chunks
-from alder.errors import AlderError, Reason
 from alder.v1 import leaf_pb2
 
 Take = Callable[[int], None]
@@ -62,7 +62,7 @@ async def joined(stream: AsyncIterator[leaf_pb2.FragmentResponse], take: Take) -
         if response.HasField("trailer"):
             trailer = response.trailer
     if trailer is None:
-        raise AlderError(Reason.UNAVAILABLE, "the leaf's response ended early; try again")
+        raise unavailable("the leaf's response ended early; try again")
     size_bytes = sum(map(len, parts))
     if size_bytes <= SMALL_BYTES:
         return FragmentAnswer(join_chunks(parts), trailer, size_bytes)

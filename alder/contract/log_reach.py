@@ -7,8 +7,8 @@ from typing import Final
 
 from alder.catalog.model import LOG_SOURCE, Collection
 from alder.catalog.positions import PositionVector
+from alder.common_errors import unavailable
 from alder.contract.health import State
-from alder.errors import AlderError, Reason
 from alder.v1 import log_pb2
 
 BEGINNING: Final = PositionVector()
@@ -23,7 +23,7 @@ def missing_in_log(
     """
     name = collection.log_topic
     if offsets.problem.state == State.UNCONFIRMED:
-        raise AlderError(Reason.UNAVAILABLE, offsets.problem.message)
+        raise unavailable(offsets.problem.message)
     if offsets.problem.state in (State.WENT_BACK, State.DAMAGED):
         return offsets.problem.message
     if offsets.topic_id != collection.source(LOG_SOURCE).topic_id:

@@ -1,30 +1,13 @@
 """The result of a read from the log, without a copy of its records.
 
 The records can be megabytes. A protobuf message would copy them on assignment and on each access,
-while holding the GIL. So readers accept any object with the fields of ``ReadResponse``
-(``log.proto``): within one process a :class:`Read`, which only references the records, and
-otherwise the message.
+while holding the GIL. So within one process a reader gets a :class:`Read`, which only references
+the records, and otherwise the message ``ReadResponse`` (``log.proto``).
 """
 
 from dataclasses import dataclass
-from typing import Protocol
 
 from alder.v1 import log_pb2
-
-
-class ReadFields(Protocol):
-    """The fields of ``ReadResponse``."""
-
-    @property
-    def offset(self) -> int: ...
-    @property
-    def records(self) -> bytes | memoryview: ...
-    @property
-    def end_offset(self) -> int: ...
-    @property
-    def waited_us(self) -> int: ...
-    @property
-    def generation(self) -> int: ...
 
 
 @dataclass(frozen=True, slots=True)
@@ -36,6 +19,10 @@ class Read:
     end_offset: int
     waited_us: int = 0
     generation: int = 0
+
+
+ReadFields = Read | log_pb2.ReadResponse
+"""The result of a read in either form. Both have the same fields."""
 
 
 def message_of(read: ReadFields) -> log_pb2.ReadResponse:

@@ -14,9 +14,10 @@ import pyarrow as pa
 import pyarrow.compute as pc
 from numpy.typing import NDArray
 
+from alder.common_errors import invalid
 from alder.contract import arrow_ipc
 from alder.contract.sent_types import SIZE_BYTES_MAX, types_told
-from alder.errors import AlderError, Reason
+from alder.errors import AlderError
 
 VALUE: Final = "value"
 KEY: Final = "key"
@@ -66,25 +67,20 @@ def decode(data: bytes | memoryview) -> pa.Table:
         _check_messages(data)
         table = arrow_ipc.from_bytes(data)
     except AlderError as error:
-        raise AlderError(Reason.INVALID_ARGUMENT, f"{error.message}; {_advice()}") from error
+        raise invalid(f"{error.message}; {_advice()}") from error
     except (pa.ArrowException, OSError, ValueError, struct.error) as error:
-        raise AlderError(
-            Reason.INVALID_ARGUMENT,
-            f"the records are not a valid Arrow stream ({error}); {_advice()}",
-        ) from error
+        raise invalid(f"the records are not a valid Arrow stream ({error}); {_advice()}") from error
     columns = dict(zip(table.column_names, table.columns, strict=True))
     table = pa.Table.from_arrays(
         [_whole(columns.get(field.name), field, table.num_rows) for field in SCHEMA], schema=SCHEMA
     )
     if table.column(VALUE).null_count:
-        raise AlderError(
-            Reason.INVALID_ARGUMENT,
-            "a record's value is null; send an empty value, with a key, to delete a document",
+        raise invalid(
+            "a record's value is null; send an empty value, with a key, to delete a document"
         )
     if ORIGINAL_SIZE_BYTES in columns and pc.any(pc.less(columns[ORIGINAL_SIZE_BYTES], 0)).as_py():
-        raise AlderError(
-            Reason.INVALID_ARGUMENT,
-            "a record's original_size_bytes is negative; use null if there is no original size",
+        raise invalid(
+            "a record's original_size_bytes is negative; use null if there is no original size"
         )
     types = columns.get(TYPES.name)
     if types is None or types.null_count == len(types):
@@ -130,7 +126,7 @@ def _check_types(types: pa.ChunkedArray) -> None:
                 f"the types of a record can't be used: {error}; send an object of paths and "
                 f'types, such as {{"day":"date","price":"decimal(15,2)"}}, or null'
             )
-            raise AlderError(Reason.INVALID_ARGUMENT, message) from error
+            raise invalid(message) from error
 
 
 def _check_messages(data: bytes | memoryview) -> None:
@@ -140,21 +136,15 @@ def _check_messages(data: bytes | memoryview) -> None:
     found = [(field.name, field.type) for field in schema]
     names = [name for name, _ in found]
     if len(set(names)) < len(names) or VALUE not in names:
-        raise AlderError(
-            Reason.INVALID_ARGUMENT,
-            f"the records lack the column {VALUE}, or have a duplicate column",
-        )
+        raise invalid(f"the records lack the column {VALUE}, or have a duplicate column")
     for name, kind in found:
         if _ALLOWED.get(name) != kind:
-            raise AlderError(
-                Reason.INVALID_ARGUMENT, f"the records have a column {name!r} of type {kind}"
-            )
+            raise invalid(f"the records have a column {name!r} of type {kind}")
     _, *batches = pa.ipc.MessageReader.open_stream(pa.py_buffer(data))
     for message in batches:
         if message.type != "record batch" or _is_compressed(bytes(message.metadata)):
-            raise AlderError(
-                Reason.INVALID_ARGUMENT,
-                "the records are compressed, or the stream has messages other than record batches",
+            raise invalid(
+                "the records are compressed, or the stream has messages other than record batches"
             )
 
 

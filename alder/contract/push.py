@@ -1,59 +1,15 @@
 """A push: the rows that a tailer sends to a leaf, passed without unnecessary copies.
 
 The rows can be tens of megabytes. A protobuf message would copy them on assignment and again on
-access. So a leaf accepts any object with the fields of ``ApplyRequest`` (``leaf.proto``): within
-one process a :class:`Push`, which only references the rows, and otherwise the message. A push to
-another process is written directly in protobuf's wire format.
+access. So within one process a leaf gets a :class:`Push`, which only references the rows, and
+otherwise the message ``ApplyRequest`` (``leaf.proto``). A push to another process is written
+directly in protobuf's wire format.
 """
 
-from collections.abc import Iterable
 from dataclasses import dataclass
-from typing import Protocol
 
 from alder.contract.wire_format import before
 from alder.v1 import common_pb2, leaf_pb2
-
-
-class ShardRowsFields(Protocol):
-    """The fields of ``ShardRows``."""
-
-    @property
-    def shard(self) -> int: ...
-    @property
-    def from_offset(self) -> int: ...
-    @property
-    def to_offset(self) -> int: ...
-    @property
-    def rows(self) -> bytes | memoryview: ...
-    @property
-    def quarantine(self) -> bytes | memoryview: ...
-
-
-class PushFields(Protocol):
-    """The fields of ``ApplyRequest``."""
-
-    @property
-    def collection(self) -> str: ...
-    @property
-    def collection_id(self) -> int: ...
-    @property
-    def epoch(self) -> int: ...
-    @property
-    def source(self) -> str: ...
-    @property
-    def partition(self) -> int: ...
-    @property
-    def source_identity(self) -> str: ...
-    @property
-    def overflow(self) -> bool: ...
-    @property
-    def leader_epoch(self) -> int: ...
-    @property
-    def assignment(self) -> int: ...
-    @property
-    def fields(self) -> Iterable[common_pb2.SchemaField]: ...
-    @property
-    def shards(self) -> Iterable[ShardRowsFields]: ...
 
 
 @dataclass(frozen=True, slots=True)
@@ -84,6 +40,10 @@ class Push:
     fields: tuple[common_pb2.SchemaField, ...] = ()
 
 
+PushFields = Push | leaf_pb2.ApplyRequest
+"""A push in either form. Both have the same fields."""
+
+
 def serialized(push: PushFields) -> bytes:
     """A push as the bytes of the message ``ApplyRequest``, in protobuf's wire format.
 
@@ -111,7 +71,7 @@ def serialized(push: PushFields) -> bytes:
     return b"".join(pieces)
 
 
-def _shard_pieces(part: ShardRowsFields) -> list[bytes | memoryview]:
+def _shard_pieces(part: ShardRows | leaf_pb2.ShardRows) -> list[bytes | memoryview]:
     head = leaf_pb2.ShardRows(
         shard=part.shard, from_offset=part.from_offset, to_offset=part.to_offset
     )

@@ -27,6 +27,7 @@ from confluent_kafka import (
 from confluent_kafka.admin import AdminClient, ConfigResource, OffsetSpec
 
 from alder.catalog.kafka_url import TopicUrl
+from alder.common_errors import invalid, unavailable
 from alder.errors import AlderError, Reason
 from alder.kafka.client_errors import LastConnectionError
 from alder.kafka.logins import Login, login_of
@@ -242,9 +243,7 @@ class Brokers:
 
 def unreadable(url: TopicUrl, why: str) -> AlderError:
     """The error for a topic that can't be read at this moment."""
-    return AlderError(
-        Reason.UNAVAILABLE, f"the topic {url.topic} at {url.brokers} can't be read: {why}"
-    )
+    return unavailable(f"the topic {url.topic} at {url.brokers} can't be read: {why}")
 
 
 def _properties(url: TopicUrl, login: Login, owned: Mapping[str, Property]) -> dict[str, Property]:
@@ -260,17 +259,15 @@ def _properties(url: TopicUrl, login: Login, owned: Mapping[str, Property]) -> d
     }
     decided = owned.keys() & login.properties.keys()
     if decided:
-        raise AlderError(
-            Reason.INVALID_ARGUMENT,
+        raise invalid(
             f"the property {min(decided)} of the brokers {url.brokers} is managed by Alder; "
-            "remove it from the settings",
+            "remove it from the settings"
         )
     return {**base, **login.properties, **owned}
 
 
 def _refused(url: TopicUrl, login: Login, error: KafkaException) -> AlderError:
     why = login.without_secrets(str(error.args[0].str()))
-    return AlderError(
-        Reason.INVALID_ARGUMENT,
-        f"can't create a client for the brokers {url.brokers} with these settings: {why}",
+    return invalid(
+        f"can't create a client for the brokers {url.brokers} with these settings: {why}"
     )

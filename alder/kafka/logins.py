@@ -13,8 +13,8 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final
 
+from alder.common_errors import invalid
 from alder.config import load_table
-from alder.errors import AlderError, Reason
 
 _ENVIRONMENT: Final = "env:"
 _FILE: Final = "file:"
@@ -44,7 +44,7 @@ def login_of(config_file: str | None, server: str) -> Login:
         return Login()
     table = load_table(Path(config_file)).get(server, {})
     if not isinstance(table, Mapping):
-        raise AlderError(Reason.INVALID_ARGUMENT, f"{config_file}: {server!r} must be a table")
+        raise invalid(f"{config_file}: {server!r} must be a table")
     properties: dict[str, str] = {}
     secrets: list[str] = []
     for name, value in table.items():
@@ -60,16 +60,12 @@ def _resolved(text: str, where: str) -> str:
         name = text.removeprefix(_ENVIRONMENT)
         found = os.environ.get(name)
         if found is None:
-            raise AlderError(
-                Reason.INVALID_ARGUMENT, f"{where}: the environment has no variable {name}"
-            )
+            raise invalid(f"{where}: the environment has no variable {name}")
         return found
     if text.startswith(_FILE):
         path = Path(text.removeprefix(_FILE))
         try:
             return path.read_text().strip()
         except OSError as error:
-            raise AlderError(
-                Reason.INVALID_ARGUMENT, f"{where}: can't read {path}: {error.strerror}"
-            ) from error
+            raise invalid(f"{where}: can't read {path}: {error.strerror}") from error
     return text

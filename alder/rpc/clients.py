@@ -8,11 +8,10 @@ here.
 import asyncio
 import re
 from collections.abc import AsyncIterator, Callable, Mapping
-from types import MappingProxyType, SimpleNamespace
+from types import MappingProxyType, ModuleType, SimpleNamespace
 from typing import Any, Final, cast
 
 import grpc.aio
-from google.protobuf.descriptor import ServiceDescriptor
 
 from alder.contract.checkpoints import CheckpointClient
 from alder.contract.cluster import ClusterClient
@@ -42,7 +41,6 @@ from alder.v1 import (
     tailer_pb2,
 )
 
-Calls = dict[str, Callable[..., Any]]
 _PEERS: Final = {
     "Access": "the controller",
     "Catalog": "the controller",
@@ -68,32 +66,29 @@ open_channel: Final = PLAIN.open_channel
 
 def catalog_client(channel: grpc.aio.Channel) -> CatalogClient:
     """A client for the controller's catalog."""
-    calls = _calls(channel, catalog_pb2.DESCRIPTOR.services_by_name["Catalog"])
-    return cast(CatalogClient, SimpleNamespace(**calls))
+    return cast(CatalogClient, _client(channel, catalog_pb2, "Catalog"))
 
 
 def access_client(channel: grpc.aio.Channel) -> object:
     """A client for managing users, roles and tokens. Nodes use it only to forward calls."""
-    return SimpleNamespace(**_calls(channel, access_pb2.DESCRIPTOR.services_by_name["Access"]))
+    return _client(channel, access_pb2, "Access")
 
 
 def cluster_client(channel: grpc.aio.Channel) -> ClusterClient:
     """A client for the controller's replica placement service."""
-    calls = _calls(channel, cluster_pb2.DESCRIPTOR.services_by_name["Cluster"])
-    return cast(ClusterClient, SimpleNamespace(**calls))
+    return cast(ClusterClient, _client(channel, cluster_pb2, "Cluster"))
 
 
 def log_client(channel: grpc.aio.Channel) -> LogClient:
     """A client for the embedded log."""
-    calls = _calls(channel, log_pb2.DESCRIPTOR.services_by_name["Log"])
-    calls["append"] = _raising_errors_of_requests(calls["append"])
-    return cast(LogClient, SimpleNamespace(**calls))
+    client = _client(channel, log_pb2, "Log")
+    client.append = _raising_errors_of_requests(client.append)
+    return cast(LogClient, client)
 
 
 def leaf_client(channel: grpc.aio.Channel) -> LeafClient:
     """A client for a leaf."""
-    service = leaf_pb2.DESCRIPTOR.services_by_name["Leaf"]
-    calls = _calls(channel, service, {"apply": serialized})
+    client = _client(channel, leaf_pb2, "Leaf", {"apply": serialized})
 
     async def answer(
         request: leaf_pb2.FragmentRequest,
@@ -102,54 +97,52 @@ def leaf_client(channel: grpc.aio.Channel) -> LeafClient:
         unfinished: bool = False,
     ) -> FragmentAnswer:
         """Ignores ``unfinished``: a leaf in another process always runs the whole fragment."""
-        return await joined(calls["execute"](request, timeout_s), take)
+        return await joined(client.execute(request, timeout_s), take)
 
-    return cast(LeafClient, SimpleNamespace(**calls, answer=answer, shares_memory=False))
+    return cast(LeafClient, SimpleNamespace(**vars(client), answer=answer, shares_memory=False))
 
 
 def proof_client(channel: grpc.aio.Channel) -> ProofClient:
     """A client for the verification service of a leaf or an aggregator."""
-    calls = _calls(channel, proof_pb2.DESCRIPTOR.services_by_name["Proof"])
-    return cast(ProofClient, SimpleNamespace(**calls))
+    return cast(ProofClient, _client(channel, proof_pb2, "Proof"))
 
 
 def checkpoint_client(channel: grpc.aio.Channel) -> CheckpointClient:
     """A client for the checkpoints of a node, or of the nodes that it forwards calls to."""
-    service = backup_pb2.DESCRIPTOR.services_by_name["Checkpoints"]
-    calls = _calls(channel, service, parsers={"hold": parsed_response})
-    return cast(CheckpointClient, SimpleNamespace(**calls))
+    client = _client(channel, backup_pb2, "Checkpoints", parsers={"hold": parsed_response})
+    return cast(CheckpointClient, client)
 
 
 def tailer_client(channel: grpc.aio.Channel) -> TailerClient:
     """A client for a tailer."""
-    calls = _calls(channel, tailer_pb2.DESCRIPTOR.services_by_name["Tailer"])
-    return cast(TailerClient, SimpleNamespace(**calls))
+    return cast(TailerClient, _client(channel, tailer_pb2, "Tailer"))
 
 
 def query_client(channel: grpc.aio.Channel) -> QueryService:
     """A client for an aggregator."""
-    calls = _calls(channel, query_pb2.DESCRIPTOR.services_by_name["Query"])
-    return cast(QueryService, SimpleNamespace(**calls))
+    return cast(QueryService, _client(channel, query_pb2, "Query"))
 
 
-def _calls(
+def _client(
     channel: grpc.aio.Channel,
-    service: ServiceDescriptor,
+    module: ModuleType,
+    service: str,
     serializers: Mapping[str, Callable[[Any], bytes]] = MappingProxyType({}),
     parsers: Mapping[str, Callable[[bytes], Any]] = MappingProxyType({}),
-) -> Calls:
-    """The methods of a service by their Python names.
+) -> SimpleNamespace:
+    """An object with the methods of a service, which is defined in the generated ``module``.
 
     ``serializers`` and ``parsers`` are for methods whose requests or responses are not protobuf
     messages.
     """
-    return {
+    calls = {
         method.name: (_stream if method.server_streaming else _unary)(
             method.on(channel, serializers.get(method.name), parsers.get(method.name)),
-            _PEERS.get(service.name, "the node"),
+            _PEERS.get(service, "the node"),
         )
-        for method in methods(service)
+        for method in methods(module.DESCRIPTOR.services_by_name[service])
     }
+    return SimpleNamespace(**calls)
 
 
 def _unary(call: Callable[..., Any], peer: str) -> Callable[..., Any]:

@@ -20,6 +20,7 @@ import grpc.aio
 from google.protobuf.descriptor import ServiceDescriptor
 from grpc_health.v1 import health_pb2, health_pb2_grpc
 
+from alder.common_errors import invalid
 from alder.config import is_address
 from alder.errors import AlderError, Reason, Unreachable
 from alder.rpc.caller import IDENTITY
@@ -106,10 +107,9 @@ class Controllers:
         """``names``: ``host:port``, or several with commas. A host may have several addresses."""
         self._names = [name.strip() for name in names.split(",")]
         if not names or (len(self._names) > 1 and not all(map(is_address, self._names))):
-            raise AlderError(
-                Reason.INVALID_ARGUMENT,
+            raise invalid(
                 "controller must be set to the host:port of the controller, or of several with "
-                "commas between them",
+                "commas between them"
             )
         self._security = security
         self._hosts: dict[str, str] = {}
@@ -302,8 +302,7 @@ async def _addresses(name: str) -> set[str]:
 
 
 def _not_shared(address: str) -> AlderError:
-    return AlderError(
-        Reason.INVALID_ARGUMENT,
+    return invalid(
         f"several controllers are configured, but the one at {address} has a catalog of its own; "
-        "configure only one, or give all the same catalog and a log on Kafka",
+        "configure only one, or give all the same catalog and a log on Kafka"
     )

@@ -5,7 +5,8 @@ import ipaddress
 import socket
 from typing import Final
 
-from alder.errors import AlderError, Reason
+from alder.common_errors import unavailable
+from alder.errors import AlderError
 
 _ADVICE: Final[dict[int | None, str]] = {
     errno.EADDRINUSE: "the port is taken; stop the program that has it, or choose another port",
@@ -49,7 +50,7 @@ def is_loopback(address: str) -> bool:
 
 
 def _unusable(host: str, port: int, error: OSError | UnicodeError) -> AlderError:
-    return AlderError(Reason.UNAVAILABLE, f"can't listen on {host}:{port}: {_why(error)}")
+    return unavailable(f"can't listen on {host}:{port}: {_why(error)}")
 
 
 def _why(error: OSError | UnicodeError) -> str:

@@ -22,6 +22,7 @@ from grpc_health.v1.health import aio as health_aio
 from grpc_reflection.v1alpha import reflection, reflection_pb2
 
 from alder.auth.model import Credentials
+from alder.common_errors import invalid, unavailable
 from alder.errors import DETAILS_KEY, AlderError, Reason
 from alder.rpc.caller import CALLER, CREDENTIALS, ON_BEHALF_KEY
 from alder.rpc.methods import CHANNEL_OPTIONS, LEADER_HEALTH, Method, methods
@@ -200,16 +201,12 @@ class Server:
         with suppress(DecodeError):
             if isinstance(single := await context.read(), Message):
                 return single
-        raise AlderError(
-            Reason.INVALID_ARGUMENT, f"{method.path} takes a {method.request.__name__}"
-        )
+        raise invalid(f"{method.path} takes a {method.request.__name__}")
 
 
 def address_taken(address: str) -> AlderError:
     """The error for an address that can't be listened on."""
-    return AlderError(
-        Reason.UNAVAILABLE, f"can't listen on {address}: the port may be taken; choose another port"
-    )
+    return unavailable(f"can't listen on {address}: the port may be taken; choose another port")
 
 
 def _credentials(context: Context, mutual: bool) -> Credentials:

@@ -13,8 +13,9 @@ from typing import Any, Final
 
 import grpc
 
+from alder.common_errors import invalid
 from alder.config import SYSTEM_CA, TlsSettings
-from alder.errors import AlderError, Reason
+from alder.errors import AlderError
 
 logger = logging.getLogger(__name__)
 RELOAD_S: Final = 1.0
@@ -103,17 +104,17 @@ def _content(path: str) -> bytes | None:
     if not path:
         return None
     if "-----" in path:
-        raise _mistake("TLS takes the paths of files, not their content")
+        raise invalid("TLS takes the paths of files, not their content")
     try:
         with Path(path).open("rb") as file:
             return file.read(FILE_BYTES_MAX)
     except OSError as error:
-        raise _mistake(f"can't read {path}, which TLS needs: {error.strerror}") from error
+        raise invalid(f"can't read {path}, which TLS needs: {error.strerror}") from error
 
 
 def _checked_context(settings: TlsSettings, pem: Pem) -> ssl.SSLContext:
     def password() -> str:
-        raise _mistake(f"the key {settings.key} has a password; remove it with `openssl pkey`")
+        raise invalid(f"the key {settings.key} has a password; remove it with `openssl pkey`")
 
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     if pem.ca is not None:
@@ -122,7 +123,7 @@ def _checked_context(settings: TlsSettings, pem: Pem) -> ssl.SSLContext:
         return context
     _check_valid(settings.cert, _periods(settings.cert, pem.cert)[:1])
     if b"PRIVATE KEY-----" not in (pem.key or b""):
-        raise _mistake(f"{settings.key} has no private key in PEM format")
+        raise invalid(f"{settings.key} has no private key in PEM format")
     try:
         context.load_cert_chain(settings.cert, settings.key, password)
         if settings.mutual:
@@ -130,7 +131,7 @@ def _checked_context(settings: TlsSettings, pem: Pem) -> ssl.SSLContext:
             context.verify_mode = ssl.CERT_REQUIRED
     except OSError as error:
         cause = getattr(error, "reason", None) or "unreadable"
-        raise _mistake(
+        raise invalid(
             f"the key {settings.key} can't be used with the certificate {settings.cert} "
             f"({cause.lower().replace('_', ' ')}); specify a matching pair"
         ) from error
@@ -144,7 +145,7 @@ def _periods(path: str, pem: bytes) -> list[tuple[datetime, datetime]]:
     try:
         certificates = x509.load_pem_x509_certificates(pem)
     except (ValueError, x509.InvalidVersion) as error:
-        raise _mistake(f"{path} has no certificate in PEM format") from error
+        raise invalid(f"{path} has no certificate in PEM format") from error
     return [(one.not_valid_before_utc, one.not_valid_after_utc) for one in certificates]
 
 
@@ -154,9 +155,5 @@ def _check_valid(path: str, periods: list[tuple[datetime, datetime]]) -> None:
         return
     begin, end = periods[0]
     if end < now:
-        raise _mistake(f"the certificate {path} expired on {end:%F %R} UTC; renew it")
-    raise _mistake(f"the certificate {path} is not valid before {begin:%F %R} UTC; check the clock")
-
-
-def _mistake(message: str) -> AlderError:
-    return AlderError(Reason.INVALID_ARGUMENT, message)
+        raise invalid(f"the certificate {path} expired on {end:%F %R} UTC; renew it")
+    raise invalid(f"the certificate {path} is not valid before {begin:%F %R} UTC; check the clock")

@@ -16,7 +16,7 @@ from typing import Any, Final
 from obstore.exceptions import BaseError, PreconditionError
 from obstore.store import S3Store
 
-from alder.errors import AlderError, Reason
+from alder.common_errors import unavailable
 
 _CODE: Final = re.compile(r"<Code>(\w+)</Code>")
 _DURATION: Final = re.compile(r" in [0-9.]+[a-zµ]*s\b")
@@ -43,11 +43,10 @@ def as_unavailable(url: str, *also: type[Exception]) -> Iterator[None]:
     except converted as error:
         code = _CODE.search(str(error))
         cause = code[1] if code else str(error).partition("\n")[0]
-        raise AlderError(
-            Reason.UNAVAILABLE,
+        raise unavailable(
             f"{url} can't be used ({cause}); check that the bucket exists, and check "
             "AWS_ENDPOINT_URL, AWS_ALLOW_HTTP, AWS_REGION, AWS_ACCESS_KEY_ID and "
-            "AWS_SECRET_ACCESS_KEY in the environment of this process",
+            "AWS_SECRET_ACCESS_KEY in the environment of this process"
         ) from error
 
 

@@ -28,6 +28,7 @@ import pyarrow as pa
 from numpy.typing import NDArray
 
 from alder.catalog.field_types import quote
+from alder.common_errors import invalid, over_limit
 from alder.errors import AlderError, Reason
 from alder.runtime import duckdb_engine
 from alder.sql.transformation_tree import (
@@ -103,18 +104,15 @@ class Transformation:
         Raises AlderError: SYNTAX, FORBIDDEN, UNSUPPORTED, WRONG_TYPE, LIMIT.
         """
         if len(sql) > TEXT_CHARACTERS_MAX:
-            raise AlderError(
-                Reason.LIMIT, f"a transformation has at most {TEXT_CHARACTERS_MAX} characters"
-            )
+            raise over_limit(f"a transformation has at most {TEXT_CHARACTERS_MAX} characters")
         self._documents_max = 1 << ordinal_bits
         self._connection = duckdb_engine.connect(memory_bytes=MEMORY_BYTES)
         node = self._parsed(sql)
         branches = list(branches_of(node))
         self.explodes = len(branches) > 1 or any(map(unnests, branches))
         if len(branches) > BRANCHES_MAX:
-            raise AlderError(
-                Reason.LIMIT,
-                f"a transformation may combine at most {BRANCHES_MAX} SELECTs with UNION ALL",
+            raise over_limit(
+                f"a transformation may combine at most {BRANCHES_MAX} SELECTs with UNION ALL"
             )
         self._order = [ROW, BRANCH, *PLACES[: lists_max(branches)]]
         try:
@@ -224,9 +222,7 @@ class Transformation:
             self._connection.unregister("records")
         every = [str(name) for name, *_ in found]
         if len({name.lower() for name in every}) < len(every):
-            raise AlderError(
-                Reason.INVALID_ARGUMENT, "the transformation names a column twice; use AS"
-            )
+            raise invalid("the transformation names a column twice; use AS")
         names = [name for name in every if name not in self._order]
         quoted = [f"{_literal(name)}, made.{quote(name)}" for name in names]
         whole = names == [DOCUMENT]

@@ -12,6 +12,7 @@ from collections.abc import Iterator, Sequence
 from functools import cache
 from typing import Any, Final
 
+from alder.common_errors import over_limit
 from alder.errors import AlderError, Reason
 from alder.runtime import duckdb_engine
 from alder.sql.refused_functions import is_refused
@@ -86,9 +87,7 @@ def _lists(node: Node) -> list[Node]:
             if str(name).lower() in _OWN:
                 raise _impure(name)
     if len(found) - 1 > LISTS_MAX:
-        raise AlderError(
-            Reason.LIMIT, f"a transformation may unnest at most {LISTS_MAX} lists in one FROM"
-        )
+        raise over_limit(f"a transformation may unnest at most {LISTS_MAX} lists in one FROM")
     return found
 
 

@@ -13,6 +13,7 @@ from concurrent.futures import ThreadPoolExecutor
 from typing import Final, TypeVar
 
 from alder.catalog.model import Snapshot
+from alder.common_errors import ignoring, unavailable
 from alder.contract.health import LOG_PART, problem_of
 from alder.contract.interfaces import LogClient
 from alder.contract.log_read import Read, ReadFields
@@ -71,11 +72,8 @@ class KafkaLogClient:
         if request.size_bytes_max <= FIXED_BYTES and not request.wait_ms:
             found = await self._ask(lambda limit: self._controller.read(request, limit), timeout_s)
         partition = partitions[request.partition]
-        try:
+        with ignoring(Reason.CORRUPT, Reason.OUT_OF_RANGE):
             found = found or await self._look(lambda: self._read(partition, request), timeout_s)
-        except AlderError as error:
-            if error.reason not in (Reason.CORRUPT, Reason.OUT_OF_RANGE):
-                raise
         return found or await self._controller.read(request, timeout_s)
 
     async def offsets(
@@ -133,11 +131,10 @@ class KafkaLogClient:
             message = f"the brokers of the log at {self._url} did not answer in time"
             raise AlderError(Reason.DEADLINE, message) from None
         except TopicMissing:
-            raise AlderError(
-                Reason.UNAVAILABLE,
+            raise unavailable(
                 f"the collection has no topic at {self._url}; check that the setting log is the "
                 "same on all nodes, and if the topic was deleted, see 'The log in Kafka' in the "
-                "manual",
+                "manual"
             ) from None
 
     def _read(self, partition: KafkaPartition, request: log_pb2.ReadRequest) -> Read | None:

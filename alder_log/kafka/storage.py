@@ -7,6 +7,7 @@ from typing import Final
 
 from confluent_kafka import OFFSET_BEGINNING, TopicPartition
 
+from alder.common_errors import conflict, unavailable
 from alder.errors import AlderError, Reason
 from alder.kafka.brokers import Brokers
 from alder_log.block import Block, partition_prefix
@@ -18,7 +19,7 @@ from alder_log.kafka.search import FETCH_WAIT_MS, settle, until_end
 from alder_log.kafka.state import INT64, Changes, State
 from alder_log.kafka.url import LogUrl
 from alder_log.kafka.writer import Writer
-from alder_log.place import PlacedBlock, Recovered, Storage
+from alder_log.place import PlacedBlock, ReadRange, Recovered, Storage
 from alder_log.settings import LogSettings
 from alder_log.topics import TopicSpec
 
@@ -45,7 +46,7 @@ class KafkaPlace:
     def check_reopening(self, failed: Storage | None) -> None:
         """Keeps a former leader from fencing its successor. Safety does not depend on this."""
         if not self._leads():
-            raise AlderError(Reason.UNAVAILABLE, "this controller does not lead any more")
+            raise unavailable("this controller does not lead any more")
 
     def shortage(self, free_bytes_min: int) -> str:
         """Never reports a shortage: brokers without disk space reject the write themselves."""
@@ -104,16 +105,9 @@ class KafkaStorage:
             changes[state.TIMESTAMP] = INT64.pack(block.end_timestamp_us)
         self._commit(changes, [one.encode(block, generation) for one, block, generation in blocks])
 
-    def read(
-        self,
-        topic: TopicSpec,
-        partition: int,
-        offset: int,
-        end: int,
-        size_bytes_max: int,
-        types: bool,
-    ) -> memoryview:
-        """Records from ``offset`` on. Raises AlderError(OUT_OF_RANGE, CORRUPT, UNAVAILABLE)."""
+    def read(self, wanted: ReadRange) -> memoryview:
+        """The records of the range. Raises AlderError(OUT_OF_RANGE, CORRUPT, UNAVAILABLE)."""
+        topic, partition, offset, end, size_bytes_max, types = wanted
         place = self._partition(topic, partition)
         settle(self._brokers, place.url, partition)
         if (begin := self._cursors.search.begin_offset(place, end)) > offset:
@@ -146,10 +140,9 @@ class KafkaStorage:
         """Creates a topic. Its state entry is written first, so a crash leaves no unknown topic."""
         for known in self._state.topics():
             if known.key == topic.key and known.name != topic.name:
-                raise AlderError(
-                    Reason.CONFLICT,
+                raise conflict(
                     f"the topic {self._url.topic(known).topic} has records of another collection "
-                    f"named {known.name}, and can't be renamed; delete it, then try again",
+                    f"named {known.name}, and can't be renamed; delete it, then try again"
                 )
         self._commit(self._state.without(topic) | {state.TOPIC + topic.key: topic.to_json()})
         config = {

@@ -7,7 +7,8 @@ from typing import Final
 from urllib.parse import parse_qsl
 
 from alder.catalog.kafka_url import TopicUrl
-from alder.errors import AlderError, Reason
+from alder.common_errors import invalid
+from alder.errors import AlderError
 from alder_log.topics import TopicSpec
 
 _PREFIX: Final = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,99}")
@@ -84,8 +85,7 @@ def is_in_kafka(topic: TopicSpec) -> bool:
 
 
 def _wrong(why: str) -> AlderError:
-    return AlderError(
-        Reason.INVALID_ARGUMENT,
+    return invalid(
         f"the setting log can't be used: {why}; write log = "
-        '"kafka://broker1:9092,broker2:9092/alder"',
+        '"kafka://broker1:9092,broker2:9092/alder"'
     )

@@ -9,7 +9,8 @@ from confluent_kafka import KafkaError, KafkaException
 from confluent_kafka.admin import NewTopic
 
 from alder.catalog.kafka_url import TopicUrl
-from alder.errors import AlderError, Reason
+from alder.common_errors import unavailable
+from alder.errors import AlderError
 from alder.kafka.brokers import Brokers, Property
 from alder_log.kafka.messages import Outgoing
 from alder_log.kafka.url import LogUrl
@@ -118,5 +119,4 @@ class Writer:
             if error.code() != harmless:
                 why = _ADVICE.get(error.code(), error.str())
                 why = self._brokers.with_connection_error(self._url.state, why)
-                message = f"the log at {self._url} can't be written: {why}"
-                raise AlderError(Reason.UNAVAILABLE, message) from None
+                raise unavailable(f"the log at {self._url} can't be written: {why}") from None

@@ -19,6 +19,7 @@ from alder.cli.connecting import wait_until_heard
 from alder.cli.errors import CommandError
 from alder.cli.options import format_option, plain, print_json, print_table, server_option
 from alder.client.credentials import credentials_for
+from alder.common_errors import unavailable
 from alder.errors import AlderError, Reason
 from alder.rpc.clients import catalog_client, checkpoint_client
 from alder.v1 import catalog_pb2
@@ -178,9 +179,7 @@ async def _create(address: str, store: BackupStore, progress: _Progress) -> Back
         async def snapshot() -> Snapshot:
             async for one in catalog_client(channel).watch(catalog_pb2.WatchRequest(), ASK_S_MAX):
                 return Snapshot.from_proto(one)
-            raise AlderError(
-                Reason.UNAVAILABLE, "the server is shutting down; retry the backup later"
-            )
+            raise unavailable("the server is shutting down; retry the backup later")
 
         return await Backup(snapshot, checkpoint_client(channel), store, progress.tell).create()
 

@@ -12,7 +12,6 @@ import threading
 import time
 from collections.abc import Iterator, Sequence
 from contextlib import closing, contextmanager, nullcontext
-from types import TracebackType
 from typing import Final
 
 import click
@@ -26,6 +25,7 @@ from alder.cli.errors import CommandError, one_line
 from alder.cli.options import server_option
 from alder.client import Connection, Token
 from alder.client.producers import InDoubt
+from alder.common_errors import ignoring
 from alder.errors import AlderError, Reason
 from alder_server.ingest import preview
 from alder_server.ingest.document_input import DamagedInputError, DocumentInput
@@ -110,7 +110,7 @@ def send_files(
         if start_over:
             uploads.start_over(inputs)
         display = _Display(sum(source.size_bytes for source in inputs))
-        with _reporting_progress(uploads) if resumable else nullcontext(), display:
+        with _reporting_progress(uploads) if resumable else nullcontext(), display.progress:
             token, sent, failures = _append_all(uploads, name, inputs, display)
             if before is not None:
                 _wait_until_visible(connection, name, token, wait_s, display)
@@ -133,11 +133,8 @@ def _ensure_collection(connection: Connection, name: str, create: bool) -> None:
     if name in known:
         return
     if create:
-        try:
+        with ignoring(Reason.ALREADY_EXISTS):
             connection.create_collection(name)
-        except AlderError as error:
-            if error.reason is not Reason.ALREADY_EXISTS:
-                raise
         return
     near = difflib.get_close_matches(name, known, n=1)
     meant = f" (did you mean {near[0]}?)" if near else ""
@@ -233,7 +230,7 @@ class _Display:
     def __init__(self, total_bytes: int) -> None:
         self.events = 0
         self._visible_s: float | None = None
-        self._progress = Progress(
+        self.progress = Progress(
             TextColumn("{task.fields[stage]}"),
             BarColumn(),
             TextColumn("{task.fields[events]:,} events"),
@@ -244,39 +241,27 @@ class _Display:
             disable=not sys.stderr.isatty(),
             transient=True,
         )
-        self._task = self._progress.add_task(
+        self._task = self.progress.add_task(
             "", total=total_bytes or None, stage="appending", events=0, rate=0.0, lag=""
         )
         self._started = time.monotonic()
         self._appended_s = 0.0
 
-    def __enter__(self) -> "_Display":
-        self._progress.start()
-        return self
-
-    def __exit__(
-        self,
-        kind: type[BaseException] | None,
-        error: BaseException | None,
-        trace: TracebackType | None,
-    ) -> None:
-        self._progress.stop()
-
     def say(self, line: str) -> None:
         """Prints a line above the progress bar."""
-        self._progress.console.out(one_line(line), highlight=False)
+        self.progress.console.out(one_line(line), highlight=False)
 
     def advance(self, events: int, position_bytes: int) -> None:
         """Counts acknowledged documents; ``position_bytes``: how far the files have been read."""
         self.events += events
         self._appended_s = time.monotonic() - self._started
         rate = self.events / max(self._appended_s, 1e-9)
-        self._progress.update(self._task, completed=position_bytes, events=self.events, rate=rate)
+        self.progress.update(self._task, completed=position_bytes, events=self.events, rate=rate)
 
     def lag(self, records: int) -> None:
         """Shows how many records queries don't see yet."""
         self._visible_s = time.monotonic() - self._started
-        self._progress.update(self._task, stage="waiting", lag=f"lag {records:,}")
+        self.progress.update(self._task, stage="waiting", lag=f"lag {records:,}")
 
     def summary(self, name: str, refused: int) -> str:
         """The summary in one line; ``refused`` records are not counted as events."""

@@ -216,12 +216,11 @@ def _summary(report: Report) -> str:
     rows = {one.shard: one.rows for one in sorted(report.shards, key=lambda one: one.rows)}
     conditions = sum(shard.conditions for shard in report.shards)
     part = f"a sample ({coverage.sampled})" if coverage.sampled else "everything that can be read"
-    at = ", ".join(f"{s}/{p}:{offset}" for (s, p), offset in sorted(coverage.at.offsets.items()))
     compared = (
         f"compared {part}: {sum(rows.values()):,} rows in {len(coverage.ranges):,} ranges of "
         f"offsets, {len(rows)} of {report.shards_total} shards, {conditions:,} conditions, "
         f"{report.index_checks:,} access paths; seed {report.seed}, {report.elapsed_s:.1f} s\n"
-        f"as of {at or 'the beginning of the log'}"
+        f"as of {str(coverage.at) or 'the beginning of the log'}"
     )
     verdict = "differs"
     if not report.all_findings:

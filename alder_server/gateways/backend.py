@@ -1,13 +1,15 @@
 """The services and settings that a gateway gets from its server."""
 
+import asyncio
 import ssl
-from collections.abc import Callable
+from collections.abc import AsyncIterator, Callable
 from dataclasses import dataclass
 from typing import Protocol
 
 from alder.auth.model import Identity, ScramVerifier
 from alder.contract.cluster import ClusterClient
 from alder.contract.interfaces import CatalogClient, LogClient, QueryService
+from alder.v1.log_pb2 import AppendRequest
 
 
 class Login(Protocol):
@@ -42,3 +44,14 @@ class Backend:
     login: Login | None = None
     tls: Callable[[], ssl.SSLContext] | None = None
     unguarded_query: QueryService | None = None
+
+
+def common_name(transport: asyncio.BaseTransport) -> str:
+    """The common name in the client's verified certificate, or "" if it sent none."""
+    subject = (transport.get_extra_info("peercert") or {}).get("subject", ())
+    return next((value for part in subject for key, value in part if key == "commonName"), "")
+
+
+async def as_stream(request: AppendRequest) -> AsyncIterator[AppendRequest]:
+    """A stream of one request, because the log's ``append`` takes a stream."""
+    yield request

@@ -15,7 +15,8 @@ from typing import Final, NamedTuple
 
 import orjson
 
-from alder.errors import AlderError, Reason, without_secrets
+from alder.common_errors import invalid
+from alder.errors import Reason, without_secrets
 from alder.runtime.logs.repeats import ALWAYS
 from alder.runtime.metrics import AUTH_REFUSALS
 
@@ -64,8 +65,7 @@ class AuditLog:
             if self._path:
                 await asyncio.to_thread(self._append, b"")
         except OSError as error:
-            message = f"can't write the audit log {self._path}: {error.strerror}"
-            raise AlderError(Reason.INVALID_ARGUMENT, message) from error
+            raise invalid(f"can't write the audit log {self._path}: {error.strerror}") from error
 
     async def close(self) -> None:
         """Writes the pending repeat counts and waits until all lines are written."""

@@ -9,9 +9,9 @@ from alder.backup import manifest
 from alder.backup.checkpoints import CheckpointRouter, Checkpoints
 from alder.catalog.model import LOG_SOURCE
 from alder.cluster.source_reach import TailersReach
+from alder.common_errors import unavailable
 from alder.config import NodeConfig, settings_from
 from alder.contract.checkpoints import CONTROLLER
-from alder.errors import AlderError, Reason
 from alder.v1 import backup_pb2
 from alder_log import EmbeddedLog, LogSettings
 from alder_log.guard import LogGuard, hold_copy
@@ -100,12 +100,11 @@ async def control_plane(
     await start(stack, log.start, log.close)
     catalog = data / manifest.CATALOG_FILE
     if not log_url and log.has_topics and not catalog.exists():
-        raise AlderError(
-            Reason.UNAVAILABLE,
+        raise unavailable(
             f"{catalog} is missing, and the log in {data / 'log'} can't be used without it; put "
             f"the file back, or run `alder backup restore STORE --data {data} --only catalog`; "
             "without a backup, create an empty file of that name, delete the data of the leaves, "
-            "and create the collections again, which then reload their records from the log",
+            "and create the collections again, which then reload their records from the log"
         )
     return await _controller(stack, catalog, log, settings, log_url), log
 
@@ -113,10 +112,9 @@ async def control_plane(
 async def _prepare_directory(data: Path) -> None:
     await asyncio.to_thread(data.mkdir, parents=True, exist_ok=True)
     if (data / manifest.RESTORING).exists():
-        raise AlderError(
-            Reason.UNAVAILABLE,
+        raise unavailable(
             f"a restore into {data} has not finished; wait for it or run it again, or delete "
-            f"{data / manifest.RESTORING} to start anyway",
+            f"{data / manifest.RESTORING} to start anyway"
         )
 
 

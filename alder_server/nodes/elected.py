@@ -15,9 +15,9 @@ from typing import Final
 from google.protobuf.descriptor import ServiceDescriptor
 
 from alder.backup.manifest import CATALOG_FILE
+from alder.common_errors import invalid
 from alder.config import NodeConfig
 from alder.contract.health import Keeper
-from alder.errors import AlderError, Reason
 from alder.rpc.leader import while_leading
 from alder.rpc.server import Server
 from alder.runtime.metrics import Sample
@@ -65,16 +65,14 @@ class ElectedController:
     ) -> None:
         """Raises AlderError(INVALID_ARGUMENT) if the configuration does not allow an election."""
         if not config.log:
-            raise AlderError(
-                Reason.INVALID_ARGUMENT,
+            raise invalid(
                 "controllers that share a catalog can't use the embedded log, which is on one "
                 'controller\'s disk; set log = "kafka://HOST:PORT/PREFIX", or run a single '
-                "controller without the catalog setting",
+                "controller without the catalog setting"
             )
         LogUrl.parse(config.log)
         if not LEADER_LEASE_S_MIN <= lease_s < math.inf:
-            message = f"leader_lease_s must be at least {LEADER_LEASE_S_MIN:g}, not {lease_s}"
-            raise AlderError(Reason.INVALID_ARGUMENT, message)
+            raise invalid(f"leader_lease_s must be at least {LEADER_LEASE_S_MIN:g}, not {lease_s}")
         self._config = config
         self._lease_s = lease_s
         self._lead = lead

@@ -10,9 +10,10 @@ from importlib import import_module
 from typing import Any, Final, cast
 
 from alder.cluster.membership import CatalogFollower
+from alder.common_errors import invalid
 from alder.config import TlsSettings, is_address
 from alder.contract.interfaces import QueryService
-from alder.errors import AlderError, Reason
+from alder.errors import AlderError
 from alder.rpc.ports import listening_socket
 from alder.v1 import query_pb2
 from alder_server.gateways.backend import Backend
@@ -54,13 +55,11 @@ def listening(
         if port == "off":
             return None
         if not is_address(f"host:{port}", port_min=0):
-            message = (
+            raise invalid(
                 f"invalid port {port!r}; give a number up to 65535, 0 for any free port, or off"
             )
-            raise AlderError(Reason.INVALID_ARGUMENT, message)
         if int(port) in promised:
-            message = f"port {port} is configured twice; each protocol needs its own port"
-            raise AlderError(Reason.INVALID_ARGUMENT, message)
+            raise invalid(f"port {port} is configured twice; each protocol needs its own port")
         return sockets.enter_context(listening_socket(host, int(port)))
 
     with ExitStack() as sockets:

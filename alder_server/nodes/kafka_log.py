@@ -8,8 +8,8 @@ from pathlib import Path
 from alder.backup import manifest
 from alder.catalog.model import Snapshot
 from alder.cluster.membership import CatalogFollower
+from alder.common_errors import invalid
 from alder.contract.interfaces import LogClient
-from alder.errors import AlderError, Reason
 from alder_log import EmbeddedLog, LogSettings
 from alder_log.guard import topic_of
 from alder_log.kafka.client import KafkaLogClient
@@ -47,12 +47,11 @@ def check_kind(snapshot: Snapshot, url: str) -> None:
         if is_in_kafka(topic_of(collection)) != bool(url):
             where = "on the controller's disk" if url else "in Kafka"
             back = "remove the log setting from" if url else "restore the log setting in"
-            raise AlderError(
-                Reason.INVALID_ARGUMENT,
+            raise invalid(
                 f"the collection {name} has its log {where}, so {back} the controller's "
                 "configuration file. To change the kind of log, start a new cluster and copy the "
                 "documents to it, or drop all collections first: see 'The log in Kafka' in the "
-                "manual",
+                "manual"
             )
 
 

@@ -34,11 +34,12 @@ from prometheus_client.core import (
 )
 from prometheus_client.registry import Collector
 
+from alder.common_errors import invalid
 from alder.contract.health import Keeper
 from alder.contract.interfaces import TailerClient
 from alder.contract.lag import US_PER_S
 from alder.contract.source_state import State, state_of
-from alder.errors import AlderError, Reason
+from alder.errors import AlderError
 from alder.runtime import metrics
 from alder.runtime.latency import BOUNDS_S, LATENCIES, PROCESSES_MAX, Timed, shared_cells
 from alder.runtime.machine import THIS_HOST
@@ -126,10 +127,9 @@ def share_metrics(stack: AsyncExitStack, port: int, samples: Callable[[], list[S
 def _read_token(path: str) -> bytes:
     token = Path(path).read_bytes().strip()
     if len(token) < TOKEN_BYTES_MIN:
-        raise AlderError(
-            Reason.INVALID_ARGUMENT,
+        raise invalid(
             f"the token in {path} has fewer than {TOKEN_BYTES_MIN} characters; create one with "
-            "`openssl rand -hex 32`",
+            "`openssl rand -hex 32`"
         )
     return token
 
@@ -281,43 +281,31 @@ class TailerMetrics(Collector):
 
 def families(partitions: Iterable[tailer_pb2.PartitionProgress]) -> list[Metric]:
     """Builds the tailer metrics from partition progress reports, omitting unknown values."""
-    behind = GaugeMetricFamily(
-        "alder_tailer_lag_records",
-        "Records that at least one shard has not applied.",
-        labels=_LABELS,
-    )
-    lag = GaugeMetricFamily(
+    gauge = partial(GaugeMetricFamily, labels=_LABELS)
+    counter = partial(CounterMetricFamily, labels=_LABELS)
+    behind = gauge("alder_tailer_lag_records", "Records that at least one shard has not applied.")
+    lag = gauge(
         "alder_tailer_lag_seconds",
         "Lag in seconds: every shard has all records that are older than this.",
-        labels=_LABELS,
     )
-    applied = GaugeMetricFamily(
+    applied = gauge(
         "alder_tailer_applied_timestamp_seconds",
         "Log time of the last record that every shard has.",
-        labels=_LABELS,
     )
-    stalled = GaugeMetricFamily(
-        "alder_tailer_stalled", "1 if an error has stalled the partition.", labels=_LABELS
-    )
-    state = GaugeMetricFamily(
+    stalled = gauge("alder_tailer_stalled", "1 if an error has stalled the partition.")
+    state = gauge(
         "alder_tailer_state",
         "1 for the state that the partition is in.",
         labels=[*_LABELS, "state"],
     )
-    held = GaugeMetricFamily(
-        "alder_tailer_held_bytes",
-        "Bytes of rows that are waiting to be pushed or acknowledged.",
-        labels=_LABELS,
+    held = gauge(
+        "alder_tailer_held_bytes", "Bytes of rows that are waiting to be pushed or acknowledged."
     )
-    records = CounterMetricFamily(
-        "alder_tailer_records",
-        "Records read since the tailer took over the partition.",
-        labels=_LABELS,
+    records = counter(
+        "alder_tailer_records", "Records read since the tailer took over the partition."
     )
-    quarantined = CounterMetricFamily(
-        "alder_tailer_quarantined",
-        "Records quarantined since the tailer took over the partition.",
-        labels=_LABELS,
+    quarantined = counter(
+        "alder_tailer_quarantined", "Records quarantined since the tailer took over the partition."
     )
     series = defaultdict(list)
     for one in partitions:

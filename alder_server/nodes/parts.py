@@ -13,10 +13,10 @@ from typing import Final
 from alder.catalog.model import Node
 from alder.cluster.lease import Lease
 from alder.cluster.membership import CatalogFollower, Directory
+from alder.common_errors import invalid, unavailable
 from alder.config import NodeConfig
 from alder.contract.health import Keeper
 from alder.contract.interfaces import CatalogClient, LogClient, TailerClient
-from alder.errors import AlderError, Reason
 from alder.rpc.clients import catalog_client, log_client
 from alder.rpc.leader import Controllers
 from alder.rpc.server import Server
@@ -82,10 +82,9 @@ async def follow(
     while not await follower.wait_until(lambda snapshot: snapshot.revision > 0, 1):
         waited_s = time.monotonic() - begun_s
         if waited_s >= SNAPSHOT_S_MAX or IS_STOPPING.get()():
-            raise AlderError(
-                Reason.UNAVAILABLE,
+            raise unavailable(
                 f"the controller did not respond within {waited_s:.0f} s; start it first, or "
-                "check the log lines above for why it refuses this node",
+                "check the log lines above for why it refuses this node"
             )
     return follower
 
@@ -180,9 +179,8 @@ async def start(
 def data_of(config: NodeConfig) -> Path:
     """Returns the node's data directory. Raises AlderError if none is configured."""
     if not config.data:
-        raise AlderError(
-            Reason.INVALID_ARGUMENT,
-            "this node needs a data directory; set data in its configuration, or give --data",
+        raise invalid(
+            "this node needs a data directory; set data in its configuration, or give --data"
         )
     return Path(config.data)
 
@@ -193,5 +191,5 @@ def without_table(
     """Splits the node's settings into everything except the table ``name``, and that table."""
     table = config.settings.get(name, {})
     if not isinstance(table, Mapping):
-        raise AlderError(Reason.INVALID_ARGUMENT, f"settings.{name} must be a table")
+        raise invalid(f"settings.{name} must be a table")
     return {key: value for key, value in config.settings.items() if key != name}, table

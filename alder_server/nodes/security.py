@@ -11,8 +11,8 @@ from google.protobuf.descriptor import ServiceDescriptor
 from alder.auth.node_secret import node_secrets
 from alder.auth.settings import AuthSettings
 from alder.cluster.membership import CatalogFollower
+from alder.common_errors import invalid
 from alder.config import NodeConfig, TlsSettings, settings_from
-from alder.errors import AlderError, Reason
 from alder.rpc.ports import is_loopback
 from alder.rpc.security import ChannelSecurity
 from alder.rpc.server import Server
@@ -67,7 +67,7 @@ async def secure(
     """Sets up TLS and the guard. A standalone server keeps its node secret in ``data``."""
     if not tls.cert and tls != TlsSettings():
         message = "a server needs its own certificate for TLS; set it with --tls-cert and --tls-key"
-        raise AlderError(Reason.INVALID_ARGUMENT, message)
+        raise invalid(message)
     files = TlsFiles(tls) if tls.cert else None
     secrets = node_secrets(auth, data)
     guard = Guard(auth, secrets) if auth.required else None

@@ -11,7 +11,8 @@ import grpc.aio
 
 from aggregator.service import Aggregator
 from alder.cluster.membership import CatalogFollower, Directory
-from alder.errors import AlderError, Reason, Unreachable
+from alder.common_errors import unavailable
+from alder.errors import Unreachable
 from alder.rpc import clients
 from alder.rpc.security import PLAIN, ChannelSecurity
 from alder.rpc.wrapping import wrapped
@@ -137,10 +138,9 @@ def _forwarding() -> Iterator[None]:
     try:
         yield
     except Unreachable as error:
-        raise AlderError(
-            Reason.UNAVAILABLE,
+        raise unavailable(
             "the server's writer process is restarting; try again in a moment, and check the "
-            "server's output if this persists",
+            "server's output if this persists"
         ) from error
 
 

@@ -16,7 +16,8 @@ from contextlib import suppress
 from multiprocessing.connection import Connection, wait
 from typing import Final
 
-from alder.errors import AlderError, Reason
+from alder.common_errors import unavailable
+from alder.errors import AlderError
 from alder.runtime.child_process import end_with_parent
 from alder.runtime.latency import LATENCIES
 from alder.runtime.logs.repeats import ALWAYS
@@ -54,7 +55,7 @@ class Child:
         try:
             reported = self._report.recv()
         except EOFError:
-            reported = AlderError(Reason.UNAVAILABLE, f"{self.name} exited before it was ready")
+            reported = unavailable(f"{self.name} exited before it was ready")
         if isinstance(reported, Exception):
             raise reported
 

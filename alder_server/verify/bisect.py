@@ -38,12 +38,9 @@ def same(a: proof_pb2.RangeDigest, b: proof_pb2.RangeDigest, deaths: bool) -> bo
     """
     if (a.deaths, a.deaths_digest) != (b.deaths, b.deaths_digest) and deaths:
         return False
-    return (a.rows, a.rows_digest, a.quarantined, a.quarantined_digest) == (
-        b.rows,
-        b.rows_digest,
-        b.quarantined,
-        b.quarantined_digest,
-    )
+    same_rows = (a.rows, a.rows_digest) == (b.rows, b.rows_digest)
+    same_quarantine = (a.quarantined, a.quarantined_digest) == (b.quarantined, b.quarantined_digest)
+    return same_rows and same_quarantine
 
 
 @dataclass(frozen=True, slots=True)
@@ -85,13 +82,8 @@ def findings_of(
 ) -> list[Finding]:
     """The differences between the rows of one shard, sorted by source, partition and offset."""
     expected, found = _by_place(log), _by_place(serving)
-    made = []
-    for place in sorted({*expected, *found}):
-        a, b = expected.get(place), found.get(place)
-        finding = _finding(shard, a, b, unreadable, deaths)
-        if finding is not None:
-            made.append(finding)
-    return made
+    pairs = ((expected.get(place), found.get(place)) for place in sorted({*expected, *found}))
+    return [finding for a, b in pairs if (finding := _finding(shard, a, b, unreadable, deaths))]
 
 
 _Place = tuple[str, int, int, int, bool]
@@ -121,10 +113,8 @@ def _finding(
     elif log.digest != serving.digest:
         kind, detail = _OTHER[bool(some.quarantined)]
     elif deaths and list(log.killers) != list(serving.killers):
-        kind, detail = (
-            Kind.DEATHS,
-            f"according to the log {_died(log)}, in the serving shard {_died(serving)}",
-        )
+        kind = Kind.DEATHS
+        detail = f"according to the log {_died(log)}, in the serving shard {_died(serving)}"
     else:
         return None
     where = f"{some.source}/{some.partition}/{some.offset}"

@@ -8,8 +8,8 @@ determines where the comparison with the rebuilt shard starts.
 import asyncio
 import time
 from collections.abc import Awaitable, Callable, Sequence
-from dataclasses import dataclass
-from typing import Final, TypeVar
+from dataclasses import dataclass, field
+from typing import Any, Final, TypeVar
 
 from alder.catalog.model import Collection
 from alder.catalog.positions import PositionVector
@@ -44,9 +44,9 @@ class Limits:
     timeout_s: float
 
 
-async def with_retries(call: Callable[[], Awaitable[T]], patience_s: float = PATIENCE_S) -> T:
-    """Retries a call while a shard is unavailable. Raises the last error after ``patience_s``."""
-    end_s = time.monotonic() + patience_s
+async def with_retries(call: Callable[[], Awaitable[T]]) -> T:
+    """Retries a call while a shard is unavailable. Raises the last error after ``PATIENCE_S``."""
+    end_s = time.monotonic() + PATIENCE_S
     while True:
         try:
             return await call()
@@ -56,54 +56,45 @@ async def with_retries(call: Callable[[], Awaitable[T]], patience_s: float = PAT
         await asyncio.sleep(PAUSE_S)
 
 
+@dataclass(eq=False)
 class ShardComparison:
     """Compares one serving replica of a shard with the rebuilt shard."""
 
-    def __init__(
-        self,
-        collection: Collection,
-        shard: int,
-        coverage: Coverage,
-        serving: ProofClient,
-        log: ProofCalls,
-        limits: Limits,
-        leaf: str = "",
-    ) -> None:
-        """``leaf`` selects the replica to compare; if it is empty, any replica is used."""
-        self._leaf = leaf
-        self._collection = collection
-        self._shard = shard
-        self._coverage = coverage
-        self._serving = serving
-        self._log = log
-        self._limits = limits
-        self._findings: list[Finding] = []
-        self._more = 0
+    collection: Collection
+    shard: int
+    coverage: Coverage
+    serving: ProofClient
+    log: ProofCalls
+    limits: Limits
+    leaf: str = ""
+    """The leaf whose replica is compared; if it is empty, any replica is used."""
+    _findings: list[Finding] = field(default_factory=list)
+    _more: int = 0
 
     async def run(self) -> ShardResult:
         """Compares the shard. Raises AlderError if the shard does not respond."""
         asked = [
             part
-            for one in self._coverage.ranges
+            for one in self.coverage.ranges
             for part in bisect.cut_up(one, FIRST_PARTS, FIRST_OFFSETS_MIN)
         ]
         serving, log = await self._digests(asked)
         for damage in serving.damaged:
-            self._add(_damaged(self._shard, damage))
+            self._add(_damaged(self.shard, damage))
         taken_in = self._compare_totals(serving, log)
         await self._bisect(asked, serving, log)
         intact = not serving.damaged
         conditions = await self._compare_answers() if self._answers_compare and intact else 0
         stored = await with_retries(self._check_stored)
         for what in stored.damage:
-            self._add(Finding(Kind.DAMAGED, self._shard, what))
+            self._add(Finding(Kind.DAMAGED, self.shard, what))
         if self._more:
             detail = f"and {self._more:,} more differences, which are not listed"
             kind = Kind.ALTERED if intact else Kind.UNREADABLE
-            self._findings.append(Finding(kind, self._shard, detail))
+            self._findings.append(Finding(kind, self.shard, detail))
         return ShardResult(
-            shard=self._shard,
-            leaf=self._leaf,
+            shard=self.shard,
+            leaf=self.leaf,
             rows=sum(one.rows for one in log.ranges),
             rows_serving=sum(one.rows for one in serving.ranges),
             deaths=sum(one.deaths for one in log.ranges),
@@ -115,39 +106,46 @@ class ShardComparison:
         )
 
     @property
+    def _replica(self) -> dict[str, Any]:
+        """The fields of a request that select the replica."""
+        return {
+            "collection": self.collection.name,
+            "collection_id": self.collection.collection_id,
+            "shard": self.shard,
+            "leaf": self.leaf,
+        }
+
+    @property
     def _answers_compare(self) -> bool:
         """True if the results of filter conditions can be compared.
 
         They can't for a sample of a collection with a retention period: the newest row determines
         which rows have expired, and the sample may not include it.
         """
-        sampled = bool(self._coverage.sampled) and not self._collection.keyed
-        return self._coverage.deaths and not (sampled and self._collection.settings.retain_us)
+        sampled = bool(self.coverage.sampled) and not self.collection.keyed
+        return self.coverage.deaths and not (sampled and self.collection.settings.retain_us)
 
     async def _digests(
         self, ranges: Sequence[Range], rows: bool = False
     ) -> tuple[proof_pb2.DigestResponse, proof_pb2.DigestResponse]:
         """Fetches the checksums of the ranges from the serving shard and from the rebuilt one."""
         request = proof_pb2.DigestRequest(
-            collection=self._collection.name,
-            collection_id=self._collection.collection_id,
-            shard=self._shard,
-            leaf=self._leaf,
-            at=self._coverage.at.to_proto(),
+            **self._replica,
+            at=self.coverage.at.to_proto(),
             ranges=map(_range, ranges),
             rows=rows,
         )
-        serving = await with_retries(lambda: self._serving.digest(request, self._limits.timeout_s))
+        serving = await with_retries(lambda: self.serving.digest(request, self.limits.timeout_s))
         request.floor.CopyFrom(serving.floor)
         if serving.HasField("oldest_us"):
             request.oldest_us = serving.oldest_us
         request.at.CopyFrom(self._built_to().to_proto())
-        return serving, await self._log.digest(request)
+        return serving, await self.log.digest(request)
 
     def _built_to(self) -> PositionVector:
         """Returns the positions of the rebuilt shard, which omit unreadable partitions."""
-        keys = {one.key for one in self._coverage.ranges}
-        offsets = self._coverage.at.offsets
+        keys = {one.key for one in self.coverage.ranges}
+        offsets = self.coverage.at.offsets
         return PositionVector({key: at for key, at in offsets.items() if key in keys})
 
     def _compare_totals(
@@ -158,11 +156,11 @@ class ShardComparison:
         Returns false if that is impossible: one of the shards has already read further, or a split
         or merge could not count rows that had been removed.
         """
-        if not totals_compare(self._collection):
+        if not totals_compare(self.collection):
             return False
-        at = self._coverage.at
+        at = self.coverage.at
         positions_reached = [PositionVector.from_proto(one.positions) for one in (serving, log)]
-        if not (self._coverage.whole and all(at.reaches(one) for one in positions_reached)):
+        if not (self.coverage.whole and all(at.reaches(one) for one in positions_reached)):
             return False
         if (serving.total_digest, serving.rows_born) != (log.total_digest, log.rows_born):
             detail = (
@@ -170,7 +168,7 @@ class ShardComparison:
                 f"serving shard has received {serving.rows_born:,} with digest "
                 f"{serving.total_digest}"
             )
-            self._add(Finding(Kind.TOTAL, self._shard, detail))
+            self._add(Finding(Kind.TOTAL, self.shard, detail))
         return True
 
     async def _bisect(
@@ -179,14 +177,14 @@ class ShardComparison:
         serving: proof_pb2.DigestResponse,
         log: proof_pb2.DigestResponse,
     ) -> None:
-        deaths = self._coverage.deaths
+        deaths = self.coverage.deaths
         while True:
             step = bisect.next_step(asked, log.ranges, serving.ranges, deaths)
             self._more += step.left_over
             if step.single:
                 mine, other = await self._digests(step.single, rows=True)
                 for finding in bisect.findings_of(
-                    self._shard, other.rows, mine.rows, mine.damaged, deaths
+                    self.shard, other.rows, mine.rows, mine.damaged, deaths
                 ):
                     self._add(finding)
             if not step.ranges:
@@ -196,9 +194,9 @@ class ShardComparison:
 
     async def _compare_answers(self) -> int:
         """Runs the same filter conditions on both shards. Returns how many were compared."""
-        key = (self._collection.collection_id, self._shard)
-        made = await self._log.conditions(
-            self._collection.name, key, self._limits.seed, self._limits.conditions
+        key = (self.collection.collection_id, self.shard)
+        made = await self.log.conditions(
+            self.collection.name, key, self.limits.seed, self.limits.conditions
         )
         compared = 0
         for begin in range(0, len(made), CONDITIONS_AT_ONCE):
@@ -208,25 +206,22 @@ class ShardComparison:
             except AlderError as error:
                 if error.reason is not Reason.CORRUPT:
                     raise
-                self._add(Finding(Kind.DAMAGED, self._shard, error.message))
+                self._add(Finding(Kind.DAMAGED, self.shard, error.message))
                 break
         return compared
 
     async def _compare_some(self, conditions: Sequence[Condition]) -> int:
         request = proof_pb2.ProbeRequest(
-            collection=self._collection.name,
-            collection_id=self._collection.collection_id,
-            shard=self._shard,
-            leaf=self._leaf,
-            at=self._coverage.at.to_proto(),
-            ranges=[] if self._coverage.whole else map(_range, self._coverage.ranges),
+            **self._replica,
+            at=self.coverage.at.to_proto(),
+            ranges=[] if self.coverage.whole else map(_range, self.coverage.ranges),
             conditions=[one.to_proto() for one in conditions],
         )
-        serving = await with_retries(lambda: self._serving.probe(request, self._limits.timeout_s))
+        serving = await with_retries(lambda: self.serving.probe(request, self.limits.timeout_s))
         request.at.CopyFrom(self._built_to().to_proto())
         request.scan = True
-        log = await self._log.probe(request)
-        if serving.oldest_us > log.oldest_us and self._collection.next_shard:
+        log = await self.log.probe(request)
+        if serving.oldest_us > log.oldest_us and self.collection.next_shard:
             # Until its next row arrives, a shard created by a split keeps its parent's later
             # retention cutoff.
             return 0
@@ -241,17 +236,12 @@ class ShardComparison:
                     f"{one.path} {one.description} finds {found}, but a scan of the log finds "
                     f"{a.rows:,}"
                 )
-                self._add(Finding(Kind.ANSWER, self._shard, detail))
+                self._add(Finding(Kind.ANSWER, self.shard, detail))
         return compared
 
     async def _check_stored(self) -> proof_pb2.CheckStoredResponse:
-        request = proof_pb2.CheckStoredRequest(
-            collection=self._collection.name,
-            collection_id=self._collection.collection_id,
-            shard=self._shard,
-            leaf=self._leaf,
-        )
-        return await self._serving.check_stored(request, self._limits.timeout_s)
+        request = proof_pb2.CheckStoredRequest(**self._replica)
+        return await self.serving.check_stored(request, self.limits.timeout_s)
 
     def _add(self, finding: Finding) -> None:
         if len(self._findings) < FINDINGS_MAX:

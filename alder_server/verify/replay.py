@@ -11,12 +11,11 @@ import tempfile
 import time
 from bisect import bisect_right
 from collections.abc import AsyncIterator, Callable, Mapping
-from concurrent.futures import Executor
 from contextlib import asynccontextmanager
 from dataclasses import dataclass, replace
 from functools import partial
 from pathlib import Path
-from typing import Final
+from typing import Any, Final
 
 import pyarrow as pa
 
@@ -24,6 +23,7 @@ from alder.catalog.file_url import FileUrl
 from alder.catalog.model import LOG_SOURCE, Collection, Node, Snapshot
 from alder.catalog.positions import PartitionKey, PositionVector, cut
 from alder.catalog.sources import Source, SourcePartition
+from alder.common_errors import over_limit, unavailable
 from alder.contract.arrow_ipc import from_bytes, to_bytes
 from alder.contract.interfaces import CatalogClient, LogReader, PushClient
 from alder.contract.log_read import Read, ReadFields
@@ -38,7 +38,6 @@ from leaf.settings import LeafSettings
 from tailer.rows.patched_documents import merged_documents
 from tailer.service import Tailer
 from tailer.settings import TailerSettings
-from tailer.sources.kafka.clients import KafkaClients
 from tailer.sources.model import PartitionSource, RawBatch, empty_batch
 from tailer.sources.open import open_partition
 
@@ -208,15 +207,10 @@ def _opened(
     topic: str,
     source: Source,
     partition: SourcePartition,
-    settings: TailerSettings,
-    executor: Executor,
-    busy_partitions: Callable[[], int],
-    kafka: KafkaClients,
+    *rest: Any,
 ) -> PartitionSource:
-    """Opens a partition for reading; a topic ends where the range to compare ends."""
-    found = open_partition(
-        log, topic, source, partition, settings, executor, busy_partitions, kafka
-    )
+    """Like ``open_partition``, but a topic ends where the range to compare ends."""
+    found = open_partition(log, topic, source, partition, *rest)
     if not source.is_topic:
         return found
     return _TopicUpTo(found, ends[source.name, partition.partition])
@@ -371,18 +365,15 @@ class _Replay:
             raise self.part.failure
         size_bytes = await asyncio.to_thread(_bytes_below, self.directory)
         if size_bytes > self.size_bytes_max:
-            raise AlderError(
-                Reason.LIMIT,
+            raise over_limit(
                 f"the rebuilt shards take more than {self.size_bytes_max >> 20} MiB in "
-                f"{self.directory.parent}; raise --scratch-mb, or use --sample",
+                f"{self.directory.parent}; raise --scratch-mb, or use --sample"
             )
         described = await self.tailer.describe(tailer_pb2.DescribeTailerRequest())
         errors = [entry.error for entry in described.partitions if entry.error]
         if still_s > STALL_S_MAX or (errors and still_s > ERROR_S_MAX):
             why = errors[0] if errors else "no more records arrived from the log"
-            raise AlderError(
-                Reason.UNAVAILABLE, f"{missing[0]} could not be built from the log: {why}"
-            )
+            raise unavailable(f"{missing[0]} could not be built from the log: {why}")
 
 
 def _bytes_below(directory: Path) -> int:

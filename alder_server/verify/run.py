@@ -4,8 +4,11 @@ import asyncio
 import time
 from collections.abc import Callable
 from dataclasses import dataclass, replace
+from functools import partial
 from pathlib import Path
 from typing import Any, Final
+
+import grpc.aio
 
 from alder.catalog.field_types import quote
 from alder.catalog.kafka_url import TopicUrl
@@ -14,8 +17,8 @@ from alder.catalog.positions import PartitionKey, PositionVector
 from alder.catalog.sources import Source
 from alder.client import connect
 from alder.client.credentials import credentials_for
+from alder.common_errors import invalid
 from alder.contract.health import State
-from alder.contract.interfaces import CatalogClient, LogClient, ProofClient
 from alder.contract.log_reach import unaccepted_losses
 from alder.errors import AlderError, Reason
 from alder.rpc.clients import catalog_client, log_client, proof_client
@@ -54,29 +57,17 @@ Tell = Callable[[str], None]
 
 async def prove(settings: ProofSettings, tell: Tell) -> Report:
     """Rebuilds a collection and compares it with the serving one. Raises AlderError."""
-    channel = credentials_for(settings.server).open_channel(settings.server)
-    try:
-        return await _Verification(
-            settings, tell, catalog_client(channel), log_client(channel), proof_client(channel)
-        ).run()
-    finally:
-        await channel.close()
+    async with credentials_for(settings.server).open_channel(settings.server) as channel:
+        return await _Verification(settings, tell, channel).run()
 
 
 class _Verification:
-    def __init__(
-        self,
-        settings: ProofSettings,
-        tell: Tell,
-        catalog: CatalogClient,
-        log: LogClient,
-        serving: ProofClient,
-    ) -> None:
+    def __init__(self, settings: ProofSettings, tell: Tell, channel: grpc.aio.Channel) -> None:
         self._settings = settings
         self._tell = tell
-        self._catalog = catalog
-        self._log = log
-        self._serving = serving
+        self._catalog = catalog_client(channel)
+        self._log = log_client(channel)
+        self._serving = proof_client(channel)
         self._tailer_settings = replace(
             TAILER_SETTINGS, kafka=KafkaSettings(settings.kafka_config_file)
         )
@@ -122,9 +113,8 @@ class _Verification:
         known = {shard.shard for shard in collection.shards}
         unknown = sorted(set(self._settings.wanted.shards) - known)
         if unknown:
-            raise AlderError(
-                Reason.INVALID_ARGUMENT,
-                f"{collection.name} has no shard {unknown[0]}; `alder shards` lists its shards",
+            raise invalid(
+                f"{collection.name} has no shard {unknown[0]}; `alder shards` lists its shards"
             )
         at = self._settings.at or await self._reached(collection)
         begins, unreadable = await self._sources(collection)
@@ -142,13 +132,7 @@ class _Verification:
                 collection_id=collection.collection_id,
                 shard=shard.shard,
             )
-
-            async def ask(
-                request: proof_pb2.DigestRequest = request,
-            ) -> proof_pb2.DigestResponse:
-                return await self._serving.digest(request, ASK_S_MAX)
-
-            answer = await with_retries(ask)
+            answer = await with_retries(partial(self._serving.digest, request, ASK_S_MAX))
             reached = reached.merged(PositionVector.from_proto(answer.positions))
         return reached
 

@@ -9,7 +9,7 @@ from alder.auth import tokens
 from alder.auth.access_list import NAME_CHARACTERS_MAX, grant_messages, grants_from, is_name
 from alder.auth.model import ADMIN, Grant, Right
 from alder.catalog.periods import PERIOD_US_MAX
-from alder.errors import AlderError, Reason
+from alder.common_errors import invalid, over_limit
 from alder.v1 import access_pb2
 from alder.v1.access_pb2 import AccessList
 
@@ -25,7 +25,7 @@ def create_token(
 ) -> None:
     """Adds the token, and creates its user if necessary."""
     if not 0 <= request.lifetime_us <= PERIOD_US_MAX:
-        raise _invalid("the lifetime of a token must be above 0 and at most 1,000 years")
+        raise invalid("the lifetime of a token must be above 0 and at most 1,000 years")
     _check_count(request.note, NAME_CHARACTERS_MAX, "characters in a note")
     change_user(access, access_pb2.ChangeUserRequest(user=request.user, assigned=request.roles))
     access.salt_seed = access.salt_seed or secrets.token_bytes(32)
@@ -45,7 +45,7 @@ def create_token(
 def revoke_token(access: AccessList, request: access_pb2.RevokeTokenRequest) -> None:
     """Deletes a token."""
     if request.token_id not in access.tokens:
-        raise _invalid("no token has this id; see `alder token list`")
+        raise invalid("no token has this id; see `alder token list`")
     del access.tokens[request.token_id]
 
 
@@ -56,7 +56,7 @@ def change_role(access: AccessList, request: access_pb2.ChangeRoleRequest) -> No
     """
     name = _checked_name(request.role, "role")
     if name == ADMIN:
-        raise _invalid(f"the role {ADMIN} is built in and can't be changed; create another role")
+        raise invalid(f"the role {ADMIN} is built in and can't be changed; create another role")
     if request.drop or request.revoked:
         _check_role(access, name)
     if request.drop:
@@ -68,7 +68,7 @@ def change_role(access: AccessList, request: access_pb2.ChangeRoleRequest) -> No
     grants = {*grants_from(access.roles[name].grants), *_checked_grants(request.granted)}
     for one in _checked_grants(request.revoked):
         if one not in grants:
-            raise _invalid(
+            raise invalid(
                 f"the role {name} has no grant of {one.right} on {one.pattern!r}; write it "
                 "exactly as `alder role list` shows it"
             )
@@ -83,7 +83,7 @@ def change_user(access: AccessList, request: access_pb2.ChangeUserRequest) -> No
     name = _checked_name(request.user, "user")
     if request.drop:
         if name not in access.users:
-            raise _invalid(f"there is no user {name!r}; see `alder user list`")
+            raise invalid(f"there is no user {name!r}; see `alder user list`")
         del access.users[name]
         for token_id in _tokens_of(access, name):
             del access.tokens[token_id]
@@ -92,7 +92,7 @@ def change_user(access: AccessList, request: access_pb2.ChangeUserRequest) -> No
     for role in request.assigned:
         _check_role(access, role)
     if lacking := set(request.unassigned) - roles:
-        raise _invalid(f"{name} does not have the role {min(lacking)!r}; see `alder user list`")
+        raise invalid(f"{name} does not have the role {min(lacking)!r}; see `alder user list`")
     access.users[name].roles[:] = sorted(roles - set(request.unassigned))
     _check_count(access.users[name].roles, EACH_MAX, "roles of one user")
     _check_count(access.users, ENTRIES_MAX, "users")
@@ -104,7 +104,7 @@ def _tokens_of(access: AccessList, user: str) -> list[str]:
 
 def _checked_name(name: str, what: str) -> str:
     if not is_name(name) or tokens.id_of(name):
-        raise _invalid(
+        raise invalid(
             f"the name of a {what} must have 1 to {NAME_CHARACTERS_MAX} printable characters, "
             "must not begin or end with a space, and must not be a token"
         )
@@ -114,9 +114,9 @@ def _checked_name(name: str, what: str) -> str:
 def _checked_grants(grants: Iterable[access_pb2.Grant]) -> set[Grant]:
     for one in grants:
         if one.right not in set(Right):
-            raise _invalid(f"there is no privilege {one.right!r}; choose from {', '.join(Right)}")
+            raise invalid(f"there is no privilege {one.right!r}; choose from {', '.join(Right)}")
         if not _PATTERN.fullmatch(one.pattern):
-            raise _invalid(
+            raise invalid(
                 f"{one.pattern!r} is not a pattern; write a name, with * for any characters"
             )
     return set(grants_from(grants))
@@ -124,13 +124,9 @@ def _checked_grants(grants: Iterable[access_pb2.Grant]) -> set[Grant]:
 
 def _check_role(access: AccessList, role: str) -> None:
     if role != ADMIN and role not in access.roles:
-        raise _invalid(f"there is no role {role!r}; `alder role grant` creates one")
+        raise invalid(f"there is no role {role!r}; `alder role grant` creates one")
 
 
 def _check_count(entries: Sized, count_max: int, what: str) -> None:
     if len(entries) > count_max:
-        raise AlderError(Reason.LIMIT, f"the limit is {count_max:,} {what}; remove some first")
-
-
-def _invalid(message: str) -> AlderError:
-    return AlderError(Reason.INVALID_ARGUMENT, message)
+        raise over_limit(f"the limit is {count_max:,} {what}; remove some first")

@@ -4,7 +4,7 @@ from collections.abc import Sequence
 from typing import Final
 
 from alder.catalog.model import RULES_NEWEST, Collection, CollectionSettings, Snapshot
-from alder.errors import AlderError, Reason
+from alder.common_errors import over_limit
 from alder.v1 import catalog_pb2, log_pb2
 from controller.changes import CatalogState, Change, PutCollection
 from controller.collections import requests
@@ -30,9 +30,8 @@ def created(
     if request.name in collections:
         raise requests.already_exists(request.name)
     if len(collections) >= settings.collections_max:
-        raise AlderError(
-            Reason.LIMIT,
-            f"there are {len(collections)} collections, which is the limit; drop some first",
+        raise over_limit(
+            f"there are {len(collections)} collections, which is the limit; drop some first"
         )
     shards = request.shards or settings.shards_default or _spread(state.snapshot)
     replicas = request.replicas or settings.replicas_default

@@ -11,6 +11,7 @@ from typing import Final
 
 from alder.catalog.definitions import Definition, Version, no_version, unpinned
 from alder.catalog.model import Snapshot, check_collection_name
+from alder.common_errors import conflict, invalid, over_limit
 from alder.errors import AlderError, Reason
 from alder.rpc.caller import IDENTITY
 from alder.v1 import catalog_pb2
@@ -35,7 +36,7 @@ def defined(
     if request.bind:
         return _bound(snapshot, request)
     if request.kind not in _KINDS:
-        raise AlderError(Reason.INVALID_ARGUMENT, "a definition must be a view or a saved query")
+        raise invalid("a definition must be a view or a saved query")
     known = snapshot.definitions.get(request.name)
     if known is None:
         check_unused(snapshot, request.name)
@@ -46,10 +47,9 @@ def defined(
                     f"the collection {collection} exists; choose another name",
                 )
         if len(snapshot.definitions) >= settings.definitions_max:
-            raise AlderError(
-                Reason.LIMIT,
+            raise over_limit(
                 f"there are {len(snapshot.definitions)} views and saved queries, which is the "
-                "limit; drop some first",
+                "limit; drop some first"
             )
         known = Definition(request.name, request.kind, ())
     elif known.kind != request.kind or not (request.or_replace or request.if_not_exists):
@@ -57,10 +57,9 @@ def defined(
     elif request.if_not_exists:
         return ()
     if len(known.versions) >= settings.versions_max:
-        raise AlderError(
-            Reason.LIMIT,
+        raise over_limit(
             f"{known.name} has {len(known.versions)} versions, which is the limit; drop it, which "
-            "drops all versions, or choose another name",
+            "drops all versions, or choose another name"
         )
     version = replace(Version.from_proto(request.definition), number=len(known.versions) + 1)
     _check_version(version, settings)
@@ -116,9 +115,7 @@ def check_unread(snapshot: Snapshot, name: str) -> None:
         reads = {unpinned(entry)[0] for entry in other.newest.reads}
         if other.is_view and other.name != name and name in reads:
             view = other.name if IDENTITY.get().sees(other.name) else "of another user"
-            raise AlderError(
-                Reason.CONFLICT, f"the view {view} reads {name}; drop or replace it first"
-            )
+            raise conflict(f"the view {view} reads {name}; drop or replace it first")
 
 
 def _bound(snapshot: Snapshot, request: catalog_pb2.DefineRequest) -> Sequence[Change]:
@@ -131,9 +128,7 @@ def _bound(snapshot: Snapshot, request: catalog_pb2.DefineRequest) -> Sequence[C
     known = snapshot.definitions.get(request.name)
     stored = None if known is None else known.version(sent.number)
     if known is None or stored is None or (stored.sql, stored.reads) != (sent.sql, sent.reads):
-        raise AlderError(
-            Reason.CONFLICT, f"{request.name} was dropped while its names were being bound"
-        )
+        raise conflict(f"{request.name} was dropped while its names were being bound")
     if not {one.name for one in stored.tables} < {one.name for one in sent.tables}:
         return ()
     _check_binding(sent)
@@ -145,10 +140,9 @@ def _bound(snapshot: Snapshot, request: catalog_pb2.DefineRequest) -> Sequence[C
 def _check_binding(version: Version) -> None:
     size_bytes = Version(0, "", tables=version.tables).to_proto().ByteSize()
     if size_bytes > _BINDING_BYTES_MAX:
-        raise AlderError(
-            Reason.LIMIT,
+        raise over_limit(
             f"the field names that the definition uses have {size_bytes} bytes, the limit is "
-            f"{_BINDING_BYTES_MAX}; list the columns instead of *",
+            f"{_BINDING_BYTES_MAX}; list the columns instead of *"
         )
 
 
@@ -156,13 +150,12 @@ def _check_version(version: Version, settings: ControllerSettings) -> None:
     _check_binding(version)
     size_bytes = replace(version, tables=()).to_proto().ByteSize()
     if size_bytes > settings.definition_bytes_max:
-        raise AlderError(
-            Reason.LIMIT,
+        raise over_limit(
             f"the definition has {size_bytes} bytes, the limit is "
-            f"{settings.definition_bytes_max}; split it into several views",
+            f"{settings.definition_bytes_max}; split it into several views"
         )
     if not version.sql:
-        raise AlderError(Reason.INVALID_ARGUMENT, "a definition needs the text of a SELECT")
+        raise invalid("a definition needs the text of a SELECT")
 
 
 def _check_graph(snapshot: Snapshot, added: Definition, settings: ControllerSettings) -> None:
@@ -171,12 +164,10 @@ def _check_graph(snapshot: Snapshot, added: Definition, settings: ControllerSett
     for name in added.newest.reads:
         _depth(snapshot, name, (f"{added.name}@{added.newest.number}",), depths)
     views = [known.name for known in snapshot.definitions.values() if known.is_view]
-    if max((_depth(snapshot, name, (), depths) for name in views), default=0) > (
-        settings.view_depth_max
-    ):
-        raise AlderError(
-            Reason.LIMIT,
-            f"views would be nested more than {settings.view_depth_max} deep; inline some of them",
+    deepest = max((_depth(snapshot, name, (), depths) for name in views), default=0)
+    if deepest > settings.view_depth_max:
+        raise over_limit(
+            f"views would be nested more than {settings.view_depth_max} deep; inline some of them"
         )
 
 
@@ -198,10 +189,9 @@ def _depth(snapshot: Snapshot, name: str, above: tuple[str, ...], depths: dict[s
         raise no_version(known, number)
     node = f"{base}@{version.number}"
     if node in above:
-        raise AlderError(
-            Reason.INVALID_ARGUMENT,
+        raise invalid(
             f"the view {base} would read itself ({' reads '.join((*above, node))}); "
-            f"read an earlier version, as {base}@{max(version.number - 1, 1)}, or none",
+            f"read an earlier version, as {base}@{max(version.number - 1, 1)}, or none"
         )
     if node not in depths:
         inner = [_depth(snapshot, entry, (*above, node), depths) for entry in version.reads]

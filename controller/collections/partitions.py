@@ -7,6 +7,7 @@ from collections.abc import Iterable
 from dataclasses import replace
 
 from alder.catalog.sources import Source, SourcePartition
+from alder.common_errors import invalid, over_limit
 from alder.errors import AlderError, Reason
 from alder.v1 import catalog_pb2
 from controller.collections.requests import TEXT_CHARACTERS_MAX
@@ -26,15 +27,10 @@ def registered(
     if source.is_topic:
         return registered_topic(source, request.topic_id, found, settings.files_max)
     if any(not 0 < len(entry.name) <= TEXT_CHARACTERS_MAX for entry in found):
-        raise AlderError(
-            Reason.INVALID_ARGUMENT,
-            f"a file's name must have 1 to {TEXT_CHARACTERS_MAX} characters",
-        )
+        raise invalid(f"a file's name must have 1 to {TEXT_CHARACTERS_MAX} characters")
     after = registered_files(source, found, reread=request.reread)
     if len(after.partitions) > settings.files_max:
-        raise AlderError(
-            Reason.LIMIT, f"a source has at most {settings.files_max} files; combine small files"
-        )
+        raise over_limit(f"a source has at most {settings.files_max} files; combine small files")
     return after
 
 
@@ -96,13 +92,12 @@ def registered_topic(
         begin_offset = 0 if source.topic_id else entry.begin_offset
         known.setdefault(entry.partition, SourcePartition(entry.partition, "", "", begin_offset))
     if sorted(known) != list(range(len(known))) or not known:
-        raise AlderError(
-            Reason.INVALID_ARGUMENT,
+        raise invalid(
             f"the partitions {sorted(known)} of {source.shown_url} are not numbered from 0 "
-            "without gaps",
+            "without gaps"
         )
     if len(known) > partitions_max:
-        raise AlderError(Reason.LIMIT, f"a source has at most {partitions_max} partitions")
+        raise over_limit(f"a source has at most {partitions_max} partitions")
     if len(known) == len(source.partitions):
         return source
     partitions = tuple(known[number] for number in sorted(known))

@@ -10,6 +10,7 @@ from dataclasses import replace
 
 from alder.catalog.model import LOG_SOURCE, RULES_NEWEST, Collection, CollectionSettings, next_name
 from alder.catalog.sources import SkippedRange, SourcePartition
+from alder.common_errors import conflict, invalid
 from alder.errors import AlderError, Reason
 from alder.v1 import log_pb2
 from controller.changes import CatalogState, Change, PutCollection, RemoveCollection
@@ -55,10 +56,9 @@ def check_sources(name: str, missing: str) -> None:
 def check_serves(collection: Collection) -> None:
     """Raises AlderError(INVALID_ARGUMENT) for the unfinished copy that a rebuild is building."""
     if collection.topic:
-        raise AlderError(
-            Reason.INVALID_ARGUMENT,
+        raise invalid(
             f"{collection.name} is the unfinished copy of a rebuild; use the name "
-            f"{collection.topic}",
+            f"{collection.topic}"
         )
 
 
@@ -73,15 +73,13 @@ def begun(
     known = state.snapshot.collections.get(next_name(serving.name))
     if known is not None:
         if known.settings.transform_sql != settings.transform_sql:
-            raise AlderError(
-                Reason.CONFLICT,
-                f"{serving.name} is being rebuilt with another transformation; abort that first",
+            raise conflict(
+                f"{serving.name} is being rebuilt with another transformation; abort that first"
             )
         if known.source(LOG_SOURCE) != serving.source(LOG_SOURCE):
-            raise AlderError(
-                Reason.CONFLICT,
+            raise conflict(
                 f"{serving.name} is being rebuilt with records that have since been lost; abort "
-                f"that first with `alder rebuild {serving.name} --abort`",
+                f"that first with `alder rebuild {serving.name} --abort`"
             )
         return ()
     check_transformed(settings)
@@ -109,9 +107,7 @@ def finished(state: CatalogState, serving: Collection, collection_id: int) -> Se
         return ()
     built = state.snapshot.collections.get(next_name(serving.name))
     if built is None or built.collection_id != collection_id:
-        raise AlderError(
-            Reason.CONFLICT, f"the rebuild of {serving.name} was aborted meanwhile; begin it again"
-        )
+        raise conflict(f"the rebuild of {serving.name} was aborted meanwhile; begin it again")
     serves = replace(built, name=serving.name, topic="", epoch=built.epoch + 1)
     return (RemoveCollection(built.name), PutCollection(serves))
 

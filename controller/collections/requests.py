@@ -20,6 +20,7 @@ from alder.catalog.model import (
 from alder.catalog.periods import PERIOD_US_MAX
 from alder.catalog.slots import SLOTS
 from alder.catalog.sources import Source, SourcePartition
+from alder.common_errors import invalid, over_limit
 from alder.errors import AlderError, Reason
 from alder.rpc.caller import IDENTITY
 from alder.v1 import catalog_pb2
@@ -40,12 +41,10 @@ def check_create(
     """Raises AlderError(INVALID_ARGUMENT, LIMIT) if the request is invalid."""
     check_collection_name(request.name)
     if not 0 <= request.shards <= SLOTS:
-        raise AlderError(
-            Reason.INVALID_ARGUMENT, f"a collection has 1 to {SLOTS} shards, not {request.shards}"
-        )
+        raise invalid(f"a collection has 1 to {SLOTS} shards, not {request.shards}")
     check_replicas(request.replicas or settings.replicas_default)
     if request.log_partitions < 0:
-        raise AlderError(Reason.INVALID_ARGUMENT, "a topic has at least 1 partition")
+        raise invalid("a topic has at least 1 partition")
     for what, path in (
         ("key", request.key_path),
         ("time", request.time_path),
@@ -53,10 +52,9 @@ def check_create(
     ):
         _check_path(what, path)
     if request.key_path and request.shard_by_path not in {"", request.key_path}:
-        raise AlderError(
-            Reason.INVALID_ARGUMENT,
+        raise invalid(
             "a collection with a key is sharded by its key, so that all documents of a key are "
-            "in one shard; leave --shard-by out",
+            "in one shard; leave --shard-by out"
         )
     _check_keyed(request)
     _check_cluster_by(request.settings.cluster_by_paths)
@@ -74,9 +72,7 @@ def check_create(
 def check_replicas(replicas: int) -> None:
     """Raises AlderError(INVALID_ARGUMENT) if the number of replicas is out of range."""
     if not 1 <= replicas <= REPLICAS_MAX:
-        raise AlderError(
-            Reason.INVALID_ARGUMENT, f"a shard has 1 to {REPLICAS_MAX} replicas, not {replicas}"
-        )
+        raise invalid(f"a shard has 1 to {REPLICAS_MAX} replicas, not {replicas}")
 
 
 def _check_keyed(request: catalog_pb2.CreateCollectionRequest) -> None:
@@ -84,10 +80,7 @@ def _check_keyed(request: catalog_pb2.CreateCollectionRequest) -> None:
     _check_path("version", kept.version_path)
     _check_path("deleted", kept.deleted_path)
     if kept.envelope not in {"", DEBEZIUM}:
-        raise AlderError(
-            Reason.INVALID_ARGUMENT,
-            f"{kept.envelope!r} is not a supported envelope; use {DEBEZIUM}",
-        )
+        raise invalid(f"{kept.envelope!r} is not a supported envelope; use {DEBEZIUM}")
     wanted = {
         "--version": kept.version_path,
         "--deleted": kept.deleted_path,
@@ -96,21 +89,16 @@ def _check_keyed(request: catalog_pb2.CreateCollectionRequest) -> None:
     }
     given = [option for option, value in wanted.items() if value]
     if given and not request.key_path:
-        raise AlderError(
-            Reason.INVALID_ARGUMENT,
-            f"{given[0]} is for collections with a key; specify the key field with --key",
-        )
+        raise invalid(f"{given[0]} is for collections with a key; specify the key field with --key")
     if kept.envelope and (kept.merge or kept.deleted_path):
-        raise AlderError(
-            Reason.INVALID_ARGUMENT,
+        raise invalid(
             "change events in an envelope have whole documents and mark their own deletions; "
-            "leave --merge and --deleted out",
+            "leave --merge and --deleted out"
         )
     if kept.merge and request.log_partitions > 1:
-        raise AlderError(
-            Reason.INVALID_ARGUMENT,
+        raise invalid(
             "--merge needs all patches of a key in one partition, but the log spreads documents "
-            "over partitions; leave --partitions out to get a single one",
+            "over partitions; leave --partitions out to get a single one"
         )
 
 
@@ -133,35 +121,32 @@ def check_transformed(kept: CollectionSettings) -> None:
 
 def _check_period(what: str, period_us: int) -> None:
     if period_us and not PERIOD_US_MIN <= period_us <= PERIOD_US_MAX:
-        raise AlderError(
-            Reason.INVALID_ARGUMENT, f"{what} must be between a minute and 1,000 years"
-        )
+        raise invalid(f"{what} must be between a minute and 1,000 years")
 
 
 def _check_cluster_by(cluster_by: Sequence[str]) -> None:
     if len(cluster_by) > CLUSTER_BY_MAX:
-        raise AlderError(Reason.LIMIT, f"rows are ordered by at most {CLUSTER_BY_MAX} paths")
+        raise over_limit(f"rows are ordered by at most {CLUSTER_BY_MAX} paths")
     if len(set(cluster_by)) < len(cluster_by):
-        raise AlderError(Reason.INVALID_ARGUMENT, "a cluster-by path is given twice")
+        raise invalid("a cluster-by path is given twice")
     for path in cluster_by:
         if not path:
-            raise AlderError(Reason.INVALID_ARGUMENT, "a cluster-by path is empty")
+            raise invalid("a cluster-by path is empty")
         if path in paths.SYSTEM_FIELDS and path != "_time":
-            raise AlderError(
-                Reason.INVALID_ARGUMENT,
-                f"rows can't be ordered by {path}; name fields of the documents, or _time",
+            raise invalid(
+                f"rows can't be ordered by {path}; name fields of the documents, or _time"
             )
         _check_path("cluster-by", path)
 
 
 def _check_path(what: str, path: str) -> None:
     if len(path) > TEXT_CHARACTERS_MAX:
-        raise AlderError(Reason.LIMIT, f"a path has at most {TEXT_CHARACTERS_MAX} characters")
+        raise over_limit(f"a path has at most {TEXT_CHARACTERS_MAX} characters")
     if path:
         try:
             paths.split(path)
         except ValueError as error:
-            raise AlderError(Reason.INVALID_ARGUMENT, f"invalid {what} path: {error}") from error
+            raise invalid(f"invalid {what} path: {error}") from error
 
 
 def check_urls(urls: Iterable[str]) -> None:
@@ -171,31 +156,26 @@ def check_urls(urls: Iterable[str]) -> None:
         if url.startswith(KAFKA_SCHEME):
             check_new(url)
         elif not _FILE.match(url):
-            raise AlderError(
-                Reason.INVALID_ARGUMENT,
+            raise invalid(
                 f"{url!r} can't be a source; give files as file:///directory/*.jsonl, with an "
                 "absolute path, or s3://bucket/prefix/*.jsonl, and a Kafka topic as "
-                "kafka://host:port/topic",
+                "kafka://host:port/topic"
             )
         else:
             check_options(url)
         if len(url) > TEXT_CHARACTERS_MAX:
-            raise AlderError(
-                Reason.LIMIT,
-                f"a source's URL has at most {TEXT_CHARACTERS_MAX} characters",
-            )
+            raise over_limit(f"a source's URL has at most {TEXT_CHARACTERS_MAX} characters")
         if url in known:
-            raise AlderError(Reason.INVALID_ARGUMENT, f"the source {url!r} is given twice")
+            raise invalid(f"the source {url!r} is given twice")
         known.add(url)
 
 
 def check_source_count(count: int, settings: ControllerSettings) -> None:
     """Raises AlderError(LIMIT) if there are too many sources, not counting the log."""
     if count > settings.sources_max:
-        raise AlderError(
-            Reason.LIMIT,
+        raise over_limit(
             f"a collection has at most {settings.sources_max} sources; use globs for files, "
-            "narrower patterns for topics, or raise the controller's sources_max",
+            "narrower patterns for topics, or raise the controller's sources_max"
         )
 
 
@@ -258,7 +238,4 @@ def found_source(collection: Collection, name: str) -> Source:
     for source in collection.sources:
         if source.name == name and source.name != LOG_SOURCE:
             return source
-    raise AlderError(
-        Reason.INVALID_ARGUMENT,
-        f"the collection {collection.name} has no file or Kafka source {name!r}",
-    )
+    raise invalid(f"the collection {collection.name} has no file or Kafka source {name!r}")

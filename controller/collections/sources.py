@@ -16,7 +16,7 @@ from typing import Final
 from alder.catalog.model import Collection, next_name
 from alder.catalog.shards import ReplicaState
 from alder.catalog.sources import SkippedRange, Source, SourcePartition
-from alder.errors import AlderError, Reason
+from alder.common_errors import conflict, invalid, over_limit
 from alder.v1 import catalog_pb2
 from controller.changes import CatalogState, Change, PutCollection
 from controller.collections.added_sources import with_topics, with_urls
@@ -41,10 +41,9 @@ def changed(
     not paused, and for positions of another epoch; ALREADY_EXISTS for a duplicate URL; LIMIT.
     """
     if next_name(collection.name) in state.snapshot.collections or collection.topic:
-        raise AlderError(
-            Reason.CONFLICT,
+        raise conflict(
             f"{collection.log_topic} is being rebuilt from the same sources; wait until that is "
-            f"done, or abort it with `alder rebuild {collection.log_topic} --abort`",
+            f"done, or abort it with `alder rebuild {collection.log_topic} --abort`"
         )
     chosen = _chosen(collection, request.sources)
     sources = list(collection.sources)
@@ -79,11 +78,10 @@ def check_none_paused(collection: Collection) -> None:
     """Raises AlderError(CONFLICT) if a source is paused, as a rebuild would read past the pause."""
     for source in collection.sources:
         if source.paused:
-            raise AlderError(
-                Reason.CONFLICT,
+            raise conflict(
                 f"the source {source.name} of {collection.name} is paused, and a rebuild would "
                 f"read past that point; resume it first with `alder source {collection.name} "
-                "resume`",
+                "resume`"
             )
 
 
@@ -91,10 +89,9 @@ def _chosen(collection: Collection, names: Sequence[str]) -> frozenset[str]:
     known = [source.name for source in collection.sources]
     unknown = sorted(set(names) - set(known))
     if unknown:
-        raise AlderError(
-            Reason.INVALID_ARGUMENT,
+        raise invalid(
             f"the collection {collection.name} has no source {unknown[0]!r}; it has "
-            f"{', '.join(known)}",
+            f"{', '.join(known)}"
         )
     of_patterns = (one.name for one in collection.sources if one.found_by in names)
     return frozenset([*names, *of_patterns]) or frozenset(known)
@@ -104,31 +101,26 @@ def _check_seekable(
     collection: Collection, source: Source, chosen: frozenset[str], epoch: int
 ) -> None:
     if len(chosen) > 1:
-        raise AlderError(Reason.INVALID_ARGUMENT, "to seek, name one source")
+        raise invalid("to seek, name one source")
     if not source.paused:
-        raise AlderError(
-            Reason.CONFLICT,
+        raise conflict(
             f"the source {source.name} is being read; pause it first with "
-            f"`alder source {collection.name} pause {source.name}`",
+            f"`alder source {collection.name} pause {source.name}`"
         )
     if any(one.state is not ReplicaState.DROPPED for one in collection.in_transit):
-        raise AlderError(
-            Reason.CONFLICT,
+        raise conflict(
             f"replicas of {collection.name} are being moved or created; wait for that or cancel "
-            "it, see `alder jobs list`",
+            "it, see `alder jobs list`"
         )
     if epoch != collection.epoch:
-        raise AlderError(Reason.CONFLICT, f"{collection.name} was changed meanwhile; seek again")
+        raise conflict(f"{collection.name} was changed meanwhile; seek again")
 
 
 def _sought(source: Source, seeks: Iterable[catalog_pb2.PartitionSeek], ranges_max: int) -> Source:
     partitions = {entry.partition: entry for entry in source.partitions}
     for seek in seeks:
         if seek.partition not in partitions:
-            raise AlderError(
-                Reason.INVALID_ARGUMENT,
-                f"the source {source.name} has no partition {seek.partition}",
-            )
+            raise invalid(f"the source {source.name} has no partition {seek.partition}")
         partitions[seek.partition] = _passed(source, partitions[seek.partition], seek, ranges_max)
     return replace(
         source, partitions=tuple(partitions[entry.partition] for entry in source.partitions)
@@ -139,11 +131,10 @@ def _passed(
     source: Source, entry: SourcePartition, seek: catalog_pb2.PartitionSeek, ranges_max: int
 ) -> SourcePartition:
     if not 0 <= seek.position <= seek.offset:
-        raise AlderError(
-            Reason.INVALID_ARGUMENT,
+        raise invalid(
             f"can't seek back to {seek.offset}: {source.name}/{entry.partition} has been read up "
             f"to offset {seek.position}, and reading records again would change nothing. To build "
-            "everything from the log again, use `alder rebuild`",
+            "everything from the log again, use `alder rebuild`"
         )
     # Skipped ranges after the position were not reached yet, so this seek replaces them.
     skipped = [
@@ -157,9 +148,8 @@ def _passed(
             begin = skipped.pop().begin
         skipped.append(SkippedRange(begin, seek.offset))
     if len(skipped) > ranges_max:
-        raise AlderError(
-            Reason.LIMIT,
+        raise over_limit(
             f"{source.name}/{entry.partition} would have more than {ranges_max} skipped ranges, "
-            "which is the limit",
+            "which is the limit"
         )
     return replace(entry, skipped=tuple(skipped))

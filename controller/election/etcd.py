@@ -9,7 +9,7 @@ import grpc
 import grpc.aio
 from google.protobuf.message import Message
 
-from alder.errors import AlderError, Reason
+from alder.common_errors import invalid, unavailable
 from alder.rpc.methods import NODE_CHANNEL_OPTIONS
 from alder.v1.etcd_pb2 import EtcdKeys, EtcdTransaction, EtcdTransactionResult, EtcdValues
 from controller.election.shared_store import Versioned
@@ -69,11 +69,10 @@ class EtcdSharedStore:
             )
         except grpc.aio.AioRpcError as error:
             self._member = (member + 1) % len(self._channels)
-            raise AlderError(
-                Reason.UNAVAILABLE,
+            raise unavailable(
                 f"{self.url} can't be used ({error.details()}); check that a majority of etcd "
                 f"members is running, and for TLS check {', '.join(_TLS_VARIABLES)} in the "
-                "controller's environment",
+                "controller's environment"
             ) from error
 
 
@@ -82,7 +81,7 @@ def _channel(member: str) -> grpc.aio.Channel:
     if authority is key is certificate is None:
         return grpc.aio.insecure_channel(member, NODE_CHANNEL_OPTIONS)
     if (key is None) != (certificate is None):
-        raise AlderError(Reason.INVALID_ARGUMENT, "set both ETCDCTL_CERT and ETCDCTL_KEY, or none")
+        raise invalid("set both ETCDCTL_CERT and ETCDCTL_KEY, or none")
     credentials = grpc.ssl_channel_credentials(authority, key, certificate)
     return grpc.aio.secure_channel(member, credentials, NODE_CHANNEL_OPTIONS)
 
@@ -92,5 +91,4 @@ def _file_named_by(variable: str) -> bytes | None:
     try:
         return Path(name).read_bytes() if name else None
     except OSError as error:
-        message = f"can't read {name}, which {variable} names: {error.strerror}"
-        raise AlderError(Reason.INVALID_ARGUMENT, message) from error
+        raise invalid(f"can't read {name}, which {variable} names: {error.strerror}") from error

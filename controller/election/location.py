@@ -3,8 +3,8 @@
 import re
 from typing import Final
 
+from alder.common_errors import invalid
 from alder.config import is_address
-from alder.errors import AlderError, Reason
 from controller.election.etcd import EtcdSharedStore
 from controller.election.s3 import S3SharedStore
 from controller.election.shared_store import SharedStore
@@ -21,8 +21,7 @@ def store_at(url: str, timeout_s: float) -> SharedStore:
         if scheme == "etcd" and all(map(is_address, place.split(","))):
             return EtcdSharedStore(place.split(","), prefix, timeout_s)
     # The URL is not repeated: it may have a password.
-    raise AlderError(
-        Reason.INVALID_ARGUMENT,
+    raise invalid(
         "catalog must be s3://BUCKET/PREFIX or etcd://HOST:PORT,HOST:PORT/PREFIX, with a prefix of "
-        "letters, digits and / . _ = -",
+        "letters, digits and / . _ = -"
     )

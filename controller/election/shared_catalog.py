@@ -18,7 +18,8 @@ from typing import Final
 
 from alder.catalog.model import Snapshot
 from alder.catalog.snapshot_messages import SnapshotEncoder
-from alder.errors import AlderError, Reason
+from alder.common_errors import conflict, unavailable
+from alder.errors import AlderError
 from alder.v1.election_pb2 import LeaderRecord
 from controller.changes import CatalogState, Change
 from controller.election.encoding import damaged, decode_state, encode, encode_state
@@ -110,11 +111,10 @@ async def import_file(path: Path, store: SharedStore, check: Callable[[Snapshot]
         await retried(partial(store.swap, LEADER_KEY, None, first))
         record, _ = await retried(partial(read_record, store))
     if list(record.parts) != parts:
-        raise AlderError(
-            Reason.CONFLICT,
+        raise conflict(
             f"there is a catalog in {path}, and one in {store.url}; to use the second, move the "
             "file away; to use the file, stop all controllers, give them a catalog with an "
-            "unused prefix, and start this one first",
+            "unused prefix, and start this one first"
         )
     kept = await asyncio.to_thread(path.replace, f"{path}.imported")
     logger.info("the catalog is in %s from now on; %s is not used any more", store.url, kept)
@@ -132,7 +132,7 @@ async def _create(store: SharedStore, key: str, value: bytes) -> None:
     if await store.swap(key, None, value) is None:
         found = await store.get(key)
         if found is None or found.value != value:
-            raise AlderError(Reason.UNAVAILABLE, f"{store.url} refused to store {key}; try again")
+            raise unavailable(f"{store.url} refused to store {key}; try again")
 
 
 def _read_file(path: Path) -> CatalogState:

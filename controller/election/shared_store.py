@@ -6,6 +6,7 @@ from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
 from typing import Final, Protocol, TypeVar
 
+from alder.common_errors import ignoring
 from alder.errors import AlderError, Reason
 
 VALUE_BYTES_MAX: Final = 512 << 10
@@ -77,10 +78,7 @@ async def check_conditions(store: SharedStore) -> None:
 async def retried(call: Callable[[], Awaitable[_Result]]) -> _Result:
     """Runs ``call``, and retries a few times while the store is unavailable."""
     for _ in range(_RETRIES):
-        try:
+        with ignoring(Reason.UNAVAILABLE):
             return await call()
-        except AlderError as error:
-            if error.reason is not Reason.UNAVAILABLE:
-                raise
         await asyncio.sleep(RETRY_S)
     return await call()

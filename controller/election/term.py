@@ -11,7 +11,8 @@ from contextlib import suppress
 from copy import copy
 from typing import Final
 
-from alder.errors import AlderError, Reason
+from alder.common_errors import unavailable
+from alder.errors import AlderError
 from alder.v1.election_pb2 import LeaderRecord
 from controller.election.encoding import decode, encode
 from controller.election.shared_store import RETRY_S, SharedStore
@@ -72,8 +73,7 @@ class Term:
     def check_holds(self) -> None:
         """Raises AlderError(UNAVAILABLE) unless the term :meth:`holds`."""
         if not self.holds():
-            message = f"controller {self.record.holder} does not lead any more; try again"
-            raise AlderError(Reason.UNAVAILABLE, message)
+            raise unavailable(f"controller {self.record.holder} does not lead any more; try again")
 
     async def renew(self) -> None:
         """Renews the lease. Raises AlderError(UNAVAILABLE) if the term has ended."""
@@ -120,10 +120,9 @@ class Term:
                 why = error.message
             await asyncio.sleep(RETRY_S)
         self.why_ended = self.why_ended or why
-        raise AlderError(
-            Reason.UNAVAILABLE,
+        raise unavailable(
             f"controller {record.holder} does not lead any more ({self.why_ended}); the change "
-            "may or may not have been made, so check before you try again",
+            "may or may not have been made, so check before you try again"
         )
 
     async def _swap(self, value: bytes) -> str | None:

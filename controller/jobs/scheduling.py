@@ -6,7 +6,7 @@ from typing import Final
 
 from alder.catalog.model import Collection, Snapshot
 from alder.cluster.jobs import Job, JobKind, JobState, Operation, Step
-from alder.errors import AlderError, Reason
+from alder.common_errors import conflict, invalid
 from controller.changes import CatalogState, Change, PutCollection, PutJob, RemoveJob
 from controller.jobs.shard_map import at_step, collection_of, without
 
@@ -36,13 +36,11 @@ def scheduled(state: CatalogState, lost: Container[str], now_us: int) -> Sequenc
 def steered(job: Job, wanted: int) -> Sequence[Change]:
     """Pauses, resumes or cancels a job. Raises AlderError(INVALID_ARGUMENT, CONFLICT)."""
     if wanted not in (JobState.PAUSED, JobState.RUNNING, JobState.CANCELLING):
-        raise AlderError(Reason.INVALID_ARGUMENT, "a job can be paused, resumed or cancelled")
+        raise invalid("a job can be paused, resumed or cancelled")
     if job.state == wanted or (job.state, wanted) == (JobState.CANCELLED, JobState.CANCELLING):
         return ()
     if job.has_ended or job.state is JobState.CANCELLING:
-        raise AlderError(
-            Reason.CONFLICT, f"job {job.job_id} can't be changed: it is {job.state.name.lower()}"
-        )
+        raise conflict(f"job {job.job_id} can't be changed: it is {job.state.name.lower()}")
     return (PutJob(replace(job, state=JobState(wanted))),)
 
 

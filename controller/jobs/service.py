@@ -8,7 +8,7 @@ from contextlib import suppress
 from dataclasses import replace
 
 from alder.cluster.jobs import Job, JobKind
-from alder.errors import AlderError, Reason
+from alder.common_errors import invalid
 from alder.runtime.machine import machine_if
 from alder.runtime.metrics import Sample
 from alder.v1 import cluster_pb2
@@ -99,9 +99,7 @@ class Cluster:
         try:
             planned = replace(Job.from_proto(request), automatic=False)
         except ValueError as error:
-            raise AlderError(
-                Reason.INVALID_ARGUMENT, f"this is not a valid plan: {error}"
-            ) from error
+            raise invalid(f"this is not a valid plan: {error}") from error
         state = await self._change(lambda now: submitted(now, planned, time.time_ns() // 1_000))
         job = job_of_plan(state, planned)
         assert job is not None
@@ -170,14 +168,10 @@ class Cluster:
 
 def _job(state: CatalogState, job_id: int) -> Job:
     if job_id not in state.jobs:
-        raise AlderError(
-            Reason.INVALID_ARGUMENT, f"there is no job {job_id}; see `alder jobs list`"
-        )
+        raise invalid(f"there is no job {job_id}; see `alder jobs list`")
     return state.jobs[job_id]
 
 
 def _check_options(request: cluster_pb2.PlanJobRequest | cluster_pb2.AutoBalance) -> None:
     if min(request.min_serving, request.max_concurrent) < 0:
-        raise AlderError(
-            Reason.INVALID_ARGUMENT, "min_serving and max_concurrent can't be negative"
-        )
+        raise invalid("min_serving and max_concurrent can't be negative")

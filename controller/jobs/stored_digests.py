@@ -12,8 +12,8 @@ from typing import Final
 from alder.catalog.model import Collection
 from alder.catalog.positions import PositionVector
 from alder.catalog.shards import Replica
+from alder.common_errors import unavailable
 from alder.contract.interfaces import NodeDirectory
-from alder.errors import AlderError, Reason
 from alder.v1.proof_pb2 import DigestRequest, DigestResponse, OffsetRange, RangeDigest
 
 ASK_S_MAX: Final = 10.0
@@ -44,7 +44,7 @@ async def difference(
     states = await _ask(directory, replicas, request, ASK_S_MAX)
     floor, oldest_us = _latest_floor(states)
     if not at.reaches(floor):
-        raise AlderError(Reason.UNAVAILABLE, _EXPIRED)
+        raise unavailable(_EXPIRED)
     ranges = [
         OffsetRange(source=source, partition=partition, end_offset=end)
         for (source, partition), end in sorted(at.offsets.items())
@@ -64,7 +64,7 @@ async def difference(
             return f"shard {replica.shard} on {replica.leaf} is damaged: {answer.damaged[0].what}"
     found = next(_differences(ranges, answers[: len(old)], answers[len(old) :]), "")
     if found and _latest_floor(answers) != (floor, oldest_us):
-        raise AlderError(Reason.UNAVAILABLE, _EXPIRED)
+        raise unavailable(_EXPIRED)
     return found
 
 

@@ -14,7 +14,8 @@ from typing import Final
 from alder.catalog.model import Collection, Snapshot
 from alder.catalog.shards import Replica, ReplicaState
 from alder.cluster.jobs import Job, JobState, Operation, Step
-from alder.errors import AlderError, Reason
+from alder.common_errors import conflict, invalid, over_limit
+from alder.errors import AlderError
 from controller.changes import CatalogState, Change, PutCollection, PutJob, PutNode
 from controller.jobs.shard_map import collection_of, serving
 from controller.nodes import check_takes_replicas, check_upgraded, found_leaf
@@ -63,9 +64,8 @@ def submitted(state: CatalogState, plan: Job, now_us: int) -> Sequence[Change]:
 
 def _check_limits(plan: Job, others: int) -> None:
     if others + len(plan.operations) > OPERATIONS_MAX:
-        raise AlderError(
-            Reason.LIMIT,
-            f"jobs can have {OPERATIONS_MAX:,} operations at a time; take fewer leaves at once",
+        raise over_limit(
+            f"jobs can have {OPERATIONS_MAX:,} operations at a time; take fewer leaves at once"
         )
     if (
         not 0 < len(plan.plan_id) <= _PLAN_ID_CHARACTERS_MAX
@@ -73,9 +73,8 @@ def _check_limits(plan: Job, others: int) -> None:
         or any(one.step is not Step.WAITING for one in plan.operations)
         or not (plan.automatic or all(one.added and one.removed for one in plan.operations))
     ):
-        raise AlderError(
-            Reason.INVALID_ARGUMENT,
-            "this is not a valid plan; submit a plan unchanged, as the server returned it",
+        raise invalid(
+            "this is not a valid plan; submit a plan unchanged, as the server returned it"
         )
 
 
@@ -136,4 +135,4 @@ def _check_empties(snapshot: Snapshot, plan: Job, others: Sequence[Operation]) -
 
 
 def _out_of_date(why: str) -> AlderError:
-    return AlderError(Reason.CONFLICT, f"the plan is out of date: {why}; plan again")
+    return conflict(f"the plan is out of date: {why}; plan again")

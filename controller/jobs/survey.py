@@ -9,8 +9,9 @@ from typing import Final
 from alder.catalog.model import Collection, Snapshot
 from alder.catalog.positions import PositionVector
 from alder.cluster.source_history import History, target_of
+from alder.common_errors import unavailable
 from alder.contract.interfaces import NodeDirectory
-from alder.errors import AlderError, Reason
+from alder.errors import AlderError
 from alder.v1 import catalog_pb2, leaf_pb2
 from controller.placement.reports import Reports
 
@@ -69,5 +70,5 @@ class Survey:
         """The current end offsets of all sources. Raises AlderError if one is unknown."""
         ends, unknown = target_of(collection, await self.history.ends(collection))
         if unknown:
-            raise AlderError(Reason.UNAVAILABLE, f"the end offset of {unknown} is not known yet")
+            raise unavailable(f"the end offset of {unknown} is not known yet")
         return ends

@@ -7,7 +7,7 @@ from dataclasses import replace
 from typing import Final
 
 from alder.cluster.jobs import Job, JobKind, Operation
-from alder.errors import AlderError, Reason
+from alder.common_errors import conflict
 from controller.placement.layout import Layout
 
 OPERATION_S: Final = 1.0
@@ -63,10 +63,9 @@ def _serving(layout: Layout, min_serving: int) -> Iterator[int]:
         if not operation.reshards:
             after += serving[key] - given_up
         if given_up and after < min_serving:
-            raise AlderError(
-                Reason.CONFLICT,
+            raise conflict(
                 f"only {after} of the replicas of {layout.shards[key].name} would keep serving, "
-                f"but {min_serving} must; give it more replicas first, or lower --min-serving",
+                f"but {min_serving} must; give it more replicas first, or lower --min-serving"
             )
         shards_with[serving[key]] -= 1
         shards_with[after] += 1

@@ -10,7 +10,7 @@ from collections import Counter, defaultdict
 
 from alder.catalog.model import Node, Shard, Snapshot
 from alder.catalog.slots import split_evenly
-from alder.errors import AlderError, Reason
+from alder.common_errors import unavailable
 from alder.v1 import catalog_pb2
 
 _Rank = tuple[int, int, str]
@@ -25,9 +25,8 @@ def open_leaves(snapshot: Snapshot) -> list[Node]:
 def check_open_leaf(snapshot: Snapshot) -> None:
     """Raises AlderError(UNAVAILABLE) if no leaf can take replicas."""
     if not open_leaves(snapshot):
-        raise AlderError(
-            Reason.UNAVAILABLE,
-            "no leaf is live to take the shards, or all are drained; start a leaf and try again",
+        raise unavailable(
+            "no leaf is live to take the shards, or all are drained; start a leaf and try again"
         )
 
 

@@ -5,7 +5,8 @@ from itertools import pairwise
 
 from alder.catalog.shards import Replica
 from alder.cluster.jobs import JobKind, Operation
-from alder.errors import AlderError, Reason
+from alder.common_errors import conflict, invalid, over_limit, unavailable
+from alder.errors import AlderError
 from alder.v1 import cluster_pb2
 from controller.collections.requests import unknown_collection
 from controller.nodes import check_takes_replicas, found_leaf
@@ -29,11 +30,10 @@ def plan(layout: Layout, request: cluster_pb2.PlanJobRequest) -> None:
         case JobKind.REBALANCE, []:
             rebalance(layout)
         case _:
-            raise AlderError(
-                Reason.INVALID_ARGUMENT,
+            raise invalid(
                 "invalid job: a move takes one shard and a leaf, a split takes one shard, a "
                 "merge takes two shards, a drain takes leaves, and a rebalance takes none of "
-                "these",
+                "these"
             )
 
 
@@ -41,15 +41,14 @@ def split(layout: Layout, placed: Placed) -> None:
     """Plans to split a shard in half. The halves stay on its leaves, so no data is transferred."""
     begin, end = placed.shard.slot_begin, placed.shard.slot_end
     if end - begin < 2:
-        raise AlderError(Reason.LIMIT, f"{placed.name} has only one slot, and can't be split")
+        raise over_limit(f"{placed.name} has only one slot, and can't be split")
     _reshard(layout, [placed], (begin, (begin + end) // 2, end))
 
 
 def _merge(layout: Layout, first: Placed, second: Placed) -> None:
     if first.shard.slot_end != second.shard.slot_begin:
-        raise AlderError(
-            Reason.INVALID_ARGUMENT,
-            f"{first.name} and {second.name} are not adjacent; `alder shards` shows their slots",
+        raise invalid(
+            f"{first.name} and {second.name} are not adjacent; `alder shards` shows their slots"
         )
     _reshard(layout, [first, second], (first.shard.slot_begin, second.shard.slot_end))
 
@@ -80,9 +79,8 @@ def _move(layout: Layout, placed: Placed, source: str, target: str) -> None:
     if target in leaves and source not in leaves:
         return
     if target in leaves or (source and source not in leaves):
-        raise AlderError(
-            Reason.INVALID_ARGUMENT,
-            f"{placed.name} is on {', '.join(leaves)}; move it from one of these to another leaf",
+        raise invalid(
+            f"{placed.name} is on {', '.join(leaves)}; move it from one of these to another leaf"
         )
     source = source or max(
         leaves, key=lambda leaf: (layout.zone(leaf) == layout.zone(target), layout.weights[leaf])
@@ -105,11 +103,10 @@ def _drain(layout: Layout, leaves: Sequence[str], wanted: str) -> None:
         for placed in sorted(layout.on_leaf[leaf], key=lambda one: -one.weight):
             target = wanted if layout.fits(placed, wanted) else layout.best_target(placed, leaf)
             if not target:
-                raise AlderError(
-                    Reason.LIMIT,
+                raise over_limit(
                     f"no leaf can take {placed.name} from {leaf}: the others have it already, "
                     "lack disk space, or are drained or down; add a leaf, or lower the number of "
-                    "replicas",
+                    "replicas"
                 )
             layout.move(placed, leaf, target)
 
@@ -120,23 +117,21 @@ def _found(layout: Layout, name: str, shard: int) -> Placed:
         raise unknown_collection(name, layout.snapshot.collections)
     if placed := layout.shards.get((collection.collection_id, shard)):
         return placed
-    raise AlderError(Reason.INVALID_ARGUMENT, f"{name} has no shard {shard}; see `alder shards`")
+    raise invalid(f"{name} has no shard {shard}; see `alder shards`")
 
 
 def _check_free_space(layout: Layout, leaf: str, size_bytes: int) -> None:
     check_takes_replicas(layout.snapshot, leaf)
     if leaf not in layout.usable_bytes:
-        raise AlderError(Reason.UNAVAILABLE, f"{leaf} does not answer; see `alder nodes`")
+        raise unavailable(f"{leaf} does not answer; see `alder nodes`")
     if (lacking := size_bytes - layout.usable_bytes[leaf]) > 0:
-        raise AlderError(
-            Reason.LIMIT,
+        raise over_limit(
             f"{leaf} lacks {lacking:,} bytes on its disk for this; free some space, or choose "
-            "another leaf",
+            "another leaf"
         )
 
 
 def _busy(placed: Placed) -> AlderError:
-    return AlderError(
-        Reason.CONFLICT,
-        f"another job is working on {placed.name}; wait for it or cancel it, see `alder jobs list`",
+    return conflict(
+        f"another job is working on {placed.name}; wait for it or cancel it, see `alder jobs list`"
     )

@@ -12,6 +12,7 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Final
 
+from alder.common_errors import unavailable
 from alder.errors import AlderError, Reason
 
 _CORRUPTION: Final = "Corruption: "
@@ -48,9 +49,8 @@ def store_failure(path: Path, done: str, error: Exception) -> AlderError:
     if _is_damage(path, text):
         return damaged(path, text, done)
     advice = next((told for cause, told in _ADVICE.items() if cause in text), "check its disk")
-    return AlderError(
-        Reason.UNAVAILABLE,
-        f"the store {path} can't be {done} for now, and is kept as it is; {advice} ({text})",
+    return unavailable(
+        f"the store {path} can't be {done} for now, and is kept as it is; {advice} ({text})"
     )
 
 
@@ -61,16 +61,14 @@ def damaged(path: Path, why: str, done: str = "opened") -> AlderError:
 
 def in_use(path: Path) -> AlderError:
     """The error for a store that is locked."""
-    message = f"the store {path} is open in another process; stop that process first"
-    return AlderError(Reason.UNAVAILABLE, message)
+    return unavailable(f"the store {path} is open in another process; stop that process first")
 
 
 def gone(path: Path) -> AlderError:
     """The error for a path that was deleted, moved, unmounted or replaced while it was in use."""
-    return AlderError(
-        Reason.UNAVAILABLE,
+    return unavailable(
         f"{path} is gone, or is not the one that was opened; mount or move it back, or stop the "
-        "server and then restore a backup",
+        "server and then restore a backup"
     )
 
 

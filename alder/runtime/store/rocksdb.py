@@ -26,7 +26,8 @@ from rocksdict import (
     WriteBatch,
 )
 
-from alder.errors import AlderError, Reason
+from alder.common_errors import unavailable
+from alder.errors import AlderError
 from alder.runtime.store.failures import store_failure
 from alder.runtime.store.mark import StoreMark
 from alder.runtime.store.opening import LOCK_FILE, unchanged_on_failure
@@ -46,35 +47,30 @@ class Batch:
 
     def __init__(self, store: "Store") -> None:
         self._store = store
-        self._batch = WriteBatch(raw_mode=True)
+        self.raw = WriteBatch(raw_mode=True)
 
     def put(self, family: str, key: bytes, value: bytes) -> None:
         """Sets a key."""
-        self._batch.put(key, value, self._store.handle(family))
+        self.raw.put(key, value, self._store.handle(family))
 
     def put_all(self, family: str, values: Mapping[bytes, bytes]) -> None:
         """Sets many keys, faster than one by one."""
-        put, handle = self._batch.put, self._store.handle(family)
+        put, handle = self.raw.put, self._store.handle(family)
         for key, value in values.items():
             put(key, value, handle)
 
     def delete(self, family: str, key: bytes) -> None:
         """Removes a key, if it is there."""
-        self._batch.delete(key, self._store.handle(family))
+        self.raw.delete(key, self._store.handle(family))
 
     def delete_range(self, family: str, begin: bytes, end: bytes) -> None:
         """Removes the keys in ``[begin, end)``."""
-        self._batch.delete_range(begin, end, self._store.handle(family))
+        self.raw.delete_range(begin, end, self._store.handle(family))
 
     @property
     def size_bytes(self) -> int:
         """Size of the batch so far."""
-        return self._batch.size_in_bytes()
-
-    @property
-    def raw(self) -> WriteBatch:
-        """The binding's batch, for :meth:`Store.write`."""
-        return self._batch
+        return self.raw.size_in_bytes()
 
 
 class Store:
@@ -298,7 +294,7 @@ class Store:
 
     def _check_open(self) -> None:
         if not self._handles:
-            raise AlderError(Reason.UNAVAILABLE, f"the store {self._path.name} is closed")
+            raise unavailable(f"the store {self._path.name} is closed")
 
     def _reading(self) -> AbstractContextManager[None]:
         self._check_open()

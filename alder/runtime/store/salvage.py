@@ -2,11 +2,12 @@
 
 import fcntl
 from collections.abc import Iterator, Mapping
-from contextlib import ExitStack, closing, contextmanager
+from contextlib import AbstractContextManager, ExitStack, closing, contextmanager
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
-from alder.errors import AlderError, Reason
+from alder.common_errors import ignoring
+from alder.errors import Reason
 from alder.runtime.store.failures import FIRST_FILE, in_use
 from alder.runtime.store.opening import LOCK_FILE
 from alder.runtime.store.options import FamilyOptions
@@ -36,14 +37,9 @@ def readable_copies(path: Path, families: Mapping[str, FamilyOptions]) -> Iterat
         yield stores
 
 
-@contextmanager
-def unless_damaged() -> Iterator[None]:
+def unless_damaged() -> AbstractContextManager[None]:
     """Suppresses CORRUPT errors. Others are raised, because the data may be readable later."""
-    try:
-        yield
-    except AlderError as error:
-        if error.reason is not Reason.CORRUPT:
-            raise
+    return ignoring(Reason.CORRUPT)
 
 
 def _linked(source: Path, target: Path, *patterns: str) -> Path:

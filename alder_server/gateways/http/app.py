@@ -12,13 +12,14 @@ from starlette.routing import Route, Router
 from starlette.types import Message, Receive, Scope, Send
 
 from alder.auth.model import UNRESTRICTED, Credentials, Identity
+from alder.common_errors import invalid
 from alder.errors import AlderError, Reason
 from alder.rpc.caller import CALLER, CREDENTIALS
 from alder.runtime.logs.queries import QUERY_ID
 from alder_server.gateways.backend import Backend
 from alder_server.gateways.http.call import Body, Call
 from alder_server.gateways.http.connections import HEAD_BYTES_MAX, Connection
-from alder_server.gateways.http.errors import error_response, invalid
+from alder_server.gateways.http.errors import error_response
 from alder_server.gateways.http.origins import check_host, check_origin
 from alder_server.gateways.http.routes import API, Endpoint, public_routes
 

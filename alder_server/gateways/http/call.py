@@ -10,10 +10,11 @@ from starlette.requests import Request
 from starlette.types import Receive, Send
 
 from alder.auth.model import Identity
+from alder.common_errors import invalid, over_limit
 from alder.errors import AlderError, Reason
 from alder_server.gateways.backend import Backend
 from alder_server.gateways.http.connections import Connection
-from alder_server.gateways.http.errors import invalid, json_response
+from alder_server.gateways.http.errors import json_response
 
 BODY_BYTES_MAX: Final = 2 << 20
 BODY_S: Final = 60.0
@@ -81,10 +82,9 @@ class Call:
 
     async def text(self, size_bytes_max: int = BODY_BYTES_MAX) -> str:
         """Reads the whole body as text. Raises AlderError(LIMIT, OVERLOADED, INVALID_ARGUMENT)."""
-        too_long = AlderError(
-            Reason.LIMIT,
+        too_long = over_limit(
             f"the request body exceeds {size_bytes_max >> 20} MiB; only documents sent as "
-            "application/x-ndjson have no size limit",
+            "application/x-ndjson have no size limit"
         )
         if int(self.request.headers.get("content-length", 0)) > size_bytes_max:
             raise too_long

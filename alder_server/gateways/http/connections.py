@@ -21,6 +21,7 @@ from uvicorn.protocols.http.h11_impl import H11Protocol
 from uvicorn.server import ServerState
 
 from alder.errors import AlderError, Reason
+from alder_server.gateways.backend import common_name
 from alder_server.gateways.http.errors import raw_response
 
 logger = logging.getLogger(__name__)
@@ -193,9 +194,7 @@ class _Protocol(H11Protocol):
         self.lost = asyncio.Event()
 
     def connection_made(self, transport: Any) -> None:
-        subject = (transport.get_extra_info("peercert") or {}).get("subject", ())
-        names = (value for part in subject for key, value in part if key == "commonName")
-        self._connection.certificate = next(names, "")
+        self._connection.certificate = common_name(transport)
         super().connection_made(transport)
 
     def connection_lost(self, exc: Exception | None) -> None:

@@ -20,11 +20,13 @@ from alder.client.documents import (
     message,
 )
 from alder.client.token import Token
+from alder.common_errors import conflict, invalid
 from alder.contract.arrow_ipc import SMALL_BYTES
 from alder.errors import AlderError, Reason
 from alder.v1 import log_pb2
+from alder_server.gateways.backend import as_stream
 from alder_server.gateways.http.call import TIMEOUT_S, Call
-from alder_server.gateways.http.errors import JSON, invalid
+from alder_server.gateways.http.errors import JSON
 
 KEY_CHARACTERS_MAX: Final = 255
 _LINES: Final = re.compile(r"|text/plain|application/(.*json.*|octet-stream|x-www-form-urlencoded)")
@@ -104,7 +106,7 @@ async def append(call: Call) -> None:
         async for messages in _messages(call):
             for request, documents in messages:
                 request.producer, request.sequence = producer, count
-                response = await log.append(_only(request), TIMEOUT_S)
+                response = await log.append(as_stream(request), TIMEOUT_S)
                 ends = ends.merged(PositionVector.from_proto(response.token))
                 count += documents
     except AlderError as error:
@@ -113,9 +115,8 @@ async def append(call: Call) -> None:
     if count == 0:
         raise invalid("the body has no documents; send a JSON object on each line")
     if count < before:
-        raise AlderError(
-            Reason.CONFLICT,
-            "this Idempotency-Key was used for a longer body, so nothing was stored; use a new key",
+        raise conflict(
+            "this Idempotency-Key was used for a longer body, so nothing was stored; use a new key"
         )
     positions = str(Token({call.name: ends}))
     await call.reply({"documents": count, "repeated": before, "positions": positions})
@@ -160,7 +161,3 @@ async def _messages(call: Call) -> AsyncIterator[_Messages]:
             "unsupported Content-Type; send application/x-ndjson or application/json, or use "
             "`alder ingest` for other formats",
         )
-
-
-async def _only(request: log_pb2.AppendRequest) -> AsyncIterator[log_pb2.AppendRequest]:
-    yield request

@@ -7,6 +7,7 @@ from typing import Final
 import orjson
 from starlette.responses import Response
 
+from alder.common_errors import invalid
 from alder.errors import AlderError, Reason
 
 JSON: Final = "application/json"
@@ -36,11 +37,6 @@ OUTCOMES: Final[Mapping[Reason, tuple[int, str]]] = {
     Reason.CORRUPT: (500, "`alder status` says what is damaged, and what to do."),
     Reason.INTERNAL: (500, "Check the server's log, and report the error."),
 }
-
-
-def invalid(message: str) -> AlderError:
-    """Builds the error for an invalid request."""
-    return AlderError(Reason.INVALID_ARGUMENT, message)
 
 
 def error_response(error: AlderError) -> Response:

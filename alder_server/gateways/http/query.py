@@ -11,10 +11,11 @@ from google.protobuf.message import DecodeError
 from alder.client.cursor import request_of
 from alder.client.settings import DEFAULTS, TIMEOUT_S_MAX, leading
 from alder.client.token import Token
+from alder.common_errors import invalid
 from alder.errors import AlderError, Reason
 from alder.v1 import query_pb2
 from alder_server.gateways.http.call import Call, members
-from alder_server.gateways.http.errors import JSON, invalid
+from alder_server.gateways.http.errors import JSON
 from alder_server.gateways.http.formats import MEDIA_TYPES, TextWriter
 
 MEMBERS: Final = {

@@ -12,7 +12,7 @@ from alder.client.calls import checked_count
 from alder.client.cluster.model import ClusterDescription
 from alder.client.model import ClusterStatus, QuarantinedRecord, RecordPosition
 from alder.cluster.jobs import Job
-from alder.errors import AlderError, Reason
+from alder.common_errors import unavailable
 from alder.sql import vocabulary
 from alder.v1 import catalog_pb2, cluster_pb2, quarantine_pb2, query_pb2
 from alder_server.gateways.http.call import TIMEOUT_S, Call, members
@@ -34,7 +34,7 @@ async def catalog(call: Call) -> None:
     async with aclosing(cast("AsyncGenerator[catalog_pb2.CatalogSnapshot]", watching)) as snapshots:
         first = await anext(snapshots, None)
     if first is None:
-        raise AlderError(Reason.UNAVAILABLE, "the server is shutting down")
+        raise unavailable("the server is shutting down")
     snapshot = Snapshot.from_proto(first)
     views = {one.name for one in first.definitions if one.kind == catalog_pb2.DEFINITION_KIND_VIEW}
     collections = [

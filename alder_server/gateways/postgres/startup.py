@@ -7,9 +7,10 @@ from pygwire import messages
 from pygwire.constants import StartupRequestCode as Code
 
 from alder.auth.model import NO_CREDENTIALS, Credentials
-from alder.errors import AlderError, Reason
+from alder.common_errors import ignoring
+from alder.errors import Reason
 from alder.rpc.caller import CREDENTIALS
-from alder_server.gateways.backend import Backend, Login
+from alder_server.gateways.backend import Backend, Login, common_name
 from alder_server.gateways.postgres import scram
 from alder_server.gateways.postgres.errors import Fatal, State
 from alder_server.gateways.postgres.wire import LOGIN_BYTES_MAX, Message, Wire, decoded
@@ -51,7 +52,8 @@ async def log_in(wire: Wire, login: Login, user: str) -> str:
 
     All failures give the same error.
     """
-    if user and user == _common_name(wire) and await _user_of(login, Credentials(certificate=user)):
+    has_certificate = user and user == common_name(wire.transport)
+    if has_certificate and await _user_of(login, Credentials(certificate=user)):
         return user
     if user == JWT_USER:
         credentials, proof = await _by_password(wire), None
@@ -72,13 +74,10 @@ async def log_in(wire: Wire, login: Login, user: str) -> str:
 async def _user_of(login: Login, credentials: Credentials) -> str | None:
     """Returns the user for the credentials, or None if they are invalid or belong to a node."""
     CREDENTIALS.set(credentials)
-    try:
+    with ignoring(Reason.UNAUTHENTICATED):
         identity = await login.authenticate("postgres login")
-    except AlderError as error:
-        if error.reason is not Reason.UNAUTHENTICATED:
-            raise
-        return None
-    return None if identity.node else identity.user
+        return None if identity.node else identity.user
+    return None
 
 
 async def _by_password(wire: Wire) -> Credentials:
@@ -118,9 +117,3 @@ async def _ask(wire: Wire, question: messages.PGMessage, answer: type[Message]) 
 
 def _is_encrypted(wire: Wire) -> bool:
     return wire.transport.get_extra_info("ssl_object") is not None
-
-
-def _common_name(wire: Wire) -> str:
-    """Returns the common name of the verified client certificate, or "" if there is none."""
-    subject = (wire.transport.get_extra_info("peercert") or {}).get("subject", ())
-    return next((value for part in subject for key, value in part if key == "commonName"), "")

@@ -1,6 +1,8 @@
 """The controller's pure parts: numbering, leases, changes, names."""
 
+import asyncio
 from dataclasses import replace
+from types import SimpleNamespace
 
 import pytest
 from hypothesis import given
@@ -15,7 +17,7 @@ from controller.changes import CatalogState, PutCollection, PutNode, RemoveColle
 from controller.collections.partitions import registered_files, registered_topic
 from controller.collections.rebuild import begun, finished
 from controller.collections.requests import check_create, sources, unknown_collection
-from controller.leases import Leases
+from controller.liveness import Liveness
 from controller.settings import ControllerSettings
 
 FILES = st.lists(
@@ -101,15 +103,24 @@ def test_partitions_of_a_topic_have_no_gap(numbers: list[int]) -> None:
         registered_topic(TOPIC, "id", partitions(0, 0, 0), 2)
 
 
-def test_leases_run_out_unless_renewed() -> None:
-    leases = Leases(3.0).renewed(["a", "b"], 10.0).renewed(["b"], 11.0)
-    assert leases.swept(12.9).ends_s.keys() == {"a", "b"}
-    assert leases.swept(13.0).ends_s.keys() == {"b"}
-    assert leases.swept(14.0).ends_s.keys() == set()
-    assert leases.ended("b").ends_s.keys() == {"a"}
-    assert leases.postponed(5.0).swept(17.9).ends_s.keys() == {"a", "b"}
-    assert leases.holds("a")
-    assert not leases.ended("a").holds("a")
+@pytest.mark.parametrize(
+    ("change", "at_s", "left"),
+    [
+        (None, 12.9, {"a", "b"}),
+        (None, 13.0, {"b"}),
+        (None, 14.0, set()),
+        (lambda leases: leases.end("b"), 11.0, {"a"}),
+        (lambda leases: leases.extend_all(5.0), 17.9, {"a", "b"}),
+    ],
+)
+def test_leases_run_out_unless_renewed(change, at_s, left) -> None:
+    leases = Liveness(3.0, iter([10.0, 11.0, at_s]).__next__)
+    leases.renew(["a", "b"])
+    leases.renew(["b"])
+    if change:
+        change(leases)
+    asyncio.run(leases.expire(SimpleNamespace(state=CatalogState(Snapshot()))))
+    assert set(filter(leases.holds, "ab")) == left
 
 
 def test_a_change_is_the_next_revision_and_leaves_the_old_state_alone() -> None:

@@ -233,7 +233,7 @@ def test_a_node_lives_as_long_as_its_lease(tmp_path: Path) -> None:
         await beat(controller, "leaf2")
         assert controller.snapshot.revision == revision, "a renewal alone is no news"
         clock.now_s += 40
-        await controller.expire_leases()
+        await controller._liveness.expire(controller._catalog)
         assert live(controller.snapshot) == {"leaf2"}
         assert controller.snapshot.revision == revision + 1
         assert controller.snapshot.nodes["leaf1"].address == "h:1"

@@ -10,6 +10,7 @@ import duckdb
 import pyarrow as pa
 from duckdb.func import SPECIAL
 
+from alder.common_errors import over_limit
 from alder.errors import AlderError, Reason
 from alder.runtime import duckdb_engine
 from alder.runtime.lru import Recent
@@ -147,10 +148,9 @@ class Engine:
                 batches.append(batch)
                 size_bytes += batch.nbytes
                 if size_bytes > RESULT_BYTES_MAX:
-                    raise AlderError(
-                        Reason.LIMIT,
+                    raise over_limit(
                         f"the result of a system catalog query exceeds {RESULT_BYTES_MAX >> 20} "
-                        "MiB; select less data",
+                        "MiB; select less data"
                     )
             table = pa.Table.from_batches(batches, reader.schema)
         return pa.table(table.columns, schema=pa.schema(map(_marked, table.schema)))

@@ -11,6 +11,7 @@ from typing import Final
 import orjson
 
 from alder import __version__
+from alder.common_errors import invalid
 from alder.errors import AlderError, Reason
 from alder.sql.tokens import name_of, tokens
 from alder_server.gateways.postgres.catalog.model import Relation, SessionInfo, oids_of
@@ -53,14 +54,12 @@ class Context:
         try:
             result = function.compute(self, *arguments)
         except (TypeError, ValueError, IndexError) as error:
-            raise AlderError(
-                Reason.INVALID_ARGUMENT, f"{name} does not take the arguments {list(arguments)}"
-            ) from error
+            raise invalid(f"{name} does not take the arguments {list(arguments)}") from error
         return result if result is None or isinstance(result, str) else _json(result)
 
     def current_setting(self, name: str, missing_ok: str = "false") -> str | None:
         if name.lower() not in self.settings and missing_ok != "true":
-            raise AlderError(Reason.INVALID_ARGUMENT, f"there is no setting {name!r}")
+            raise invalid(f"there is no setting {name!r}")
         return self.settings.get(name.lower())
 
     def version(self) -> str:

@@ -8,7 +8,8 @@ import subprocess
 import sys
 from typing import Any, Final
 
-from alder.errors import AlderError, Reason
+from alder.common_errors import over_limit
+from alder.errors import AlderError
 
 CPU_S_MAX: Final = 10.0
 IDLE_S_MAX: Final = 600.0
@@ -56,10 +57,9 @@ class EngineProcess:
             await asyncio.get_running_loop().sock_sendall(channel, request)
             return await _receive(channel, int.from_bytes(await _receive(channel, 4)))
         except ConnectionError as error:
-            raise AlderError(
-                Reason.LIMIT,
+            raise over_limit(
                 f"a system catalog query took more than {CPU_S_MAX:g} s or too much memory; "
-                "simplify the query",
+                "simplify the query"
             ) from error
 
 

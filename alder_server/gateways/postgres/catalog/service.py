@@ -8,6 +8,7 @@ import pyarrow as pa
 
 from alder.auth.model import UNRESTRICTED, Identity, Right
 from alder.catalog.field_types import quote
+from alder.common_errors import over_limit
 from alder.contract.arrow_ipc import from_bytes, join_chunks
 from alder.errors import AlderError, Reason
 from alder.v1.query_pb2 import DescribeStatementRequest, ExecuteRequest
@@ -77,10 +78,9 @@ class SystemCatalog:
 
     async def _admit(self, sql: str) -> Identity:
         if len(sql) > SQL_CHARACTERS_MAX:
-            raise AlderError(
-                Reason.LIMIT,
+            raise over_limit(
                 f"a system catalog query may have at most {SQL_CHARACTERS_MAX} characters; pass "
-                "long lists as parameters",
+                "long lists as parameters"
             )
         login = self._backend.login
         return UNRESTRICTED if login is None else await login.authenticate("postgres.catalog")

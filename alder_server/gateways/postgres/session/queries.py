@@ -1,7 +1,7 @@
 """A session's calls to the server: running queries, describing them, and appending documents."""
 
 import itertools
-from collections.abc import AsyncGenerator, AsyncIterator, Mapping, Sequence
+from collections.abc import AsyncGenerator, Mapping, Sequence
 from contextlib import suppress
 from typing import Final
 
@@ -16,7 +16,7 @@ from alder.client.token import Token
 from alder.contract.arrow_ipc import from_bytes
 from alder.errors import AlderError, Reason
 from alder.v1 import log_pb2, query_pb2
-from alder_server.gateways.backend import Backend
+from alder_server.gateways.backend import Backend, as_stream
 from alder_server.gateways.pieces import Pieces
 from alder_server.gateways.postgres.catalog.service import SessionInfo, SystemCatalog
 from alder_server.gateways.postgres.session.results import Result
@@ -84,7 +84,7 @@ class Queries:
         """Returns a collection's columns. Raises AlderError if the user may not append to it."""
         if not self.identity.may(Right.APPEND, collection):
             # Let the log refuse an empty append, so that the refusal is in the audit log.
-            await self._backend.log.append(_alone(log_pb2.AppendRequest(topic=collection)))
+            await self._backend.log.append(as_stream(log_pb2.AppendRequest(topic=collection)))
         await self._await_own_fields()
         request = query_pb2.DescribeCollectionRequest(name=collection)
         described = await self._backend.query.describe_collection(request)
@@ -93,7 +93,7 @@ class Queries:
 
     async def append(self, target: documents.Target, batch: documents.Batch) -> documents.Target:
         """Appends documents. Returns the target partition that keeps the next batch in order."""
-        answer = await self._backend.log.append(_alone(documents.message(target, batch)))
+        answer = await self._backend.log.append(as_stream(documents.message(target, batch)))
         name, token = target.collection, PositionVector.from_proto(answer.token)
         self._unread[name] = self._unread.get(name, token).merged(token)
         return documents.Target(name, answer.token.positions[0].partition)
@@ -168,7 +168,3 @@ class Queries:
 
     def _info(self) -> SessionInfo:
         return SessionInfo(*self._who, self.settings.values)
-
-
-async def _alone(request: log_pb2.AppendRequest) -> AsyncIterator[log_pb2.AppendRequest]:
-    yield request

@@ -50,11 +50,9 @@ def _timestamps(column: pa.Array) -> pa.Array:
 def _intervals(column: pa.Array) -> pa.Array:
     values = arrays.numbers(column, arrays.INTERVAL)
     sent = np.empty(len(column), [("us", ">i8"), ("days", ">i4"), ("months", ">i4")])
-    sent["us"], sent["days"], sent["months"] = (
-        values["ns"] // 1000,
-        values["days"],
-        values["months"],
-    )
+    sent["us"] = values["ns"] // 1000
+    sent["days"] = values["days"]
+    sent["months"] = values["months"]
     return arrays.packed(sent)
 
 

@@ -1,0 +1,39 @@
+"""Shortcuts for raising and ignoring the most common errors.
+
+They are internal, so they are kept out of :mod:`alder.errors`, which is public API.
+"""
+
+from collections.abc import Iterator
+from contextlib import contextmanager
+
+from alder.errors import AlderError, Reason
+
+
+def invalid(message: str) -> AlderError:
+    """The error for an invalid argument or setting."""
+    return AlderError(Reason.INVALID_ARGUMENT, message)
+
+
+def unavailable(message: str) -> AlderError:
+    """The error for a node, disk or service that can't be used for now."""
+    return AlderError(Reason.UNAVAILABLE, message)
+
+
+def over_limit(message: str) -> AlderError:
+    """The error for a request that exceeds a limit."""
+    return AlderError(Reason.LIMIT, message)
+
+
+def conflict(message: str) -> AlderError:
+    """The error for a request that conflicts with the current state or with another change."""
+    return AlderError(Reason.CONFLICT, message)
+
+
+@contextmanager
+def ignoring(*reasons: Reason) -> Iterator[None]:
+    """Suppresses an AlderError that has one of these reasons."""
+    try:
+        yield
+    except AlderError as error:
+        if error.reason not in reasons:
+            raise
