@@ -41,26 +41,24 @@ class Progress:
     segments_total: int = 0
 
 
+@dataclass(eq=False, repr=False)
 class Accelerator:
     """Plans accelerated views and sends their fragments to leaves. Use from one event loop only."""
 
-    def __init__(
-        self, queries: Queries, directory: NodeDirectory, follower: CatalogFollower
-    ) -> None:
-        self._queries = queries
-        self._directory = directory
-        self._follower = follower
+    queries: Queries
+    directory: NodeDirectory
+    follower: CatalogFollower
 
     async def run_forever(self) -> None:
         """Periodically sends the fragments of all accelerated views to leaves, until cancelled."""
         while True:
-            for view in list(self._follower.snapshot.definitions.values()):
+            for view in list(self.follower.snapshot.definitions.values()):
                 if view.is_view and view.accelerate:
                     try:
                         await self.keep(view, TIMEOUT_S)
                     except AlderError as error:
                         logger.warning("the view %s is not accelerated: %s", view.name, error)
-            await self._follower.wait_until(_newer_than(self._follower.snapshot), RESEND_EVERY_S)
+            await self.follower.wait_until(_newer_than(self.follower.snapshot), RESEND_EVERY_S)
 
     async def check(self, view: Definition, left_s: float) -> None:
         """Raises AlderError(UNSUPPORTED) if the view has no partial aggregates to store."""
@@ -75,7 +73,7 @@ class Accelerator:
 
     async def keep(self, view: Definition, left_s: float) -> Progress:
         """Requests that leaves store the partials of the newest version. Returns their progress."""
-        revision, number = self._follower.snapshot.revision, view.newest.number
+        revision, number = self.follower.snapshot.revision, view.newest.number
         prepared = await self._prepared(view, left_s)
         calls = []
         for routed, fragments in _collections(prepared):
@@ -89,7 +87,7 @@ class Accelerator:
             # Any replica may serve a later query, so all get the request. Progress is counted for
             # only one replica of each shard.
             counted = routed.shards_by_leaf()
-            whole = self._follower.collection(routed.name, routed.collection_id)
+            whole = self.follower.collection(routed.name, routed.collection_id)
             others = {one.leaf for one in whole.fed_replicas()} - counted.keys()
             calls += [self._ask(request, *one, left_s) for one in counted.items()]
             calls += [
@@ -107,7 +105,7 @@ class Accelerator:
     ) -> Progress:
         own = leaf_pb2.KeepPartialsRequest(shards=shards)
         own.MergeFrom(request)
-        answer = await self._directory.leaf(leaf_of(leaf)).keep_partials(own, timeout_s=left_s)
+        answer = await self.directory.leaf(leaf_of(leaf)).keep_partials(own, timeout_s=left_s)
         return Progress(answer.segments_ready, answer.segments_total)
 
     async def _send_best_effort(
@@ -125,11 +123,11 @@ class Accelerator:
         if view.newest.publisher is not None:
             # Use the publisher's privileges: planning a PIVOT reads rows, and a user with the
             # define privilege can store any SQL text.
-            publisher = self._follower.snapshot.access.rights_of(view.newest.publisher)
+            publisher = self.follower.snapshot.access.rights_of(view.newest.publisher)
             grants = publisher.grants | {Grant(Right.QUERY, view.name)}
             run.rights = replace(publisher, grants=grants)
             run.borrow_from(view.name)
-        return await self._queries.prepare(run)
+        return await self.queries.prepare(run)
 
 
 def _newer_than(seen: Snapshot) -> Callable[[Snapshot], bool]:

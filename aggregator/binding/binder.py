@@ -171,7 +171,7 @@ class Binder:
 
     def _makes_several(self, item: tree.Node, bound: tree.Node) -> bool:
         """True for an UNNEST that may give one column per field of a struct."""
-        if item["type"] != "FUNCTION" or str(item["function_name"]).lower() != "unnest":
+        if tree.function_name(item) != "unnest":
             return False
         first, *options = tree.arguments(bound)
         if options or first["type"] in {"COLUMN_REF", "STRUCT_EXTRACT"}:
@@ -213,13 +213,12 @@ class Binder:
         if node.get("type") == "COLUMN_REF" and _is_alias(node, scope):
             bound = self._expressions.bound(node, scope)
             return bound if tree.identity(bound) in keys else node
-        if node.get("type") in {"CONJUNCTION_AND", "CONJUNCTION_OR"} or tree.is_kind(
-            node, "COMPARISON", "OPERATOR", "CAST", "BETWEEN", "CASE"
+        if (
+            node.get("type") in {"CONJUNCTION_AND", "CONJUNCTION_OR"}
+            or tree.is_kind(node, "COMPARISON", "OPERATOR", "CAST", "BETWEEN", "CASE")
+            or (node.get("type") == "FUNCTION" and node.get("is_operator"))
+            or ("class" not in node and "type" not in node)
         ):
-            return tree.mapped(node, lambda child: self._having(child, scope, keys))
-        if node.get("type") == "FUNCTION" and node.get("is_operator"):
-            return tree.mapped(node, lambda child: self._having(child, scope, keys))
-        if "class" not in node and "type" not in node:
             return tree.mapped(node, lambda child: self._having(child, scope, keys))
         return self._expressions.bound(node, scope)
 

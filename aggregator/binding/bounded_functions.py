@@ -44,9 +44,9 @@ def with_bounds(node: tree.Node, parser: Parser) -> tree.Node:
             # In a FROM these functions give rows one by one, so they need no limit.
             return {**part, "function": tree.mapped(part["function"], bounded)}
         found = tree.mapped(part, bounded)
-        if found.get("type") != "FUNCTION":
+        name = tree.function_name(found)
+        if not name:
             return found
-        name = str(found["function_name"]).lower()
         place, sizes = _SIZES.get(_ALIKE.get(name, name), (0, {}))
         given = tree.arguments(found)
         size = sizes.get(len(given))
@@ -57,24 +57,11 @@ def with_bounds(node: tree.Node, parser: Parser) -> tree.Node:
         arguments[place] = {**arguments[place], "expression": checked}
         return {**found, "arguments": arguments}
 
-    return bounded(node) if _has_such_call(node) else node
-
-
-def _has_such_call(node: tree.Node) -> bool:
-    return any(
-        part.get("type") == "FUNCTION"
-        and _ALIKE.get(name := str(part["function_name"]).lower(), name) in _SIZES
-        for part in tree.walk(node)
-    )
+    return bounded(node) if tree.calls(node, {*_SIZES, *_ALIKE}) else node
 
 
 def _checked(size: str, place: int, given: list[tree.Node], parser: Parser) -> tree.Node:
     sql = f"CASE WHEN {size} > {VALUES_MAX} THEN error('{TOO_LARGE}') ELSE a{place} END"
     by_name = {f"a{number}": argument for number, argument in enumerate(given)}
 
-    def filled(part: tree.Node) -> tree.Node:
-        if part.get("type") == "COLUMN_REF":
-            return by_name[part["column_names"][0]]
-        return tree.mapped(part, filled)
-
-    return filled(parser.parse(f"SELECT {sql}").node["select_list"][0])
+    return parser.expression(sql, by_name.__getitem__)

@@ -119,11 +119,7 @@ class Expressions:
         return key if key.lower() == name.lower() else name
 
     def _lambda(self, node: tree.Node, scope: Scope) -> tree.Node:
-        names = frozenset(
-            part["column_names"][0].lower()
-            for part in tree.walk(node["lhs"])
-            if part.get("type") == "COLUMN_REF"
-        )
+        names = frozenset(parts[0].lower() for parts in tree.column_names(node["lhs"]))
         inner = replace(scope, lambdas=scope.lambdas | names)
         return {**node, "expr": self.bound(node["expr"], inner)}
 

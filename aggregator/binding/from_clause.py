@@ -5,6 +5,7 @@ the engine itself finds columns by name (USING, PIVOT), a collection is wrapped 
 has them under the user's names.
 """
 
+from dataclasses import dataclass
 from typing import Final
 
 from aggregator.binding.columns import Columns
@@ -22,20 +23,14 @@ _UNNAMED: Final = "unnamed_subquery"
 _JSON_COLUMNS: Final = ("key", "value", "type", "atom", "id", "parent", "fullkey", "path")
 
 
+@dataclass(eq=False, repr=False)
 class Sources:
     """Binds the FROM clauses of one statement."""
 
-    def __init__(
-        self,
-        bindings: Bindings,
-        expressions: Expressions,
-        query: BindQuery,
-        parser: Parser,
-    ) -> None:
-        self._bindings = bindings
-        self._expressions = expressions
-        self._query = query
-        self._parser = parser
+    bindings: Bindings
+    expressions: Expressions
+    query: BindQuery
+    parser: Parser
 
     def bound(self, node: tree.Node, scope: Scope) -> tree.Node:
         """The bound table; its columns are added to the scope. Raises AlderError."""
@@ -43,7 +38,7 @@ class Sources:
             case "BASE_TABLE":
                 return self._base_table(node, scope)
             case "SUBQUERY":
-                inner, columns = self._query(node["subquery"]["node"], scope, scope.ctes)
+                inner, columns = self.query(node["subquery"]["node"], scope, scope.ctes)
                 columns = renamed(columns, node["column_name_alias"])
                 alias = node["alias"] or _unnamed(scope)
                 bound = {**node, "alias": alias, "subquery": {**node["subquery"], "node": inner}}
@@ -53,7 +48,7 @@ class Sources:
             case "TABLE_FUNCTION":
                 return self._table_function(node, scope)
             case "EXPRESSION_LIST":
-                bound = tree.mapped(node, lambda child: self._expressions.bound(child, scope))
+                bound = tree.mapped(node, lambda child: self.expressions.bound(child, scope))
                 width = len(node["values"][0]) if node["values"] else 0
                 scope.sources.append(Source(node["alias"], [f"col{i}" for i in range(width)]))
                 return bound
@@ -72,9 +67,9 @@ class Sources:
         if name.lower() in scope.ctes and not node["schema_name"]:
             columns = renamed(scope.ctes[name.lower()], node["column_name_alias"])
             return _derived_table(node, alias, columns, scope)
-        reference = self._bindings.add(name)
+        reference = self.bindings.add(name)
         bound = {**tree.table(reference.table, reference.alias), "sample": node["sample"]}
-        names = self._bindings.collections[name]
+        names = self.bindings.collections[name]
         if published.MARK in node:
             names = names.restricted(published.binding_of(node))
         if node["column_name_alias"]:
@@ -83,7 +78,7 @@ class Sources:
         return bound
 
     def _table_function(self, node: tree.Node, scope: Scope) -> tree.Node:
-        call = self._expressions.bound(node["function"], scope)
+        call = self.expressions.bound(node["function"], scope)
         name = str(node["function"]["function_name"]).lower()
         alias, aliases = node["alias"] or name, node["column_name_alias"]
         if name in {"json_each", "json_tree"}:
@@ -103,12 +98,12 @@ class Sources:
                 Reason.UNSUPPORTED,
                 "SHOW is not answered inside a query; SHOW TABLES is a statement of its own",
             )
-        begin = len(self._bindings.references)
-        inner, _ = self._query(node["query"], scope, scope.ctes)
+        begin = len(self.bindings.references)
+        inner, _ = self.query(node["query"], scope, scope.ctes)
         scope.sources.append(Source(node["alias"], None))
         if node["show_type"] == "DESCRIBE":
-            inner = self._over_empty_tables(inner, self._bindings.references[begin:])
-            del self._bindings.references[begin:]
+            inner = self._over_empty_tables(inner, self.bindings.references[begin:])
+            del self.bindings.references[begin:]
         return {**node, "query": inner}
 
     def _over_empty_tables(self, query: tree.Node, references: list[Reference]) -> tree.Node:
@@ -119,7 +114,7 @@ class Sources:
                 f"NULL::{entry.sql_type} AS {quote(name)}"
                 for entry, name in reference.columns.items()
             ]
-            nothing = self._parser.parse(f"SELECT {', '.join(columns) or 'NULL'} WHERE false").node
+            nothing = self.parser.parse(f"SELECT {', '.join(columns) or 'NULL'} WHERE false").node
             entries.append(tree.cte(reference.table, nothing))
         known = query["cte_map"]["map"]
         return {**query, "cte_map": {"map": [*entries, *known]}}
@@ -131,14 +126,14 @@ class Sources:
         scope.sources.append(Source(node["alias"] or alias, None))
 
         def bind(expression: tree.Node) -> tree.Node:
-            return self._expressions.bound(expression, inner)
+            return self.expressions.bound(expression, inner)
 
         if not any(one.names for one in inner.sources):
             rest = {key: value for key, value in node.items() if key != "source"}
             return {**tree.mapped(rest, bind), "source": source}
-        every = expand(tree.star(), inner, self._bindings, self._expressions.bound)
-        columns = Columns(inner, self._bindings, self._expressions.bound, self._parser)
-        pivoted = Pivoted(every, bind, columns.repeated, self._bindings, self._parser)
+        every = expand(tree.star(), inner, self.bindings, self.expressions.bound)
+        columns = Columns(inner, self.bindings, self.expressions.bound, self.parser)
+        pivoted = Pivoted(every, bind, columns.repeated, self.bindings, self.parser)
         return pivoted.bound(node, source, alias)
 
     def _join(self, node: tree.Node, scope: Scope) -> tree.Node:
@@ -158,7 +153,7 @@ class Sources:
             scope.using[name.lower()] = name
             for source in scope.sources[begin:]:
                 self._expose(source, name)
-        condition = node["condition"] and self._expressions.bound(node["condition"], scope)
+        condition = node["condition"] and self.expressions.bound(node["condition"], scope)
         if node["join_type"] in {"SEMI", "ANTI"}:
             for source in scope.sources[middle:]:
                 source.hidden = True
@@ -171,7 +166,7 @@ class Sources:
         wanted = source.names.resolve([name]) or source.names.assumed([name])
         if wanted is None:
             return
-        column = tree.column(self._bindings.column(source.reference, wanted))
+        column = tree.column(self.bindings.column(source.reference, wanted))
         if source.node["type"] == "BASE_TABLE":
             inner = {**tree.table(source.reference.table), "sample": source.node["sample"]}
             wrapped = tree.subquery_table(tree.select([tree.star()], inner), source.node["alias"])

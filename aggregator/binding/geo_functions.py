@@ -142,12 +142,7 @@ def _checked(box: Box) -> Box:
 def _over(named: Mapping[str, tree.Node], sql: str, parser: Parser) -> tree.Node:
     """The tree of an expression in which names are replaced by other expressions."""
 
-    def replace(node: tree.Node) -> tree.Node:
-        if node.get("type") == "COLUMN_REF":
-            return named[node["column_names"][0]]
-        return tree.mapped(node, replace)
-
-    return replace(parser.parse(f"SELECT {sql}").node["select_list"][0])
+    return parser.expression(sql, named.__getitem__)
 
 
 def _distance(lat: str, lon: str) -> str:

@@ -76,8 +76,6 @@ class Pivoted:
         names = {tree.identity(item.node): item.name for item in self.every if item.name}
 
         def change(part: tree.Node) -> tree.Node:
-            if part.get("type") != "COLUMN_REF":
-                return tree.mapped(part, change)
             known = tree.identity(part)
             name = names.get(known)
             if name is None:
@@ -88,7 +86,7 @@ class Pivoted:
             self._used.add(known)
             return {**tree.column(name), "alias": part["alias"]}
 
-        return change(self.bind(node))
+        return tree.replaced(self.bind(node), "COLUMN_REF", change)
 
     def _columns(self, grouped: bool) -> list[tree.Node]:
         entered = {_first_key(entry) for entry in map(self._field, self._extra_nodes()) if entry}

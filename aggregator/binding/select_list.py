@@ -98,7 +98,7 @@ def expand(item: tree.Node, scope: Scope, bindings: Bindings, bind: Bind) -> lis
 
 def unnested(item: tree.Node, scope: Scope, bindings: Bindings) -> list[Item]:
     """The columns of ``unnest(object)``, one for each member; none for any other expression."""
-    if item["type"] != "FUNCTION" or str(item["function_name"]).lower() != "unnest":
+    if tree.function_name(item) != "unnest":
         return []
     value, *options = tree.arguments(item)
     base, chain = steps(value)

@@ -13,6 +13,7 @@ queried first and become constants in the expression.
 
 import math
 from collections.abc import Callable, Iterable, Mapping, Sequence
+from functools import partial, reduce
 from typing import Final
 
 from aggregator.functions.allowed import MATCH
@@ -53,7 +54,7 @@ def matched(call: tree.Node, typed: Typed, parser: Parser) -> tree.Node:
         )
     if sql_type != "VARCHAR":
         text = tree.cast(text, "VARCHAR")
-    return _over(text, _condition(query), parser)
+    return parser.expression(_condition(query), lambda _: text)
 
 
 def _parsed(call: tree.Node, parser: Parser) -> tuple[tree.Node, Query]:
@@ -81,22 +82,11 @@ def _condition(query: Query) -> str:
             return " OR ".join(f"({_condition(part)})" for part in parts)
 
 
-def _over(subject: tree.Node, sql: str, parser: Parser) -> tree.Node:
-    """The tree of an expression in which a name is replaced by ``subject``."""
-
-    def replace(node: tree.Node) -> tree.Node:
-        if node.get("type") == "COLUMN_REF":
-            return subject
-        return tree.mapped(node, replace)
-
-    return replace(parser.parse(f"SELECT {sql}").node["select_list"][0])
-
-
 def searched(where: tree.Node | None) -> list[tree.Node]:
     """The calls of `match` in a condition that are not negated."""
     if where is None or where.get("type") == "OPERATOR_NOT" or where.get("type") == "SUBQUERY":
         return []
-    if where.get("type") == "FUNCTION" and str(where["function_name"]).lower() == MATCH:
+    if tree.function_name(where) == MATCH:
         return [where]
     return [call for child in tree.children(where) for call in searched(child)]
 
@@ -123,10 +113,7 @@ def scored(
             "score() tells how well a row meets the match(...) in the WHERE of its SELECT, "
             "and there is none",
         )
-    total = parts[0]
-    for part in parts[1:]:
-        total = tree.operator("+", total, part)
-    return total
+    return reduce(partial(tree.operator, "+"), parts)
 
 
 def _scored(call: tree.Node, typed: Typed, bindings: Bindings, parser: Parser) -> tree.Node:
@@ -145,7 +132,7 @@ def _scored(call: tree.Node, typed: Typed, bindings: Bindings, parser: Parser) -
     missing = [one for one in asked if one not in bindings.statistics]
     bindings.missing_statistics += missing
     sql = "0::DOUBLE" if missing else _score(asked, bindings.statistics)
-    return _over(text, sql, parser)
+    return parser.expression(sql, lambda _: text)
 
 
 def _score(asked: Iterable[Statistic], known: Statistics) -> str:

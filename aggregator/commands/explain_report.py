@@ -314,16 +314,12 @@ class _Names:
         return [*(tables.get(part, part) for part in qualifier), *parts]
 
 
-def _name(read: Read) -> str:
-    return TableName.decode(read.collection).name
-
-
 def _labels(plan: Plan) -> dict[str, str]:
     """A label for each gathered table: its collection, with a number if it is read repeatedly."""
     labels: dict[str, str] = {}
     for read in plan.reads:
-        name = _name(read)
-        same = [other.table for other in plan.reads if _name(other) == name]
+        name = read.name
+        same = [other.table for other in plan.reads if other.name == name]
         number = same.index(read.table) + 1
         labels[read.table] = name if len(same) == 1 else f"{name}_{number}"
     return labels

@@ -11,7 +11,7 @@ import asyncio
 import time
 from collections.abc import Mapping
 from dataclasses import dataclass
-from datetime import UTC, datetime
+from datetime import UTC, datetime, timedelta
 from typing import Final
 
 from aggregator.statement.table_name import POSITION, AsOf
@@ -132,8 +132,7 @@ def _microseconds(text: str) -> int:
             "12:00:00.123456', in UTC or with an offset such as +02:00",
         ) from error
     zoned = moment if moment.tzinfo is not None else moment.replace(tzinfo=UTC)
-    passed = zoned - _EPOCH
-    return (passed.days * 86_400 + passed.seconds) * _US_PER_S + passed.microseconds
+    return (zoned - _EPOCH) // timedelta(microseconds=1)
 
 
 def _file_time_us(identity: str) -> int:

@@ -4,6 +4,7 @@ import asyncio
 import logging
 import time
 from collections.abc import Awaitable, Callable, Mapping, Sequence
+from dataclasses import dataclass
 from typing import Final, TypeVar
 
 from aggregator.execution.metadata import Metadata
@@ -24,20 +25,14 @@ RECONNECTS_MAX: Final = 30
 """Chosen so that all reconnect delays together exceed gRPC's reconnect backoff."""
 
 
+@dataclass(eq=False, repr=False)
 class Attempts:
     """Decides whether and how to retry a failed query. Use from one event loop only."""
 
-    def __init__(
-        self,
-        metadata: Metadata,
-        scatter: Scatter,
-        plans: PlanCache,
-        poison_statements: PoisonStatements,
-    ) -> None:
-        self._metadata = metadata
-        self._scatter = scatter
-        self._plans = plans
-        self._poison_statements = poison_statements
+    metadata: Metadata
+    scatter: Scatter
+    plans: PlanCache
+    poison_statements: PoisonStatements
 
     async def run(
         self,
@@ -56,7 +51,7 @@ class Attempts:
         reconnects_max = 1 if coverage.policy.tolerant else RECONNECTS_MAX
         half_time_s = (time.monotonic() + deadline_s) / 2
         while True:
-            collections = await self._metadata.collections(names)
+            collections = await self.metadata.collections(names)
             dead = len(coverage.died)
             try:
                 return await attempt(collections)
@@ -71,7 +66,7 @@ class Attempts:
                     raise
                 else:
                     collection = by_id[error.collection_id]
-                    self._scatter.router.shun(error.collection_id, error.leaf, error.shards)
+                    self.scatter.router.shun(error.collection_id, error.leaf, error.shards)
                     goes_on = coverage.continue_without(error, collection)
                     patient = reconnects < reconnects_max and time.monotonic() < half_time_s
                     if patient and self._readmitted(collection, coverage):
@@ -82,7 +77,7 @@ class Attempts:
                         raise coverage.explained(error) from error
                 if crashes >= DEATHS_MAX or any(map(coverage.of, by_id.values())):
                     self._record_crashes(sql, coverage)
-                    self._poison_statements.check(sql, time.monotonic())
+                    self.poison_statements.check(sql, time.monotonic())
 
     async def _refreshed(
         self, error: AlderError, by_id: Mapping[int, Collection], coverage: Coverage, number: int
@@ -94,9 +89,9 @@ class Attempts:
         if number >= decisions.ATTEMPTS_MAX or error.reason is Reason.DEADLINE:
             return False
         if error.reason is Reason.SCHEMA_CHANGED:
-            self._scatter.schemas.keep(set())
-            self._plans.forget()
-            await self._metadata.newer(CATALOG_WAIT_S * number)
+            self.scatter.schemas.keep(set())
+            self.plans.forget()
+            await self.metadata.newer(CATALOG_WAIT_S * number)
             return True
         if not isinstance(error, LeafError):
             return False
@@ -104,9 +99,9 @@ class Attempts:
         left = coverage.covered(collection).shards
         spared = all(one.other_leaves for one in left if one.shard in error.shards)
         if error.reason is Reason.NOT_OWNER and not spared:
-            await self._metadata.moved(collection, CATALOG_WAIT_S * number)
+            await self.metadata.moved(collection, CATALOG_WAIT_S * number)
             return True
-        return not spared and await self._metadata.moved(collection, 0.0)
+        return not spared and await self.metadata.moved(collection, 0.0)
 
     def _readmitted(self, collection: Collection, coverage: Coverage) -> bool:
         """Readmits unreachable leaves that the catalog lists as live.
@@ -116,7 +111,7 @@ class Attempts:
         previous one have recovered.
         """
         missing = coverage.of(collection)
-        live = set(filter(self._metadata.is_live, coverage.unreachable))
+        live = set(filter(self.metadata.is_live, coverage.unreachable))
         candidates = [
             live.intersection(one.leaves if one.other_leaves else ())
             for one in collection.shards
@@ -127,9 +122,9 @@ class Attempts:
         leaves = {leaf for own in candidates for leaf in own}
         coverage.readmit(leaves)
         for leaf in leaves:
-            self._scatter.circuits.answered(leaf)
+            self.scatter.circuits.answered(leaf)
         return True
 
     def _record_crashes(self, sql: str, coverage: Coverage) -> None:
         while coverage.died:
-            self._poison_statements.died(coverage.died.pop(), sql, time.monotonic())
+            self.poison_statements.died(coverage.died.pop(), sql, time.monotonic())

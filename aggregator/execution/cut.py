@@ -8,6 +8,7 @@ import math
 import time
 from collections.abc import Callable, Mapping
 from contextlib import suppress
+from dataclasses import dataclass
 from functools import partial, reduce
 from typing import Final
 
@@ -33,25 +34,19 @@ CATCH_UP_S_MAX: Final = 5.0
 LAG_S_MAX: Final = 1.0
 
 
+@dataclass(eq=False, repr=False)
 class CutSelector:
-    """Requests the leaves' positions and selects the cut. Use from one event loop only."""
+    """Requests the leaves' positions and selects the cut. Use from one event loop only.
 
-    def __init__(
-        self,
-        scatter: Scatter,
-        log: LogClient,
-        poison_statements: PoisonStatements,
-        settings: AggregatorSettings,
-        wall_clock_us: Callable[[], int],
-        lag_sources: Callable[[], LagSources],
-    ) -> None:
-        """``lag_sources`` returns the log and the tailers that are currently live."""
-        self._scatter = scatter
-        self._log = log
-        self._poison_statements = poison_statements
-        self._settings = settings
-        self._wall_clock_us = wall_clock_us
-        self._lag_sources = lag_sources
+    ``lag_sources`` returns the log and the tailers that are currently live.
+    """
+
+    scatter: Scatter
+    log: LogClient
+    poison_statements: PoisonStatements
+    settings: AggregatorSettings
+    wall_clock_us: Callable[[], int]
+    lag_sources: Callable[[], LagSources]
 
     async def select(self, run: Run, collections: Mapping[str, Collection]) -> Cut:
         """Selects the cut for a query. ``collections`` is keyed by the names in the statement.
@@ -70,7 +65,7 @@ class CutSelector:
 
     async def _lag_us(self, cut: Cut) -> int | None:
         """How far a cut is now behind its sources, in microseconds; None if unknown."""
-        sources, now_us = self._lag_sources(), self._wall_clock_us()
+        sources, now_us = self.lag_sources(), self.wall_clock_us()
         try:
             lags_us = [
                 await cut_lag_us(sources, one, cut.positions[name], now_us, LAG_S_MAX)
@@ -89,8 +84,8 @@ class CutSelector:
         as_of_cuts = await self._as_of_cuts(run, collections)
         unique = {entry.collection_id: entry for entry in collections.values()}
         wanted = _min_positions(run.request, collections, as_of_cuts)
-        await self._scatter.surveyor.refresh(unique.values())
-        routes = self._scatter.router.routes(unique.values(), run.coverage)
+        await self.scatter.surveyor.refresh(unique.values())
+        routes = self.scatter.router.routes(unique.values(), run.coverage)
         responses = await gather(
             [self._state(run, one, wanted[key]) for key, one in routes.items()]
         )
@@ -99,24 +94,24 @@ class CutSelector:
         by_id = {key: route.collection for key, route in routes.items()}
         lags_us: dict[int, float] = {}
         if run.coverage.policy.staleness_us_max is not None:
-            now_us, left = self._wall_clock_us(), left_s(run, self._settings.margin_s)
+            now_us, left = self.wall_clock_us(), left_s(run, self.settings.margin_s)
             for key, one in by_id.items():
                 lag_us = await leave_out_stale(
-                    self._lag_sources(), one, states[key].positions, run.coverage, now_us, left
+                    self.lag_sources(), one, states[key].positions, run.coverage, now_us, left
                 )
                 if lag_us is None:
                     return None
                 lags_us[key] = lag_us
         missing = {key: run.coverage.of(one) for key, one in unique.items()}
         covered = {name: by_id[one.collection_id] for name, one in collections.items()}
-        self._poison_statements.answered(
+        self.poison_statements.answered(
             leaf_of(shard.leaf) for one in by_id.values() for shard in one.shards
         )
         newest = {
             key: decisions.choose_cut([shard.shard for shard in one.shards], states[key].positions)
             for key, one in by_id.items()
         }
-        served = self._scatter.served
+        served = self.scatter.served
         for key, one in by_id.items():
             served[key] = served[key].with_cut(one, states[key], newest[key])
         positions = {
@@ -142,25 +137,25 @@ class CutSelector:
         async def cut_of(name: str, collection: Collection) -> AsOfCut | None:
             as_of = TableName.decode(name).as_of
             if as_of is not None:
-                deadline_s = time.monotonic() + left_s(run, self._settings.margin_s)
-                return await as_of_cut(as_of, collection, self._log, deadline_s)
+                deadline_s = time.monotonic() + left_s(run, self.settings.margin_s)
+                return await as_of_cut(as_of, collection, self.log, deadline_s)
             return AsOfCut(positions_of(vectors, collection)) if vectors else None
 
         found = await gather([cut_of(name, one) for name, one in collections.items()])
         return {name: one for name, one in zip(collections, found, strict=True) if one is not None}
 
     async def _state(self, run: Run, route: Route, wanted: PositionVector) -> tuple[Route, State]:
-        left = left_s(run, self._settings.margin_s)
-        wait_s = left - self._settings.margin_s if wanted.offsets else 0.0
+        left = left_s(run, self.settings.margin_s)
+        wait_s = left - self.settings.margin_s if wanted.offsets else 0.0
         # Read this before the call: a query need not be as fresh as results that other queries
         # return while it runs.
-        served = self._scatter.served[route.collection.collection_id]
-        route, state = await self._scatter.state(route, wanted, left, wait_s)
+        served = self.scatter.served[route.collection.collection_id]
+        route, state = await self.scatter.state(route, wanted, left, wait_s)
         if behind := served.behind(route.collection, state):
             later = reduce(PositionVector.merged, behind.values(), wanted)
             with suppress(AlderError):
                 wait_s = min(CATCH_UP_S_MAX, left / 2)
-                route, state = await self._scatter.state(route, later, left, wait_s)
+                route, state = await self.scatter.state(route, later, left, wait_s)
         if behind or state.incomplete:
             served.check(route.collection, state)
         return route, state

@@ -7,7 +7,7 @@ filter, or a whole table that is broadcast with the fragment. All stages read th
 """
 
 from collections.abc import Awaitable, Callable, Mapping, Sequence, Set
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from typing import Final
 
 import orjson
@@ -20,7 +20,6 @@ from aggregator.planning import join_strategy
 from aggregator.planning.join_strategy import JoinLimits, Size
 from aggregator.reads.join_reduction import Reduction
 from aggregator.reads.plan import COUNT_COLUMN, Plan, Read
-from aggregator.statement.table_name import TableName
 from alder.contract.arrow_ipc import to_bytes
 from alder.contract.plan_classes import PlanClass
 from alder.v1 import leaf_pb2
@@ -105,33 +104,31 @@ def _joined_on_leaves(
     return None
 
 
+@dataclass(eq=False, repr=False)
 class _StagedGather:
     """Runs the stages of one query, and keeps the results so far by table."""
 
-    def __init__(
-        self, call: Call, chosen: Sequence[Reduction], limits: JoinLimits, notes: list[str]
-    ) -> None:
-        self._call = call
-        self._chosen = chosen
-        self._limits = limits
-        self._notes = notes
-        self._answers: dict[str, Gathered] = {}
+    call: Call
+    chosen: Sequence[Reduction]
+    limits: JoinLimits
+    notes: list[str]
+    _answers: dict[str, Gathered] = field(default_factory=dict)
 
     async def gather_inputs(self, plan: Plan) -> bool:
         """Gathers the tables that a plan broadcasts. Returns false if they are too large."""
         inputs = {table for read in plan.reads for table in read.inputs}
         await self._gather(plan, inputs, finished=True)
         size_bytes: int = sum(self._answers[table].rows.nbytes for table in inputs)
-        if size_bytes <= self._limits.broadcast_bytes_max:
+        if size_bytes <= self.limits.broadcast_bytes_max:
             return True
-        self._notes.append(f"no broadcast: {size_bytes} bytes are too many to send")
+        self.notes.append(f"no broadcast: {size_bytes} bytes are too many to send")
         return False
 
     async def gather_rest(self, plan: Plan) -> StagedAnswers:
         """Gathers the remaining tables, and returns the results of all reads."""
         await self._gather(plan, {read.table for read in plan.reads}, finished=False)
         answers = tuple(self._answers[read.table] for read in plan.reads)
-        return StagedAnswers(plan, answers, tuple(self._notes))
+        return StagedAnswers(plan, answers, tuple(self.notes))
 
     async def _gather(self, plan: Plan, wanted: Set[str], finished: bool) -> None:
         """Gathers the ``wanted`` tables in dependency order.
@@ -146,7 +143,7 @@ class _StagedGather:
         needs: dict[str, set[str]] = {table: set(reads[table].inputs) for table in wanted}
         usable = [
             one
-            for one in self._chosen
+            for one in self.chosen
             if one.target in wanted
             and (one.source in wanted or one.source in self._answers)
             and one.source not in partial
@@ -160,13 +157,10 @@ class _StagedGather:
                 if table in wanted and table not in self._answers and table not in colocated:
                     own = [one for one in usable if one.target == table]
                     read, notes = _prepared(reads[table], own, reads, self._answers, plan)
-                    self._notes += notes
+                    self.notes += notes
                     made.append(read)
             found = await gather(
-                [
-                    self._call(read, reads.get(read.joined), read.table not in needed)
-                    for read in made
-                ]
+                [self.call(read, reads.get(read.joined), read.table not in needed) for read in made]
             )
             for read, answer in zip(made, found, strict=True):
                 size_bytes = _input_bytes(read.fragment)
@@ -205,8 +199,8 @@ def _prepared(
     sentences = []
     if read.joined:
         sentences.append(
-            f"colocated: the leaves of {_name(read)} join it with their rows of "
-            f"{_name(reads[read.joined])}, which are sharded alike"
+            f"colocated: the leaves of {read.name} join it with their rows of "
+            f"{reads[read.joined].name}, which are sharded alike"
         )
     user_names = plan.user_names
     left_bytes = KEY_BYTES_MAX
@@ -217,21 +211,19 @@ def _prepared(
         ]
         fragment.inputs.add(name=table, columns=columns, rows=to_bytes(rows))
         sentences.append(
-            f"broadcast: {rows.num_rows} rows of {_name(reads[table])} go to the leaves of "
-            f"{_name(read)}, which join them"
+            f"broadcast: {rows.num_rows} rows of {reads[table].name} go to the leaves of "
+            f"{read.name}, which join them"
         )
     for one in chosen:
         keys = _keys(answers[one.source].rows.column(one.source_column))
-        what = (
-            f"{len(keys)} values of {user_names[one.source_column]} in {_name(reads[one.source])}"
-        )
+        what = f"{len(keys)} values of {user_names[one.source_column]} in {reads[one.source].name}"
         left_bytes -= keys.nbytes
         if left_bytes < 0:
             sentences.append(f"not reduced: {what} are too large to send")
             continue
         _add_filter(fragment, one.column, keys)
         sentences.append(
-            f"reduce: {what} are sent as a filter on {user_names[one.column]} of {_name(read)}"
+            f"reduce: {what} are sent as a filter on {user_names[one.column]} of {read.name}"
         )
     return replace(read, fragment=fragment), sentences
 
@@ -264,9 +256,5 @@ def _input_bytes(fragment: leaf_pb2.Fragment) -> int:
 
 
 def _counted(reads: Sequence[Read], sizes: Mapping[str, Size]) -> str:
-    counts = ", ".join(f"{sizes[read.table].rows} of {_name(read)}" for read in reads)
+    counts = ", ".join(f"{sizes[read.table].rows} of {read.name}" for read in reads)
     return f"counted rows that meet the conditions: {counts}"
-
-
-def _name(read: Read) -> str:
-    return TableName.decode(read.collection).name

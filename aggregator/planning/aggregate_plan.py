@@ -14,13 +14,13 @@ there is no split, and the statement runs as class `gather`.
 
 from collections.abc import Iterable
 from dataclasses import dataclass, replace
+from functools import partial
 
 from aggregator.binding.binder import Bound
 from aggregator.planning.aggregate_splitter import GROUPS, Aggregate, NoSplitError, Splitter
 from aggregator.reads import pushdown
 from aggregator.reads.direct_finish import DirectFinish, direct_finish, final_select, top
 from aggregator.reads.distribution import UNKNOWN, Distribution, searched
-from aggregator.reads.fragments import names_in
 from aggregator.reads.leaf_aggregation import described
 from aggregator.statement import tree
 from aggregator.statement.aliases import explicit, unaliased
@@ -162,7 +162,7 @@ def _leaf(
     if not marker:
         groups = [tree.constant("INTEGER", str(n)) for n in range(1, len(key_items) + 1)]
         return tree.select([*key_items, *states], rows, where, groups)
-    read = sorted(names_in(states))
+    read = sorted(tree.last_names(*states))
     # Compute keys in a subquery. Otherwise a key that is part of another key's expression would be
     # matched there too.
     inner = tree.select([*map(tree.column, read), *key_items], rows, where)
@@ -205,12 +205,7 @@ def _keys(node: tree.Node, items: list[tree.Node], splitter: Splitter) -> list[t
     if distinct is not None and distinct["distinct_on_targets"]:
         raise NoSplitError
 
-    def aggregates(item: tree.Node) -> bool:
-        return any(
-            part.get("type") == "FUNCTION"
-            and str(part["function_name"]).lower() in splitter.functions
-            for part in tree.walk(item)
-        )
+    aggregates = partial(tree.calls, functions=splitter.functions)
 
     if node["aggregate_handling"] == "FORCE_AGGREGATES":
         return [item for item in items if not aggregates(item)]
@@ -242,11 +237,7 @@ def _conditions(node: tree.Node, splitter: Splitter) -> list[tree.Node]:
         condition = unaliased(written, node["select_list"])
         if condition is None or pushdown.only_alias(condition, splitter.aliases) is None:
             raise NoSplitError
-        if any(
-            part.get("type") == "FUNCTION"
-            and str(part["function_name"]).lower() in splitter.functions
-            for part in tree.walk(condition)
-        ):
+        if tree.calls(condition, splitter.functions):
             raise NoSplitError
         conditions.append(pushdown.over_rows(condition))
     return conditions

@@ -67,11 +67,10 @@ class Splitter:
     groupings: dict[str, tuple[str, tuple[str, ...]]] = field(default_factory=dict)
 
     def add_key(self, node: tree.Node) -> None:
-        for part in tree.walk(node):
-            if part.get("class") in {"WINDOW", "STAR"} or self._function(part) in (
-                self.functions | {"unnest"}
-            ):
-                raise NoSplitError
+        if any(part.get("class") in {"WINDOW", "STAR"} for part in tree.walk(node)):
+            raise NoSplitError
+        if tree.calls(node, self.functions | {"unnest"}):
+            raise NoSplitError
         if pushdown.only_alias(node, self.aliases) is None:
             raise NoSplitError
         name = f"{self.prefix}k{len(self.keys)}"
@@ -96,9 +95,9 @@ class Splitter:
                 raise NoSplitError
             if node["class"] == "COLUMN_REF" and node["column_names"][0] in self.aliases:
                 raise NoSplitError
-            if node["class"] == "FUNCTION" and self._function(node) in self.functions:
+            if node["class"] == "FUNCTION" and tree.function_name(node) in self.functions:
                 return tree.named(self._finished(node), node["alias"])
-            if self._function(node) == "unnest":
+            if tree.function_name(node) == "unnest":
                 raise NoSplitError
         return tree.mapped(node, self.outer)
 
@@ -109,7 +108,7 @@ class Splitter:
         because elements that tie are equal.
         """
         orders = call["order_bys"]["orders"]
-        if len(orders) != 1 or self._function(call) not in _LISTS or call["distinct"]:
+        if len(orders) != 1 or tree.function_name(call) not in _LISTS or call["distinct"]:
             return tree.column(GROUPS, self._aggregate(call))
         [order] = orders
         if [tree.identity(order["expression"])] != [*map(tree.identity, tree.arguments(call))]:
@@ -132,14 +131,11 @@ class Splitter:
         name = f"{self.prefix}g{len(self.groupings)}"
         return self.groupings.setdefault(tree.identity(node), (name, keys))[0]
 
-    def _function(self, node: tree.Node) -> str:
-        return str(node["function_name"]).lower() if node.get("type") == "FUNCTION" else ""
-
     def _aggregate(self, node: tree.Node) -> str:
         known = tree.identity(node)
         if known in self.states:
             return self.states[known][0].column
-        name = self._function(node)
+        name = tree.function_name(node)
         if name not in EXPORTED or node["order_bys"]["orders"]:
             raise NoSplitError
         arguments = tree.arguments(node)
@@ -147,7 +143,7 @@ class Splitter:
         for part in parts:
             if tree.literal(part) is None and pushdown.only_alias(part, self.aliases) is None:
                 raise NoSplitError
-            if any(self._function(inner) in self.functions for inner in tree.walk(part)):
+            if tree.calls(part, self.functions):
                 raise NoSplitError
         column = f"{self.prefix}a{len(self.states)}"
         if node["distinct"] and name not in {"min", "max"}:

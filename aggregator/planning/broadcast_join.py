@@ -80,7 +80,7 @@ def _joined(
 ) -> Joined:
     node = pushed.rest
     nothing = tree.empty_table()
-    used = _names_in({**node, "from_table": nothing, "where_clause": None})
+    used = tree.last_names({**node, "from_table": nothing, "where_clause": None})
     columns = [
         tree.column(reference.alias, name)
         for reference in bound.bindings.references
@@ -127,8 +127,3 @@ def _is_bound(part: tree.Node, aliases: set[str]) -> bool:
         return True
     names: Sequence[str] = part["column_names"]
     return len(names) == 2 and names[0] in aliases
-
-
-def _names_in(node: tree.Node) -> frozenset[str]:
-    parts = tree.walk(node)
-    return frozenset(part["column_names"][-1] for part in parts if part.get("type") == "COLUMN_REF")

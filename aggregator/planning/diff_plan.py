@@ -11,6 +11,7 @@ There are three strategies:
 
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
+from functools import partial
 from typing import Final
 
 import pyarrow as pa
@@ -106,8 +107,7 @@ def difference(node: tree.Node, aggregates: frozenset[str], names: Names | None)
     keys = _keys(node, aliased, aggregates)
     if keys is None:
         return whole
-    windows = any(part.get("class") == "WINDOW" for part in tree.walk(node))
-    return Difference(node, collection, keys, not limited and not windows, where)
+    return Difference(node, collection, keys, not limited and not tree.has_window(node), where)
 
 
 def reads_one_table(node: tree.Node) -> bool:
@@ -140,11 +140,7 @@ def _keys(
 ) -> tuple[tree.Node, ...] | None:
     """Returns the group keys of a SELECT, or None if it has no groups or they are ambiguous."""
 
-    def combines(item: tree.Node) -> bool:
-        return any(
-            part.get("type") == "FUNCTION" and str(part["function_name"]).lower() in aggregates
-            for part in tree.walk(item)
-        )
+    combines = partial(tree.calls, functions=aggregates)
 
     items, groups = node["select_list"], node["group_expressions"]
     distinct = tree.modifier(node, "DISTINCT_MODIFIER")
@@ -166,10 +162,7 @@ def _keys(
         return None
     keys = [unaliased(key, aliased) for key in found]
     known = [tree.named(key, "") for key in keys if key is not None]
-    whole = len(known) < len(keys) or any(
-        combines(key) or any(part.get("class") == "WINDOW" for part in tree.walk(key))
-        for key in known
-    )
+    whole = len(known) < len(keys) or any(combines(key) or tree.has_window(key) for key in known)
     return None if whole else tuple(known)
 
 

@@ -46,7 +46,7 @@ def _without_aliases(node: tree.Node, items: list[tree.Node]) -> tree.Node:
     if found is None:
         raise _AmbiguousNameError
     # Aliases inside lambdas were not expanded, and would resolve to names of the outer SELECT.
-    left = {names[0].lower() for names in _column_names(found)}
+    left = {names[0].lower() for names in tree.column_names(found)}
     if any(item["alias"].lower() in left for item in items):
         raise _AmbiguousNameError
     return found
@@ -74,7 +74,7 @@ class Inliner:
             if placed is None:
                 break
             node = self._inlined(placed, bound.bindings)
-        gone = _last_names(bound.node) - _last_names(node)
+        gone = tree.last_names(bound.node) - tree.last_names(node)
         for reference in bound.bindings.references:
             for field, name in list(reference.columns.items()):
                 if name in gone:
@@ -127,7 +127,7 @@ class Inliner:
         for part in ("having", "qualify"):
             if node[part] and any(
                 len(name) == 1 and name[0].lower() in aliases & columns.keys()
-                for name in _column_names(node[part])
+                for name in tree.column_names(node[part])
             ):
                 raise _AmbiguousNameError
         items: list[tree.Node] = []
@@ -164,7 +164,7 @@ class Inliner:
         if merged["qualify"] or (having and self._reads_keys(having)):
             raise _AmbiguousNameError
         # No alias may shadow a name in the view, or be mistaken for the leaf's table `rows`.
-        taken = {pushdown.ROWS, *(names[0].lower() for names in _column_names(inner))}
+        taken = {pushdown.ROWS, *(names[0].lower() for names in tree.column_names(inner))}
         if any(item["alias"].lower() in taken for item in items):
             raise _AmbiguousNameError
         where = inner["where_clause"]
@@ -203,7 +203,7 @@ class Inliner:
                 rest.append(condition)
                 continue
             barred = barriers.is_marked(inner) and not _cannot_fail(moved, bindings)
-            if barred or is_volatile(condition) or not any(_column_names(condition)):
+            if barred or is_volatile(condition) or not any(tree.column_names(condition)):
                 rest.append(condition)
             else:
                 below.append(moved)
@@ -220,16 +220,10 @@ class Inliner:
         """Returns the group keys, in the form of :func:`aggregator.statement.tree.identity`."""
         items = inner["select_list"]
         if inner["aggregate_handling"] == "FORCE_AGGREGATES":
-            return {tree.identity(item) for item in items if not self._aggregates(item)}
+            functions = self.aggregates | CHANGING_ROWS
+            return {tree.identity(item) for item in items if not tree.calls(item, functions)}
         found = [explicit(group, items) for group in inner["group_expressions"]]
         return {tree.identity(one) for one in found if one is not None}
-
-    def _aggregates(self, item: tree.Node) -> bool:
-        return any(
-            part.get("type") == "FUNCTION"
-            and str(part["function_name"]).lower() in self.aggregates | CHANGING_ROWS
-            for part in tree.walk(item)
-        )
 
 
 @dataclass(frozen=True, slots=True)
@@ -281,7 +275,7 @@ class _ColumnReplacer:
 def _cannot_fail(condition: tree.Node, bindings: Bindings) -> bool:
     """True if a condition can't raise an error: it compares a column with literals of its type."""
     terms = index_terms.exact(condition, bindings.field_of)
-    fields = [bindings.field_of(name) for name in _last_names(condition)]
+    fields = [bindings.field_of(name) for name in tree.last_names(condition)]
     if terms and any(one and one.sql_type.startswith("TIMESTAMP") for one in fields):
         # An invalid timestamp string raises an error only when a row reaches this condition.
         texts = [value.strip('"') for term in terms for value in term.values_json]
@@ -291,19 +285,9 @@ def _cannot_fail(condition: tree.Node, bindings: Bindings) -> bool:
 
 def _groups_plainly(inner: tree.Node) -> bool:
     """True if the subquery has one grouping set and returns all its groups unchanged."""
-    if inner["qualify"] or inner["modifiers"]:
-        return False
-    if any(part.get("class") == "WINDOW" for part in tree.walk(inner)):
+    if inner["qualify"] or inner["modifiers"] or tree.has_window(inner):
         return False
     if inner["aggregate_handling"] == "FORCE_AGGREGATES":
         return True
     groups = inner["group_expressions"]
     return bool(groups) and inner["group_sets"] == [list(range(len(groups)))]
-
-
-def _last_names(node: tree.Node) -> set[str]:
-    return {names[-1] for names in _column_names(node)}
-
-
-def _column_names(node: tree.Node) -> list[list[str]]:
-    return [part["column_names"] for part in tree.walk(node) if part.get("type") == "COLUMN_REF"]

@@ -83,11 +83,10 @@ def may_broadcast(
     big: str, small: Sequence[str], sizes: Mapping[str, Size], limits: JoinLimits, forced: str
 ) -> bool:
     """True if the ``small`` tables should be broadcast to the leaves of ``big``."""
-    rows = sum(sizes[table].rows for table in small)
-    size_bytes = sum(sizes[table].size_bytes for table in small)
-    if rows > limits.broadcast_rows_max or size_bytes > limits.broadcast_bytes_max:
+    if not _can_send(small, sizes, limits):
         return False
     if forced in {"", "auto"}:
+        size_bytes = sum(sizes[table].size_bytes for table in small)
         return sizes[big].rows > SMALL_ROWS and size_bytes * FEWER <= sizes[big].size_bytes
     return forced == "broadcast"
 
@@ -101,13 +100,17 @@ def may_colocate(
     forced: str,
 ) -> bool:
     """True if the leaves of ``big`` should join ``colocated`` locally, with ``small`` broadcast."""
-    rows = sum(sizes[table].rows for table in small)
-    size_bytes = sum(sizes[table].size_bytes for table in small)
-    if rows > limits.broadcast_rows_max or size_bytes > limits.broadcast_bytes_max:
+    if not _can_send(small, sizes, limits):
         return False
     if forced in {"", "auto"}:
         return sizes[big].rows > SMALL_ROWS and sizes[colocated].rows > SMALL_ROWS
     return forced == "colocated"
+
+
+def _can_send(tables: Sequence[str], sizes: Mapping[str, Size], limits: JoinLimits) -> bool:
+    rows = sum(sizes[table].rows for table in tables)
+    size_bytes = sum(sizes[table].size_bytes for table in tables)
+    return rows <= limits.broadcast_rows_max and size_bytes <= limits.broadcast_bytes_max
 
 
 def levels(

@@ -115,7 +115,7 @@ class PlanCache:
 
     async def with_parser(self, call: Callable[[Parser], T]) -> T:
         """Calls a function with the parser, which only one thread may use at a time."""
-        return await self._in_thread(lambda: call(self._parser))
+        return await asyncio.get_running_loop().run_in_executor(self._thread, call, self._parser)
 
     def knows(self, sql: str) -> bool:
         """True if a statement with this text is cached."""
@@ -128,7 +128,7 @@ class PlanCache:
         """
         parsed = self._statements.get(sql)
         if parsed is None:
-            parsed = await self._in_thread(lambda: self._parsed(sql))
+            parsed = await self._in_thread(lambda: _parsed_statement(self._checked(sql)))
             self._statements.put(sql, parsed)
         return parsed
 
@@ -264,12 +264,6 @@ class PlanCache:
             self._plans.put(key, plan)
         return plan
 
-    def _parsed(self, sql: str) -> ParsedStatement:
-        try:
-            return _parsed_statement(self._checked(sql))
-        except RecursionError as error:
-            raise too_deep() from error
-
     def _checked(self, sql: str) -> Statement:
         """Parses one SELECT and checks the functions that it calls."""
         statement = dialect.parsed(self._parser, sql)
@@ -282,23 +276,15 @@ class PlanCache:
         )
 
     def _of_tree(self, node: tree.Node) -> ParsedStatement:
-        parts = tree.walk(node)
-        names = frozenset(one["identifier"] for one in parts if one.get("class") == "PARAMETER")
-        try:
-            made = _parsed_statement(Statement(self._parser.to_sql(node), node, names))
-            return replace(made, marks=published.marks(node))
-        except RecursionError as error:
-            raise too_deep() from error
+        made = _parsed_statement(Statement(self._parser.to_sql(node), node, tree.parameters(node)))
+        return replace(made, marks=published.marks(node))
 
     def _with_views(self, parsed: ParsedStatement, pinned: views.Views) -> ParsedStatement:
-        try:
-            expanded = _parsed_statement(views.expanded(parsed.statement, pinned, self._checked))
-            accelerated = any(view.accelerate for view in pinned.values())
-            barriers = frozenset(view.name for view in pinned.values() if view.barrier)
-            marks = published.marks(expanded.statement.node)
-            return replace(expanded, accelerated=accelerated, barriers=barriers, marks=marks)
-        except RecursionError as error:
-            raise too_deep() from error
+        expanded = _parsed_statement(views.expanded(parsed.statement, pinned, self._checked))
+        accelerated = any(view.accelerate for view in pinned.values())
+        barriers = frozenset(view.name for view in pinned.values() if view.barrier)
+        marks = published.marks(expanded.statement.node)
+        return replace(expanded, accelerated=accelerated, barriers=barriers, marks=marks)
 
     def _template(
         self, spec: _PlanRequest, values: Sequence[statement_shapes.Literal]
@@ -308,10 +294,7 @@ class PlanCache:
         Returns the missing text statistics instead if there are any, or _NO_TEMPLATE if the plan
         depends on the values or the clock.
         """
-        try:
-            bound = self._bound(spec, statement_shapes.with_placeholders(spec.parsed.shape, values))
-        except RecursionError as error:
-            raise too_deep() from error
+        bound = self._bound(spec, statement_shapes.with_placeholders(spec.parsed.shape, values))
         if bound.bindings.missing_statistics:
             return _missing_statistics(bound)
         if security.reads_clock(bound.node) or not statement_shapes.fits_any_value(bound):
@@ -320,10 +303,7 @@ class PlanCache:
 
     def _uncached_plan(self, spec: _PlanRequest) -> tuple[Plan | MissingStatistics, bool]:
         """Builds a plan. Also returns whether it is cacheable: it is not if it reads the clock."""
-        try:
-            bound = self._bound(spec, statement_shapes.whole(spec.parsed.shape, spec.values))
-        except RecursionError as error:
-            raise too_deep() from error
+        bound = self._bound(spec, statement_shapes.whole(spec.parsed.shape, spec.values))
         if bound.bindings.missing_statistics:
             return _missing_statistics(bound), True
         return self._planned(spec, bound), not security.reads_clock(bound.node)
@@ -354,26 +334,22 @@ class PlanCache:
         return found[1]
 
     def _planned(self, spec: _PlanRequest, bound: Bound) -> Plan:
-        try:
-            fixed = security.with_fixed_clock(bound.node, self._wall_clock_us())
-            fixed = with_bounds(fixed, self._parser)
-            return self._planner.plan(
-                replace(bound, node=fixed), spec.plan_class, spec.distributions
-            )
-        except RecursionError as error:
-            raise too_deep() from error
+        fixed = security.with_fixed_clock(bound.node, self._wall_clock_us())
+        fixed = with_bounds(fixed, self._parser)
+        return self._planner.plan(replace(bound, node=fixed), spec.plan_class, spec.distributions)
 
     async def _in_thread(self, call: Callable[[], T]) -> T:
-        return await asyncio.get_running_loop().run_in_executor(self._thread, call)
+        try:
+            return await asyncio.get_running_loop().run_in_executor(self._thread, call)
+        except RecursionError as error:
+            raise too_deep() from error
 
 
 def _distribution(name: str, collection: Collection) -> Distribution:
     """Describes a collection's distribution. Rows that DIFF compares are never joined on leaves."""
     by = collection.key_path or collection.shard_by_path
     sole = len(collection.shards_by_leaf()) == 1
-    as_of = TableName.decode(name).as_of
-    changes = as_of is not None and as_of.except_at is not None
-    slots = () if changes else slots_of(collection)
+    slots = () if _reads_changes(name) else slots_of(collection)
     return Distribution(sole, by, collection.keyed, slots, collection.rules)
 
 

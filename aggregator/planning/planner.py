@@ -12,7 +12,7 @@ it.
 """
 
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from typing import Final
 
 from aggregator.binding.binder import Bound
@@ -21,7 +21,6 @@ from aggregator.planning import aggregate_plan, broadcast_join
 from aggregator.planning.finishing_sql import Types
 from aggregator.planning.prune_columns import ColumnPruner
 from aggregator.reads import fragments, pushdown, scan
-from aggregator.reads.direct_finish import DirectFinish
 from aggregator.reads.distribution import NO_DISTRIBUTIONS, UNKNOWN, Distribution
 from aggregator.reads.join_reduction import reductions
 from aggregator.reads.plan import Plan, Read
@@ -32,15 +31,6 @@ from alder.contract.plan_classes import CODES, PlanClass, label_of
 from alder.errors import AlderError, Reason
 
 _FIXED: Final = frozenset({"CONSTANT", "COMPARISON", "CONJUNCTION", "OPERATOR"})
-
-
-@dataclass(frozen=True, slots=True)
-class _Aggregated:
-    """The plan of an aggregate over one collection; ``sql`` and ``direct``: see :class:`Plan`."""
-
-    read: Read
-    sql: str
-    direct: tuple[DirectFinish, tuple[str, ...]] | None
 
 
 class Planner:
@@ -73,7 +63,7 @@ class Planner:
             )
         plan = None
         if wanted_class in {"", PlanClass.PARTIALS}:
-            plan = self._aggregate(bound, distributions)
+            plan = self._aggregated(bound, distributions)
         if plan is None and wanted_class in {"", PlanClass.ROWS}:
             plan = self._scan(bound)
         if plan is None and wanted_class == "":
@@ -86,17 +76,7 @@ class Planner:
             )
         return plan
 
-    def _aggregate(self, bound: Bound, distributions: Mapping[str, Distribution]) -> Plan | None:
-        made = self._aggregated(bound, distributions)
-        if made is None:
-            return None
-        return Plan(
-            PlanClass.PARTIALS, (made.read,), made.sql, bound.bindings.user_names(), made.direct
-        )
-
-    def _aggregated(
-        self, bound: Bound, distributions: Mapping[str, Distribution]
-    ) -> _Aggregated | None:
+    def _aggregated(self, bound: Bound, distributions: Mapping[str, Distribution]) -> Plan | None:
         """The plan of an aggregate over one collection; None for any other query."""
         reference = pushdown.lone_reference(bound.node, bound.bindings)
         if reference is None or bound.columns is None:
@@ -132,7 +112,7 @@ class Planner:
         direct = None
         if split.direct is not None and not split.distinct_keys:
             direct = split.direct, finished.types
-        return _Aggregated(read, finished.sql, direct)
+        return Plan(PlanClass.PARTIALS, (read,), finished.sql, bound.bindings.user_names(), direct)
 
     def _scan(self, bound: Bound) -> Plan | None:
         reference = pushdown.lone_reference(bound.node, bound.bindings)
@@ -142,7 +122,7 @@ class Planner:
         orders = self._leaf_order(pushed.rest, reference)
         if orders is None:
             return None
-        wanted = fragments.names_in([pushed.rest, *orders])
+        wanted = tree.last_names(pushed.rest, *orders)
         conditions = pushed.conditions[reference.alias]
         read = fragments.rows(
             self._parser, PlanClass.ROWS, bound.bindings, reference, conditions, orders, wanted
@@ -166,7 +146,8 @@ class Planner:
             found = self._inner_aggregate(node, bound.bindings, distributions)
             if found is None:
                 return tree.mapped(node, part)
-            made[found.read.table] = found.read
+            [read] = found.reads
+            made[read.table] = read
             finishing = self._parser.parse(found.sql).node
             return barriers.marked(finishing) if barriers.is_marked(node) else finishing
 
@@ -179,9 +160,7 @@ class Planner:
             orders = None if reference is None else self._leaf_order(node, reference)
             if reference is not None and orders is not None:
                 best[reference.table] = orders
-        wanted = fragments.names_in(
-            [pushed.rest, *(one for orders in best.values() for one in orders)]
-        )
+        wanted = tree.last_names(pushed.rest, *(one for orders in best.values() for one in orders))
         reads = [
             made.get(reference.table)
             or fragments.rows(
@@ -301,7 +280,7 @@ class Planner:
 
     def _inner_aggregate(
         self, node: tree.Node, bindings: Bindings, distributions: Mapping[str, Distribution]
-    ) -> _Aggregated | None:
+    ) -> Plan | None:
         if node.get("type") != "SELECT_NODE":
             return None
         items = node["select_list"]

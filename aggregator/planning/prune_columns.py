@@ -129,12 +129,7 @@ class ColumnPruner:
 
 def _names_in(node: tree.Node) -> list[str]:
     """Returns the column names and qualifiers in an expression, in lowercase."""
-    return [
-        name.lower()
-        for part in tree.walk(node)
-        if part.get("type") == "COLUMN_REF"
-        for name in part["column_names"]
-    ]
+    return [name.lower() for names in tree.column_names(node) for name in names]
 
 
 def _reads_alias(parts: Iterable[tree.Node], items: Iterable[tree.Node]) -> bool:

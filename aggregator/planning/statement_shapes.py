@@ -79,12 +79,12 @@ def shape_of(sql: str, node: tree.Node) -> Shape:
     text = json.dumps(_without_places(taken))
     if holds_placeholder(text):  # Check the tree, because escapes could hide it in the SQL.
         return as_written(sql, node)
-    return Shape(text, taken, tuple(values), _parameters(taken))
+    return Shape(text, taken, tuple(values), tree.parameters(taken))
 
 
 def as_written(sql: str, node: tree.Node) -> Shape:
     """Returns a shape with no values extracted, which matches only this exact statement."""
-    return Shape(sql, node, (), _parameters(node))
+    return Shape(sql, node, (), tree.parameters(node))
 
 
 def kinds(values: Sequence[Literal]) -> str | None:
@@ -268,11 +268,6 @@ def _without_values(node: tree.Node, values: list[Literal | str]) -> tree.Node:
     return node
 
 
-def _parameters(node: tree.Node) -> frozenset[str]:
-    parts = tree.walk(node)
-    return frozenset(part["identifier"] for part in parts if part.get("class") == "PARAMETER")
-
-
 def _is_name(node: tree.Node) -> bool:
     return node.get("type") == "COLUMN_REF"
 
@@ -299,14 +294,10 @@ def _fits(column: tree.Node, value: tree.Node, bound: Bound) -> bool:
 
 
 def _filled(shape: Shape, value: Callable[[int], tree.Node]) -> tree.Node:
-    def change(node: tree.Node) -> tree.Node:
-        if node.get("type") == _SLOT:
-            return value(node["slot"])
-        return tree.mapped(node, change)
-
     if not shape.values:
         return shape.node
-    return {**shape.node, "where_clause": change(shape.node["where_clause"])}
+    where = tree.replaced(shape.node["where_clause"], _SLOT, lambda one: value(one["slot"]))
+    return {**shape.node, "where_clause": where}
 
 
 def _placeholder(slot: int, kind: str) -> tree.Node:

@@ -25,7 +25,6 @@ import itertools
 from collections import OrderedDict, deque
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
-from types import TracebackType
 from typing import Final, TypeVar
 
 from alder.errors import AlderError, Reason
@@ -241,12 +240,7 @@ class Place:
     def __enter__(self) -> "Place":
         return self
 
-    def __exit__(
-        self,
-        kind: type[BaseException] | None,
-        error: BaseException | None,
-        trace: TracebackType | None,
-    ) -> None:
+    def __exit__(self, *_: object) -> None:
         self._gate.leave(self._ticket)
 
     async def turn(self) -> None:

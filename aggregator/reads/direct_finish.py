@@ -61,9 +61,7 @@ class FinalSelect:
 
 def final_select(outer: tree.Node, groups: str) -> FinalSelect | None:
     """Describes the outer SELECT over ``groups``. None if it does more than sort and limit."""
-    if outer["where_clause"] or outer["having"] or outer["qualify"]:
-        return None
-    if any(part.get("class") == "WINDOW" for part in tree.walk(outer)):
+    if outer["where_clause"] or outer["having"] or outer["qualify"] or tree.has_window(outer):
         return None
     limit: int | None = None
     offset = 0
@@ -72,8 +70,8 @@ def final_select(outer: tree.Node, groups: str) -> FinalSelect | None:
         if entry["type"] == "ORDER_MODIFIER":
             orders = entry["orders"]
         elif entry["type"] == "LIMIT_MODIFIER" and entry["limit_type"] == "ROW_COUNT":
-            limit = _rows(entry["limit"])
-            skipped = 0 if entry["offset"] is None else _rows(entry["offset"])
+            limit = tree.row_count(entry["limit"], _ROWS_MAX)
+            skipped = 0 if entry["offset"] is None else tree.row_count(entry["offset"], _ROWS_MAX)
             if limit is None or skipped is None:
                 return None
             offset = skipped
@@ -142,15 +140,13 @@ def direct_finish(
             columns.append((place, name))
             continue
         column = column_of(node)
-        if column is None or results.get(column, "avg") not in STATE_IS_RESULT | {""}:
+        if column is None or results.get(column) not in STATE_IS_RESULT | {""}:
             return None
         columns.append((column, name))
     orders = []
     for entry in end.orders:
         column = column_of(explicit(entry["expression"], list(end.items)))
-        if column is None or column not in results:
-            return None
-        if results[column] not in STATE_IS_RESULT | {""}:
+        if column is None or results.get(column) not in STATE_IS_RESULT | {""}:
             return None
         if entry["null_order"] not in _NULLS_LAST:
             return None
@@ -168,7 +164,7 @@ def selected(columns: Sequence[str], modifiers: Sequence[tree.Node]) -> leaf_pb2
         if entry["type"] == "DISTINCT_MODIFIER":
             return None
         if entry["type"] == "LIMIT_MODIFIER":
-            limit = _rows(entry["limit"])
+            limit = tree.row_count(entry["limit"], _ROWS_MAX)
             if limit is None or entry["offset"] is not None:
                 return None
             selection.limit = limit
@@ -227,10 +223,3 @@ def _constant(node: tree.Node) -> Constant | None:
         case "INTEGER", text if abs(int(text)) < 1 << 31:
             return Constant("INTEGER", pa.scalar(int(text), pa.int32()))
     return None
-
-
-def _rows(node: tree.Node | None) -> int | None:
-    found = tree.literal(node) if node is not None else None
-    if found is None or found[0] != "INTEGER":
-        return None
-    return int(found[1]) if 0 <= int(found[1]) < _ROWS_MAX else None

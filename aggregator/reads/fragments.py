@@ -4,7 +4,7 @@ A fragment lists the columns that it reads and has terms, which are conditions f
 simple enough, it also has a form that leaves can run without DuckDB.
 """
 
-from collections.abc import Container, Iterable, Sequence
+from collections.abc import Container, Sequence
 
 from aggregator.binding import geo_functions, text_functions
 from aggregator.reads import pushdown
@@ -46,7 +46,7 @@ def rows(
         tree.conjunction(conditions),
         modifiers=list(modifiers),
     )
-    sql, read = parser.to_sql(query), names_in([query])
+    sql, read = parser.to_sql(query), tree.last_names(query)
     made = fragment(bindings, reference, sql, conditions, read)
     selection = selected(names, modifiers)
     if selection is not None:
@@ -102,14 +102,4 @@ def fragment(
             *geo_functions.terms(plain, bindings.field_of),
         ],
         terms_exact=all(exact(one, bindings.field_of) for one in conditions),
-    )
-
-
-def names_in(nodes: Iterable[tree.Node]) -> frozenset[str]:
-    """Returns the names of the columns that the expressions read."""
-    return frozenset(
-        part["column_names"][-1]
-        for node in nodes
-        for part in tree.walk(node)
-        if part.get("type") == "COLUMN_REF"
     )

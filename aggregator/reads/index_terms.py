@@ -49,10 +49,7 @@ def terms(
     conditions: Iterable[tree.Node], field_of: Callable[[str], Field | None]
 ) -> list[leaf_pb2.Term]:
     """Extracts the index terms from conditions that are combined by AND."""
-    found: list[leaf_pb2.Term] = []
-    for condition in conditions:
-        found += _of_condition(condition, field_of)
-    return found
+    return [term for condition in conditions for term in _of_condition(condition, field_of)]
 
 
 def exact(condition: tree.Node, field_of: Callable[[str], Field | None]) -> list[leaf_pb2.Term]:

@@ -73,13 +73,8 @@ def _condition(
 
 
 def _value(node: tree.Node, parser: Parser) -> leaf_pb2.RowValue:
-    names = set()
-    for part in tree.walk(node):
-        if part.get("type") in {"LAMBDA", "SUBQUERY"}:
-            raise _NotSimple
-        if part.get("type") == "COLUMN_REF":
-            names.add(".".join(part["column_names"]))
-    if not names:
+    names = set(map(".".join, tree.column_names(node)))
+    if not names or any(part.get("type") in {"LAMBDA", "SUBQUERY"} for part in tree.walk(node)):
         raise _NotSimple
     sql = "" if node.get("type") == "COLUMN_REF" else parser.expression_text(node)
     return leaf_pb2.RowValue(columns=sorted(names), sql=sql)

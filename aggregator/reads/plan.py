@@ -7,6 +7,7 @@ from typing import Final
 from aggregator.reads.direct_finish import DirectFinish
 from aggregator.reads.distribution import TopSearch
 from aggregator.reads.join_reduction import Reduction
+from aggregator.statement.table_name import TableName
 from alder.catalog.positions import PositionVector
 from alder.catalog.schema import Schema
 from alder.contract.plan_classes import PlanClass
@@ -39,6 +40,11 @@ class Read:
     inputs: tuple[str, ...] = ()
     joined: str = ""
     distinct_column: str = ""
+
+    @property
+    def name(self) -> str:
+        """The collection's name, without a version or an AS OF."""
+        return TableName.decode(self.collection).name
 
 
 @dataclass(frozen=True, slots=True)

@@ -135,11 +135,10 @@ def only_alias(condition: tree.Node, aliases: set[str]) -> str | None:
 
 def _lambda_parameters(within: tree.Node) -> set[str]:
     return {
-        inner["column_names"][0].lower()
+        names[0].lower()
         for part in tree.walk(within)
         if part.get("type") == "LAMBDA"
-        for inner in tree.walk(part["lhs"])
-        if inner.get("type") == "COLUMN_REF"
+        for names in tree.column_names(part["lhs"])
     }
 
 

@@ -5,6 +5,8 @@ sort and limit as well. This also works with DISTINCT ON: the row chosen for a k
 for that key on its leaf, and its rank there is no worse than its global rank.
 """
 
+from typing import Final
+
 from aggregator.binding.binder import Bound
 from aggregator.functions.allowed import CHANGING_ROWS
 from aggregator.reads import pushdown
@@ -12,6 +14,8 @@ from aggregator.reads.direct_finish import DirectFinish, direct_finish, final_se
 from aggregator.statement import tree
 from aggregator.statement.aliases import explicit
 from aggregator.statement.scope import Reference
+
+_ROWS_MAX: Final = 1 << 62
 
 
 class _NotKnown(Exception):
@@ -27,12 +31,9 @@ def is_scan(node: tree.Node, aggregates: frozenset[str]) -> bool:
     if tree.modifier(node, "DISTINCT_MODIFIER") is not None:
         return False
     for part in tree.walk(node):
-        if part.get("class") == "WINDOW":
+        name = tree.function_name(part)
+        if part.get("class") == "WINDOW" or name in CHANGING_ROWS or name in aggregates:
             return False
-        if part.get("type") == "FUNCTION":
-            name = str(part["function_name"]).lower()
-            if name in CHANGING_ROWS or name in aggregates:
-                return False
     return True
 
 
@@ -81,8 +82,8 @@ def _term(term: tree.Node, node: tree.Node, alias: str) -> tree.Node:
 
 def _first(limit: tree.Node) -> tree.Node:
     """Returns a leaf's LIMIT. It includes the offset, as all skipped rows may be on one leaf."""
-    count = _rows(limit["limit"])
-    offset = 0 if limit["offset"] is None else _rows(limit["offset"])
+    count = tree.row_count(limit["limit"], _ROWS_MAX)
+    offset = 0 if limit["offset"] is None else tree.row_count(limit["offset"], _ROWS_MAX)
     if limit["limit_type"] != "ROW_COUNT" or count is None or offset is None:
         raise _NotKnown
     return {**limit, "limit": tree.constant("INTEGER", str(count + offset)), "offset": None}
@@ -101,10 +102,3 @@ def finished_rows(
         return None
     types |= {name: one.sql_type for name, one in found.constants.items()}
     return found, tuple(types[name] for name, _ in found.columns)
-
-
-def _rows(node: tree.Node | None) -> int | None:
-    found = tree.literal(node) if node is not None else None
-    if found is None or found[0] != "INTEGER":
-        return None
-    return int(found[1]) if 0 <= int(found[1]) < 1 << 62 else None

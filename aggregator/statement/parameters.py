@@ -145,11 +145,11 @@ def _literal(parameter: query_pb2.Parameter) -> Value:
             hexes = "".join(f"\\x{byte:02X}" for byte in parameter.bytes_value)
             return tree.cast(tree.constant("STRING", hexes), "BLOB")
         case "timestamp_us_value":
-            return _moment(parameter.timestamp_us_value)
+            return timestamp_literal(parameter.timestamp_us_value)
         case "date_value":
-            return _moment(parameter.date_value * 86_400_000_000, "DATE")
+            return timestamp_literal(parameter.date_value * 86_400_000_000, "DATE")
         case "time_us_value":
-            return _moment(parameter.time_us_value, "TIME")
+            return timestamp_literal(parameter.time_us_value, "TIME")
         case "decimal_value":
             return _decimal(parameter.decimal_value)
         case "list_value":
@@ -169,10 +169,6 @@ def _literal(parameter: query_pb2.Parameter) -> Value:
 
 def timestamp_literal(moment_us: int, type_name: str = "TIMESTAMP") -> tree.Node:
     """A literal TIMESTAMP, DATE or TIME from microseconds since 1970 UTC."""
-    return _moment(moment_us, type_name)
-
-
-def _moment(moment_us: int, type_name: str = "TIMESTAMP") -> tree.Node:
     try:
         moment = _EPOCH + datetime.timedelta(microseconds=moment_us)
     except OverflowError as error:

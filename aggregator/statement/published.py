@@ -109,7 +109,7 @@ def bound_tables(
     ``output``: the names of the result columns. ``fields``: for each entry of ``version.reads``,
     the paths that the version can see. A table without any is left unbound.
     """
-    text = _Text(query, version, output)
+    text = _Text(query, version, output, tables_read.nodes(query))
     return tuple(text.bound(name, fields) for name in fields if fields[name])
 
 
@@ -120,6 +120,8 @@ class _Text:
     query: tree.Node
     version: Version
     output: Sequence[str]
+    tables: Sequence[tree.Node]
+    """The nodes that read a collection or view."""
 
     def bound(self, name: str, fields: Mapping[str, Sequence[Keys]]) -> BoundTable:
         # The constants in a PIVOT's IN list have a node as their type. They contain no names.
@@ -154,27 +156,16 @@ class _Text:
             reserved |= {f"{one}.{ANY_KEY}" if one else ANY_KEY for one in parents}
         return BoundTable(name, tuple(known), tuple(sorted(reserved)), by_position)
 
-    def _tables(self) -> list[tree.Node]:
-        """The nodes that read a collection or view."""
-        found: list[tree.Node] = []
-
-        def keep(table: tree.Node) -> tree.Node:
-            found.append(table)
-            return table
-
-        tables_read.mapped(self.query, keep)
-        return found
-
     def _aliases(self, name: str, parts: Sequence[tree.Node]) -> set[str]:
         """The qualifiers that may lead to this table's fields, also through a subquery's ``*``."""
-        others = {id(one) for one in self._tables() if _table_key(one, self.version) != name}
+        others = {id(one) for one in self.tables if _table_key(one, self.version) != name}
         tables = [one for one in parts if "column_name_alias" in one and id(one) not in others]
         return {_alias(one) for one in tables} | {"_doc", "unnamed_subquery"}
 
     def _expanded(self, parts: Sequence[tree.Node]) -> set[Keys]:
         """The objects whose fields are all read, as by ``who.*``; () stands for the whole row."""
         found: set[Keys] = set()
-        rows = {_alias(one) for one in self._tables()}
+        rows = {_alias(one) for one in self.tables}
         for part in parts:
             if part.get("type") == "STAR":
                 found |= {(), (part["relation_name"],)} if part["relation_name"] else {()}
@@ -196,7 +187,7 @@ class _Text:
         subquery, because the subquery's own tables come first.
         """
         table = self.query.get("from_table")
-        own = [one for one in self._tables() if _table_key(one, self.version) == name]
+        own = [one for one in self.tables if _table_key(one, self.version) == name]
         if len(own) != 1 or own[0] is not table:
             return _names(parts)
         inner = {
@@ -240,7 +231,7 @@ class _Text:
 
     def _joins_derived(self, parts: Sequence[tree.Node]) -> bool:
         """True for a NATURAL JOIN of a subquery or CTE, whose keys any new field could extend."""
-        stored = {id(one) for one in self._tables() if not one["column_name_alias"]}
+        stored = {id(one) for one in self.tables if not one["column_name_alias"]}
         joined = [one for part in parts if _is_natural(part) for one in _joined(part)]
         return any(id(one) not in stored for one in joined)
 

@@ -73,12 +73,7 @@ class Scope:
 
     def chain(self) -> "list[Scope]":
         """This scope and those around it, the innermost first."""
-        found: list[Scope] = []
-        scope: Scope | None = self
-        while scope is not None:
-            found.append(scope)
-            scope = scope.parent
-        return found
+        return [self] if self.parent is None else [self, *self.parent.chain()]
 
 
 class Bindings:

@@ -15,6 +15,7 @@ from aggregator.functions.allowed import OWN
 from aggregator.functions.engine_functions import engine_functions
 from aggregator.statement import tree
 from aggregator.statement.parameters import timestamp_literal
+from aggregator.statement.scope import CLOCK_COLUMNS
 from aggregator.statement.table_name import is_default_schema
 from alder.errors import AlderError, Reason
 from alder.sql.refused_functions import is_refused
@@ -35,9 +36,6 @@ CLOCK: Final[Mapping[str, str]] = {
     "current_localtime": "TIME",
     "localtime": "TIME",
 }
-_CLOCK_NAMES: Final = frozenset(
-    {"current_timestamp", "current_date", "current_time", "localtimestamp", "localtime"}
-)
 _SCHEMAS: Final = frozenset(
     {"information_schema", "main", "memory", "pg_catalog", "system", "temp"}
 )
@@ -109,7 +107,7 @@ def with_fixed_clock(node: tree.Node, now_us: int) -> tree.Node:
             name = str(part["function_name"]).lower()
         elif part.get("type") == "COLUMN_REF" and len(part["column_names"]) == 1:
             column = str(part["column_names"][0]).lower()
-            name = column if column in _CLOCK_NAMES else ""
+            name = column if column in CLOCK_COLUMNS else ""
         if name in CLOCK:
             return tree.named(timestamp_literal(now_us, CLOCK[name]), part["alias"])
         return tree.mapped(part, replace)
@@ -119,23 +117,16 @@ def with_fixed_clock(node: tree.Node, now_us: int) -> tree.Node:
 
 def reads_clock(node: tree.Node) -> bool:
     """True if the result depends on the current time."""
-    for part in tree.walk(node):
-        if part.get("type") == "FUNCTION" and str(part["function_name"]).lower() in CLOCK:
-            return True
-        if (
-            part.get("type") == "COLUMN_REF"
-            and str(part["column_names"][0]).lower() in _CLOCK_NAMES
-        ):
-            return True
-    return False
+    return any(
+        tree.function_name(part) in CLOCK
+        or (part.get("type") == "COLUMN_REF" and part["column_names"][0].lower() in CLOCK_COLUMNS)
+        for part in tree.walk(node)
+    )
 
 
 def is_volatile(node: tree.Node) -> bool:
     """True if an expression calls random() or similar, so only the aggregator may evaluate it."""
-    return any(
-        part.get("type") == "FUNCTION" and str(part["function_name"]).lower() in VOLATILE
-        for part in tree.walk(node)
-    )
+    return tree.calls(node, VOLATILE)
 
 
 def _check_table_function(call: tree.Node) -> None:

@@ -6,9 +6,9 @@ limited here, so that no later step recurses too deeply.
 
 import json
 import re
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass
-from typing import Final
+from typing import Any, Final
 
 import duckdb
 
@@ -70,6 +70,11 @@ class Parser:
         names = frozenset(entry["key"] for entry in statement["named_param_map"])
         return Statement(sql, statement["node"], names)
 
+    def expression(self, sql: str, column: Callable[[str], tree.Node]) -> tree.Node:
+        """Parses an expression and replaces each column name in it with ``column(name)``."""
+        parsed = self.parse(f"SELECT {sql}").node["select_list"][0]
+        return tree.replaced(parsed, "COLUMN_REF", lambda one: column(one["column_names"][0]))
+
     def to_sql(self, query: tree.Node) -> str:
         """Prints a query tree as SQL. Raises AlderError(LIMIT) if it is nested too deeply."""
         statement = {"error": False, "statements": [{"node": query, "named_param_map": []}]}
@@ -78,14 +83,11 @@ class Parser:
             known = self._printed.get(text)
             if known is not None:
                 return known
-            rows = self._connection.execute(
-                "SELECT json_deserialize_sql(?::JSON)", [text]
-            ).fetchall()
+            sql = str(self._value("SELECT json_deserialize_sql(?::JSON)", text))
         except (duckdb.ParserException, RecursionError) as error:
             if isinstance(error, RecursionError) or _DEPTH_EXCEEDED in str(error):
                 raise too_deep() from error
             raise
-        sql = str(rows[0][0])
         if len(text) <= _PRINTED_BYTES_MAX:
             self._printed.put(text, sql)
         return sql
@@ -102,52 +104,42 @@ class Parser:
         """
         every = tree.function("list_value", *(tree.constant("STRING", name) for name in names))
 
-        def with_names(node: tree.Node) -> tree.Node:
-            return every if node.get("type") == "STAR" else tree.mapped(node, with_names)
-
-        sql = self.to_sql(tree.select([with_names(choice)], tree.empty_table()))
+        with_names = tree.replaced(choice, "STAR", lambda _: every)
+        sql = self.to_sql(tree.select([with_names], tree.empty_table()))
         try:
-            found: list[str] = self._connection.execute(sql).fetchall()[0][0]
+            found: list[str] = self._value(sql)
         except duckdb.Error as error:
             raise AlderError(Reason.WRONG_TYPE, str(error).splitlines()[0]) from error
         return found
 
     def regexp_replaced(self, value: str, pattern: str, replacement: str) -> str:
         """Replaces the first match of a pattern, using DuckDB's regular expressions."""
-        rows = self._connection.execute(
-            "SELECT regexp_replace(?, ?, ?)", [value, pattern, replacement]
-        ).fetchall()
-        return str(rows[0][0])
+        return str(self._value("SELECT regexp_replace(?, ?, ?)", value, pattern, replacement))
 
     def moment_us(self, literal: tree.Node) -> int | None:
         """A DATE or TIMESTAMP in microseconds since 1970 UTC; None if it is infinite or invalid."""
         sql = self.to_sql(tree.select([tree.function("epoch_us", literal)], tree.empty_table()))
         try:
-            found: int | None = self._connection.execute(sql).fetchall()[0][0]
+            found: int | None = self._value(sql)
         except duckdb.ConversionException:
             return None
         return found
 
-    def described(self, query: tree.Node) -> list[tuple[str, str]]:
-        """The names and SQL types of the columns of a query. Raises AlderError(WRONG_TYPE)."""
-        try:
-            rows = self._connection.execute(f"DESCRIBE {self.to_sql(query)}").fetchall()
-        except duckdb.Error as error:
-            raise AlderError(Reason.WRONG_TYPE, str(error).splitlines()[0]) from error
-        return [(str(row[0]), str(row[1])) for row in rows]
-
     def words(self, texts: Sequence[str]) -> list[list[str]]:
         """Splits each string into words, by the rules of text search."""
         sql = f"SELECT list_transform(?::VARCHAR[], lambda one: {words_sql('one')})"
-        found: list[list[str]] = self._connection.execute(sql, [list(texts)]).fetchall()[0][0]
+        found: list[list[str]] = self._value(sql, list(texts))
         return found
+
+    def _value(self, sql: str, *parameters: object) -> Any:
+        """Runs a query that returns a single value."""
+        return self._connection.execute(sql, list(parameters) or None).fetchall()[0][0]
 
     def _serialised(self, sql: str) -> tree.Node:
         try:
-            rows = self._connection.execute(
-                "SELECT json_serialize_sql(?::VARCHAR)", [sql]
-            ).fetchall()
-            parsed: tree.Node = json.loads(rows[0][0])
+            parsed: tree.Node = json.loads(
+                self._value("SELECT json_serialize_sql(?::VARCHAR)", sql)
+            )
         except RecursionError as error:
             raise too_deep() from error
         except duckdb.Error as error:

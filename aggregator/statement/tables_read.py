@@ -14,14 +14,19 @@ from alder.rpc.caller import IDENTITY
 
 def tables(query: tree.Node) -> list[str]:
     """The distinct table names in a query's FROM clauses, without CTEs, in order of appearance."""
-    found: dict[str, None] = {}
+    return list(dict.fromkeys(table["table_name"] for table in nodes(query)))
+
+
+def nodes(query: tree.Node) -> list[tree.Node]:
+    """The nodes that read a collection or view."""
+    found: list[tree.Node] = []
 
     def keep(table: tree.Node) -> tree.Node:
-        found[table["table_name"]] = None
+        found.append(table)
         return table
 
     mapped(query, keep)
-    return list(found)
+    return found
 
 
 def collections_of(

@@ -6,7 +6,7 @@ ones, with the constructors in this module.
 """
 
 import json
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Container, Iterable, Iterator
 from typing import Any, Final
 
 Node = dict[str, Any]
@@ -63,6 +63,45 @@ def _mapped_values(values: Iterable[Any], change: Callable[[Node], Node]) -> lis
     ]
 
 
+def replaced(node: Node, node_type: str, replacement: Callable[[Node], Node]) -> Node:
+    """A copy in which each outermost node of this type is replaced."""
+
+    def change(part: Node) -> Node:
+        return replacement(part) if part.get("type") == node_type else mapped(part, change)
+
+    return change(node)
+
+
+def function_name(node: Node) -> str:
+    """The lowercase name of the function that a node calls; empty if the node is not a call."""
+    return str(node["function_name"]).lower() if node.get("type") == "FUNCTION" else ""
+
+
+def calls(node: Node, functions: Container[str]) -> bool:
+    """True if the tree contains a call of one of these functions."""
+    return any(function_name(part) in functions for part in walk(node))
+
+
+def has_window(node: Node) -> bool:
+    """True if the tree contains a window function."""
+    return any(part.get("class") == "WINDOW" for part in walk(node))
+
+
+def column_names(node: Node) -> list[list[str]]:
+    """The name of each column reference in the tree, as its parts."""
+    return [part["column_names"] for part in walk(node) if part.get("type") == "COLUMN_REF"]
+
+
+def last_names(*nodes: Node) -> frozenset[str]:
+    """The names of the columns that these trees refer to, without qualifiers."""
+    return frozenset(names[-1] for node in nodes for names in column_names(node))
+
+
+def parameters(node: Node) -> frozenset[str]:
+    """The names of the parameters in the tree."""
+    return frozenset(part["identifier"] for part in walk(node) if part.get("class") == "PARAMETER")
+
+
 def identity(node: Node) -> str:
     """A string that is equal for two expressions if they differ only in aliases and location."""
 
@@ -92,26 +131,18 @@ def orders_by_all(order: Node) -> bool:
     return first["type"] == "STAR" and not (others or first["exclude_list"] or children(first))
 
 
+def _expression(class_name: str, node_type: str, **own: object) -> Node:
+    return {"class": class_name, "type": node_type, "alias": "", "query_location": 0, **own}
+
+
 def column(*parts: str) -> Node:
     """A reference to a column by its (qualified) name."""
-    return {
-        "class": "COLUMN_REF",
-        "type": "COLUMN_REF",
-        "alias": "",
-        "query_location": 0,
-        "column_names": list(parts),
-    }
+    return _expression("COLUMN_REF", "COLUMN_REF", column_names=list(parts))
 
 
 def constant(literal_kind: str, text: str) -> Node:
     """A literal; the kind is INTEGER, NUMERIC, STRING, BOOLEAN or NULL_LITERAL."""
-    return {
-        "class": "CONSTANT",
-        "type": _CONSTANT,
-        "alias": "",
-        "query_location": 0,
-        "literal": {"kind": literal_kind, "text": text},
-    }
+    return _expression("CONSTANT", _CONSTANT, literal={"kind": literal_kind, "text": text})
 
 
 def literal(node: Node) -> tuple[str, str] | None:
@@ -121,13 +152,18 @@ def literal(node: Node) -> tuple[str, str] | None:
     return str(node["literal"]["kind"]), str(node["literal"]["text"])
 
 
+def row_count(node: Node | None, end: int) -> int | None:
+    """The value of a LIMIT or OFFSET; None unless it is an integer literal in ``range(end)``."""
+    found = literal(node) if node is not None else None
+    if found is None or found[0] != "INTEGER":
+        return None
+    return int(found[1]) if 0 <= int(found[1]) < end else None
+
+
 def function(name: str, *arguments: Node) -> Node:
     """A call of a function."""
     return {
-        "class": "FUNCTION",
-        "type": "FUNCTION",
-        "alias": "",
-        "query_location": 0,
+        **_expression("FUNCTION", "FUNCTION"),
         "function_name": name,
         "schema": "",
         "filter": None,
@@ -143,26 +179,15 @@ def function(name: str, *arguments: Node) -> Node:
 
 def lambda_of(parameter: str, body: Node) -> Node:
     """A lambda of one parameter."""
-    return {
-        "class": "LAMBDA",
-        "type": "LAMBDA",
-        "alias": "",
-        "query_location": 0,
-        "lhs": column(parameter),
-        "expr": body,
-        "syntax_type": "LAMBDA_KEYWORD",
-    }
+    return _expression(
+        "LAMBDA", "LAMBDA", lhs=column(parameter), expr=body, syntax_type="LAMBDA_KEYWORD"
+    )
 
 
 def operation(name: str, *operands: Node) -> Node:
     """An operator that DuckDB does not model as a function, such as OPERATOR_IS_NULL."""
-    return {
-        "class": "CONJUNCTION" if name.startswith("CONJUNCTION") else "OPERATOR",
-        "type": name,
-        "alias": "",
-        "query_location": 0,
-        "children": [*operands],
-    }
+    class_name = "CONJUNCTION" if name.startswith("CONJUNCTION") else "OPERATOR"
+    return _expression(class_name, name, children=[*operands])
 
 
 def one_of(value: Node, options: list[Node]) -> Node:
@@ -182,14 +207,7 @@ def operator(sign: str, left: Node, right: Node) -> Node:
 
 def comparison(sign: str, left: Node, right: Node) -> Node:
     """A comparison. ``sign`` is DuckDB's name for it, such as COMPARE_EQUAL."""
-    return {
-        "class": "COMPARISON",
-        "type": sign,
-        "alias": "",
-        "query_location": 0,
-        "left": left,
-        "right": right,
-    }
+    return _expression("COMPARISON", sign, left=left, right=right)
 
 
 def arguments(node: Node) -> list[Node]:
@@ -199,40 +217,25 @@ def arguments(node: Node) -> list[Node]:
 
 def cast(child: Node, type_name: str, attempt: bool = False) -> Node:
     """A cast to a type without parameters. With ``attempt`` it is a TRY_CAST."""
-    return {
-        "class": "CAST",
-        "type": "OPERATOR_CAST",
-        "alias": "",
-        "query_location": 0,
-        "child": child,
-        "type_expr": _type(type_name),
-        "try_cast": attempt,
-    }
+    return _expression(
+        "CAST", "OPERATOR_CAST", child=child, type_expr=_type(type_name), try_cast=attempt
+    )
 
 
 def _type(name: str) -> Node:
     element = name.removesuffix("[]")
-    return {
-        "class": "TYPE",
-        "type": "TYPE",
-        "alias": "",
-        "query_location": 0,
-        "type_name": "list" if element != name else name,
-        "children": [_type(element)] if element != name else [],
-        "qualified_name": {"path": ["list" if element != name else name]},
-    }
+    name, inner = ("list", [_type(element)]) if element != name else (name, [])
+    return _expression(
+        "TYPE", "TYPE", type_name=name, children=inner, qualified_name={"path": [name]}
+    )
 
 
 def when(condition: Node, value: Node) -> Node:
     """``CASE WHEN condition THEN value END``."""
-    return {
-        "class": "CASE",
-        "type": "CASE_EXPR",
-        "alias": "",
-        "query_location": 0,
-        "case_checks": [{"when_expr": condition, "then_expr": value}],
-        "else_expr": constant("NULL_LITERAL", ""),
-    }
+    checks = [{"when_expr": condition, "then_expr": value}]
+    return _expression(
+        "CASE", "CASE_EXPR", case_checks=checks, else_expr=constant("NULL_LITERAL", "")
+    )
 
 
 def grouping(*keys: Node) -> Node:
@@ -319,10 +322,7 @@ def cte(name: str, query: Node) -> Node:
 def star() -> Node:
     """The ``*`` of a select list."""
     return {
-        "class": "STAR",
-        "type": "STAR",
-        "alias": "",
-        "query_location": 0,
+        **_expression("STAR", "STAR"),
         "relation_name": "",
         "exclude_list": [],
         "replace_list": [],
@@ -359,8 +359,4 @@ def select(
 
 def modifier(query: Node, modifier_type: str) -> Node | None:
     """The ORDER_MODIFIER, LIMIT_MODIFIER or DISTINCT_MODIFIER of a query."""
-    for entry in query["modifiers"]:
-        if entry["type"] == modifier_type:
-            found: Node = entry
-            return found
-    return None
+    return next((entry for entry in query["modifiers"] if entry["type"] == modifier_type), None)

@@ -15,7 +15,7 @@ from dataclasses import dataclass, field, replace
 
 from aggregator.statement import barriers, published, tables_read, tree
 from aggregator.statement.syntax import NODES_MAX, Statement
-from aggregator.statement.table_name import AsOf, TableName
+from aggregator.statement.table_name import TableName
 from alder.catalog.definitions import Definition, Version, no_version
 from alder.catalog.model import Snapshot
 from alder.errors import AlderError, Reason
@@ -134,7 +134,6 @@ class _Part:
     """One view to expand: its version, the AS OF that it is read with, and its SELECT."""
 
     pinned: Pinned
-    as_of: AsOf | None
     node: tree.Node
 
 
@@ -163,7 +162,7 @@ class _Expansion:
                     node = published.marked(self.parse(view.version.sql).node, view.version)
                     node = node if name.as_of is None else tables_read.read_at(node, name.as_of)
                     self.add(node, view)
-                    self._parts[key] = _Part(view, name.as_of, node)
+                    self._parts[key] = _Part(view, node)
             return table
 
         tables_read.mapped(query, note)

@@ -84,8 +84,7 @@ class Columns:
 
 def drop_unused(bindings: Bindings, statement: tree.Node) -> None:
     """Removes the columns that a statement does not read from their references."""
-    parts = tree.walk(statement)
-    used = {part["column_names"][-1] for part in parts if part.get("type") == "COLUMN_REF"}
+    used = tree.last_names(statement)
     for reference in bindings.references:
         for entry, name in list(reference.columns.items()):
             if name not in used:

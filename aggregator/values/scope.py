@@ -21,22 +21,16 @@ class Scope:
     def family(self, names: Sequence[str]) -> Family:
         """The family of a column that the engine resolves."""
         *table, column = (name.lower() for name in names)
-        scope: Scope | None = self
-        while scope is not None:
-            for alias, columns in scope.tables.items():
-                if column in columns and (not table or table == [alias]):
-                    return columns[column]
-            scope = scope.parent
-        return Family.UNKNOWN
+        for alias, columns in self.tables.items():
+            if column in columns and (not table or table == [alias]):
+                return columns[column]
+        return Family.UNKNOWN if self.parent is None else self.parent.family(names)
 
     def cte(self, name: str) -> Families:
         """The columns of a common table expression."""
-        scope: Scope | None = self
-        while scope is not None:
-            if name in scope.ctes:
-                return scope.ctes[name]
-            scope = scope.parent
-        return {}
+        if name in self.ctes:
+            return self.ctes[name]
+        return {} if self.parent is None else self.parent.cte(name)
 
     def starred(self, table: str) -> Families:
         """The columns of ``*``, or of ``table.*``."""

@@ -1,6 +1,5 @@
 """Expressions written as SQL with places for others: ``coalesce(a0, a1)``."""
 
-from collections.abc import Callable
 from typing import Final
 
 from aggregator.statement import tree
@@ -21,13 +20,8 @@ class Templates:
         if sql not in self._parsed:
             self._parsed[sql] = self._parser.parse(f"SELECT {sql}").node["select_list"][0]
         by_name = {f"{_PLACE}{place}": one for place, one in enumerate(expressions)}
-        return _replacer(by_name)(self._parsed[sql])
-
-
-def _replacer(by_name: dict[str, tree.Node]) -> Callable[[tree.Node], tree.Node]:
-    def replaced(node: tree.Node) -> tree.Node:
-        if node.get("type") == "COLUMN_REF":
-            return tree.named(by_name[node["column_names"][0]], "")
-        return tree.mapped(node, replaced)
-
-    return replaced
+        return tree.replaced(
+            self._parsed[sql],
+            "COLUMN_REF",
+            lambda one: tree.named(by_name[one["column_names"][0]], ""),
+        )
