@@ -53,44 +53,37 @@ class _CollectionRead:
     cut: PositionVector | None
 
 
+@dataclass(eq=False, repr=False)
 class FragmentCalls:
-    """Serves aggregators' position and fragment requests on the shards of a leaf."""
+    """Serves aggregators' position and fragment requests on the shards of a leaf.
 
-    def __init__(
-        self,
-        shards: ServedShards,
-        readiness: Readiness,
-        on_error: Callable[[AlderError, Sequence[ShardKey]], AlderError],
-        workers: Workers,
-        tools: FragmentTools,
-        activity: Activity,
-        settings: LeafSettings,
-    ) -> None:
-        """``on_error`` gets a request's error and its shards, and returns the error to raise."""
-        self._shards = shards
-        self._readiness = readiness
-        self._on_error = on_error
-        self._workers = workers
-        self._tools = tools
-        self._activity = activity
-        self._settings = settings
+    ``on_error`` gets a request's error and its shards, and returns the error to raise.
+    """
+
+    shards: ServedShards
+    readiness: Readiness
+    on_error: Callable[[AlderError, Sequence[ShardKey]], AlderError]
+    workers: Workers
+    tools: FragmentTools
+    activity: Activity
+    settings: LeafSettings
 
     async def positions(
         self, request: leaf_pb2.PositionsRequest, timeout_s: float | None
     ) -> leaf_pb2.PositionsResponse:
         """Reports the shards' positions, after waiting for them to reach ``min_positions``."""
-        self._readiness.check_open()
+        self.readiness.check_open()
         wanted = PositionVector.from_proto(request.min_positions)
-        keys = await self._readiness.wait_for_shards(request.collection_id, request.shards)
+        keys = await self.readiness.wait_for_shards(request.collection_id, request.shards)
         wait_s = request.wait_ms / 1_000
         if timeout_s is not None:
             wait_s = min(wait_s, timeout_s)
-        reached = await self._readiness.wait_for(
-            lambda: self._readiness.have_reached(keys, wanted), wait_s
+        reached = await self.readiness.wait_for(
+            lambda: self.readiness.have_reached(keys, wanted), wait_s
         )
-        shards = {key: shard for key in keys if (shard := self._shards.get(key))}
+        shards = {key: shard for key in keys if (shard := self.shards.get(key))}
         if len(shards) < len(keys):
-            raise self._readiness.refusal(request.collection, keys)
+            raise self.readiness.refusal(request.collection, keys)
         return positions_response(shards, request, reached)
 
     async def answer(
@@ -138,7 +131,7 @@ class FragmentCalls:
         unfinished: bool,
         respond: Callable[[FragmentResult, float], T],
     ) -> T:
-        self._readiness.check_open()
+        self.readiness.check_open()
         started_s = time.monotonic()
         has_except = request.HasField("except_at")
         except_at = PositionVector.from_proto(request.except_at) if has_except else None
@@ -146,23 +139,16 @@ class FragmentCalls:
         if request.HasField("joined"):
             parts.append(await self._wait_for_collection(request.joined, None, timeout_s))
         keys = list(dict.fromkeys(key for part in parts for key in part.keys))
-        with self._shards.using(keys) as shards:
+        with self.shards.using(keys) as shards:
             if len(shards) < len(keys):
-                raise self._readiness.refusal(request.collection, keys)
+                raise self.readiness.refusal(request.collection, keys)
             check_complete(shards)
             try:
-                call = self._run(
-                    request,
-                    parts,
-                    shards,
-                    except_at,
-                    timeout_s,
-                    unfinished,
-                    lambda result: respond(result, started_s),
+                return await self._run(
+                    request, parts, shards, except_at, timeout_s, unfinished, respond, started_s
                 )
-                return await call
             except AlderError as error:
-                raise self._on_error(error, keys) from error
+                raise self.on_error(error, keys) from error
 
     async def _wait_for_collection(
         self,
@@ -171,17 +157,17 @@ class FragmentCalls:
         timeout_s: float | None,
     ) -> _CollectionRead:
         """Waits until the shards of one collection are open and have reached the cut."""
-        readiness = self._readiness
+        readiness = self.readiness
         cut = None if requested.latest else PositionVector.from_proto(requested.at)
         keys = await readiness.wait_for_shards(requested.collection_id, requested.shards)
         named = partial(readiness.collection, requested.collection, requested.collection_id)
-        await readiness.wait_for(lambda: named() is not None, self._settings.follow_wait_s)
+        await readiness.wait_for(lambda: named() is not None, self.settings.follow_wait_s)
         collection = named()
         # If the request lists no shard numbers, only the epoch identifies the shards.
         if collection is None or not (requested.shards or collection.epoch == requested.epoch):
             raise readiness.not_owner(requested.collection)
         # Check before waiting, so that the caller can switch to another replica at once.
-        check_complete({key: shard for key in keys if (shard := self._shards.get(key))})
+        check_complete({key: shard for key in keys if (shard := self.shards.get(key))})
         if cut is not None:
             both = cut if except_at is None else cut.merged(except_at)
             await readiness.wait_for_cut(keys, both, timeout_s)
@@ -195,7 +181,8 @@ class FragmentCalls:
         except_at: PositionVector | None,
         timeout_s: float | None,
         unfinished: bool,
-        respond: Callable[[FragmentResult], T],
+        respond: Callable[[FragmentResult, float], T],
+        started_s: float,
     ) -> T:
         own, fragment = parts[0], request.fragment
         stored = {key[1]: one for key in own.keys if (one := shards[key].partial_store)}
@@ -214,13 +201,13 @@ class FragmentCalls:
 
         def answer(cancellation: Cancellation) -> T:
             requested = RequestedGroups.from_proto(request.groups)
-            with self._activity.working_on(shards):
+            with self.activity.working_on(shards):
                 result = run_fragment(
                     views,
                     fragment,
                     own.cut,
                     own.collection.keyed,
-                    self._tools,
+                    self.tools,
                     cancellation,
                     mode,
                     requested,
@@ -228,10 +215,10 @@ class FragmentCalls:
                     except_at,
                     joined,
                 )
-                return respond(result)
+                return respond(result, started_s)
 
-        self._activity.note(request)
-        return await in_turn(self._workers, answer, timeout_s)
+        self.activity.note(request)
+        return await in_turn(self.workers, answer, timeout_s)
 
 
 @contextmanager

@@ -7,6 +7,7 @@ repair, just as if a query had found it.
 import asyncio
 import time
 from concurrent.futures import Executor
+from dataclasses import dataclass, field
 from functools import partial
 from typing import Final
 
@@ -26,53 +27,45 @@ CHECKED_VALUES_MAX: Final = 16
 """How many values of each field and segment a check searches for."""
 
 
+@dataclass(eq=False, repr=False)
 class IndexCheckCalls:
     """Runs index checks on the query threads."""
 
-    def __init__(
-        self,
-        shards: Shards,
-        readiness: Readiness,
-        repair: Repair,
-        threads: Executor,
-        tools: FragmentTools,
-        settings: LeafSettings,
-    ) -> None:
-        self._shards = shards
-        self._readiness = readiness
-        self._repair = repair
-        self._threads = threads
-        self._tools = tools
-        self._settings = settings
-        self._checking = asyncio.Lock()
+    shards: Shards
+    readiness: Readiness
+    repair: Repair
+    threads: Executor
+    tools: FragmentTools
+    settings: LeafSettings
+    _checking: asyncio.Lock = field(default_factory=asyncio.Lock)
 
     async def check(
         self, request: leaf_pb2.CheckIndexRequest, timeout_s: float | None
     ) -> leaf_pb2.CheckIndexResponse:
         """Checks the indexes of the requested shards. Raises NOT_OWNER or DEADLINE."""
-        self._readiness.check_open()
-        keys = await self._readiness.wait_for_shards(request.collection_id, request.shards)
-        limit_s = self._settings.check_time_s_max
+        self.readiness.check_open()
+        keys = await self.readiness.wait_for_shards(request.collection_id, request.shards)
+        limit_s = self.settings.check_time_s_max
         if timeout_s is not None:
             limit_s = min(limit_s, CHECK_SHARE_OF_DEADLINE * timeout_s)
         end_s = time.monotonic() + limit_s
         cancellation = Cancellation()
         context = CheckContext(
-            self._tools,
+            self.tools,
             cancellation,
             lambda: time.monotonic() > end_s,
             CHECKED_VALUES_MAX,
             request.seed,
         )
         async with self._checking:
-            with self._shards.using(keys) as shards:
-                collection = self._readiness.collection(request.collection, request.collection_id)
+            with self.shards.using(keys) as shards:
+                collection = self.readiness.collection(request.collection, request.collection_id)
                 if collection is None or len(shards) < len(keys):
-                    raise self._readiness.refusal(request.collection, keys)
+                    raise self.readiness.refusal(request.collection, keys)
                 views = {number: shard.view for (_, number), shard in shards.items()}
                 call = partial(check_shards, views, collection.keyed, context)
-                checks = await interruptible(self._threads, call, cancellation, timeout_s)
+                checks = await interruptible(self.threads, call, cancellation, timeout_s)
         for check in checks:
             if check.verdict == leaf_pb2.INDEX_VERDICT_DAMAGED:
-                self._repair.suspect((request.collection_id, check.shard))
+                self.repair.suspect((request.collection_id, check.shard))
         return leaf_pb2.CheckIndexResponse(checks=checks)

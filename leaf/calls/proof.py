@@ -7,12 +7,12 @@ requests from the controller run one at a time on a separate thread.
 
 from collections.abc import Callable, Sequence
 from concurrent.futures import Executor, ThreadPoolExecutor
+from dataclasses import dataclass, field
 from functools import partial
 from itertools import islice
 from typing import Final, TypeVar
 
 import numpy as np
-import pyarrow as pa
 
 from alder.catalog.positions import PositionVector
 from alder.errors import AlderError, Reason
@@ -24,7 +24,7 @@ from leaf.node.repair import Repair, check_complete
 from leaf.node.threads import interruptible
 from leaf.query.model import FragmentTools
 from leaf.query.shard_read import horizon_of
-from leaf.rows.digests import origins, row_hashes, seeds_of, to_hex
+from leaf.rows.digests import to_hex
 from leaf.rows.row_ids import PLACE_BITS, PLACE_MAX, RowIds, cut_ends, streams_of
 from leaf.shard.shard import Shard
 from leaf.snapshot.view import ShardView
@@ -42,7 +42,7 @@ from leaf.verify.range_digests import (
     RangeReader,
     RangeReport,
     RangeSums,
-    quarantined_value,
+    quarantined_hashes,
 )
 
 T = TypeVar("T")
@@ -54,24 +54,21 @@ ROWS_MAX: Final = 4_096
 """The maximum number of rows that one response lists."""
 
 
+@dataclass(eq=False, repr=False)
 class ProofCalls:
-    """Implements :class:`alder.contract.interfaces.ProofClient` for the shards of a leaf."""
+    """Implements :class:`alder.contract.interfaces.ProofClient` for the shards of a leaf.
 
-    def __init__(
-        self,
-        shards: Shards,
-        readiness: Readiness,
-        repair: Repair,
-        threads: Executor,
-        tools: FragmentTools,
-    ) -> None:
-        """``threads`` is the leaf's pool of query threads."""
-        self._shards = shards
-        self._readiness = readiness
-        self._repair = repair
-        self._threads = threads
-        self._tools = tools
-        self._background = ThreadPoolExecutor(1, "leaf-digest")
+    ``threads`` is the leaf's pool of query threads.
+    """
+
+    shards: Shards
+    readiness: Readiness
+    repair: Repair
+    threads: Executor
+    tools: FragmentTools
+    _background: ThreadPoolExecutor = field(
+        default_factory=lambda: ThreadPoolExecutor(1, "leaf-digest")
+    )
 
     async def digest(
         self, request: proof_pb2.DigestRequest, timeout_s: float | None = None
@@ -124,7 +121,7 @@ class ProofCalls:
         ) -> proof_pb2.ProbeResponse:
             ranges = ranges_of(request.ranges)
             digests = PredicateDigests(
-                view, shard.keyed, at, ranges, request.scan, self._tools, cancellation
+                view, shard.keyed, at, ranges, request.scan, self.tools, cancellation
             )
             return proof_pb2.ProbeResponse(
                 answers=map(digests.answer, request.conditions),
@@ -155,7 +152,7 @@ class ProofCalls:
         nowhere = PositionVector()
         response = await self._on_shard(request.collection, key, nowhere, answer, timeout_s)
         if response.damage:
-            self._repair.suspect(key)
+            self.repair.suspect(key)
         return response
 
     async def conditions(
@@ -181,18 +178,18 @@ class ProofCalls:
 
         Raises AlderError: NOT_OWNER, UNAVAILABLE, DEADLINE, and the errors of ``call``.
         """
-        self._readiness.check_open()
+        self.readiness.check_open()
         collection_id, number = key
-        keys = await self._readiness.wait_for_shards(collection_id, [number])
-        await self._readiness.wait_for_cut(keys, at, timeout_s)
+        keys = await self.readiness.wait_for_shards(collection_id, [number])
+        await self.readiness.wait_for_cut(keys, at, timeout_s)
         cancellation = Cancellation()
-        with self._shards.using(keys) as shards:
-            if not shards or self._readiness.collection(collection, collection_id) is None:
-                raise self._readiness.refusal(collection, keys)
+        with self.shards.using(keys) as shards:
+            if not shards or self.readiness.collection(collection, collection_id) is None:
+                raise self.readiness.refusal(collection, keys)
             check_complete(shards)
             # The view is taken now, so that no row expires while the call waits for a thread.
             run = partial(call, shards[key], shards[key].view, cancellation)
-            threads = self._background if background else self._threads
+            threads = self._background if background else self.threads
             return await interruptible(threads, run, cancellation, timeout_s)
 
 
@@ -264,10 +261,7 @@ def _stored_rows(view: ShardView, report: RangeReport) -> list[proof_pb2.StoredR
 
 
 def _quarantined(record: common_pb2.QuarantinedRecord) -> proof_pb2.StoredRow:
-    offsets = np.asarray([record.offset], dtype=np.int64)
-    values = pa.chunked_array([pa.array([quarantined_value(record)], pa.binary())])
-    seeds = seeds_of(offsets, origins([(record.source, record.partition)])[0])
-    ((high, low),) = row_hashes(seeds, values).tolist()
+    ((high, low),) = quarantined_hashes((record.source, record.partition), [record]).tolist()
     return proof_pb2.StoredRow(
         source=record.source,
         partition=record.partition,

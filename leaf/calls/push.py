@@ -8,6 +8,7 @@ different outcomes.
 from collections import defaultdict
 from collections.abc import Mapping, Sequence
 from concurrent.futures import Executor
+from dataclasses import dataclass, field
 
 from alder.catalog.schema import first_seen_of
 from alder.contract.push import PushFields
@@ -25,48 +26,40 @@ from leaf.settings import LeafSettings
 from leaf.shard.shard import Shard
 
 
+@dataclass(eq=False, repr=False)
 class PushCalls:
-    """Applies tailers' pushes to the shards of a leaf."""
+    """Applies tailers' pushes to the shards of a leaf.
 
-    def __init__(
-        self,
-        node_id: str,
-        shards: Shards,
-        readiness: Readiness,
-        maintenance: Maintenance,
-        repair: Repair,
-        threads: Executor,
-        activity: Activity,
-        settings: LeafSettings,
-    ) -> None:
-        """``threads`` is the pool on which pushes are applied."""
-        self._node_id = node_id
-        self._shards = shards
-        self._readiness = readiness
-        self._maintenance = maintenance
-        self._repair = repair
-        self._threads = threads
-        self._activity = activity
-        self._settings = settings
-        self._epochs_in_use: dict[int, list[int]] = defaultdict(list)
-        """The epochs of the pushes that are being applied, by collection."""
+    ``threads`` is the pool on which pushes are applied.
+    """
+
+    node_id: str
+    shards: Shards
+    readiness: Readiness
+    maintenance: Maintenance
+    repair: Repair
+    threads: Executor
+    activity: Activity
+    settings: LeafSettings
+    _epochs_in_use: dict[int, list[int]] = field(default_factory=lambda: defaultdict(list))
+    """The epochs of the pushes that are being applied, by collection."""
 
     async def apply(self, request: PushFields) -> leaf_pb2.ApplyResponse:
         """Applies a push. Raises UNAVAILABLE if disk or live tail is full, and shard errors."""
         keys = [(request.collection_id, part.shard) for part in request.shards]
-        self._readiness.check_open()
-        self._maintenance.check_disk_space()
-        await self._readiness.wait_for(
-            lambda: self._readiness.knows_epoch(request) and not any(map(self._is_opening, keys)),
-            self._settings.follow_wait_s,
+        self.readiness.check_open()
+        self.maintenance.check_disk_space()
+        await self.readiness.wait_for(
+            lambda: self.readiness.knows_epoch(request) and not any(map(self._is_opening, keys)),
+            self.settings.follow_wait_s,
         )
         with LATENCIES.timing(Timed.PUSH_WAIT):
             await self._wait_for_tail_space(keys)
         with LATENCIES.timing(Timed.PUSH_APPLY):
             response = await self._apply(request, keys)
-        self._readiness.changed()
+        self.readiness.changed()
         for key in keys:
-            self._maintenance.seal_if_due(key)
+            self.maintenance.seal_if_due(key)
         return response
 
     def oldest_epoch_in_use(self, collection_id: int, epoch: int) -> int:
@@ -79,39 +72,39 @@ class PushCalls:
         False while it is being built, repaired or dropped, since waiting would delay the other
         parts.
         """
-        shards = self._shards
+        shards = self.shards
         was_followed = shards.revision == shards.placement.snapshot.revision
         return not (shards.get(key) or (was_followed and key in shards.placement.replicas))
 
     async def _apply(self, request: PushFields, keys: list[ShardKey]) -> leaf_pb2.ApplyResponse:
-        collection = self._readiness.collection(request.collection, request.collection_id)
-        with self._shards.using(keys) as shards:
+        collection = self.readiness.collection(request.collection, request.collection_id)
+        with self.shards.using(keys) as shards:
             if collection is None:
                 shards = {}
             epoch = 0 if collection is None else collection.epoch
-            assignment = self._readiness.assignment
+            assignment = self.readiness.assignment
             epochs = self._epochs_in_use[request.collection_id]
             epochs.append(epoch)
 
             def apply() -> leaf_pb2.ApplyResponse:
-                with self._activity.working_on(shards):
+                with self.activity.working_on(shards):
                     return apply_all(request, shards, epoch, assignment)
 
             try:
-                return await uninterrupted(self._threads, apply)
+                return await uninterrupted(self.threads, apply)
             except AlderError as error:
-                raise self._repair.on_error(error, keys) from error
+                raise self.repair.on_error(error, keys) from error
             finally:
                 epochs.remove(epoch)
 
     async def _wait_for_tail_space(self, keys: Sequence[ShardKey]) -> None:
         """Applies backpressure: delays a push while live tails grow faster than sealing."""
-        if not await self._readiness.wait_for(
-            lambda: self._maintenance.has_tail_space(keys), self._settings.room_wait_s
+        if not await self.readiness.wait_for(
+            lambda: self.maintenance.has_tail_space(keys), self.settings.room_wait_s
         ):
             raise AlderError(
                 Reason.UNAVAILABLE,
-                f"{self._node_id} can't seal rows as fast as they arrive; push again later",
+                f"{self.node_id} can't seal rows as fast as they arrive; push again later",
             )
 
 

@@ -32,9 +32,8 @@ def fragment_responses(result: FragmentResult, started_s: float) -> list[leaf_pb
 
 def fragment_answer(result: FragmentResult, started_s: float) -> FragmentAnswer:
     """The result for a caller in this process, which gets the table by reference."""
-    trailer = _trailer(result, started_s)
-    size_bytes = result.table.nbytes if result.size_bytes is None else result.size_bytes
-    return FragmentAnswer(result.table, trailer, size_bytes, result.projection, result.fixed)
+    trailer, table = _trailer(result, started_s), result.table
+    return FragmentAnswer(table, trailer, table.nbytes, result.projection, result.fixed)
 
 
 def _trailer(result: FragmentResult, started_s: float) -> leaf_pb2.FragmentTrailer:

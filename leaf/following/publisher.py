@@ -9,6 +9,7 @@ import socket
 import time
 from collections.abc import Callable, Iterable
 from contextlib import suppress
+from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final
 
@@ -23,27 +24,24 @@ HEARTBEAT_S: Final = 1.0
 """After this time an update is sent even if it is empty, to show that the writer is alive."""
 
 
+@dataclass(eq=False, repr=False)
 class Publisher:
-    """Sends updates of the writer process's shards to query processes over a Unix socket."""
+    """Sends updates of the writer process's shards to query processes over a Unix socket.
 
-    def __init__(
-        self,
-        address: Path,
-        shards: Callable[[], Iterable[tuple[ShardKey, Shard]]],
-        revision: Callable[[], int],
-    ) -> None:
-        """``shards`` returns the open shards; ``revision`` returns the catalog's revision."""
-        self._address = address
-        self._shards = shards
-        self._revision = revision
-        self._snapshot = Edition()
-        self._published = Signal()
+    ``shards`` returns the open shards; ``revision`` returns the catalog's revision.
+    """
+
+    address: Path
+    shards: Callable[[], Iterable[tuple[ShardKey, Shard]]]
+    revision: Callable[[], int]
+    _snapshot: Edition = field(default_factory=Edition)
+    _published: Signal = field(default_factory=Signal)
 
     async def start(self) -> None:
         """Listens on the Unix socket, replacing a socket file that a killed process left."""
         self.publish()
-        self._address.unlink(missing_ok=True)
-        listener = socket.create_server(str(self._address), family=socket.AF_UNIX)
+        self.address.unlink(missing_ok=True)
+        listener = socket.create_server(str(self.address), family=socket.AF_UNIX)
         listener.setblocking(False)
         self._serving = asyncio.create_task(self._serve(listener))
 
@@ -55,8 +53,8 @@ class Publisher:
 
     def publish(self) -> int:
         """Creates a new snapshot version if anything has changed. Returns the newest version."""
-        last, revision = self._snapshot, self._revision()
-        shards = chosen(self._shards(), last.shards)
+        last, revision = self._snapshot, self.revision()
+        shards = chosen(self.shards(), last.shards)
         if (
             revision != last.revision
             or len(shards) != len(last.shards)

@@ -58,6 +58,13 @@ def offsets_buffer(lengths: NDArray[np.int64], total: int) -> pa.Buffer:
     return pa.py_buffer(offsets.astype(np.int32))
 
 
+def single_array(column: pa.ChunkedArray) -> pa.Array:
+    """The column as one array, which is not copied if it has only one chunk."""
+    if column.num_chunks == 1:
+        return column.chunk(0)
+    return pa.concat_arrays(column.chunks) if column.num_chunks else pa.array([], column.type)
+
+
 def validity(values: pa.Array) -> NDArray[np.bool_]:
     """For each row, False if the value is null."""
     mask: NDArray[np.bool_] = values.is_valid().to_numpy(zero_copy_only=False)

@@ -5,7 +5,8 @@ agree with the rows are written in the same batch as the rows, so that a crash c
 """
 
 import struct
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager
 from dataclasses import asdict, dataclass, field
 from typing import Final
 
@@ -191,15 +192,11 @@ def encode_stream(record: StreamRecord) -> bytes:
 
 def decode_stream(data: bytes) -> StreamRecord:
     """The inverse of :func:`encode_stream`. Raises AlderError(CORRUPT)."""
-    try:
+    with _reading("the stored position of a partition"):
         fields = orjson.loads(data)
         step_starts = tuple(StepStart(**start) for start in fields["marks"])
         del fields["marks"]
         return StreamRecord(**fields, step_starts=step_starts)
-    except (orjson.JSONDecodeError, TypeError, KeyError) as error:
-        raise AlderError(
-            Reason.CORRUPT, f"the stored position of a partition can't be read: {error}"
-        ) from error
 
 
 def encode_counters(counters: Counters) -> bytes:
@@ -233,14 +230,10 @@ def encode_manifest(manifest: Manifest) -> bytes:
 
 def decode_manifest(data: bytes) -> Manifest:
     """The inverse of :func:`encode_manifest`. Raises AlderError(CORRUPT)."""
-    try:
+    with _reading("the shard's segment manifest"):
         fields = orjson.loads(data)
         fields["segments"] = tuple(SegmentEntry(**entry) for entry in fields["segments"])
         return Manifest(**fields)
-    except (orjson.JSONDecodeError, TypeError, KeyError) as error:
-        raise AlderError(
-            Reason.CORRUPT, f"the shard's segment manifest can't be read: {error}"
-        ) from error
 
 
 def encode_positions(positions: PositionVector) -> bytes:
@@ -255,11 +248,9 @@ def decode_positions(data: bytes) -> PositionVector:
 
     Raises AlderError(CORRUPT).
     """
-    try:
+    with _reading("stored positions"):
         entries = orjson.loads(data) if data else []
         return PositionVector({(source, partition): at for source, partition, at in entries})
-    except (orjson.JSONDecodeError, TypeError, ValueError) as error:
-        raise AlderError(Reason.CORRUPT, f"stored positions can't be read: {error}") from error
 
 
 def encode_tombstones(block: TombstoneBlock) -> bytes:
@@ -284,12 +275,11 @@ def decode_quarantined(
     record: StreamRecord, key: bytes, data: bytes
 ) -> common_pb2.QuarantinedRecord:
     """Decodes a stored quarantined record into a protobuf message. Raises AlderError(CORRUPT)."""
-    try:
+    with _reading("a quarantined record"):
         size_bytes, length = _QUARANTINED.unpack_from(data)
         value_begin = _QUARANTINED.size + length
         reason = data[_QUARANTINED.size : value_begin].decode()
-    except (struct.error, UnicodeDecodeError) as error:
-        raise AlderError(Reason.CORRUPT, f"a quarantined record can't be read: {error}") from error
+
     return common_pb2.QuarantinedRecord(
         source=record.source,
         partition=record.partition,
@@ -298,3 +288,12 @@ def decode_quarantined(
         value=data[value_begin:],
         size_bytes=size_bytes,
     )
+
+
+@contextmanager
+def _reading(what: str) -> Iterator[None]:
+    """Reports a stored value that can't be decoded as AlderError(CORRUPT)."""
+    try:
+        yield
+    except (ValueError, TypeError, KeyError, struct.error) as error:
+        raise AlderError(Reason.CORRUPT, f"{what} can't be read: {error}") from error

@@ -72,9 +72,7 @@ class PageLookup:
 
     def values(self, rows: Sequence[int]) -> Sequence[Value]:
         """The values of the given rows as Python objects. Strings are not validated as UTF-8."""
-        values = self._values
-        if values is None:
-            values = self._opened()
+        values = self._values or self._opened()
         if rows[-1] >= self._rows:
             raise ValueError(f"row number out of range: the page has {self._rows} rows")
         bitmap = self._bitmap
@@ -89,9 +87,7 @@ class PageLookup:
 
     def value(self, row: int) -> Value:
         """The value of a single row in plain Python."""
-        values = self._values
-        if values is None:
-            values = self._opened()
+        values = self._values or self._opened()
         if row >= self._rows:
             raise ValueError(f"row number out of range: the page has {self._rows} rows")
         bitmap = self._bitmap

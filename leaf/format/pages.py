@@ -61,14 +61,14 @@ def encode_pages(values: pa.Array, page_rows: int) -> list[bytes]:
     return pages
 
 
-def decode_page(data: bytes, kind: pa.DataType, what: str, rows_max: int = PAGE_ROWS) -> pa.Array:
+def decode_page(data: bytes, kind: pa.DataType, what: str) -> pa.Array:
     """The inverse of :func:`encode_page`; ``what`` names the page in errors.
 
     Raises AlderError(CORRUPT), or UNSUPPORTED for another version of the format.
     """
     payload = memoryview(unframed(data, what))
     with decoding(what):
-        return decode_values(payload, kind, rows_max)
+        return decode_values(payload, kind, PAGE_ROWS)
 
 
 def fill_codes(data: bytes, what: str, terms_count: int, codes: NDArray[np.integer]) -> None:

@@ -219,11 +219,6 @@ def hash_pages(pairs: HashedRows, bits: int) -> list[tuple[int, bytes]]:
     return pages
 
 
-def page_of(hashes: NDArray[np.uint32], bits: int) -> NDArray[np.int64]:
-    """The number of the page of each hash."""
-    return hashes.astype(np.int64) >> (32 - bits)
-
-
 def rows_with_hash(data: bytes, wanted: int, bits: int, what: str) -> RowNumbers:
     """Looks up a hash in a stored page. The rows ascend and may include false positives.
 

@@ -22,12 +22,8 @@ class ElementIndex:
     kind: Final = "elements"
 
     def __init__(self, elements: ColumnIndex) -> None:
+        self.path: Final = elements.path
         self._elements = elements
-
-    @property
-    def path(self) -> str:
-        """The name of the index in reports for users, such as EXPLAIN."""
-        return self._elements.path
 
     def find(self, operator: str, values: Sequence[Scalar]) -> Candidates | None:
         """The rows that may meet a condition; None if this index does not support it.

@@ -161,16 +161,12 @@ def cells_of_box(box: Box) -> tuple[tuple[int, int], ...]:
     partly: list[Square] = [(0, 0, CELL_BITS)]
     while partly and len(whole) + len(partly) < RANGES_MAX:
         column, line, bits = partly.pop(0)
+        if not bits:
+            continue
         half = 1 << bits >> 1
-        quarters = (
-            [
-                (column + right * half, line + up * half, bits - 1)
-                for up in (0, 1)
-                for right in (0, 1)
-            ]
-            if bits
-            else []
-        )
+        quarters = [
+            (column + right * half, line + up * half, bits - 1) for up in (0, 1) for right in (0, 1)
+        ]
         for square in quarters:
             if any(_holds(bound, square) for bound in halves):
                 whole.append(square)

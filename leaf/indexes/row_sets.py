@@ -101,11 +101,6 @@ class RowSet:
     def _ranged(self) -> bool:
         return self.numbers is None and self.bits is None
 
-    def without(self, other: "RowSet") -> "RowSet":
-        """The rows of this set that are not in the other."""
-        rows = self.rows().astype(np.uint32)
-        return of_numbers(rows[~other.holds(rows)])
-
 
 def of_numbers(numbers: Numbers) -> RowSet:
     """Builds a set from ascending row numbers."""

@@ -19,6 +19,7 @@ import functools
 import itertools
 from collections.abc import Callable, Hashable, Sequence
 from dataclasses import dataclass
+from operator import ge, gt, le, lt, ne
 from typing import Final
 
 import numpy as np
@@ -46,6 +47,7 @@ _SHARE_RANGED_MAX: Final = 0.5
 """Share of rows up to which rows that are neighbours are looked at alone."""
 _RANGED_ROWS_MIN: Final = 1 << 14
 """Rows of a holder from which on that saves more than it costs to know."""
+_COMPARE: Final = {"<>": ne, "<": lt, "<=": le, ">": gt, ">=": ge}
 _EDGES_MAX: Final = 12
 """Changes between true and false in the order of codes up to which runs of codes are compared."""
 _NUMBERS: Final = frozenset({"BIGINT", "DOUBLE", "TIMESTAMP", "DATE"})
@@ -300,20 +302,10 @@ def _term_mask(values: Values, term: leaf_pb2.Term) -> Mask:
     numeric = all(isinstance(one, (int, float)) for one in constants)
     if not numeric or any(isinstance(one, bool) for one in constants) or not constants:
         raise Unsupported
-    numbers = values.numbers
-    match term.operator:
-        case "=" | "in":
-            mask: Mask = np.isin(numbers, np.asarray(constants))
-        case "<>":
-            mask = numbers != constants[0]
-        case "<":
-            mask = numbers < constants[0]
-        case "<=":
-            mask = numbers <= constants[0]
-        case ">":
-            mask = numbers > constants[0]
-        case ">=":
-            mask = numbers >= constants[0]
-        case _:
-            raise Unsupported
+    if term.operator in {"=", "in"}:
+        mask: Mask = np.isin(values.numbers, np.asarray(constants))
+    elif term.operator in _COMPARE:
+        mask = _COMPARE[term.operator](values.numbers, constants[0])
+    else:
+        raise Unsupported
     return mask if values.valid is None else mask & values.valid

@@ -47,18 +47,14 @@ class GlobalDictionary:
         self._lock = threading.Lock()
         self._values = GrowingArray(kind)
         self._levels: list[tuple[NDArray[np.uint64], Codes]] = []
-        self._size = 1
-        self._value_bytes = 0
-
-    @property
-    def size(self) -> int:
+        self.size = 1
         """Number of codes, that of NULL included."""
-        return self._size
+        self._value_bytes = 0
 
     @property
     def size_bytes(self) -> int:
         """Bytes in memory."""
-        return self._value_bytes + self._size * _LOOKUP_BYTES
+        return self._value_bytes + self.size * _LOOKUP_BYTES
 
     def codes_of(self, values: pa.Array) -> Codes:
         """The codes of distinct values without nulls; unknown values get new codes.
@@ -66,7 +62,7 @@ class GlobalDictionary:
         Raises Unsupported where there are too many values, or where two have the same hash.
         """
         with self._lock:
-            if self._size == 1:
+            if self.size == 1:
                 return self._add_first(values)
             if not self._levels:
                 self._levels = [_sorted_level(_hashes_of(self._values.array), 1)]
@@ -99,7 +95,7 @@ class GlobalDictionary:
 
     def _codes_if_small(self, column: pa.Array) -> Codes | None:
         """The code of each row, if this is a small dictionary that has all their values."""
-        if self._size > _SMALL_MAX:
+        if self.size > _SMALL_MAX:
             return None
         known = pc.index_in(column, pa.concat_arrays([pa.nulls(1, self.kind), self.values()]))
         return None if known.null_count else np.asarray(known)
@@ -107,7 +103,7 @@ class GlobalDictionary:
     def _codes_here(self, values: pa.Array) -> Codes:
         """The codes of distinct values without nulls, -1 for unknown ones."""
         with self._lock:
-            if not len(values) or self._size == 1:
+            if not len(values) or self.size == 1:
                 return np.full(len(values), -1, dtype=np.int32)
             if not self._levels:
                 self._levels = [_sorted_level(_hashes_of(self._values.array), 1)]
@@ -146,18 +142,18 @@ class GlobalDictionary:
         self._check_room(values)
         self._values.extend(values)
         self._value_bytes = values.nbytes
-        self._size += len(values)
-        return np.arange(1, self._size, dtype=np.int32)
+        self.size += len(values)
+        return np.arange(1, self.size, dtype=np.int32)
 
     def _check_room(self, values: pa.Array) -> None:
         added_bytes = values.nbytes + len(values) * _LOOKUP_BYTES
-        if self._size + len(values) > VALUES_MAX or self.size_bytes + added_bytes > self._bytes_max:
+        if self.size + len(values) > VALUES_MAX or self.size_bytes + added_bytes > self._bytes_max:
             raise Unsupported
 
     def _add(self, values: pa.Array, hashes: NDArray[np.uint64]) -> Codes:
         self._check_room(values)
-        codes = np.arange(self._size, self._size + len(values), dtype=np.int32)
-        levels = [*self._levels, _sorted_level(hashes, self._size)]
+        codes = np.arange(self.size, self.size + len(values), dtype=np.int32)
+        levels = [*self._levels, _sorted_level(hashes, self.size)]
         while len(levels) > 1 and len(levels[-2][0]) <= max(_LEVEL_MIN, 2 * len(levels[-1][0])):
             later, earlier = levels.pop(), levels.pop()
             together = np.concatenate([earlier[0], later[0]])
@@ -167,7 +163,7 @@ class GlobalDictionary:
         self._levels = levels
         self._values.extend(values)
         self._value_bytes += values.nbytes
-        self._size += len(values)
+        self.size += len(values)
         return codes
 
 

@@ -18,6 +18,7 @@ from alder.errors import AlderError, Reason
 from alder.v1 import leaf_pb2
 from leaf.engine.duckdb_pool import Cancellation, Engine
 from leaf.engine.projection import TABLE, engine_names, projection
+from leaf.format.buffers import single_array
 from leaf.kernels.grouping import Unsupported
 from leaf.rows.pushed_rows import column_type
 from leaf.rows.row_ids import Streams
@@ -116,7 +117,7 @@ class ValueReader:
         plain = pa.types.is_int64(kind) or pa.types.is_timestamp(kind)
         if whole and plain and isinstance(segment, Segment):
             return segment.integers(name)
-        return _single(stored_column(selected, name))
+        return single_array(stored_column(selected, name))
 
     def evaluated(self, value: RowValue, column: pa.Array, context: ReadContext) -> pa.Array:
         """The value's expression over values of its only column, which is a stored one."""
@@ -137,7 +138,7 @@ class ValueReader:
             raise Unsupported from error
         if result.num_rows != physical.num_rows:
             raise Unsupported
-        return _single(result.column(_RESULT))
+        return single_array(result.column(_RESULT))
 
 
 def _stored_column(binding: leaf_pb2.ColumnBinding) -> str | None:
@@ -146,9 +147,3 @@ def _stored_column(binding: leaf_pb2.ColumnBinding) -> str | None:
         return None
     plain = single_sql_type(tags[0]) == binding.sql_type
     return column_name(tags[0], binding.path) if plain else None
-
-
-def _single(column: pa.ChunkedArray) -> pa.Array:
-    if column.num_chunks == 1:
-        return column.chunk(0)
-    return pa.concat_arrays(column.chunks) if column.num_chunks else pa.array([], column.type)

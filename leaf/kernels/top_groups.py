@@ -21,6 +21,7 @@ from alder.errors import AlderError, Reason
 from alder.v1 import leaf_pb2
 from leaf.engine.duckdb_pool import Cancellation, Engine
 from leaf.engine.projection import TABLE, engine_names
+from leaf.format.buffers import single_array
 from leaf.kernels.grouping import Unsupported
 from leaf.kernels.states import Values, values_of
 
@@ -148,15 +149,12 @@ def order_of(
         raise Unsupported
     read = columns.select(list(top.columns))
     if not top.sql:
-        return _single(read.column(0))
+        return single_array(read.column(0))
     physical = read.rename_columns(engine_names(read.num_columns))
     items = []
-    for name, known_as, kind in zip(
-        read.column_names, physical.column_names, read.schema.types, strict=True
-    ):
-        restored = "HUGEINT" if pa.types.is_decimal(kind) else None
-        value = f"{known_as}::{restored}" if restored else known_as
-        items.append(f"{value} AS {quote(name)}")
+    for own, known_as in zip(read.schema, physical.column_names, strict=True):
+        value = f"{known_as}::HUGEINT" if pa.types.is_decimal(own.type) else known_as
+        items.append(f"{value} AS {quote(own.name)}")
     projection_sql = f"SELECT {', '.join(items)} FROM {TABLE}"
     sql = f"SELECT {top.sql} AS {_RESULT} FROM rows"
     try:
@@ -165,8 +163,4 @@ def order_of(
         if error.reason is Reason.DEADLINE:
             raise
         raise Unsupported from error
-    return _single(result.column(_RESULT))
-
-
-def _single(column: pa.ChunkedArray) -> pa.Array:
-    return column.chunk(0) if column.num_chunks == 1 else pa.concat_arrays(column.chunks)
+    return single_array(result.column(_RESULT))

@@ -9,6 +9,7 @@ some later moment. The end of a file is known once the file has been read.
 import asyncio
 from concurrent.futures import Executor
 from contextlib import suppress
+from dataclasses import dataclass, field
 
 from alder.cluster.source_history import History, target_of
 from alder.errors import AlderError
@@ -18,17 +19,15 @@ from leaf.node.threads import uninterrupted
 from leaf.shard.shard import Shard
 
 
+@dataclass(eq=False, repr=False)
 class Refills:
     """Finds the target positions of shards that are being refilled. Runs on the event loop."""
 
-    def __init__(
-        self, shards: Shards, history: History, threads: Executor, interval_s: float
-    ) -> None:
-        self._shards = shards
-        self._history = history
-        self._threads = threads
-        self._interval_s = interval_s
-        self._woken = asyncio.Event()
+    shards: Shards
+    history: History
+    threads: Executor
+    interval_s: float
+    _woken: asyncio.Event = field(default_factory=asyncio.Event)
 
     def wake(self) -> None:
         """Starts the next round at once. It is called after a replica was built."""
@@ -40,34 +39,34 @@ class Refills:
             self._woken.clear()
             lost = {
                 key: shard
-                for key, shard in self._shards.all().items()
+                for key, shard in self.shards.all().items()
                 if shard.completeness.refill_since is not None
             }
             await asyncio.gather(*(self._update(key, shard) for key, shard in lost.items()))
             with suppress(TimeoutError):
-                async with asyncio.timeout(self._interval_s):
+                async with asyncio.timeout(self.interval_s):
                     await self._woken.wait()
 
     async def _update(self, key: ShardKey, shard: Shard) -> None:
-        complete, collection = shard.completeness, self._shards.collection(key)
+        complete, collection = shard.completeness, self.shards.collection(key)
         if collection is None or complete.refill_since is None:
             return
         try:
-            missing = await self._history.missing(collection, complete.refill_since)
+            missing = await self.history.missing(collection, complete.refill_since)
             if missing:
                 complete.refill_problem = (
                     f"that can't be completed, {beyond_repair(shard.path, missing)}"
                 )
                 return
-            target, unknown = target_of(collection, await self._history.ends(collection))
+            target, unknown = target_of(collection, await self.history.ends(collection))
             if unknown:
                 complete.refill_problem = (
                     f"the end of {unknown} is not known yet; see alder status for why it is not "
                     "being read"
                 )
                 return
-            with self._shards.using([key]) as held:
+            with self.shards.using([key]) as held:
                 if held.get(key) is shard:
-                    await uninterrupted(self._threads, lambda: complete.rebuild_to(target))
+                    await uninterrupted(self.threads, lambda: complete.rebuild_to(target))
         except AlderError as error:
             complete.refill_problem = f"the end of the sources is not known: {error.message}"

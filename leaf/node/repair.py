@@ -11,6 +11,7 @@ import logging
 import time
 from collections.abc import Callable, Mapping, Sequence
 from concurrent.futures import Executor
+from dataclasses import dataclass, field
 from functools import partial
 from typing import Final
 
@@ -39,34 +40,27 @@ def _refilling(number: int, shard: ServedShard) -> AlderError:
     return AlderError(Reason.UNAVAILABLE, f"shard {number} {shard.missing}", state=State.REFILLING)
 
 
+@dataclass(eq=False, repr=False)
 class Repair:
-    """Checks and repairs suspected shards. Everything here runs on the event loop."""
+    """Checks and repairs suspected shards. Everything here runs on the event loop.
 
-    def __init__(
-        self,
-        shards: Shards,
-        copier: Copier,
-        history: History,
-        threads: Executor,
-        retry_s: float,
-        changed: Callable[[], None],
-        clock: Callable[[], float] = time.monotonic,
-    ) -> None:
-        """A shard that was found intact or unrepairable is not checked again for ``retry_s``."""
-        self._shards = shards
-        self._copier = copier
-        self._history = history
-        self._threads = threads
-        self._retry_s = retry_s
-        self._changed = changed
-        self._clock = clock
-        self._tasks: dict[ShardKey, asyncio.Task[None]] = {}
-        self._again_from_s: dict[ShardKey, float] = {}
-        self._unrepairable: dict[ShardKey, str] = {}
+    A shard that was found intact or unrepairable is not checked again for ``retry_s``.
+    """
+
+    shards: Shards
+    copier: Copier
+    history: History
+    threads: Executor
+    retry_s: float
+    changed: Callable[[], None]
+    clock: Callable[[], float] = time.monotonic
+    _tasks: dict[ShardKey, asyncio.Task[None]] = field(default_factory=dict)
+    _again_from_s: dict[ShardKey, float] = field(default_factory=dict)
+    _unrepairable: dict[ShardKey, str] = field(default_factory=dict)
 
     def suspect(self, key: ShardKey) -> None:
         """Starts checking a shard for damage after a read from it has failed."""
-        if key not in self._tasks and self._clock() >= self._again_from_s.get(key, 0.0):
+        if key not in self._tasks and self.clock() >= self._again_from_s.get(key, 0.0):
             self._tasks[key] = asyncio.create_task(self._repair(key), name=f"leaf-repair-{key}")
             self._tasks[key].add_done_callback(lambda task: self._ended(key, task))
 
@@ -92,8 +86,8 @@ class Repair:
         """The problems of the serving shards on this leaf, with the errors that queries get."""
         return [
             problem_of(collection.name, f"shard {key[1]} on {node_id}", error)
-            for key, collection in self._shards.owned().items()
-            if self._shards.placement.serves(key) and (error := self.problem(key))
+            for key, collection in self.shards.owned().items()
+            if self.shards.placement.serves(key) and (error := self.problem(key))
         ]
 
     async def drain(self) -> None:
@@ -103,53 +97,53 @@ class Repair:
 
     def problem(self, key: ShardKey) -> AlderError | None:
         """The known problem of a replica, as an error; None if there is none."""
-        shard = self._shards.get(key)
+        shard = self.shards.get(key)
         if shard is None:
-            return self._shards.refusal([key])
+            return self.shards.refusal([key])
         if key in self._unrepairable:
             return AlderError(Reason.CORRUPT, self._unrepairable[key])
         return _refilling(key[1], shard) if shard.missing else None
 
     def _ended(self, key: ShardKey, task: asyncio.Task[None]) -> None:
         del self._tasks[key]
-        self._again_from_s[key] = self._clock() + self._retry_s
+        self._again_from_s[key] = self.clock() + self.retry_s
         if not task.cancelled() and (error := task.exception()) is not None:
             logger.error("shard %s could not be repaired: %s", key, error)
             # The check was inconclusive, so let a query that hits the damage restart it soon.
-            self._again_from_s[key] = self._clock() + min(self._retry_s, FAILED_RETRY_S)
-        self._changed()
+            self._again_from_s[key] = self.clock() + min(self.retry_s, FAILED_RETRY_S)
+        self.changed()
 
     async def _repair(self, key: ShardKey) -> None:
-        run = partial(asyncio.get_running_loop().run_in_executor, self._threads)
-        with self._shards.using([key]) as held:
+        run = partial(asyncio.get_running_loop().run_in_executor, self.threads)
+        with self.shards.using([key]) as held:
             if (shard := held.get(key)) is None:
                 return
             damage = anywhere = await run(shard.damage)
-            if not damage and self._copier.has_sources(key):
+            if not damage and self.copier.has_sources(key):
                 anywhere = await run(lambda: next(shard.scrub().damages_everywhere(), ""))
         if anywhere and not await self._replace(key, shard, anywhere) and damage:
             await self._empty(key, shard, damage)
 
     async def _replace(self, key: ShardKey, shard: Shard, damage: str) -> bool:
-        if not self._copier.has_sources(key):
+        if not self.copier.has_sources(key):
             return False
         logger.error("shard %s is damaged, looking for a copy: %s", key, damage)
         shard.completeness.being_replaced = True
-        self._changed()
+        self.changed()
         try:
-            return await self._copier.replace(key)
+            return await self.copier.replace(key)
         finally:
             shard.completeness.being_replaced = False
 
     async def _empty(self, key: ShardKey, shard: Shard, damage: str) -> None:
-        collection = self._shards.collection(key)
+        collection = self.shards.collection(key)
         if collection is None:
             return
-        if missing := await self._history.missing(collection):
+        if missing := await self.history.missing(collection):
             why = f"the replica can't be built again, {beyond_repair(shard.path, missing)}"
             self._unrepairable[key] = why
             logger.error("shard %s is damaged (%s): %s", key, damage, why)
             return
         self.forget(key)
         logger.error("shard %s is damaged and is built again from the log: %s", key, damage)
-        await self._shards.rebuild(key)
+        await self.shards.rebuild(key)

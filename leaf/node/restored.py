@@ -18,7 +18,7 @@ def wait_for_positions(path: Path, target: PositionVector) -> None:
     with closing(Store(path, keyspace.FAMILIES)) as store:
         if noted := store.get(keyspace.META, keyspace.REBUILD_KEY):
             target = PositionVector({**keyspace.decode_positions(noted).offsets, **target.offsets})
-        _note(store, keyspace.REBUILD_KEY, target)
+        _note(store, keyspace.REBUILD_KEY, keyspace.encode_positions(target))
 
 
 def wait_for_sources(path: Path, positions: PositionVector) -> None:
@@ -27,18 +27,16 @@ def wait_for_sources(path: Path, positions: PositionVector) -> None:
     ``positions`` are the replica's current positions. Raises AlderError.
     """
     with closing(Store(path, keyspace.FAMILIES)) as store:
-        _note(store, keyspace.REFILL_KEY, positions)
+        _note(store, keyspace.REFILL_KEY, keyspace.encode_positions(positions))
 
 
 def note_generation(path: Path, generation: int) -> None:
     """Sets the leaf generation in a copied replica, so that its new leaf accepts it as current."""
     with closing(Store(path, keyspace.FAMILIES)) as store:
-        batch = store.batch()
-        batch.put(keyspace.META, keyspace.GENERATION_KEY, b"%d" % generation)
-        store.write(batch)
+        _note(store, keyspace.GENERATION_KEY, b"%d" % generation)
 
 
-def _note(store: Store, key: bytes, positions: PositionVector) -> None:
+def _note(store: Store, key: bytes, value: bytes) -> None:
     batch = store.batch()
-    batch.put(keyspace.META, key, keyspace.encode_positions(positions))
+    batch.put(keyspace.META, key, value)
     store.write(batch)

@@ -10,6 +10,8 @@ import asyncio
 import logging
 from collections.abc import Callable, Iterable
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
+from dataclasses import dataclass, field
 from functools import partial
 
 from alder.catalog.model import Snapshot
@@ -30,26 +32,23 @@ from leaf.snapshot.view import ShardView
 logger = logging.getLogger(__name__)
 
 
+@dataclass(eq=False, repr=False)
 class ViewPartialsBuilder:
-    """Builds and removes the stored partials of a leaf. Use it from one event loop only."""
+    """Builds and removes the stored partials of a leaf. Use it from one event loop only.
 
-    def __init__(
-        self,
-        shards: Shards,
-        follower: Follower,
-        tools: FragmentTools,
-        settings: LeafSettings,
-        suspect: Callable[[ShardKey], None],
-    ) -> None:
-        """``suspect`` is called for a damaged shard."""
-        self._shards = shards
-        self._follower = follower
-        self._tools = tools
-        self._settings = settings
-        self._suspect = suspect
-        self._thread = ThreadPoolExecutor(1, "leaf-accelerate")
-        self._cancellation = Cancellation()
-        self._woken = asyncio.Event()
+    ``suspect`` is called for a damaged shard.
+    """
+
+    shards: Shards
+    follower: Follower
+    tools: FragmentTools
+    settings: LeafSettings
+    suspect: Callable[[ShardKey], None]
+    _thread: ThreadPoolExecutor = field(
+        default_factory=lambda: ThreadPoolExecutor(1, "leaf-accelerate")
+    )
+    _cancellation: Cancellation = field(default_factory=Cancellation)
+    _woken: asyncio.Event = field(default_factory=asyncio.Event)
 
     def wake(self) -> None:
         """Starts the next round at once. It is called after a view was accelerated."""
@@ -57,20 +56,18 @@ class ViewPartialsBuilder:
 
     def usage(self) -> CacheUsage:
         """The size of the partials on disk, and its limit."""
-        used = sum(shard.partial_store.size_bytes for shard in list(self._shards.all().values()))
-        return CacheUsage(used, self._settings.stored_partials_bytes)
+        used = sum(shard.partial_store.size_bytes for shard in list(self.shards.all().values()))
+        return CacheUsage(used, self.settings.stored_partials_bytes)
 
     async def run_forever(self) -> None:
         """Builds missing partials at regular intervals, until cancelled."""
         while True:
             self._woken.clear()
-            for key in self._shards.all():
+            for key in self.shards.all():
                 await self._maintain(key)
-            try:
-                async with asyncio.timeout(self._settings.accelerate_every_s):
+            with suppress(TimeoutError):
+                async with asyncio.timeout(self.settings.accelerate_every_s):
                     await self._woken.wait()
-            except TimeoutError:
-                continue
 
     async def drain(self) -> None:
         """Cancels the running build and waits for it to end."""
@@ -78,18 +75,18 @@ class ViewPartialsBuilder:
         await asyncio.to_thread(self._thread.shutdown)
 
     async def _maintain(self, key: ShardKey) -> None:
-        with self._shards.using([key]) as shards:
+        with self.shards.using([key]) as shards:
             for shard in shards.values():
                 if not shard.partial_store.kept:
                     continue
-                call = partial(self._build_missing, shard, self._follower.snapshot)
+                call = partial(self._build_missing, shard, self.follower.snapshot)
                 building = asyncio.get_running_loop().run_in_executor(self._thread, call)
                 try:
                     await asyncio.shield(building)
                 except AlderError as error:
                     logger.error("partials of shard %s could not be built: %s", key, error)
                     if error.reason is Reason.CORRUPT:
-                        self._suspect(key)
+                        self.suspect(key)
                 finally:
                     # The build is unfinished here only if the leaf is closing.
                     if not building.done():
@@ -99,7 +96,7 @@ class ViewPartialsBuilder:
     def _build_missing(self, shard: Shard, snapshot: Snapshot) -> None:
         """Removes obsolete partials, and builds missing ones up to the disk limit."""
         view, stored = shard.view, shard.partial_store
-        load_into_memory(stored.take_cold(), view, shard.keyed, self._tools, self._cancellation)
+        load_into_memory(stored.take_cold(), view, shard.keyed, self.tools, self._cancellation)
         stored.forget(lambda _, one: not _is_accelerated(one, snapshot))
         stored.forget_segments(segment.number for segment in view.segments)
         at = horizon_of(view, None)
@@ -110,7 +107,7 @@ class ViewPartialsBuilder:
                     continue
                 try:
                     table = segment_partial(
-                        view, selected, one.fragment, shard.keyed, self._tools, self._cancellation
+                        view, selected, one.fragment, shard.keyed, self.tools, self._cancellation
                     )
                 except AlderError as error:
                     if error.reason is not Reason.SCHEMA_CHANGED:

@@ -12,13 +12,13 @@ queries.
 """
 
 import asyncio
-import logging
 import os
 import signal
 import threading
 from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import BrokenExecutor, Executor, ProcessPoolExecutor
 from contextlib import contextmanager, suppress
+from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
 from tempfile import NamedTemporaryFile
@@ -33,7 +33,6 @@ from leaf.node.worker_pools import low_priority_pool, merge_pool, seal_pool
 from leaf.segment.builder import SealedSegment, seal
 from leaf.segment.merge_job import Compute
 
-logger = logging.getLogger(__name__)
 P = ParamSpec("P")
 T = TypeVar("T")
 _ROWS_PREFIX: Final = "sealing-"
@@ -162,26 +161,24 @@ class WorkerProcesses:
         return self._own_pool
 
 
+@dataclass(eq=False, repr=False)
 class _ProcessCompute:
     """Runs the steps of a merge in a process. Implements ``merge_job.Compute``."""
 
-    def __init__(
-        self, executor: Executor, stopping: threading.Event, wanted: Callable[[], bool]
-    ) -> None:
-        self._executor = executor
-        self._stopping = stopping
-        self._wanted = wanted
+    executor: Executor
+    stopping: threading.Event
+    wanted: Callable[[], bool]
 
     def __call__(self, function: Callable[P, T], *args: P.args, **kwargs: P.kwargs) -> T:
-        if self._stopping.is_set():
+        if self.stopping.is_set():
             raise AlderError(
                 Reason.UNAVAILABLE,
                 "the leaf is stopping; the merge will be repeated after a restart",
             )
-        if not self._wanted():
+        if not self.wanted():
             raise AlderError(Reason.UNAVAILABLE, "the shard is being closed")
         try:
-            return self._executor.submit(function, *args, **kwargs).result()
+            return self.executor.submit(function, *args, **kwargs).result()
         except BrokenExecutor as error:
             raise AlderError(
                 Reason.UNAVAILABLE, "the merge worker process died; it will be restarted"

@@ -13,7 +13,7 @@ Partials of sealed segments are cached, so that a repeated query does not read t
 """
 
 from collections.abc import Mapping, Sequence
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from functools import reduce
 from types import MappingProxyType
 
@@ -87,7 +87,10 @@ def run_fragment(
             ShardAtCut(number, view, cut, except_at, filtering, stored.get(number))
             for number, view in sorted(views.items())
         ]
-        result = _result(shards, fragment, inputs, keyed, tools, cancellation, mode, requested)
+        schemas = [shard.view.schema for shard in shards]
+        whole = schemas[0] if len(schemas) == 1 else reduce(Schema.merged, schemas, Schema())
+        context = ReadContext(whole.fields, keyed, cancellation)
+        result = _result(_Job(shards, fragment, inputs, context, tools, mode, requested))
     for shard, scan in zip(shards, result.scans, strict=True):
         scopes = [segment.scope for segment in shard.view.segments]
         scan.pages_read = sum(tally.read[scope] for scope in scopes)
@@ -95,21 +98,23 @@ def run_fragment(
     return replace(result, joined=joined_scans)
 
 
-def _result(
-    shards: Sequence[ShardAtCut],
-    fragment: leaf_pb2.Fragment,
-    inputs: Sequence[EngineInput],
-    keyed: bool,
-    tools: FragmentTools,
-    cancellation: Cancellation,
-    mode: FragmentMode,
-    requested: RequestedGroups,
-) -> FragmentResult:
+@dataclass(slots=True)
+class _Job:
+    """What every way of running a fragment needs."""
+
+    shards: Sequence[ShardAtCut]
+    fragment: leaf_pb2.Fragment
+    inputs: Sequence[EngineInput]
+    context: ReadContext
+    tools: FragmentTools
+    mode: FragmentMode
+    requested: RequestedGroups
+
+
+def _result(job: _Job) -> FragmentResult:
     """Takes the first way that can answer. Only DuckDB can read tables beside ``rows``."""
-    schemas = [shard.view.schema for shard in shards]
-    whole = schemas[0] if len(schemas) == 1 else reduce(Schema.merged, schemas, Schema())
-    fields = whole.fields
-    context = ReadContext(fields, keyed, cancellation)
+    shards, fragment, inputs = job.shards, job.fragment, job.inputs
+    context, mode = job.context, job.mode
     unfinished = mode.unfinished and not inputs
     rows_total = sum(shard.rows_total for shard in shards)
     small = unfinished and rows_total <= WHOLE_ROWS_MAX and not accepts_any_rows(fragment)
@@ -118,61 +123,49 @@ def _result(
     few = ordered or (narrows(fragment) and not (picks and small))
     if mode.point_lookup and not inputs and few:
         rows_max = min(ROWS_MAX, rows_total // PICKED_SHARE) if picks else ROWS_MAX
-        looked_up = _by_point_lookup(shards, fragment, context, tools, rows_max)
+        looked_up = _by_point_lookup(job, rows_max)
         if looked_up is not None:
             return looked_up
-    plan = projection(fragment.columns, fields, keyed)
+    plan = projection(fragment.columns, context.fields, context.keyed)
     if plan.needs.causes and any(shard.changes is None for shard in shards):
         raise AlderError(
             Reason.INVALID_ARGUMENT, "only rows that changed between two cuts have causes"
         )
-    name = fingerprint(fragment, keyed)
-    kept = _take_stored_partials(shards, fragment, name, plan, context, tools, mode)
+    name = fingerprint(fragment, context.keyed)
+    kept = _take_stored_partials(job, name, plan)
     if kept:
         rest = _without_top_groups(fragment)
         rest_mode = replace(mode, point_lookup=False, unfinished=False)
-        other = _result(shards, rest, inputs, keyed, tools, cancellation, rest_mode, NONE_REQUESTED)
+        other = _result(replace(job, fragment=rest, mode=rest_mode, requested=NONE_REQUESTED))
         return _with_stored_partials(kept, shards, other)
     if mode.kernels and not inputs:
-        aggregated = _by_kernels(shards, fragment, name, plan, context, tools, mode, requested)
+        aggregated = _by_kernels(job, name, plan)
         if aggregated is not None:
             return aggregated
     memoise = mode.memoise and fragment.partial_aggregate and not plan.watched
+    tools, cancellation = job.tools, context.cancellation
     scan = EngineScan(fragment, inputs, plan, tools, cancellation, name, memoise, unfinished, small)
     return engine_result(shards, scan)
 
 
-def _by_point_lookup(
-    shards: Sequence[ShardAtCut],
-    fragment: leaf_pb2.Fragment,
-    context: ReadContext,
-    tools: FragmentTools,
-    rows_max: int,
-) -> FragmentResult | None:
+def _by_point_lookup(job: _Job, rows_max: int) -> FragmentResult | None:
     """The answer from at most ``rows_max`` rows per shard; None if indexes leave more."""
-    asked = [LookupShard(one.filter, one.tasks, rows_max) for one in shards]
-    table = point_lookup(fragment, asked, context, tools.engine)
+    asked = [LookupShard(one.filter, one.tasks, rows_max) for one in job.shards]
+    table = point_lookup(job.fragment, asked, job.context, job.tools.engine)
     if table is None:
         return None
-    return FragmentResult(table, tuple(map(_direct_scan, shards, asked)))
+    return FragmentResult(table, tuple(map(_direct_scan, job.shards, asked)))
 
 
-def _by_kernels(
-    shards: Sequence[ShardAtCut],
-    fragment: leaf_pb2.Fragment,
-    name: bytes,
-    plan: Projection,
-    context: ReadContext,
-    tools: FragmentTools,
-    mode: FragmentMode,
-    requested: RequestedGroups,
-) -> FragmentResult | None:
+def _by_kernels(job: _Job, name: bytes, plan: Projection) -> FragmentResult | None:
     """The answer of an aggregation by the kernels; None for what they can't do."""
-    tasks = [task for shard in shards for task in shard.tasks]
-    found = tools.kernels.aggregate(fragment, name, plan, tasks, context, mode.memoise, requested)
+    tasks = [task for shard in job.shards for task in shard.tasks]
+    found = job.tools.kernels.aggregate(
+        job.fragment, name, plan, tasks, job.context, job.mode.memoise, job.requested
+    )
     if found is None:
         return None
-    scans = tuple(_kernel_scan(shard) for shard in shards)
+    scans = tuple(map(_kernel_scan, job.shards))
     return FragmentResult(found.table, scans, found.omitted, sealed_groups=found.sealed_groups)
 
 
@@ -185,26 +178,19 @@ def _without_top_groups(fragment: leaf_pb2.Fragment) -> leaf_pb2.Fragment:
     return whole
 
 
-def _take_stored_partials(
-    shards: Sequence[ShardAtCut],
-    fragment: leaf_pb2.Fragment,
-    name: bytes,
-    plan: Projection,
-    context: ReadContext,
-    tools: FragmentTools,
-    mode: FragmentMode,
-) -> list[pa.Table]:
+def _take_stored_partials(job: _Job, name: bytes, plan: Projection) -> list[pa.Table]:
     """Partials that are on disk. Their segments are no longer among the tasks of the shards.
 
     There are none if memory has the partials of all segments, which are merged already. Those that
     are taken here are loaded into memory in the background.
     """
-    if not mode.memoise or not fragment.partial_aggregate or plan.watched:
+    shards, tools, mode = job.shards, job.tools, job.mode
+    if not mode.memoise or not job.fragment.partial_aggregate or plan.watched:
         return []
     if not any(shard.stored is not None and name in shard.stored.kept for shard in shards):
         return []
     tasks = [task for shard in shards for task in shard.tasks]
-    if mode.kernels and tools.kernels.has_all_partials(name, tasks, context):
+    if mode.kernels and tools.kernels.has_all_partials(name, tasks, job.context):
         return []
     tables = []
     for shard in shards:

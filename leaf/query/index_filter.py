@@ -11,7 +11,7 @@ gives its rows. Others are read only if that saves more than it costs.
 import re
 from collections.abc import Callable, Container, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
-from datetime import UTC, datetime
+from datetime import UTC, datetime, timedelta
 from functools import cached_property
 from typing import Final
 
@@ -384,7 +384,5 @@ def _micros(values: Sequence[Scalar]) -> list[int] | None:
             moment = datetime.fromisoformat(value).replace(tzinfo=UTC)
         except ValueError:
             return None
-        elapsed = moment - _EPOCH
-        seconds = elapsed.days * 86_400 + elapsed.seconds
-        found.append(seconds * 1_000_000 + elapsed.microseconds)
+        found.append((moment - _EPOCH) // timedelta(microseconds=1))
     return found

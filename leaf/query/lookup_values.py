@@ -33,6 +33,12 @@ _SYSTEM: Final = {
     "_offset": pa.int64(),
     "_doc": pa.string(),
 }
+_FROM_ROW_IDS: Final = {
+    "_id": ColumnNeeds((), source=True, partition=True, offset=True, ordinal=True),
+    "_source": ColumnNeeds((), source=True),
+    "_partition": ColumnNeeds((), partition=True),
+    "_offset": ColumnNeeds((), offset=True),
+}
 _NUMBERS: Final = frozenset({"int", "float"})
 _ELEMENT: Final = "l"
 """What the engine calls the elements of a list in Arrow."""
@@ -56,7 +62,8 @@ class BoundColumn:
             raise Unsupported
         else:
             self.kind = _SYSTEM[path]
-            self._needs = _system_needs(path, keyed)
+            name = "_key" if path == "_id" and keyed else path
+            self._needs = _FROM_ROW_IDS.get(name) or ColumnNeeds((name,))
 
     def of(self, selected: SelectedRows, streams: Streams) -> pa.ChunkedArray:
         """The values of the selected rows. Raises AlderError(CORRUPT)."""
@@ -73,21 +80,6 @@ class BoundColumn:
             one if one.type == self.kind else one.cast(self.kind, safe=False) for one in columns
         ]
         return made[0] if len(made) == 1 else pc.coalesce(*made)
-
-
-def _system_needs(path: str, keyed: bool) -> ColumnNeeds:
-    match path:
-        case "_id" if keyed:
-            return ColumnNeeds(("_key",))
-        case "_id":
-            return ColumnNeeds((), source=True, partition=True, offset=True, ordinal=True)
-        case "_source":
-            return ColumnNeeds((), source=True)
-        case "_partition":
-            return ColumnNeeds((), partition=True)
-        case "_offset":
-            return ColumnNeeds((), offset=True)
-    return ColumnNeeds((path,))
 
 
 def _kind(binding: leaf_pb2.ColumnBinding, present: Sequence[str]) -> pa.DataType:

@@ -68,7 +68,6 @@ class FragmentResult:
     joined: tuple[leaf_pb2.ShardScan, ...] = ()
     sealed_groups: SealedGroups | None = None
     fixed: tuple[FixedRows, ...] = ()
-    size_bytes: int | None = None
 
 
 @dataclass(frozen=True, slots=True)

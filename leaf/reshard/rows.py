@@ -11,6 +11,7 @@ import pyarrow as pa
 from leaf.reshard.parent import Parent
 from leaf.reshard.slots import SlotFinder
 from leaf.reshard.writer import ChildWriter
+from leaf.rows.pushed_rows import times_of
 from leaf.rows.retention import LogTime
 from leaf.rows.row_ids import RowIds
 from leaf.rows.tombstones import Mask
@@ -50,7 +51,5 @@ def _tables(view: ShardView) -> Iterator[pa.Table]:
 
 
 def _came_late(log_time: LogTime, rows: pa.Table) -> Mask:
-    times, log_times = (
-        rows.column(name).cast(pa.int64()).to_numpy() for name in ("_time", "_log_time")
-    )
+    times, log_times = times_of(rows)
     return log_time.late(times, log_times // log_time.step_us)

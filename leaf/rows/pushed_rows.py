@@ -250,3 +250,8 @@ def is_deletion(table: pa.Table) -> NDArray[np.bool_]:
     """True for the rows that only delete their key."""
     mask: NDArray[np.bool_] = pc.is_null(table.column("_doc")).to_numpy()
     return mask
+
+
+def times_of(table: pa.Table) -> tuple[NDArray[np.int64], ...]:
+    """The event times and the log times of the rows, in microseconds."""
+    return tuple(table.column(name).cast(pa.int64()).to_numpy() for name in ("_time", "_log_time"))

@@ -11,7 +11,7 @@ changes nothing.
 
 import base64
 from collections.abc import Callable, Sequence
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from typing import Final
 
 import numpy as np
@@ -52,19 +52,16 @@ _FORMS: Final = frozenset(
 _PARTS: Final = "|".join((_TEXT, _BASE64.rstrip("="), _HEX, _UUID, "95, ?95, ?100, ?101, ?98"))
 
 
+@dataclass(eq=False, repr=False)
 class UnsentValues:
-    """Fills in the omitted values in one shard's change events. Not thread-safe."""
+    """Fills in the omitted values in one shard's change events. Not thread-safe.
 
-    def __init__(
-        self,
-        documents: DocumentColumns,
-        read: Callable[[Sequence[bytes]], list[bytes | None]],
-        versioned: bool,
-    ) -> None:
-        """``read`` fetches keys' stored documents. ``versioned``: rows have version numbers."""
-        self._documents = documents
-        self._read = read
-        self._versioned = versioned
+    ``read`` fetches keys' stored documents. ``versioned``: rows have version numbers.
+    """
+
+    documents: DocumentColumns
+    read: Callable[[Sequence[bytes]], list[bytes | None]]
+    versioned: bool
 
     def apply(self, stream: int, rows: PushedRows) -> Patched:
         """Completes the documents in a push. Raises CORRUPT if a stored one is damaged."""
@@ -72,8 +69,8 @@ class UnsentValues:
         lacks = pc.fill_null(pc.match_substring_regex(documents, _PARTS), False)
         distinct = rows.table.column("_key").combine_chunks().dictionary_encode()
         names = stored_names(stream, distinct.dictionary)
-        if lacks.true_count or self._versioned:
-            states = list(map(KeyDocument.stored, self._read(names)))
+        if lacks.true_count or self.versioned:
+            states = list(map(KeyDocument.stored, self.read(names)))
         else:
             states = [KeyDocument() for _ in names]
         completed: dict[int, bytes] = {}
@@ -108,7 +105,7 @@ class UnsentValues:
         changed = rows.taken(places)
         changed = replace(changed, table=changed.table.select(own))
         texts = pa.array(documents, pa.binary()).cast(pa.string())
-        changed, overflow = with_documents(changed, texts, self._documents)
+        changed, overflow = with_documents(changed, texts, self.documents)
         others = np.setdiff1d(np.arange(rows.table.num_rows), places)
         table = pa.concat_tables(
             [rows.table.take(pa.array(others)), changed.table], promote_options="default"

@@ -15,7 +15,7 @@ import pyarrow as pa
 from alder.catalog.field_types import split_column_name
 from alder.catalog.index_settings import AUTO, IndexSetting, wanted_kind
 from leaf.format import dictionary, keyspace, postings
-from leaf.format.buffers import validity
+from leaf.format.buffers import single_array, validity
 from leaf.format.document_templates import are_typed
 from leaf.format.hashing import hash_strings
 from leaf.format.pages import PAGE_ROWS, encode_pages
@@ -73,7 +73,7 @@ def seal(
     blocks: list[Block] = []
     columns: dict[str, ColumnMeta] = {}
     arrays = {
-        name: column.chunk(0) if column.num_chunks == 1 else pa.concat_arrays(column.chunks)
+        name: single_array(column)
         for name, column in zip(table.column_names, table.columns, strict=True)
         if column.null_count < table.num_rows
     }

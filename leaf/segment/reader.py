@@ -53,42 +53,29 @@ class Segment:
 
     def __init__(self, blocks: SegmentBlocks) -> None:
         """Raises AlderError(CORRUPT) if the segment's metadata is damaged or missing."""
-        self._blocks = blocks
+        self.blocks: Final = blocks
+        """The reader of the segment's blocks, which also gives access to its cache entries."""
+        self.number: Final = blocks.number
+        """The segment's number, which is unique within the shard and never reused."""
+        self.scope: Final = blocks.scope
+        """A number that is unique to this opened segment, used as the prefix of its cache keys."""
         what = blocks.what("the metadata")
         self._meta = decode_meta(blocks.block(keyspace.COLUMNS, META_SUFFIX), what)
+        self.rows: Final = self._meta.rows
+        """The number of rows, including deleted and replaced ones."""
         self._pages = ColumnPages(blocks, self._meta.columns)
         self._documents = DocumentReader(blocks, self._pages, self._meta)
         self._indexes: dict[str, Sequence[ColumnIndex]] = {}
         self._bounds: dict[str, Zone] = {}
-
-    @property
-    def blocks(self) -> SegmentBlocks:
-        """The reader of the segment's blocks, which also gives access to its cache entries."""
-        return self._blocks
-
-    @property
-    def number(self) -> int:
-        """The segment's number, which is unique within the shard and never reused."""
-        return self._blocks.number
-
-    @property
-    def rows(self) -> int:
-        """The number of rows, including deleted and replaced ones."""
-        return self._meta.rows
 
     @cached_property
     def last_row_ids(self) -> Rows:
         """The largest row id of each stream in the segment."""
         return np.asarray(self._meta.last_row_ids, dtype=np.int64)
 
-    @property
-    def scope(self) -> int:
-        """A number that is unique to this opened segment, used as the prefix of its cache keys."""
-        return self._blocks.scope
-
     def row_ids(self) -> Rows:
         """The row id of every row; ascending unless the segment is clustered. Raises CORRUPT."""
-        return self._blocks.cached(
+        return self.blocks.cached(
             _ROW_IDS_KEY,
             lambda: np.asarray(self.column("_birth", None)),
             lambda array: array.nbytes,
@@ -96,7 +83,7 @@ class Segment:
 
     def times(self) -> Rows:
         """The event times of all rows, in microseconds. Raises AlderError(CORRUPT)."""
-        return self._blocks.cached(
+        return self.blocks.cached(
             _TIMES_KEY,
             lambda: np.asarray(self.column("_time", None).cast(pa.int64())),
             lambda array: array.nbytes,
@@ -159,7 +146,7 @@ class Segment:
         found = self._indexes.get(column)
         if found is None:
             meta = self._meta.columns[column]
-            blocks = IndexBlocks(self._blocks, column, meta, self.rows)
+            blocks = IndexBlocks(self.blocks, column, meta, self.rows)
             opened = [registry.opened(index, blocks) for index in meta.indexes]
             found = self._indexes[column] = (*opened, ZoneMap(meta, self.rows))
         return found
@@ -176,7 +163,7 @@ class Segment:
 
     def reopened(self, cache: PageCache) -> "Segment":
         """Opens the segment again with another cache, rereading its metadata. Raises CORRUPT."""
-        return Segment(self._blocks.reopened(cache))
+        return Segment(self.blocks.reopened(cache))
 
     def has_index(self, column: str, kind: Index) -> bool:
         """True if the column has an index of the given kind."""
@@ -197,7 +184,7 @@ class Segment:
         the caller caches what it derives from them.
         """
         meta = self._meta.columns[name]
-        return (self._blocks.terms(name, meta), self._pages.codes(name)) if meta.coded else None
+        return (self.blocks.terms(name, meta), self._pages.codes(name)) if meta.coded else None
 
     def term_counts(self, name: str) -> tuple[pa.Array, Rows] | None:
         """A string column's distinct values and their row counts, read from the postings only.
@@ -207,7 +194,7 @@ class Segment:
         meta = self._meta.columns[name]
         if not meta.coded or not meta.has(Index.TERMS):
             return None
-        blocks = IndexBlocks(self._blocks, name, meta, self.rows)
+        blocks = IndexBlocks(self.blocks, name, meta, self.rows)
         terms, offsets = blocks.terms(), term_offsets(blocks).astype(np.int64)
         if len(offsets) != len(terms) + 1 or offsets[-1] > self.rows:
             raise AlderError(
@@ -260,7 +247,7 @@ class Segment:
             values = self.column(name, None)
             return WholeColumn(values, values.nbytes)
 
-        return self._blocks.cached(_WHOLE_KEY + name.encode(), load, lambda made: made.size_bytes)
+        return self.blocks.cached(_WHOLE_KEY + name.encode(), load, lambda made: made.size_bytes)
 
     def column(self, name: str, rows: Rows | None) -> pa.ChunkedArray:
         """A column's values in the given ascending rows, or in all rows. Raises CORRUPT."""

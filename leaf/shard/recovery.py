@@ -154,8 +154,8 @@ def recover(store: Store, name: str, cache: PageCache) -> Recovered:
     if store.get(keyspace.META, keyspace.FORMAT_KEY) is None:
         return _initialised(store)
     _check_format(store)
-    manifest = keyspace.decode_manifest(_required(store, keyspace.MANIFEST_KEY))
-    counters = keyspace.decode_counters(_required(store, keyspace.COUNTERS_KEY))
+    manifest = keyspace.decode_manifest(required_record(store, keyspace.MANIFEST_KEY))
+    counters = keyspace.decode_counters(required_record(store, keyspace.COUNTERS_KEY))
     schema = _schema(store)
     streams = _streams(store)
     tail = _tail(store, manifest, counters, len(streams))
@@ -177,7 +177,7 @@ def outline(store: Store) -> tuple[Manifest, PositionVector, dict[PartitionKey, 
     if store.get(keyspace.META, keyspace.FORMAT_KEY) is None:
         _initialised(store)
     _check_format(store)
-    manifest = keyspace.decode_manifest(_required(store, keyspace.MANIFEST_KEY))
+    manifest = keyspace.decode_manifest(required_record(store, keyspace.MANIFEST_KEY))
     streams = _streams(store)
     identities = {(one.source, one.partition): one.identity for one in streams}
     return manifest, _positions(streams), identities
@@ -197,7 +197,7 @@ def _initialised(store: Store) -> Recovered:
 
 
 def _check_format(store: Store) -> None:
-    found = _required(store, keyspace.FORMAT_KEY)
+    found = required_record(store, keyspace.FORMAT_KEY)
     if found != keyspace.LEAF_FORMAT:
         raise AlderError(
             Reason.UNSUPPORTED,
@@ -206,7 +206,7 @@ def _check_format(store: Store) -> None:
         )
 
 
-def _required(store: Store, key: bytes) -> bytes:
+def required_record(store: Store, key: bytes) -> bytes:
     value = store.get(keyspace.META, key)
     if value is None:
         raise AlderError(Reason.CORRUPT, f"the shard's metadata record {key.decode()!r} is missing")

@@ -26,6 +26,7 @@ from leaf.rows.pushed_rows import (
     QUARANTINE_SCHEMA,
     PushedRows,
     is_deletion,
+    times_of,
     with_fields_of,
 )
 from leaf.rows.retention import LogTime
@@ -243,9 +244,7 @@ def _passed(before: LogTime, stream: int, parsed: PushedRows) -> tuple[LogTime, 
     """The log time after inserting the rows, and how many had already expired on arrival."""
     if not before.step_us or not parsed.table.num_rows:
         return before, 0
-    times, log_times = (
-        parsed.table.column(name).cast(pa.int64()).to_numpy() for name in ("_time", "_log_time")
-    )
+    times, log_times = times_of(parsed.table)
     log_time, late = before, 0
     deletions = is_deletion(parsed.table).tolist()
     for place, time_us, log_time_us, deletion in zip(

@@ -71,9 +71,8 @@ class Shard:
         is sealed. Raises the same errors as :func:`leaf.shard.recovery.open_replica`.
         """
         self.path: Final = path
-        self._keyed = keyed
+        self.keyed: Final = keyed
         self._settings = settings
-        self._cache = cache
         self._collection = collection or CollectionSettings()
         self._clock = clock
         self._name = f"{path.parent.name}/{path.name}"
@@ -110,11 +109,6 @@ class Shard:
     def view(self) -> ShardView:
         """The current immutable snapshot for readers. It is replaced after each commit."""
         return self._replica.view
-
-    @property
-    def keyed(self) -> bool:
-        """True if the collection has a key."""
-        return self._keyed
 
     @property
     def opening(self) -> int:
@@ -360,7 +354,7 @@ class Shard:
         if parsed is None and not quarantined.num_rows and not push.first_seen:
             self._writer.note_moved(stream)
         else:
-            lookup = self._lookup if self._keyed else None
+            lookup = self._lookup if self.keyed else None
             write_set = write_set_of(
                 view, record, push, parsed, quarantined, overflow, lookup, self._patches
             )
@@ -371,11 +365,11 @@ class Shard:
         self._acceptance, self._replica.view = state, view
 
     def _parsed(self, rows: bytes | memoryview, push: PushHeader) -> PushedRows | None:
-        return parse_rows(rows, push, self._keyed, PUSH_ROWS_MAX, self._collection.ordinal_bits)
+        return parse_rows(rows, push, self.keyed, PUSH_ROWS_MAX, self._collection.ordinal_bits)
 
     @property
     def _settling(self) -> Settling:
-        lookup = self._lookup if self._keyed else None
+        lookup = self._lookup if self.keyed else None
         return Settling(
             self._replica, self._writer, self.quarantine, lookup, self._patches, self._with_rows
         )

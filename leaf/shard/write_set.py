@@ -19,7 +19,7 @@ from leaf.format.keyspace import Counters, StreamRecord
 from leaf.rows.digests import combined, digest_rows
 from leaf.rows.merge_patches import Patches
 from leaf.rows.push_acceptance import PushHeader
-from leaf.rows.pushed_rows import PushedRows, is_deletion, with_fields_of
+from leaf.rows.pushed_rows import PushedRows, is_deletion, times_of, with_fields_of
 from leaf.rows.retention import LogTime
 from leaf.rows.row_ids import pack_row_ids
 from leaf.rows.tombstones import TombstoneBlock
@@ -208,9 +208,7 @@ def _passed(before: LogTime, stream: int, parsed: PushedRows) -> tuple[LogTime, 
     """The log time after the push, and how many of its documents had expired on arrival."""
     if not before.step_us:
         return before, 0
-    times, log_times = (
-        parsed.table.column(name).cast(pa.int64()).to_numpy() for name in ("_time", "_log_time")
-    )
+    times, log_times = times_of(parsed.table)
     steps = before.steps(stream, log_times)
     late = before.late(times, steps) & ~is_deletion(parsed.table)
     return before.passed(stream, parsed.first_places, steps), int(late.sum())

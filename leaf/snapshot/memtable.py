@@ -82,12 +82,9 @@ class MemtableChunk:
         self.number: Final = next(_NUMBERS)
         self.first_block: Final = first_block
         self.table: Final = table
+        self.rows: Final[int] = table.num_rows
         self._row_ids: Final = np.ascontiguousarray(table.column("_birth").to_numpy())
         self._bounds: dict[str, Zone] = {}
-
-    @property
-    def rows(self) -> int:
-        return len(self._row_ids)
 
     @cached_property
     def size_bytes(self) -> int:

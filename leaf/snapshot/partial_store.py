@@ -15,7 +15,7 @@ partial (``i``), and the partial itself (``p``), an Arrow IPC stream.
 import hashlib
 import struct
 import threading
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass
 from typing import Final
 
@@ -57,18 +57,14 @@ class PartialStore:
         self.version = 0
         """Incremented when partials change in the files that query processes read."""
         self._cold: set[bytes] = set()
-        self._kept = {key[1:]: _decoded(value) for key, value in self._scan(_FRAGMENT)}
+        self.kept = {key[1:]: _decoded(value) for key, value in self._scan(_FRAGMENT)}
+        """The stored fragments, by fingerprint."""
         self._entries = {
             (key[1 : 1 + _NAME_BYTES], keyspace.number_of(key[1 + _NAME_BYTES :])): _Entry(
                 value[: -_SIZE.size], _SIZE.unpack(value[-_SIZE.size :])[0]
             )
             for key, value in self._scan(_INDEX)
         }
-
-    @property
-    def kept(self) -> Mapping[bytes, leaf_pb2.KeptFragment]:
-        """The stored fragments, by fingerprint."""
-        return self._kept
 
     @property
     def size_bytes(self) -> int:
@@ -87,13 +83,13 @@ class PartialStore:
             for name, one in wanted.items():
                 batch.put(keyspace.PARTIALS, _FRAGMENT + name, one.SerializeToString())
             self._store.write(batch)
-            self._kept = {**self._kept, **wanted}
+            self.kept = {**self.kept, **wanted}
         self.forget(lambda name, one: one.view == view and name not in wanted)
 
     def forget(self, which: Callable[[bytes, leaf_pb2.KeptFragment], bool]) -> None:
         """Removes the fragments that ``which`` selects, and their partials. Raises UNAVAILABLE."""
         with self._lock:
-            gone = [name for name, one in self._kept.items() if which(name, one)]
+            gone = [name for name, one in self.kept.items() if which(name, one)]
             if not gone:
                 return
             batch = self._store.batch()
@@ -104,7 +100,7 @@ class PartialStore:
                     if end is not None:
                         batch.delete_range(keyspace.PARTIALS, kind + name, end)
             self._write_to_files(batch)
-            self._kept = {name: one for name, one in self._kept.items() if name not in gone}
+            self.kept = {name: one for name, one in self.kept.items() if name not in gone}
             self._entries = {
                 key: entry for key, entry in self._entries.items() if key[0] not in gone
             }
@@ -126,7 +122,7 @@ class PartialStore:
     def has(self, name: bytes, selected: SelectedRows) -> bool:
         """True if the partial of a fragment over exactly these rows of a segment is stored."""
         segment = selected.part
-        if not isinstance(segment, Segment) or name not in self._kept:
+        if not isinstance(segment, Segment) or name not in self.kept:
             return False
         entry = self._entries.get((name, segment.number))
         return entry is not None and entry.digest == _digest(segment, selected)
@@ -155,7 +151,7 @@ class PartialStore:
         key = name, segment.number
         with self._lock:
             known = self._entries.get(key)
-            if name not in self._kept:
+            if name not in self.kept:
                 return False
             if len(data) > room_bytes + (0 if known is None else known.size_bytes):
                 return False
@@ -175,11 +171,11 @@ class PartialStore:
         """Returns and resets the fragments that :meth:`note_cold_read` has recorded."""
         with self._lock:
             names, self._cold = self._cold, set()
-            return [self._kept[name] for name in names if name in self._kept]
+            return [self.kept[name] for name in names if name in self.kept]
 
     def progress(self, view: str, segments: Iterable[Segment]) -> tuple[int, int]:
         """How many (fragment, segment) partials of a view are stored, and how many are needed."""
-        names = [name for name, one in self._kept.items() if one.view == view]
+        names = [name for name, one in self.kept.items() if one.view == view]
         pairs = [(name, segment.number) for name in names for segment in segments]
         return sum(pair in self._entries for pair in pairs), len(pairs)
 

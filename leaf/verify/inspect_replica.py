@@ -4,8 +4,9 @@ It reads every key once and changes nothing. It needs no catalog, so it also wor
 directory.
 """
 
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Mapping
+from contextlib import closing
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
@@ -17,13 +18,21 @@ from alder.errors import AlderError, Reason
 from alder.runtime.store.rocksdb import Store, prefix_end
 from leaf.format import dictionary, keyspace
 from leaf.format.keyspace import Manifest, SegmentEntry
-from leaf.format.segment_meta import META_SUFFIX, TERMS, SegmentMeta, decode_meta, suffix
+from leaf.format.segment_meta import (
+    META_SUFFIX,
+    TERMS,
+    ColumnMeta,
+    SegmentMeta,
+    decode_meta,
+    suffix,
+)
 from leaf.rows.digests import to_hex
 from leaf.rows.row_ids import RowIds
 from leaf.rows.tombstones import is_member
 from leaf.segment.blocks import SegmentBlocks
 from leaf.segment.page_cache import PageCache
 from leaf.segment.reader import Segment
+from leaf.shard.recovery import required_record
 
 COLUMN_BYTES: Final = 4
 """The size of the column number, which follows the segment number in a block's key."""
@@ -104,11 +113,8 @@ def inspect_store(path: Path) -> ShardSummary:
             Reason.INVALID_ARGUMENT,
             f"{path} is not the directory of a shard; give a path like DATA/leaf-0/1-events/0",
         )
-    store = Store(path, keyspace.FAMILIES)
-    try:
+    with closing(Store(path, keyspace.FAMILIES)) as store:
         return _summary(store)
-    finally:
-        store.close()
 
 
 def _summary(store: Store) -> ShardSummary:
@@ -120,8 +126,8 @@ def _summary(store: Store) -> ShardSummary:
             f"this version of Alder supports format {keyspace.LEAF_FORMAT.decode()}; "
             "run the version that wrote it",
         )
-    manifest = keyspace.decode_manifest(_record(store, keyspace.MANIFEST_KEY))
-    counters = keyspace.decode_counters(_record(store, keyspace.COUNTERS_KEY))
+    manifest = keyspace.decode_manifest(required_record(store, keyspace.MANIFEST_KEY))
+    counters = keyspace.decode_counters(required_record(store, keyspace.COUNTERS_KEY))
     prefix = keyspace.STREAM_PREFIX
     streams = [
         keyspace.decode_stream(value)
@@ -149,13 +155,6 @@ def _summary(store: Store) -> ShardSummary:
         segments=tuple(_segment(store, e, metas[e.segment], dead) for e in manifest.segments),
         fields=_fields(store, manifest, metas),
     )
-
-
-def _record(store: Store, key: bytes) -> bytes:
-    value = store.get(keyspace.META, key)
-    if value is None:
-        raise AlderError(Reason.CORRUPT, f"the shard's metadata record {key.decode()!r} is missing")
-    return value
 
 
 def _meta(store: Store, entry: SegmentEntry) -> SegmentMeta:
@@ -212,32 +211,22 @@ def _fields(
                     terms[name] += len(
                         dictionary.decode_terms(value, f"the dictionary of {name!r}")
                     )
+    by_name: defaultdict[str, list[ColumnMeta]] = defaultdict(list)
+    for segment in metas.values():
+        for name, meta in segment.columns.items():
+            by_name[name].append(meta)
     found = [
         FieldSummary(
             column=name,
-            segments=sum(name in meta.columns for meta in metas.values()),
-            values=sum(_values(meta, name) for meta in metas.values()),
+            segments=len(stored),
+            values=sum(meta.values for meta in stored),
             columns_bytes=sizes[name, keyspace.COLUMNS],
             postings_bytes=sizes[name, keyspace.POSTINGS],
             terms=terms[name],
             terms_bytes=sizes[name, "terms"],
-            indexes=tuple(
-                sorted(
-                    {
-                        str(index.kind)
-                        for meta in metas.values()
-                        if name in meta.columns
-                        for index in meta.columns[name].indexes
-                    }
-                )
-            ),
+            indexes=tuple(sorted({str(index.kind) for meta in stored for index in meta.indexes})),
         )
-        for name in {name for meta in metas.values() for name in meta.columns}
+        for name, stored in by_name.items()
     ]
     found.sort(key=lambda field: (-field.columns_bytes - field.postings_bytes, field.column))
     return tuple(found)
-
-
-def _values(meta: SegmentMeta, name: str) -> int:
-    column = meta.columns.get(name)
-    return 0 if column is None else column.values

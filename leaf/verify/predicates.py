@@ -179,11 +179,7 @@ def _searches(binding: leaf_pb2.ColumnBinding, texts: Sequence[str]) -> list[Pre
             wanted[forms[place % len(forms)]] = None
     return [
         Predicate(
-            leaf_pb2.Term(
-                path=binding.path,
-                operator=text_search.OPERATOR,
-                values_json=[orjson.dumps(text_search.written(row, prefix)).decode()],
-            ),
+            _term(binding, text_search.OPERATOR, [text_search.written(row, prefix)]),
             text_search.holds_sql(binding.name, row, prefix),
             _shortened(f"match {text_search.written(row, prefix)}"),
             exact=False,
@@ -212,11 +208,7 @@ def _box_predicate(binding: leaf_pb2.ColumnBinding, box: Box) -> Predicate:
     lon, lat = (f"{binding.name}[{place}]" for place in (LONGITUDE_PLACE, LATITUDE_PLACE))
     joiner = "AND" if box.west <= box.east else "OR"
     return Predicate(
-        leaf_pb2.Term(
-            path=binding.path,
-            operator=OPERATOR,
-            values_json=[orjson.dumps(one).decode() for one in corners],
-        ),
+        _term(binding, OPERATOR, corners),
         f"({lat} BETWEEN {south} AND {north} AND ({lon} >= {west} {joiner} {lon} <= {east}))",
         _shortened(f"{OPERATOR} {corners}"),
         exact=False,
@@ -307,12 +299,14 @@ def _predicate(
             sql, description = f"list_has_any({name}, [{literals}])", f"has any of {literals}"
         case _:
             sql, description = f"{name} {operator} {literals}", f"{operator} {literals}"
-    term = leaf_pb2.Term(
-        path=binding.path,
-        operator=operator,
-        values_json=[orjson.dumps(value).decode() for value in values],
-    )
-    return Predicate(term, sql, _shortened(description))
+    return Predicate(_term(binding, operator, values), sql, _shortened(description))
+
+
+def _term(
+    binding: leaf_pb2.ColumnBinding, operator: str, values: Sequence[Scalar]
+) -> leaf_pb2.Term:
+    texts = [orjson.dumps(value).decode() for value in values]
+    return leaf_pb2.Term(path=binding.path, operator=operator, values_json=texts)
 
 
 def _shortened(text: str) -> str:

@@ -291,13 +291,11 @@ class RangeReader:
 
     def _read_quarantine(self, place: int, one: Range, quarantine: Quarantine) -> None:
         """Adds quarantined records, a few at a time, since they may be large."""
-        origin, sums = origins([one.key])[0], self.report.sums[place]
+        sums = self.report.sums[place]
         waiting = iter(quarantine(one.key, one.begin, one.end))
         while records := list(islice(waiting, RECORDS_AT_ONCE)):
             self._check()
-            offsets = np.asarray([record.offset for record in records], dtype=np.int64)
-            values = pa.array([quarantined_value(record) for record in records], pa.binary())
-            hashes = row_hashes(seeds_of(offsets, origin), pa.chunked_array([values]))
+            hashes = quarantined_hashes(one.key, records)
             (digest,) = group_sums(hashes, np.zeros(len(records), np.int64), 1)
             sums.quarantined += len(records)
             sums.quarantined_digest = combined(sums.quarantined_digest, digest)
@@ -346,6 +344,11 @@ class RangeLookup:
         return np.where(inside, self._numbers[at], -1)
 
 
-def quarantined_value(record: common_pb2.QuarantinedRecord) -> bytes:
-    """The bytes of a quarantined record that are compared."""
-    return b"\0".join([record.reason.encode(), str(record.size_bytes).encode(), record.value])
+def quarantined_hashes(
+    key: PartitionKey, records: Sequence[common_pb2.QuarantinedRecord]
+) -> Hashes:
+    """The hashes of quarantined records of one partition: of reason, size and stored value."""
+    offsets = np.asarray([one.offset for one in records], dtype=np.int64)
+    values = [b"%b\0%d\0%b" % (one.reason.encode(), one.size_bytes, one.value) for one in records]
+    seeds = seeds_of(offsets, origins([key])[0])
+    return row_hashes(seeds, pa.chunked_array([pa.array(values, pa.binary())]))

@@ -280,7 +280,7 @@ def test_hash_postings_find_every_row(values: list[str]) -> None:
     pairs = postings.hashed_rows(hashes, np.arange(len(values), dtype=np.uint32) * 1000)
     for bits in (0, 3):
         pages = dict(postings.hash_pages(pairs, bits))
-        names = postings.page_of(hashes, bits)
+        names = hashes.astype(np.int64) >> (32 - bits)
         others = 0
         for row in range(len(values)):
             page = pages[int(names[row])]

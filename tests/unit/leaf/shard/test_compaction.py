@@ -349,7 +349,6 @@ def test_a_view_in_use_survives_a_merge(tmp_path: Path) -> None:
         assert len(shard.view.segments) == 1
         shard.collect()
         assert numbers_in(shard._replica.store) == {0, 1, 2, 3}
-        shard._cache = PageCache(0)
         assert content(held) == before == content(shard.view)
         del held
         shard.collect()
