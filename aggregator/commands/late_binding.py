@@ -55,7 +55,8 @@ class LateBinder:
         Earlier versions are tried only until one pass has reached all leaves.
         """
         follower, delay_s = self._server.follower, RETRY_S
-        await follower.wait_until(lambda snapshot: snapshot.revision > 0, TIMEOUT_S)
+        while follower.snapshot.revision == 0:
+            await follower.changed()
         while True:
             done = [
                 await self._bind(one.name, version, TIMEOUT_S)
@@ -65,14 +66,15 @@ class LateBinder:
             ]
             if all(done):
                 self._first_pass.set()
-            delay_s = EVERY_S if all(done) else min(2 * delay_s, EVERY_S)
-            await asyncio.sleep(delay_s)
+            await asyncio.sleep(EVERY_S if all(done) else delay_s)
+            delay_s = RETRY_S if all(done) else min(2 * delay_s, EVERY_S)
 
     async def after_query(self, run: Run) -> None:
         """Binds the unbound versions that a query has read, before its result is sent.
 
         So a reader who has seen a result can rely on what the names mean. There is one attempt for
-        each set of collections that have fields.
+        each set of collections that have fields. If a node is down, the background task retries,
+        and queries don't wait for it again.
         """
         if not run.unbound or run.prepared is None:
             return
@@ -94,6 +96,9 @@ class LateBinder:
         except AlderError as error:
             logger.debug("the names in %s@%d are not bound yet: %s", name, version.number, error)
             return error.reason not in _TRANSIENT
+        except Exception:
+            # One version must neither end the background task nor fail a finished query.
+            logger.exception("the names in %s@%d can't be bound", name, version.number)
         return True
 
     async def _store(self, name: str, version: Version, deadline_s: float) -> None:

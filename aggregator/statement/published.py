@@ -145,7 +145,7 @@ class _Text:
             # A name that means nothing yet may still turn out to be a field of any table.
             taken = {folded(keys[:1]) for table in fields.values() for keys in table}
             taken |= {folded([one]) for one in _defined(parts)}
-            reserved = {one for one in reserved if one.partition(".")[0] in taken}
+            reserved = {one for one in reserved if folded(paths.split(one)[:1]) in taken}
         awaited = self._awaited(parts, aliases, existing)
         reserved -= {folded(keys) for keys in (*existing, *awaited)}
         # Several spellings of a future field are different fields, so each counts as known.
