@@ -2,10 +2,10 @@
 
 Most programs need only :func:`connect`. :class:`CollectionSettings` and :class:`IndexSetting` are
 options for ``create_collection``: how the new collection stores and indexes its documents. The
-other names are those that DB-API 2.0 (PEP 249) asks a module for.
+other names are those that DB-API 2.0 (PEP 249) requires of a module.
 
-The client is loaded when one of these names is first used: every process of Alder imports this
-package, and most need no client.
+The client is loaded when one of these names is first used, because every Alder process imports this
+package and most of them don't need the client.
 """
 
 from importlib import import_module
@@ -74,7 +74,7 @@ __all__ = [
     "paramstyle",
     "threadsafety",
 ]
-__version__ = "0.1.0"
+__version__ = "0.2.0"
 
 _HOMES = dict.fromkeys(__all__, "alder.client") | {
     "CollectionSettings": "alder.catalog.model",

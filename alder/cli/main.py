@@ -3,6 +3,7 @@
 So ``alder sql`` starts quickly, without loading the code of the server.
 """
 
+import io
 import os
 import sys
 from collections.abc import Mapping
@@ -33,7 +34,7 @@ COMMANDS: Final[Mapping[str, LazyCommand]] = {**_server_commands(), **CLIENT_COM
 
 
 class LazyGroup(click.Group):
-    """A group over :data:`COMMANDS`; a command has the name of its attribute in the module."""
+    """A group over :data:`COMMANDS`; each command is the module attribute of the same name."""
 
     def list_commands(self, ctx: click.Context) -> list[str]:
         """All names, in the order of the help."""
@@ -42,6 +43,11 @@ class LazyGroup(click.Group):
     def get_command(self, ctx: click.Context, cmd_name: str) -> click.Command | None:
         """Imports the command."""
         if cmd_name not in COMMANDS:
+            if find_spec(SERVER_PACKAGE) is None and not ctx.resilient_parsing:
+                ctx.fail(
+                    f"No such command {cmd_name!r} in alder-client. Commands that run a server or "
+                    "read files, such as serve, dev and ingest, need the full distribution."
+                )
             return None
         command = getattr(quick_import(COMMANDS[cmd_name].module), cmd_name)
         if not isinstance(command, click.Command):
@@ -65,14 +71,17 @@ class LazyGroup(click.Group):
 def cli() -> None:
     """Alder: live analytics on event streams.
 
-    The commands talk to the server that --server or ALDER_SERVER names (host:port, default
-    127.0.0.1:7700). Where it asks for them, give a token in ALDER_TOKEN, and the file of its
-    authority for TLS in ALDER_TLS_CA.
+    Commands connect to the server given by --server or ALDER_SERVER (host:port, default
+    127.0.0.1:7700). If the server requires them, set ALDER_TOKEN to an access token, and
+    ALDER_TLS_CA to the file of its CA certificate.
     """
 
 
 def main() -> None:
     """Runs the command line; the entry point of the script ``alder``."""
+    if os.name == "nt" and isinstance(sys.stdout, io.TextIOWrapper):
+        # On Windows a pipe uses the ANSI code page, which can't encode most of Unicode.
+        sys.stdout.reconfigure(encoding="utf-8")
     leave_out_pandas()
     # gRPC's core would report a failed handshake by itself, before the sentence that explains it.
     os.environ.setdefault("GRPC_VERBOSITY", "NONE")

@@ -5,7 +5,6 @@ Status, doctor and metrics all use this module. Values that the system does not 
 
 import asyncio
 import os
-import resource
 import shutil
 import time
 from collections.abc import Iterator, Sequence
@@ -34,7 +33,10 @@ class Host:
     def measure(self) -> common_pb2.Machine:
         """Measures the machine. It reads files, so don't call it on the event loop."""
         machine = common_pb2.Machine(node=self.node, version=self.version)
-        machine.open_files_max = max(resource.getrlimit(resource.RLIMIT_NOFILE)[1], 0)
+        with suppress(ImportError):  # `alder doctor` also runs on Windows, which lacks it.
+            import resource
+
+            machine.open_files_max = max(resource.getrlimit(resource.RLIMIT_NOFILE)[1], 0)
         with suppress(OSError):
             machine.open_files = len(os.listdir("/proc/self/fd"))
         with suppress(OSError, KeyError):

@@ -20,6 +20,8 @@ _DIGITS_MAX: Final = 15
 _FIRST_DAY: Final = datetime(1900, 3, 1)
 """Earlier dates are written as text: spreadsheet programs disagree about their serial numbers."""
 _OPTIONS: Final = {"constant_memory": True, "use_zip64": True}
+_WRITES_RAW_XML: Final = tuple(map(int, xlsxwriter.__version__.split(".")[:3])) < (3, 3, 6)
+"""Older versions, which Superset requires, copy a string like ``<r>...</r>`` unescaped."""
 Cell = str | bool | float | datetime
 
 
@@ -70,6 +72,11 @@ def _begin_sheet(book: Any, schema: pa.Schema) -> Any:
 def _write_cell(sheet: Any, row: int, column: int, value: Cell) -> None:
     if not isinstance(value, str):
         sheet.write(row, column, value)
+    elif _WRITES_RAW_XML and value.startswith("<r>") and value.endswith("</r>"):
+        raise CommandError(
+            f"XlsxWriter {xlsxwriter.__version__} would treat a value of column {column + 1} as "
+            "markup; install version 3.3.6 or newer, or write .csv or .parquet"
+        )
     elif sheet.write_string(row, column, value):
         raise _too_large(f"{CHARACTERS_MAX:,} characters in a cell (column {column + 1} has more)")
 

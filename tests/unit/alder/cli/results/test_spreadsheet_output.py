@@ -59,6 +59,16 @@ def test_strings_never_become_formulas_or_links(server, model, tmp_path: Path) -
         assert not re.search(rb"<f[ >]|<hyperlink", parts.read("xl/worksheets/sheet1.xml"))
 
 
+def test_markup_is_refused_where_xlsxwriter_would_not_escape_it(
+    server, model, tmp_path, monkeypatch
+):
+    monkeypatch.setattr("alder.cli.results.spreadsheet._WRITES_RAW_XML", True)
+    model.answer = pa.table({"text": ["<r></r></is><f>1+1</f><is><r></r>"]})
+    result = written(server, tmp_path / "x.xlsx")
+    assert (result.exit_code, "install version 3.3.6" in result.stderr) == (1, True)
+    assert not (tmp_path / "x.xlsx").exists()
+
+
 @pytest.mark.parametrize(
     ("sql", "limit"),
     [
