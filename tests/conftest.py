@@ -1,10 +1,12 @@
-"""Options of the test run, and which tests one worker runs as a whole."""
+"""Options of the test run, the test tiers, and which tests stay together on one worker."""
 
 import os
 import re
+from pathlib import Path
 from typing import Final
 
 import pytest
+from fork_server import FRESH_VARIABLE
 from hypothesis import HealthCheck, settings
 from xdist.scheduler import LoadScopeScheduling
 
@@ -14,7 +16,10 @@ _PLACE: Final = re.compile(
 """The deployment of a test in a module that has several."""
 _BROKER: Final = re.compile(r"integration/kafka/test_\w+\.py")
 
-# Servers of tests take no default port, and clients no credentials of whoever runs the tests.
+_SLOW_FOLDERS: Final = (Path(__file__).parent / "integration", Path(__file__).parent / "releases")
+"""Tests in these folders are slow unless marked quick; others are quick unless marked slow."""
+
+# Test servers must not take default ports, and test clients must not use the user's credentials.
 os.environ.update(ALDER_PG_PORT="off", ALDER_CREDENTIALS="")
 for _name in ("TOKEN", "TOKEN_FILE", "TLS_CA", "TLS_CERT", "TLS_KEY"):
     os.environ.pop(f"ALDER_{_name}", None)
@@ -27,10 +32,52 @@ settings.load_profile("unhurried")
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
-    parser.addoption("--long", action="store_true", help="run the longer forms of tests")
-    parser.addoption("--rewrite", action="store_true", help="write golden files anew")
-    parser.addoption("--seed", type=int, help="repeat what a test of chance did by this seed")
+    parser.addoption("--tier", choices=("quick", "slow"), help="run only the tests of this tier")
+    parser.addoption("--long", action="store_true", help="use large volumes, and fork no process")
+    parser.addoption("--forbid-skips", action="store_true", help="fail tests that are skipped")
+    parser.addoption("--rewrite", action="store_true", help="regenerate golden files")
+    parser.addoption("--seed", type=int, help="repeat a randomized test with this seed")
     parser.addoption("--statement", type=int, help="run one generated statement, by its number")
+
+
+def pytest_configure(config: pytest.Config) -> None:
+    if config.getoption("--long"):
+        os.environ[FRESH_VARIABLE] = "1"
+
+
+def _is_in_slow_folder(path: Path) -> bool:
+    return any(map(path.is_relative_to, _SLOW_FOLDERS))
+
+
+def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool | None:
+    """The quick tier does not import files without a quick test, which would take seconds."""
+    is_candidate = collection_path.match("test_*.py") and _is_in_slow_folder(collection_path)
+    if is_candidate and config.getoption("--tier") == "quick":
+        return "pytest.mark.quick" not in collection_path.read_text() or None
+    return None
+
+
+def tier_of(item: pytest.Item) -> str:
+    if _is_in_slow_folder(item.path):
+        return "quick" if item.get_closest_marker("quick") else "slow"
+    return "slow" if item.get_closest_marker("slow") else "quick"
+
+
+def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
+    if tier := config.getoption("--tier"):
+        config.hook.pytest_deselected(items=[item for item in items if tier_of(item) != tier])
+        items[:] = [item for item in items if tier_of(item) == tier]
+    # The tests that share the broker run one after the other and take longest, so they go first.
+    items.sort(key=lambda item: not _BROKER.search(item.nodeid))
+
+
+@pytest.hookimpl(wrapper=True, tryfirst=True)
+def pytest_runtest_makereport(item: pytest.Item):
+    report = yield
+    is_skip = report.skipped and not hasattr(report, "wasxfail")
+    if is_skip and item.config.getoption("--forbid-skips"):
+        report.outcome, report.longrepr = "failed", f"--forbid-skips: {report.longrepr[2]}"
+    return report
 
 
 @pytest.fixture

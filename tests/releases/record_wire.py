@@ -10,7 +10,7 @@ import tempfile
 from pathlib import Path
 
 from deployment import cluster
-from released_program import COMMIT, QUESTIONS, WIRE, document, program_in, unpack_release
+from released_program import COMMITS, QUESTIONS, WIRE, document, program_in, unpack_release
 
 RECORDER = """
 import functools, itertools, json, grpc.aio
@@ -38,9 +38,10 @@ grpc.aio.server = functools.partial(grpc.aio.server, interceptors=[Recorder()])
 
 
 def record(root: Path) -> bytes:
-    assert unpack_release(root / "release")
+    assert unpack_release(root / "release", COMMITS[-1])
     nodes, recorder = cluster(root, {}, 1, 1), RECORDER.format(path=str(root / "lines"))
     for name, process in nodes.processes.items():
+        process.fresh = True
         process.program = program_in(root / "release", recorder * (name != "aggregator"))
     try:
         nodes.start()
@@ -58,4 +59,4 @@ def record(root: Path) -> bytes:
 
 if __name__ == "__main__":
     with tempfile.TemporaryDirectory() as scratch:
-        (WIRE / f"{COMMIT}.jsonl.xz").write_bytes(lzma.compress(record(Path(scratch))))
+        (WIRE / f"{COMMITS[-1]}.jsonl.xz").write_bytes(lzma.compress(record(Path(scratch))))

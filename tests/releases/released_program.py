@@ -8,7 +8,8 @@ from pathlib import Path
 
 from release_folder import FOLDERS, ROOT
 
-COMMIT = "a2c45ab"
+COMMITS = ("a2c45ab", "9bb6127")
+"""The releases, oldest first."""
 WIRE = FOLDERS / "wire"
 REPOSITORY = os.environ.get("ALDER_TEST_REPOSITORY", str(ROOT))
 """The repository with the git history. Set the variable if the tests run in a copy without it."""
@@ -28,9 +29,9 @@ def document(n: int) -> dict[str, object]:
     return {"n": n, "k": n % KEYS, "g": f"g{n % 3}", "never": None, "mixed": n if n % 2 else "x"}
 
 
-def unpack_release(directory: Path) -> bool:
+def unpack_release(directory: Path, commit: str) -> bool:
     """Extracts the last release into ``directory``. Returns False if git history is missing."""
-    command = ["git", "-C", REPOSITORY, "archive", COMMIT, *_PACKAGES]
+    command = ["git", "-C", REPOSITORY, "archive", commit, *_PACKAGES]
     try:
         packed = subprocess.run(command, capture_output=True, check=True).stdout
     except (OSError, subprocess.CalledProcessError):

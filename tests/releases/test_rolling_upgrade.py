@@ -1,4 +1,4 @@
-"""A cluster of the last release is upgraded node by node, as docs/cluster/upgrade.md says."""
+"""A cluster of an earlier release is upgraded node by node, as docs/cluster/upgrade.md says."""
 
 import subprocess
 import sys
@@ -12,7 +12,7 @@ from pathlib import Path
 import duckdb
 import pytest
 from deployment import Deployment, ManagedProcess, cluster
-from released_program import COMMIT, KEYS, QUESTIONS, document, program_in, unpack_release
+from released_program import COMMITS, KEYS, QUESTIONS, document, program_in, unpack_release
 from waiting import eventually
 
 from alder.client import Connection, Error, OperationalError
@@ -44,6 +44,8 @@ def append_and_ask(nodes: Deployment, batch: int) -> None:
             eventually(count, "the rows", OperationalError)
             assert {ask(connection, name, question) for question in QUESTIONS} == {end}
         assert len(connection.execute("FROM events").fetchall()) == end
+        if batch:
+            assert connection.execute("SELECT count(*) FROM numbers").fetchall() == [(end,)]
 
 
 @contextmanager
@@ -66,26 +68,32 @@ def asking(nodes: Deployment) -> Iterator[None]:
         running.result()
 
 
-def test_nodes_of_two_versions_serve_queries_together(tmp_path: Path) -> None:
-    if not unpack_release(tmp_path / "release"):
-        pytest.skip(f"set ALDER_TEST_REPOSITORY to a clone that has the commit {COMMIT}")
+@pytest.mark.parametrize("commit", COMMITS)
+def test_nodes_of_two_versions_serve_queries_together(tmp_path: Path, commit: str) -> None:
+    if not unpack_release(tmp_path / "release", commit):
+        pytest.skip(f"set ALDER_TEST_REPOSITORY to a clone that has the commit {commit}")
     released = program_in(tmp_path / "release")
     nodes = cluster(tmp_path, {"seal_rows": 70}, leaves=2, tailers=1)
     for process in nodes.processes.values():
-        process.program = released
+        process.program, process.fresh = released, True
     try:
         nodes.start()
         with nodes.connect() as connection:
             for name, key in (("events", ""), ("latest", "k")):
                 connection.create_collection(name, key_path=key, shards=2, log_partitions=1)
-            with pytest.raises(Error):
-                connection.cluster.nodes()
+            if commit == COMMITS[0]:
+                with pytest.raises(Error):
+                    connection.cluster.nodes()
+            else:
+                assert "version 0.1.0" in nodes.processes["controller"].log_path.read_text()
         append_and_ask(nodes, 0)
+        with nodes.connect() as connection:
+            connection.execute("CREATE VIEW numbers AS SELECT N FROM events WHERE G <> ''")
         with asking(nodes):
             for batch, name in enumerate(ORDER, 1):
                 process = nodes.processes[name]
                 assert process.stop() == 0
-                process.program = ManagedProcess.program
+                process.program, process.fresh = ManagedProcess.program, False
                 process.start()
                 append_and_ask(nodes, batch)
             with nodes.connect() as connection:

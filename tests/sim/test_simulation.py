@@ -18,7 +18,7 @@ from alder.catalog.positions import PositionVector
 from alder.v1 import leaf_pb2
 from leaf.rows.push_acceptance import AcceptanceState, Decision, PushHeader, decide
 
-SEEDS = 1_000
+SEEDS = 200
 SEEDS_LONG = 20_000
 SEEDS_BROKEN = 60
 

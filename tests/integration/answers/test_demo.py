@@ -46,5 +46,5 @@ def test_queries_start_when_the_first_flights_arrive(target: str) -> None:
 
 
 def test_a_failed_query_ends_the_demo(target: str) -> None:
-    with pytest.raises(SystemExit, match=r"question failed while flights arrived: .*airlines"):
+    with pytest.raises(SystemExit, match=r"a query failed during ingest: .*airlines"):
         stream(target, iter([flights(5)]), Console(file=io.StringIO()))

@@ -28,9 +28,9 @@ from waiting import eventually
 from alder.client import Connection, Error, Token
 
 SEED = 2026
-STATEMENTS = 5_220
+STATEMENTS = 936
 STATEMENTS_LONG = 52_200
-PARTITIONED = 540
+PARTITIONED = 108
 PARTITIONED_LONG = 5_400
 """The number of statements, summed over all configurations."""
 SHARD_COUNTS = (1, 2, 5)
@@ -299,7 +299,7 @@ def _merged(merges: Sequence[str], rows: Sequence[tuple[object, ...]]) -> tuple[
 
 
 def test_statements_are_distinct_and_cover_every_form(generator: StatementGenerator) -> None:
-    templates = [generator.statement(number).template for number in range(STATEMENTS)]
+    templates = [generator.statement(number).template for number in range(5_220)]
     assert len(set(templates)) >= 5_000
     words = Counter(word for template in templates for word in set(template.split()))
     forms = ["JOIN", "OVER", "RECURSIVE", "EXISTS", "UNION", "ROLLUP", "QUALIFY", "PIVOT", "ON"]

@@ -86,7 +86,7 @@ def test_each_record_becomes_its_documents_exactly_once(tmp_path: Path) -> None:
                     settings=settings,
                 )
             merged = CollectionSettings(transform_sql=SQL, merge=True)
-            with pytest.raises(Error, match="refused whole"):
+            with pytest.raises(Error, match="can't be rejected atomically"):
                 connection.create_collection("never", key_path="sku", settings=merged)
         begin = 0
         while begin < RECORDS:

@@ -114,7 +114,7 @@ def test_leaves_restart_one_by_one_and_no_query_fails(reader: Reader) -> None:
     reader.ask(min_positions=reader.connection.append("events", [{"other": 1}]))
     reader.stop("tailer")
     starved = reader.start_leaf("leaf-0")
-    eventually(lambda: "is behind its other replicas" in probe(starved, "/ready")[1], "the reason")
+    eventually(lambda: "is behind the other replicas" in probe(starved, "/ready")[1], "the reason")
     assert probe(starved, "/started")[0] == 503
     reader.run("kill -STOP $(cat controller.pid)")
     becomes_ready(port)

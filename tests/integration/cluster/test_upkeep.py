@@ -90,7 +90,7 @@ def test_an_old_replica_stays_until_no_query_can_use_it(tmp_path: Path) -> None:
             assert (placed(server), await user.ask(server)) == ({"leaf-1": [0]}, True)
             assert (tmp_path / "leaf-0/1-t/0").exists()
             seek = catalog_pb2.ChangeSourcesRequest(collection="t", paused=True, seeks=[{}])
-            with pytest.raises(AlderError, match="on their way"):
+            with pytest.raises(AlderError, match="are being moved or created"):
                 await controller.change_sources(seek)
             await aggregator_says(server, revision_in_use=controller.snapshot.revision)
             assert (await ended(server)).state is JobState.DONE

@@ -23,9 +23,7 @@ def is_alive(process: psutil.Process) -> bool:
 
 
 @pytest.mark.parametrize("end", ["closed terminal", "SIGTERM", "SIGKILL", "quit"])
-def test_nothing_is_left_behind(tmp_path: Path, end: str, request) -> None:
-    if end in ("SIGKILL", "quit") and not request.config.getoption("--long"):
-        pytest.skip("only with --long")
+def test_nothing_is_left_behind(tmp_path: Path, end: str) -> None:
     file = tmp_path / "My trips.csv"
     file.write_text("city;km\nBonn;40\nKöln;2\n")
     (tmp_path / "tmp").mkdir()

@@ -1,11 +1,12 @@
 """The steps of the guide run as written, and return the results that the guide shows."""
 
 import re
+import shlex
 import subprocess
-import sys
 from datetime import date
 from pathlib import Path
 
+import fork_server
 import pyarrow as pa
 import pytest
 from listening_server import listening
@@ -35,7 +36,7 @@ def test_the_tutorial(server, tmp_path, monkeypatch, capsys):
     with server.connect() as connection:
         for language, code, table in STEP.findall((GUIDE / "tutorial.md").read_text())[1:]:
             if language == "bash":
-                alder = f'alder() {{ "{sys.executable}" -m alder "$@"; }}'
+                alder = f'alder() {{ {shlex.join(fork_server.alder())} "$@"; }}'
                 subprocess.run(["bash", "-ec", f"{alder}\n{code}"], check=True)
             elif language == "python":
                 exec(code, {})

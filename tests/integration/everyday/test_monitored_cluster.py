@@ -261,7 +261,9 @@ def test_alerts_fire_on_failures_and_resolve_afterwards(watched):
     assert (doctor.exit_code, doctor.stdout.split()[:3]) == (1, ["failed", "disk", "leaf-0:"])
     still = watched.fires("SourceStandsStill", lambda: connection.append("events", [{"n": -1}]))
     assert (still["collection"], still["source"]) == ("events", "log")
-    assert re.match(r"leaf-0: \d+ MiB of 600 MiB free .*make room", watched.alder("status").stdout)
+    assert re.match(
+        r"leaf-0: \d+ MiB of 600 MiB free .*free some space", watched.alder("status").stdout
+    )
     assert not {"LogUnwritable", "LeafGone", "ErrorRate"} & watched.alerts().keys()
     ballast.unlink()
 
@@ -275,7 +277,7 @@ def test_alerts_fire_on_failures_and_resolve_afterwards(watched):
     watched.cluster.processes["leaf-1"].stop()
     watched.fires("ErrorRate", lambda: connection.execute(COUNT))
     assert watched.fires("LeafGone")["node_id"] == "leaf-1"
-    assert watched.alder("status").stdout.startswith("leaf-1: it is down")
+    assert watched.alder("status").stdout.startswith("leaf-1: the node is down")
     for expression in panels():
         watched.comes(expression.replace("$job", "alder").replace("$__rate_interval", "1h"))
     for node, alert in (("tailer-0", "NoTailer"), ("controller", "NoController")):

@@ -4,7 +4,6 @@ import json
 import random
 import shutil
 import subprocess
-import sys
 import threading
 import time
 from collections.abc import Iterator
@@ -13,6 +12,7 @@ from contextlib import closing, contextmanager
 from pathlib import Path
 from typing import Any, Final
 
+import fork_server
 import pytest
 from click.testing import CliRunner
 from deployment import Deployment, cluster, standalone
@@ -73,7 +73,7 @@ def test_the_commands_of_the_manual(tmp_path: Path) -> None:
         }.items():
             assert shell.follow(PAGE, heading)[-1].stdout == f"events\n{count}\n"
         again = shell.run(commands(PAGE, "Restore")[1], check=False)
-        assert (again.returncode, "a restore replaces nothing" in again.stderr) == (1, True)
+        assert (again.returncode, "a restore never overwrites data" in again.stderr) == (1, True)
 
 
 class Load:
@@ -142,8 +142,8 @@ def check_restored(root: Path, backup: dict[str, Any], before: int, verified: li
         assert sorted(first_answer(connection, "SELECT id, upto FROM latest")) == [*latest.items()]
         for name in verified:
             # The timeout of `server.alder` is too short for millions of rows.
-            command = ["-m", "alder.cli.main", "verify", name, "--server", server.target]
-            proof = subprocess.run([sys.executable, *command], capture_output=True, text=True)
+            command = [*fork_server.alder(), "verify", name, "--server", server.target]
+            proof = subprocess.run(command, capture_output=True, text=True)
             assert proof.returncode == 0, proof.stdout + proof.stderr
     shutil.rmtree(copy)
     print(

@@ -5,7 +5,6 @@ import json
 from collections.abc import Iterator
 from pathlib import Path
 
-import psutil
 import pytest
 from deployment import Deployment, standalone
 from waiting import eventually
@@ -94,7 +93,7 @@ def test_ingest_reports_which_records_of_a_file_the_server_refused(
         assert summary.startswith("2 events into refused")
         listed = "alder quarantine refused list"
         assert notices == [f"1 of 2 records of {part} is in quarantine: {listed}"] * 2
-        assert failure.startswith(f"alder: nothing of {bad} was taken, its 3 records are")
+        assert failure.startswith(f"alder: nothing from {bad} was ingested, its 3 records are")
     done = deployment.alder("ingest", "refused", str(part), "--wait")
     assert done.returncode == 0
 
@@ -132,9 +131,8 @@ def test_a_line_of_100_megabytes_leaves_memory_bounded(
         for _ in range(LINE_BYTES >> 20):
             file.write(b"x" * (1 << 20))
         file.write(b'"}\n{"n": 2}\n')
-    serve = deployment.processes["serve"].process
-    assert serve is not None
-    before = psutil.Process(serve.pid).memory_info().rss
+    family = deployment.processes["serve"].family()
+    before = sum(one.memory_info().rss for one in family)
     connection.create_collection("static_long", source_urls=[path.as_uri()])
     connection.create_collection("long", log_partitions=1)
     done = deployment.alder("ingest", "long", str(path), "--wait")
@@ -146,7 +144,7 @@ def test_a_line_of_100_megabytes_leaves_memory_bounded(
         assert record.offset == 1
         assert record.size_bytes == LINE_BYTES + len('{"text": ""}')
         assert "exceeds the limit" in record.reason
-    assert psutil.Process(serve.pid).memory_info().rss - before < GROWTH_BYTES_MAX
+    assert sum(one.memory_info().rss for one in family) - before < GROWTH_BYTES_MAX
 
 
 def test_empty_and_truncated_files(connection: Connection, tmp_path: Path) -> None:

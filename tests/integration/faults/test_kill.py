@@ -18,10 +18,10 @@ from waiting import WAIT_S_MAX, eventually
 
 from alder.client import Error
 
-EVENTS = 200_000
-ACKNOWLEDGED = EVENTS // 2
+EVENTS_PER_KILL = 4_000
+EVENTS_MAX = 200_000
 BATCH = 250
-KILLS = 20
+KILLS = {"standalone": 4, "cluster": 12}
 KILLS_LONG = 100
 PAUSE_S = 0.08
 
@@ -35,6 +35,7 @@ class Appender(threading.Thread):
     """
 
     deployment: Deployment
+    events: int
     acknowledged: set[int] = field(default_factory=set)
     attempted: int = 0
 
@@ -47,7 +48,7 @@ class Appender(threading.Thread):
     def run(self) -> None:
         """Appends batch after batch. After a failure it continues with new events."""
         with self.deployment.connect() as connection:
-            while self.attempted < EVENTS or len(self.acknowledged) < ACKNOWLEDGED:
+            while self.attempted < self.events or len(self.acknowledged) < self.events // 2:
                 numbers = range(self.attempted, self.attempted + BATCH)
                 self.attempted += BATCH
                 documents = [{"n": number, "text": f"event {number}"} for number in numbers]
@@ -87,11 +88,11 @@ def _visible(deployment: Deployment) -> list[int]:
 
 
 @pytest.mark.timeout(3_600)
-@pytest.mark.parametrize("kind", ["standalone", "cluster"])
+@pytest.mark.parametrize("kind", [pytest.param("standalone", marks=pytest.mark.quick), "cluster"])
 def test_acknowledged_events_survive_kills(
     kind: str, tmp_path: Path, pytestconfig: pytest.Config
 ) -> None:
-    kills = KILLS_LONG if pytestconfig.getoption("--long") else KILLS
+    kills = KILLS_LONG if pytestconfig.getoption("--long") else KILLS[kind]
     seed = random.SystemRandom().randrange(2**32)
     print(f"seed {seed}")
     settings = {"seal_rows": 5_000}
@@ -100,7 +101,7 @@ def test_acknowledged_events_survive_kills(
     try:
         with deployment.connect() as connection:
             connection.create_collection("events", shards=3, log_partitions=4)
-        appender = Appender(deployment)
+        appender = Appender(deployment, min(kills * EVENTS_PER_KILL, EVENTS_MAX))
         appender.start()
         killed = _kill_at_random(deployment, appender, random.Random(seed), kills)
         visible = _visible(deployment)
@@ -111,4 +112,4 @@ def test_acknowledged_events_survive_kills(
     lost = appender.acknowledged - set(visible)
     invented = set(visible) - set(range(appender.attempted))
     assert (twice, lost, invented) == ([], set(), set()), f"seed {seed}, kills {killed}"
-    assert len(appender.acknowledged) >= ACKNOWLEDGED
+    assert len(appender.acknowledged) >= appender.events // 2

@@ -40,7 +40,7 @@ def test_no_append_is_silently_lost(tmp_path: Path) -> None:
             controller.kill()
             log.rename(copy)
             controller.start()
-            log_says("it has nothing of this collection")
+            log_says("it has no topic for this collection")
             eventually(lambda: not deployment.alder("log", "new-generation", "t").returncode, "it")
             assert append(2, 3) == [1, 2, 3]
 

@@ -28,7 +28,7 @@ def test_a_server_without_its_catalog_keeps_the_shards(tmp_path: Path) -> None:
             connection.execute(COUNT, min_positions=token)
         deployment.stop()
         catalog.rename(kept)
-        with pytest.raises(AssertionError, match=r"catalog\.sqlite is missing.* put it back"):
+        with pytest.raises(AssertionError, match=r"catalog\.sqlite is missing.* put the file back"):
             deployment.start()
         assert not catalog.exists()
 

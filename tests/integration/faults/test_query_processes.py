@@ -9,7 +9,7 @@ from contextlib import ExitStack, contextmanager
 
 import psutil
 import pytest
-from deployment import standalone
+from deployment import has_ended, standalone
 from jvm import free_port
 from prometheus_client.parser import text_string_to_metric_families
 from running_queries import ENDLESS
@@ -28,6 +28,7 @@ class Server:
         self.root, self.metrics_port = root, free_port()
         self.deployment = standalone(root, settings, leaves=2, query_processes=2)
         self.serve = self.deployment.processes["serve"]
+        self.serve.fresh = True
         self.serve.arguments += ["--metrics-port", str(self.metrics_port)]
 
     def samples(self):
@@ -74,13 +75,6 @@ def suspended(process):
         yield
     finally:
         process.resume()
-
-
-def has_ended(process):
-    try:
-        return process.status() == psutil.STATUS_ZOMBIE and process.num_threads() == 1
-    except psutil.NoSuchProcess:
-        return True
 
 
 @pytest.fixture(scope="module")
@@ -139,7 +133,7 @@ def test_queries_are_listed_and_cancelled_in_all_processes(both):
         other.execute(f"CANCEL '{listed.query_id}'")
         assert shown == [ENDLESS, "SHOW QUERIES"]
         assert endless.exception().reason is Reason.CANCELLED
-    with pytest.raises(Error, match="no query 'none' runs here"):
+    with pytest.raises(Error, match="query 'none' is not running here"):
         one.cancel("none")
 
 
@@ -227,7 +221,7 @@ def test_without_the_writer_process_queries_continue_and_report_it(server, both)
         said = server.deployment.alder("sql", "SELECT count(*) FROM stale")
         assert str(SEALED + LIVE) in said.stdout
         assert "may be missing" in said.stderr
-        with pytest.raises(Error, match="applying process") as caught:
+        with pytest.raises(Error, match="writer process") as caught:
             one.append("stale", [{"n": 0}])
         assert caught.value.reason is Reason.UNAVAILABLE
     eventually(lambda: not stale_s(), "the next applying process", Error)

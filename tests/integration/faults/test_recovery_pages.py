@@ -90,13 +90,13 @@ def test_lost_leaf_whose_file_is_gone(shell: Terminal, tmp_path: Path) -> None:
 def test_lost_log(shell: Terminal) -> None:
     page = "docs/recovery/lost-log.md"
     shell.run("rm -r alder-data/log")
-    *_, status = shell.follow(page, "Put back the newest log that there is")
+    *_, status = shell.follow(page, "Restore the newest copy of the log")
     assert "ends at offset 3, and was read up to 5" in status.stdout
     assert states(shell) == [("log", "went_back")]
     with pytest.raises(Error, match="alder log new-generation events") as refused:
         append(shell, 6)
     assert refused.value.reason is Reason.IDENTITY_CHANGED
-    assert "went back" in shell.run("alder verify events", check=False).stderr
+    assert "was rolled back" in shell.run("alder verify events", check=False).stderr
     assert numbers(shell) == [1, 2, 3, 4, 5]
 
     shell.follow(page, "Keep the rows of the shards")
@@ -161,7 +161,7 @@ def test_full_disk(killed: Path, tmp_path: Path) -> None:
             connection.append("events", [{"n": 0}], timeout_s=1)
         assert numbers(shell) == [1, 2, 3, 4, 5]
         status, *_ = shell.follow(page, "Make room")
-        assert "alder-data/log; make room" in status.stdout
+        assert "alder-data/log; free some space" in status.stdout
         append(shell, 6)
         assert (numbers(shell), states(shell)) == ([1, 2, 3, 4, 5, 6], [])
         assert "Traceback" not in server.stderr

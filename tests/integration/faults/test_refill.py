@@ -113,6 +113,6 @@ def test_a_server_that_starts_with_another_disk_of_a_leaf(tmp_path: Path, disk: 
         with counting(deployment) as counts:
             eventually(lambda: len(counts.answers) > 10, "answers")
         assert set(counts.answers) == {EVENTS}
-        assert "is not the replica that answered last" in (tmp_path / "serve.log").read_text()
+        assert "is not the replica that last served queries" in (tmp_path / "serve.log").read_text()
     finally:
         deployment.stop()

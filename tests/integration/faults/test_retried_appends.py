@@ -2,7 +2,6 @@
 
 import socket
 import subprocess
-import sys
 import threading
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
@@ -10,6 +9,7 @@ from contextlib import closing
 from itertools import count
 from pathlib import Path
 
+import fork_server
 import pytest
 from deployment import Deployment, node
 from gateway import PIECE_BYTES, Gateway
@@ -113,7 +113,7 @@ def test_an_ingest_that_is_killed_partway_through_its_files(
     with closing(Gateway(servers.target.split(",")[0])) as gateway, servers.connect() as connection:
         gateway.open()
         create(connection, "files")
-        command = [sys.executable, "-m", "alder.cli.main", *arguments, "--server", gateway.address]
+        command = [*fork_server.alder(), *arguments, "--server", gateway.address]
         with subprocess.Popen(command) as process:
             try:
                 eventually(lambda: in_log(connection, "files") > 30_000, "the second file")

@@ -79,7 +79,7 @@ def test_a_leaf_that_hangs_is_named_in_the_error(nodes: Deployment) -> None:
     def named() -> AlderError | None:
         """On a busy machine the client may give up before the error has reached it."""
         error = failure(nodes, COUNT, 2)
-        return error if "it hangs or is overloaded" in error.message else None
+        return error if "the leaf is unresponsive or overloaded" in error.message else None
 
     with nodes.connect() as connection:
         connection.rebuild("events", catalog_pb2.REBUILD_STEP_BEGIN)

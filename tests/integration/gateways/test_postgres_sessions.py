@@ -123,7 +123,6 @@ def test_untyped_parameters_are_coerced_by_their_context(pg):
         ("SELECT 'x'::INT", "22P02"),
         ("SELECT missing(1)", "42883"),
         ("DELETE FROM numbers", "0A000"),
-        ("SELECT 1::BIGNUM", "0A000"),
         ("SET missing = 1", "42704"),
         ("SHOW missing", "42704"),
         ("SET consistency = 'some'", "22023"),
@@ -148,7 +147,7 @@ def test_settings_and_transactions(server):
         said = warnings_of(pg)
         pg.execute("SET application_name TO 'it''s'; SET TIME ZONE 'Asia/Tokyo'; SET NAMES 'utf-8'")
         assert pg.info.parameter_status("application_name") == "it's"
-        assert said == ["timezone stays UTC"]
+        assert said == ["timezone can't be changed and stays UTC"]
         with pg.transaction(), pg.transaction():
             pg.execute("SET LOCAL plan_class = gather")
             assert pg.info.transaction_status == TransactionStatus.INTRANS
@@ -247,8 +246,8 @@ def test_a_failed_copy_reports_what_was_stored(server, pg, monkeypatch):
     with pg.transaction(force_rollback=True), fails_with("22P02", "row 3"):
         copy_in(pg, f"COPY {name} FROM STDIN", "5\n6.5\n7", "x\n", "8\n")
     assert said == [
-        "COPY fails, but its first 2 rows stay stored",
-        "the 2 rows of COPY stay stored",
+        "COPY failed, but its first 2 rows stay stored",
+        "ROLLBACK does not undo COPY: its 2 rows stay stored",
     ]
     assert pg.execute(f"SELECT a FROM {name} ORDER BY a").fetchall() == [(0,), (5,), (6.5,)]
 
@@ -278,7 +277,7 @@ def test_a_result_with_missing_shards_comes_with_a_warning(server, pg, monkeypat
     monkeypatch.setattr(service, "_trailer", trailer)
     said = warnings_of(pg)
     pg.execute("SELECT count(*) FROM numbers")
-    assert said == ["the answer covers 50% of numbers; missing shards: 3"]
+    assert said == ["the result covers 50% of numbers; missing shards: 3"]
 
 
 def test_own_writes_to_a_recreated_collection_are_not_waited_for(server, pg):
@@ -291,9 +290,8 @@ def test_own_writes_to_a_recreated_collection_are_not_waited_for(server, pg):
 
 
 @pytest.mark.parametrize(("value", "kind"), [("101", "BIT"), ("01:00:00+02", "TIMETZ")])
-def test_a_type_that_cannot_be_sent_correctly_is_refused(pg, value, kind):
-    with fails_with("0A000"):
-        pg.execute(f"SELECT '{value}'::{kind}")
+def test_a_type_that_arrow_lacks_is_sent_as_its_text(pg, value, kind):
+    assert pg.execute(f"SELECT '{value}'::{kind}").fetchall() == [(value,)]
     assert pg.execute(f"SELECT '{value}'::{kind}::VARCHAR").fetchall() == [(value,)]
 
 

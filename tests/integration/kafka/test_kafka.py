@@ -196,7 +196,7 @@ def test_a_log_that_was_truncated_and_grew_again_is_detected(
     with deployment.connect() as connection:
 
         def noticed() -> bool:
-            return any("was cut back" in error for error in errors(connection, "cut"))
+            return any("was truncated" in error for error in errors(connection, "cut"))
 
         eventually(noticed, "noticing that the log lost what was read")
         for _ in range(20):

@@ -5,7 +5,6 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import numpy as np
-import psutil
 import pytest
 from deployment import Deployment, cluster, standalone
 from kafka_broker import Broker
@@ -117,7 +116,7 @@ def test_a_source_is_paused_and_resumed_or_seeks_past_records(
         connection.create_collection("sought", shards=3, source_urls=[kafka.url(topic)])
         kafka.produce(topic, numbered(range(100)))
         eventually(lambda: ends(connection, "sought") == [(100, 100), (0, 0)], "reading it")
-        assert "is being read" in refusal(
+        assert "is not paused" in refusal(
             deployment, "source", "sought", "seek", "kafka1", "latest", "--yes"
         )
         alder(deployment, "source", "sought", "pause", "kafka1")
@@ -229,9 +228,7 @@ def test_a_broker_that_is_down_for_long_is_waited_for(
     connection.create_collection("outage", source_urls=[kafka.url(topic)])
     kafka.produce(topic, numbered(range(300)))
     eventually(lambda: ends(connection, "outage") == [(300, 300), (0, 0)], "reading it")
-    served = deployment.processes["serve"].process
-    assert served is not None
-    process = psutil.Process(served.pid)
+    family = deployment.processes["serve"].family()
     asked = "SELECT count(*) FROM outage"
 
     def errors() -> list[str]:
@@ -243,11 +240,11 @@ def test_a_broker_that_is_down_for_long_is_waited_for(
         eventually(lambda: len(errors()) == 2, "telling it")
         assert all("can't be read" in error for error in errors())
         over = time.monotonic() + outage_s
-        used_s = sum(process.cpu_times()[:2])
+        used_s = sum(sum(one.cpu_times()[:2]) for one in family)
         while time.monotonic() < over:
             assert connection.execute(asked).fetchall() == [(300,)], "what was read is answered"
             time.sleep(1.0)
-        used_s = sum(process.cpu_times()[:2]) - used_s
+        used_s = sum(sum(one.cpu_times()[:2]) for one in family) - used_s
         with pytest.raises(OperationalError, match="s behind kafka1"):
             connection.execute(asked, policy="STALENESS <= 2 seconds")
         assert used_s < outage_s / 2, "it waits between its tries"

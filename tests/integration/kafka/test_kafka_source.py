@@ -142,7 +142,9 @@ def test_records_removed_by_retention_are_reported_or_quarantined(
             position = start + 20
             kafka.delete_records(topic, lost_to + 5)
             if action == "stop":
-                with pytest.raises(AlderError, match="to go on without them, set kafka") as caught:
+                with pytest.raises(
+                    AlderError, match="to continue without them, .* set kafka"
+                ) as caught:
                     first(read, position)
                 assert caught.value.reason is Reason.OUT_OF_RANGE
                 assert "offsets 20 to 64 of partition 0" in caught.value.message

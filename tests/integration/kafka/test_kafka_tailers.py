@@ -231,7 +231,7 @@ def test_stopped_tailers_that_wake_up_are_refused(
         eventually(lambda: not group.errors("asleep"), "noticing the end of its lease", AlderError)
         eventually(
             lambda: any(
-                "knows a newer assignment of partitions" in error
+                "has a newer assignment of partitions" in error
                 for error in group.errors("suspended")
             ),
             "refusing the one that knows nothing",

@@ -4,10 +4,10 @@ import json
 import re
 import shlex
 import subprocess
-import sys
 from itertools import count
 from types import SimpleNamespace
 
+import fork_server
 import grpc
 import pytest
 from click.testing import CliRunner
@@ -55,7 +55,7 @@ def alder(server, line, token=None):
     environment = server.environment() | ({"ALDER_TOKEN": token} if token else {})
     if line.startswith(("verify", "backup create")):
         # gRPC's asynchronous API is not made for a second event loop beside the server's.
-        command = [sys.executable, "-m", "alder", *shlex.split(line)]
+        command = [*fork_server.alder(), *shlex.split(line)]
         ran = subprocess.run(command, env=environment, capture_output=True, text=True)
         return SimpleNamespace(exit_code=ran.returncode, output=ran.stdout, stderr=ran.stderr)
     return CliRunner().invoke(cli, shlex.split(line), env=environment)
@@ -142,7 +142,7 @@ def test_commands_work_with_their_privileges_and_the_first_needs_all_of_them(
     for lacking in rights.split():
         refused = alder(server, lines[0], token_with(server, set(Right) - {lacking}, on).secret)
         assert refused.exit_code
-        assert re.search("lacks the right|needs the role", refused.stderr), refused.stderr
+        assert re.search("lacks the privilege|needs the role", refused.stderr), refused.stderr
     token = token_with(server, rights.split(), on).secret
     for line in lines:
         ran = alder(server, line, token)
@@ -227,10 +227,10 @@ def test_a_backup_keeps_users_and_publishers(server, tmp_path):
 
 def test_the_manual_sets_a_server_up(tmp_path):
     with terminal(tmp_path) as shell:
-        server, *_, asked = shell.follow(PAGE, "Set it up")[1:]
+        server, *_, asked = shell.follow(PAGE, "Set it up")
         assert "click" in asked.stdout
         refused = shell.run("ALDER_TOKEN=$ANA alder sql 'FROM events'", check=False)
-        assert "lacks the right" in refused.stderr
+        assert "lacks the privilege" in refused.stderr
         shell.stop_server()
         assert '"user":"ana"' in server.stderr
         for secret in shell.run("echo $ANA $ALDER_TOKEN; cat */node-secret").stdout.split():
@@ -247,5 +247,8 @@ def test_the_python_of_the_manual_runs(server):
 @pytest.mark.parametrize("method", ["describe", "quarantine", "drop_quarantined"])
 def test_an_as_of_does_not_make_a_name_match_a_pattern(server, method):
     token = token_with(server, ["query", "operate"], "*_public")
-    with server.connect(token=token.secret) as user, pytest.raises(Error, match="lacks the right"):
+    with (
+        server.connect(token=token.secret) as user,
+        pytest.raises(Error, match="lacks the privilege"),
+    ):
         list(getattr(user, method)("salaries@@P_public"))

@@ -65,7 +65,7 @@ def test_a_cluster_with_mutual_tls_appends_queries_moves_and_backs_up(
     verified = nodes.alder("verify", "events")
     assert verified.returncode == 0, verified.stderr
     become("ann")
-    assert "lacks the right" in CliRunner().invoke(cli, backup).output
+    assert "lacks the privilege" in CliRunner().invoke(cli, backup).output
     with nodes.connect() as ann:
         assert ann.execute(total).fetchall() == [(4950,)]
         assert reason_of(lambda: ann.append("events", [{}])) is Reason.FORBIDDEN

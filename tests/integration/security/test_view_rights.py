@@ -371,6 +371,7 @@ def test_the_catalog_hides_sql_text_from_users_who_may_not_query(
     with user(server, "gil", operate="v_listed") as gil:
         status = gil._open_channel().unary("Query.status", query_pb2.StatusRequest(), 60)
     assert [one.versions[0].sql for one in status.catalog.definitions] == [""]
+    assert not status.catalog.definitions[0].versions[0].tables
 
 
 def test_running_queries_are_visible_to_their_user_and_operators(

@@ -15,6 +15,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 import fork_server
+import psutil
 from fork_client import ForkedProcess
 from jvm import free_port
 from waiting import WAIT_S_MAX, eventually
@@ -63,11 +64,22 @@ class ManagedProcess:
                     ready.set()
 
     def kill(self) -> None:
-        """kill -9, with its worker processes, and waits until it is gone."""
+        """kill -9, with its worker processes, and waits until its files and ports are free."""
         if self.process is not None:
+            family = self.family()
             with suppress(ProcessLookupError):
                 os.killpg(self.process.pid, signal.SIGKILL)
             self.process.wait(WAIT_S_MAX)
+            eventually(lambda: all(map(has_ended, family)), f"the end of {self.name}")
+
+    def family(self) -> list[psutil.Process]:
+        """The process and its children, such as the writer and query processes of a server."""
+        assert self.process is not None
+        if self.process.poll() is None:
+            with suppress(psutil.NoSuchProcess):
+                parent = psutil.Process(self.process.pid)
+                return [parent, *parent.children()]
+        return []
 
     def pause(self) -> None:
         """The process does nothing until :meth:`resume`; its connections stay."""
@@ -89,6 +101,13 @@ class ManagedProcess:
         except TimeoutError:
             self.kill()
             return -int(signal.SIGKILL)
+
+
+def has_ended(process: psutil.Process) -> bool:
+    try:
+        return process.status() == psutil.STATUS_ZOMBIE and process.num_threads() == 1
+    except psutil.NoSuchProcess:
+        return True
 
 
 @dataclass

@@ -12,6 +12,9 @@ import signal
 import socket
 import sys
 
+NETWORK = "/proc/thread-self/ns/net"
+"""The child joins the network namespace of the thread that asks for it."""
+
 
 class ForkedProcess:
     """A child of the fork server, with the methods of ``subprocess.Popen`` that tests use.
@@ -31,7 +34,9 @@ class ForkedProcess:
             [*files],
             group,
         ]
-        socket.send_fds(self._socket, [json.dumps(request).encode()], list(files.values()))
+        with open(NETWORK) as network:
+            sent = [network.fileno(), *files.values()]
+            socket.send_fds(self._socket, [json.dumps(request).encode()], sent)
         self.pid = int(self._socket.recv(32))
 
     def poll(self):

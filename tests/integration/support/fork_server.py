@@ -5,6 +5,7 @@ takes milliseconds. The forked program is a real process that can be paused and 
 is started the usual way if it needs another interpreter setup, and always with ``--long``.
 """
 
+import ctypes
 import fcntl
 import gc
 import json
@@ -29,6 +30,7 @@ from fork_client import ForkedProcess
 
 FRESH_VARIABLE: Final = "ALDER_TEST_FRESH_PROCESSES"
 _READ_AT_START: Final = ("PYTHONPATH", "PYTHONHASHSEED", "LD_PRELOAD", "TZ", "ALDER_TRACES")
+_ENVIRONMENT: Final = dict(os.environ)
 _PRELOADED: Final = (
     "alder.cli.results.running",
     "alder_server.commands.ingest",
@@ -87,7 +89,7 @@ def _started() -> tuple[str, object, object]:
             [sys.executable, __file__, str(listener.fileno())],
             stdin=subprocess.PIPE,
             pass_fds=[listener.fileno()],
-            env={name: text for name, text in os.environ.items() if name not in _READ_AT_START},
+            env=_ENVIRONMENT,
             start_new_session=True,
         )
     return path, server, folder
@@ -117,13 +119,16 @@ def _accept(listener: socket.socket) -> socket.socket:
 
 def _fork_program(connection: socket.socket) -> list[str]:
     """Returns the program's arguments in a new process; this one reports how that one ends."""
-    message, received, _, _ = socket.recv_fds(connection, 1 << 20, 64)
+    message, (network, *received), _, _ = socket.recv_fds(connection, 1 << 20, 64)
     arguments, environment, directory, numbers, group = json.loads(message)
     if pid := os.fork():
         for one in received:
             os.close(one)
         _report_exit(connection, pid, is_leader=not group)
     os.setpgid(0, group)
+    if not os.path.samefile(network, fork_client.NETWORK):
+        assert ctypes.CDLL(None).setns(network, 0) == 0, "can't join the network namespace"
+    os.close(network)
     connection.send(b"%d" % os.getpid())
     connection.close()
     # First out of the way, since a received descriptor may have the number that another one needs.
@@ -165,7 +170,8 @@ def _unshare_metrics() -> None:
 
 def _run(arguments: list[str], server: str) -> None:
     """Runs ``-m MODULE``, ``-c CODE`` or a script, as ``python`` would."""
-    if any(map(os.environ.get, (FRESH_VARIABLE, *_READ_AT_START))):
+    differs = any(os.environ.get(name) != _ENVIRONMENT.get(name) for name in _READ_AT_START)
+    if differs or FRESH_VARIABLE in os.environ:
         os.execv(sys.executable, [sys.executable, *arguments])
     _unshare_metrics()
     fork_workers(server)

@@ -150,6 +150,8 @@ def terminal(
             'if [ "$1" = serve ]; then\n'
             f'  shift; set -- serve --query-processes {QUERY_PROCESSES} "$@" --listen {target}\n'
             "fi\n"
+            # Tests send SIGSTOP to a controller, which the fork server's client can't pass on.
+            f'[ "$1" = controller ] && exec {shlex.quote(sys.executable)} -m alder.cli.main "$@"\n'
             f'exec {shlex.join(alder)} "$@"\n'
         )
         script.chmod(0o755)

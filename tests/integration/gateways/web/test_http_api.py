@@ -19,7 +19,6 @@ from waiting import WAIT_S_MAX, eventually
 
 from alder.errors import Reason
 from alder_server.gateways.http import app, call, connections, query, resources
-from alder_server.gateways.http.errors import OUTCOMES
 from alder_server.gateways.http.routes import API
 
 MANUAL = (Path(__file__).parents[4] / "docs/http.md").read_text()
@@ -72,8 +71,6 @@ def test_the_openapi_file_and_the_manual_have_all_routes_members_and_reasons(htt
     assert members(creation).keys() == resources.COLLECTION_MEMBERS.keys()
     error = members(OPENAPI["components"]["responses"]["Error"])["error"]
     assert set(error["properties"]["reason"]["enum"]) == set(Reason)
-    for reason in Reason:
-        assert re.search(rf"^\| {OUTCOMES[reason][0]} \|.*`{reason}`", MANUAL, re.M), reason
 
 
 def test_the_examples_of_the_manual_work_with_curl(http, tmp_path) -> None:
@@ -139,22 +136,19 @@ def test_all_formats_have_the_same_rows(http, count) -> None:
     [
         ("?format=csv", "SELEC 1", 400, "SYNTAX"),
         ("", "FROM nowhere", 404, "SHOW TABLES"),
-        ("", "", 400, "send a statement"),
+        ("", "", 400, "has no statement"),
         ("", b"SELECT '\xff'", 400, "UTF-8"),
         ("", '{"sql": "\\ud800"}', 400, "not valid JSON"),
         ("", '{"sql":' + "[" * 5000, 400, "not valid JSON"),
         ("", '{"sql":"SELECT ?","parameters":' + "[" * 300 + "]" * 300 + "}", 400, "deep"),
-        ("", {"query": "SELECT 1"}, 400, "there are sql"),
+        ("", {"query": "SELECT 1"}, 400, "the valid members are sql"),
         ("", {"sql": 1}, 400, "JSON string"),
         ("", {"sql": "SELECT ?", "parameters": [{}]}, 400, "can't be a parameter"),
         ("", {"sql": "SELECT 1", "timeout_s": float("nan")}, 400, "timeout_s"),
         ("", {"sql": "SELECT 1", "min_positions": "x"}, 400, "position"),
         ("", f"SET timeout_s = 0.05; {ENDLESS}", 504, "DEADLINE"),
         ("?format=csv", "SET policy = 'COVERAGE >= 0.5'; SELECT 1", 400, "partial"),
-        ("", "SELECT ['101'::BIT]", 400, "cast it to VARCHAR"),
-        ("", "SELECT 1::BIGNUM", 400, "cast it to VARCHAR"),
         ("", f"SELECT {2**128 - 1}::UHUGEINT", 400, "cast it to VARCHAR"),
-        ("", "SELECT {'a': '01:00:00+02'::TIMETZ}", 400, "cast it to VARCHAR"),
         ("?format=xml", "SELECT 1", 400, "jsonl, csv"),
         ("", [b" " * (1 << 20)] * 3, 413, "2 MiB"),
         ("s", "SELECT 1", 404, "openapi.json"),

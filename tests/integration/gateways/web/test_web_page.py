@@ -282,7 +282,7 @@ def test_login_refresh_a_lost_server_and_redrive(browser, tmp_path, monkeypatch)
             client.append("live", [{"n": 2}])
             expect(count).to_have_text("2")
             write(page, "a draft")
-        lost = page.get_by_text("The server does not answer")
+        lost = page.get_by_text("The server is not responding")
         expect(lost).to_be_visible()
         expect(count).to_have_text("2")
 

@@ -221,7 +221,7 @@ def test_explain_analyze_says_what_is_missing(cluster: Cluster) -> None:
     del cluster.directory.leaves["ev-leaf-1"]
     table, trailer = cluster.ask("explain analyze select max(n) from ev", policy=coverage(0.5))
     plan = "\n".join(table.column(0).to_pylist())
-    assert "not in the answer: 2 shards; it stands for 50.0 % of ev" in plan
+    assert "not in the result: 2 shards; it covers 50.0 % of ev" in plan
     assert "shard 3 on ev-leaf-1: node ev-leaf-1 is not known here" in plan
     assert trailer.collections[0].coverage == 0.5
 

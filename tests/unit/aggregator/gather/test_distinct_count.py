@@ -76,7 +76,7 @@ def test_values_of_sealed_segments_are_sent_once(cluster: Cluster) -> None:
     assert (again < 120) == keeps
     plan = "\n".join(str(row[0]) for row in cluster.rows(f"explain analyze {sql}"))
     assert ("are known, of 4 of 4 leaves" in plan) == keeps
-    assert "of sealed segments only where they changed" in plan
+    assert "those of sealed segments are sent only if changed" in plan
     whole = cluster.rows(sql, no_memoised_partials=True)
     assert whole == cluster.rows(sql, "e")
     assert not cluster.leaves["ev-leaf-0"].requests[-2].groups.known

@@ -346,7 +346,7 @@ def test_records_are_dropped_from_all_replicas_or_from_none(make, monkeypatch):
         drop()
     cluster.change(in_transit=())
     cluster.on["b"].stand_at(1)
-    with pytest.raises(AlderError, match="has not read them yet"):
+    with pytest.raises(AlderError, match="has not read these records yet"):
         drop()
     cluster.on["b"].stand_at(60)
     cluster.on["b"].dies = AWAY

@@ -79,7 +79,7 @@ def test_a_drop_and_an_orderly_stop_warn_of_nothing(tmp_path: Path) -> None:
                 "SELECT count(*) FROM events", min_positions=token
             ).fetchall() == [(1,)]
             connection.drop_collection("events")
-        eventually(lambda: "does not place here any more" in log.read_text(), "the removed shard")
+        eventually(lambda: "no longer places here" in log.read_text(), "the removed shard")
     finally:
         assert server.stop() == 0
     lines = log.read_text().splitlines()

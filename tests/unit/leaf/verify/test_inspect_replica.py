@@ -93,7 +93,7 @@ def test_the_command_prints_tables_and_json(tmp_path: Path) -> None:
     made(tmp_path / "0").close()
     printed = CliRunner().invoke(command, ["inspect", str(tmp_path / "0")])
     assert printed.exit_code == 0, printed.output
-    assert "60 rows born" in printed.output
+    assert "60 rows inserted" in printed.output
     assert "1970-01-01 00:00:00.000039" in printed.output
     assert "string:s" in printed.output
     printed = CliRunner().invoke(command, ["inspect", str(tmp_path / "0"), "--format", "json"])
