@@ -15,6 +15,7 @@ from typing import Final
 import click
 import pyarrow as pa
 import pytest
+from click.testing import CliRunner
 from jvm import free_port
 
 from aggregator.service import AggregatorSettings
@@ -31,6 +32,8 @@ from tailer.settings import TailerSettings
 ROOT: Final = Path(__file__).resolve().parents[2]
 PAGES: Final = [
     "README.md",
+    "CHANGELOG.md",
+    "CONTRIBUTING.md",
     *(str(path.relative_to(ROOT)) for path in sorted(ROOT.glob("docs/**/*.md"))),
 ]
 SETTINGS: Final[dict[str, type]] = {
@@ -188,25 +191,26 @@ def test_command_lines_have_commands_and_options_that_exist(page: str) -> None:
 def first_query(tmp_path_factory: pytest.TempPathFactory) -> Iterator[tuple[str, str]]:
     """Runs the README's first shell block unchanged; yields the server address and the output.
 
-    `make` is a stub. `.venv/bin/alder` is a wrapper that gives the server a free port and lets the
+    `pip` is a stub. `alder` is a wrapper that gives the server free ports and lets the
     other commands wait longer for it, because the machine may be busy with other tests.
     """
     folder = tmp_path_factory.mktemp("readme")
     server = f"127.0.0.1:{free_port()}"
-    script = folder / ".venv" / "bin" / "alder"
+    ports = f"--listen {server} --http-port 0"
+    script = folder / "bin" / "alder"
     script.parent.mkdir(parents=True)
     script.write_text(
         "#!/bin/sh\n"
         'if [ "$1" = serve ]; then\n'
-        f'  echo $$ > server; exec {sys.executable} -m alder.cli.main "$@" --listen {server}\n'
+        f'  echo $$ > server; exec {sys.executable} -m alder.cli.main "$@" {ports}\n'
         "fi\n"
         f"exec {sys.executable} -c 'from alder.cli import connecting, main; "
         f'connecting.WAIT_S_MAX = {BLOCK_S_MAX}; main.main()\' "$@"\n'
     )
     script.chmod(0o755)
-    make = script.with_name("make")
-    make.write_text("#!/bin/sh\n")
-    make.chmod(0o755)
+    pip = script.with_name("pip")
+    pip.write_text("#!/bin/sh\n")
+    pip.chmod(0o755)
     block = blocks("README.md", "bash")[0]
     with (folder / "printed").open("w") as printed:
         shell = subprocess.Popen(
@@ -215,7 +219,7 @@ def first_query(tmp_path_factory: pytest.TempPathFactory) -> Iterator[tuple[str,
             env={
                 **os.environ,
                 SERVER_VARIABLE: server,
-                "PATH": f"{make.parent}:{os.environ['PATH']}",
+                "PATH": f"{script.parent}:{os.environ['PATH']}",
             },
             stdout=printed,
             stderr=subprocess.STDOUT,
@@ -270,6 +274,9 @@ def connection(first_query: tuple[str, str]) -> Iterator[Connection]:
 
 def test_the_first_query_works_when_it_is_pasted(first_query: tuple[str, str]) -> None:
     assert first_query[1].endswith("ann,2,21.5\nbob,1,8.0\n")
+    query = shlex.split(blocks("README.md", "bash")[0].splitlines()[-1])[1:]
+    table = CliRunner().invoke(cli, [*query, "--format", "table", "--server", first_query[0]])
+    assert table.stdout == blocks("README.md", "text")[0]
 
 
 # The guide has data of its own: see test_guide.py.
