@@ -123,7 +123,7 @@ class Accelerator:
         if view.newest.publisher is not None:
             # Use the publisher's privileges: planning a PIVOT reads rows, and a user with the
             # define privilege can store any SQL text.
-            publisher = self.follower.snapshot.access.rights_of(view.newest.publisher)
+            publisher = self.follower.snapshot.access.privileges_of(view.newest.publisher)
             grants = publisher.grants | {Grant(Right.QUERY, view.name)}
             run.rights = replace(publisher, grants=grants)
             run.borrow_from(view.name)

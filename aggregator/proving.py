@@ -5,7 +5,7 @@ from typing import TypeVar
 
 from aggregator.execution.queries import Queries
 from aggregator.gather.routing import Route
-from alder.contract.interfaces import NodeDirectory, ProofClient
+from alder.contract.interfaces import NodeDirectory, VerifyClient
 from alder.errors import AlderError, Reason
 from alder.v1 import proof_pb2
 
@@ -38,7 +38,7 @@ class VerifyRouter:
         """Reads all stored data of a shard to detect damage; see proof.proto."""
         return await self._ask(request, lambda leaf: leaf.check_stored(request, timeout_s))
 
-    async def _ask(self, request: Request, call: Callable[[ProofClient], Awaitable[T]]) -> T:
+    async def _ask(self, request: Request, call: Callable[[VerifyClient], Awaitable[T]]) -> T:
         """Calls a replica, or the next one if it is down.
 
         Other errors, such as damage, are raised.

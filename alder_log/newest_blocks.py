@@ -9,7 +9,7 @@ from typing import Final, NamedTuple
 import pyarrow as pa
 
 from alder.contract.log_records import FIXED_BYTES
-from alder.runtime.lru import Recent
+from alder.runtime.lru import LruCache
 from alder_log.place import PlacedBlock, ReadRange
 from alder_log.records import as_response, with_timestamps
 
@@ -30,7 +30,7 @@ class NewestBlocks:
     """A cache of recent blocks of all partitions that evicts the oldest. For one event loop."""
 
     def __init__(self) -> None:
-        self._blocks: Recent[tuple[bytes, int, int], _Kept] = Recent(KEPT_BYTES_MAX)
+        self._blocks: LruCache[tuple[bytes, int, int], _Kept] = LruCache(KEPT_BYTES_MAX)
 
     def add(self, block: PlacedBlock) -> None:
         """Caches a block that was just written, unless it is large."""

@@ -27,7 +27,7 @@ from leaf.calls.checkpoint import CheckpointCalls
 from leaf.calls.fragment import FragmentCalls, fragment_tools
 from leaf.calls.index_check import IndexCheckCalls
 from leaf.calls.kept_partials import keep_partials
-from leaf.calls.proof import ProofCalls
+from leaf.calls.proof import VerifyCalls
 from leaf.calls.push import PushCalls
 from leaf.calls.quarantine import QuarantineCalls
 from leaf.calls.readiness import Readiness
@@ -174,7 +174,7 @@ class Leaf:
             shards, readiness, repair.on_error, self._query_workers, tools, activity, settings
         )
         self._index_checks = IndexCheckCalls(shards, readiness, repair, queries, tools, settings)
-        self.prover = ProofCalls(shards, readiness, repair, queries, tools)
+        self.prover = VerifyCalls(shards, readiness, repair, queries, tools)
         self._copies = CheckpointCalls(shards, readiness, self._maintenance_threads)
         scrub = SourceScrub(self._copy_threads).sound_in
         self.checkpoints = Checkpoints(self._directory, self._copies.take, scrub)

@@ -20,7 +20,7 @@ from aggregator.commands.saved_queries import example_request
 from aggregator.execution.model import Run
 from alder.catalog.definitions import Version
 from alder.errors import AlderError, Reason
-from alder.runtime.lru import Recent
+from alder.runtime.lru import LruCache
 from alder.v1 import catalog_pb2
 
 logger = logging.getLogger(__name__)
@@ -40,7 +40,7 @@ class LateBinder:
     def __init__(self, server: Server) -> None:
         self._server = server
         self._first_pass = asyncio.Event()
-        self._attempted: Recent[Hashable, bool] = Recent(_ATTEMPTS_KEPT)
+        self._attempted: LruCache[Hashable, bool] = LruCache(_ATTEMPTS_KEPT)
 
     async def wait_for_first_pass(self) -> None:
         """Delays startup for a limited time, so that views are bound before clients can append."""
@@ -107,7 +107,7 @@ class LateBinder:
         run = Run("bind", request, version.sql, deadline_s)
         if version.publisher is not None:
             # The publisher can read the binding, so it must show only what the publisher may query.
-            run.rights = server.follower.snapshot.access.rights_of(version.publisher)
+            run.rights = server.follower.snapshot.access.privileges_of(version.publisher)
         bound, _ = await server.queries.bound(run, version)
         if len(bound.tables) > len(version.tables):
             message = catalog_pb2.DefineRequest(

@@ -18,7 +18,7 @@ import pyarrow as pa
 
 from alder.catalog.field_types import quote
 from alder.contract.fragment_answer import FixedRows
-from alder.runtime.lru import Recent
+from alder.runtime.lru import LruCache
 
 _ASKED_MAX: Final = 4096
 _COLUMN_BYTES_MIN: Final = 1 << 16
@@ -40,8 +40,8 @@ class Copies:
 
     def __init__(self, bytes_max: int) -> None:
         self._numbers = itertools.count()
-        self._asked: Recent[tuple[Hashable, str], None] = Recent(_ASKED_MAX)
-        self._copies: Recent[Hashable, _Copy] = Recent(bytes_max)
+        self._asked: LruCache[tuple[Hashable, str], None] = LruCache(_ASKED_MAX)
+        self._copies: LruCache[Hashable, _Copy] = LruCache(bytes_max)
 
     def prepare(
         self,

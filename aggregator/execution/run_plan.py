@@ -35,7 +35,7 @@ from alder.contract.switches import copy_switches
 from alder.errors import AlderError
 from alder.runtime.lanes import Workers
 from alder.runtime.logs.queries import TRACEPARENT
-from alder.runtime.lru import Recent
+from alder.runtime.lru import LruCache
 from alder.v1 import leaf_pb2, query_pb2
 
 
@@ -54,8 +54,8 @@ class PlanRunner:
         self._engine = engine
         self._finishing = finishing
         self._sealed_values = SealedValuesCache(settings.known_values_bytes)
-        self._constants: Recent[str, pa.Table] = Recent(PLANS_MAX)
-        self._instant: Recent[str, None] = Recent(PLANS_MAX)
+        self._constants: LruCache[str, pa.Table] = LruCache(PLANS_MAX)
+        self._instant: LruCache[str, None] = LruCache(PLANS_MAX)
 
     def is_cached(self, sql: str) -> bool:
         """True if the statement has only literals and its result is cached."""

@@ -23,7 +23,7 @@ from aggregator.gather.distinct_numbers import (
     hashed,
     union_of,
 )
-from alder.runtime.lru import Recent
+from alder.runtime.lru import LruCache
 from alder.v1 import leaf_pb2
 
 Call = Callable[[leaf_pb2.WantedGroups], Awaitable[Gathered]]
@@ -47,7 +47,7 @@ class SealedValues:
         return self.union.size_bytes + sum(one.size_bytes for one in self.sets.values())
 
 
-SealedValuesCache = Recent[Key, SealedValues]
+SealedValuesCache = LruCache[Key, SealedValues]
 """Caches the sealed values of the most recently used fragments, up to a size in bytes."""
 
 

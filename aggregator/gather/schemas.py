@@ -14,7 +14,7 @@ from functools import reduce
 from typing import Final
 
 from alder.catalog.schema import Schema
-from alder.runtime.lru import Recent
+from alder.runtime.lru import LruCache
 from alder.v1 import leaf_pb2
 
 ROUTES_MAX: Final = 8
@@ -44,11 +44,11 @@ def schema_in(answer: leaf_pb2.PositionsResponse, known: LeafSchema | None) -> L
 
 @dataclass(slots=True)
 class _CollectionState:
-    by_leaf: defaultdict[str, Recent[tuple[int, ...], LeafSchema]] = field(
-        default_factory=lambda: defaultdict(lambda: Recent(ROUTES_MAX))
+    by_leaf: defaultdict[str, LruCache[tuple[int, ...], LeafSchema]] = field(
+        default_factory=lambda: defaultdict(lambda: LruCache(ROUTES_MAX))
     )
-    unions: Recent[tuple[LeafSchema, ...], Schema] = field(
-        default_factory=lambda: Recent(ROUTES_MAX)
+    unions: LruCache[tuple[LeafSchema, ...], Schema] = field(
+        default_factory=lambda: LruCache(ROUTES_MAX)
     )
     newest: Schema = field(default_factory=Schema)
 
@@ -60,7 +60,7 @@ class Schemas:
         self._known: defaultdict[int, _CollectionState] = defaultdict(_CollectionState)
         self._versions = itertools.count(1)
 
-    def of_leaf(self, collection_id: int, leaf: str) -> Recent[tuple[int, ...], LeafSchema]:
+    def of_leaf(self, collection_id: int, leaf: str) -> LruCache[tuple[int, ...], LeafSchema]:
         """Returns the cache of a leaf's schemas, keyed by the requested shards."""
         return self._known[collection_id].by_leaf[leaf]
 

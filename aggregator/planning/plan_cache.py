@@ -43,7 +43,7 @@ from alder.catalog.model import Collection
 from alder.catalog.schema import Schema
 from alder.contract.plan_classes import PlanClass
 from alder.errors import AlderError, Reason
-from alder.runtime.lru import Recent
+from alder.runtime.lru import LruCache
 from alder.v1 import query_pb2
 
 T = TypeVar("T")
@@ -98,10 +98,12 @@ class PlanCache:
         self._functions = security.Catalog.of_engine()
         self._reader = Reader(self._parser, self._functions.aggregates)
         self._planner = Planner(self._parser, self._functions)
-        self._statements: Recent[str, ParsedStatement] = Recent(PLANS_MAX)
-        self._expanded: Recent[Hashable, ParsedStatement] = Recent(PLANS_MAX)
-        self._plans: Recent[Hashable, Plan | Template | MissingStatistics | str] = Recent(PLANS_MAX)
-        self._names: Recent[tuple[int, bool], tuple[Schema, Names]] = Recent(_NAMES_MAX)
+        self._statements: LruCache[str, ParsedStatement] = LruCache(PLANS_MAX)
+        self._expanded: LruCache[Hashable, ParsedStatement] = LruCache(PLANS_MAX)
+        self._plans: LruCache[Hashable, Plan | Template | MissingStatistics | str] = LruCache(
+            PLANS_MAX
+        )
+        self._names: LruCache[tuple[int, bool], tuple[Schema, Names]] = LruCache(_NAMES_MAX)
 
     async def close(self) -> None:
         """Waits for running work and releases the parser and the planner."""

@@ -9,7 +9,7 @@ from collections.abc import Hashable
 from dataclasses import dataclass
 from typing import Final
 
-from alder.runtime.lru import Recent
+from alder.runtime.lru import LruCache
 
 PERCENTILE: Final = 0.95
 SAMPLES_MIN: Final = 20
@@ -39,7 +39,7 @@ class HedgeBudget:
 
     def __init__(self, settings: HedgeSettings) -> None:
         self._settings = settings
-        self._latencies_s: Recent[Hashable, deque[float]] = Recent(KINDS_MAX)
+        self._latencies_s: LruCache[Hashable, deque[float]] = LruCache(KINDS_MAX)
         self._tokens = BURST if settings.share_max else 0.0
 
     def delay_s(self, kind: Hashable, cheap: bool) -> float:

@@ -74,7 +74,7 @@ def lender(
 def _publisher(
     name: str, version: Version, tables: Sequence[TableName], snapshot: Snapshot
 ) -> Identity:
-    publisher = version.publisher and snapshot.access.rights_of(version.publisher)
+    publisher = version.publisher and snapshot.access.privileges_of(version.publisher)
     if not publisher or not may_query(publisher, tables, snapshot):
         raise AlderError(
             Reason.FORBIDDEN,

@@ -15,7 +15,7 @@ import duckdb
 from aggregator.statement import tree
 from alder.errors import AlderError, Reason
 from alder.runtime import duckdb_engine
-from alder.runtime.lru import Recent
+from alder.runtime.lru import LruCache
 from alder.sql.text_search import words_sql
 
 SQL_BYTES_MAX: Final = 1 << 20
@@ -43,7 +43,7 @@ class Parser:
         self._connection = duckdb_engine.connect(
             settings={"max_expression_depth": EXPRESSION_DEPTH_MAX}
         )
-        self._printed: Recent[str, str] = Recent(_PRINTED_MAX)
+        self._printed: LruCache[str, str] = LruCache(_PRINTED_MAX)
 
     def close(self) -> None:
         """Closes the DuckDB connection."""

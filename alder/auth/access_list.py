@@ -91,9 +91,9 @@ class AccessList:
             raise not_accepted()
         if now_s >= principal.expires_s:
             raise expired()
-        return self.rights_of(principal)
+        return self.privileges_of(principal)
 
-    def rights_of(self, who: Publisher | Principal) -> Identity:
+    def privileges_of(self, who: Publisher | Principal) -> Identity:
         """Returns a user's current privileges. A dropped user has only the roles a JWT claims."""
         key = who.user, who.claimed_roles
         identity = self._identities.get(key)

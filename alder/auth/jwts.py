@@ -13,7 +13,7 @@ from alder.auth.issuer_keys import IssuerKeys, Key
 from alder.auth.model import JWT, Principal, not_accepted
 from alder.auth.settings import JwtSettings
 from alder.errors import AlderError
-from alder.runtime.lru import Recent
+from alder.runtime.lru import LruCache
 
 logger = logging.getLogger(__name__)
 CHARACTERS_MAX: Final = 16_384
@@ -39,7 +39,7 @@ class Jwts:
     def __init__(self, settings: JwtSettings, keys: IssuerKeys) -> None:
         self._settings = settings
         self._keys = keys
-        self._verified: Recent[str, tuple[Sequence[Key], Principal]] = Recent(_VERIFIED_MAX)
+        self._verified: LruCache[str, tuple[Sequence[Key], Principal]] = LruCache(_VERIFIED_MAX)
         self._claims = jwt.JWTClaimsRegistry(
             leeway=CLOCK_SKEW_S,
             iss={"essential": True, "value": settings.issuer},

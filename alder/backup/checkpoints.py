@@ -18,7 +18,7 @@ from alder.backup.pieces import read_ahead
 from alder.common_errors import unavailable
 from alder.contract.checkpoints import CheckpointClient
 from alder.errors import AlderError, Reason
-from alder.runtime.lru import Recent
+from alder.runtime.lru import LruCache
 from alder.v1.backup_pb2 import (
     Checkpoint,
     CheckpointPart,
@@ -67,7 +67,7 @@ class Checkpoints:
         self._scrub = scrub
         self._run = secrets.token_hex(8)
         self._held: dict[str, _Held] = {}
-        self._hashes: Recent[str, _Hashes] = Recent(HASHED_PARTS_MAX)
+        self._hashes: LruCache[str, _Hashes] = LruCache(HASHED_PARTS_MAX)
         self._removals: set[asyncio.Task[None]] = set()
 
     async def start(self) -> None:

@@ -19,14 +19,14 @@ from alder.catalog.snapshot_messages import SnapshotDecoder
 from alder.cluster.lease import Lease
 from alder.common_errors import unavailable
 from alder.contract.checkpoints import CheckpointClient
-from alder.contract.interfaces import CatalogClient, LeafClient, ProofClient, TailerClient
+from alder.contract.interfaces import CatalogClient, LeafClient, TailerClient, VerifyClient
 from alder.errors import AlderError, Reason, Unreachable
 from alder.rpc.clients import (
     checkpoint_client,
     leaf_client,
     open_channel,
-    proof_client,
     tailer_client,
+    verify_client,
 )
 from alder.rpc.methods import NODE_CHANNEL_OPTIONS
 from alder.runtime.logs.repeats import ALWAYS
@@ -200,10 +200,10 @@ class Directory:
         self._channels: dict[tuple[str, int], grpc.aio.Channel] = {}
         self._clients: dict[tuple[tuple[str, int], Callable[..., Any]], Any] = {}
 
-    def add_leaf(self, node_id: str, leaf: LeafClient, prover: ProofClient) -> None:
+    def add_leaf(self, node_id: str, leaf: LeafClient, prover: VerifyClient) -> None:
         """Registers a leaf of this process, and its verification service."""
         self._local[node_id, leaf_client] = leaf
-        self._local[node_id, proof_client] = prover
+        self._local[node_id, verify_client] = prover
 
     def add_checkpoints(self, node_id: str, checkpoints: CheckpointClient) -> None:
         """Registers the checkpoints of a leaf of this process, or of the controller."""
@@ -217,9 +217,9 @@ class Directory:
         """Returns a leaf's client. Raises AlderError(UNAVAILABLE) if it is not in the catalog."""
         return self._find(node_id, leaf_client)
 
-    def prover(self, node_id: str) -> ProofClient:
+    def prover(self, node_id: str) -> VerifyClient:
         """Returns a leaf's verification client. Raises AlderError(UNAVAILABLE) if it is unknown."""
-        return self._find(node_id, proof_client)
+        return self._find(node_id, verify_client)
 
     def checkpoints(self, node_id: str) -> CheckpointClient:
         """Returns a node's checkpoint client. Raises AlderError(UNAVAILABLE) if it is unknown."""

@@ -299,7 +299,7 @@ class QueryService(Protocol):
     ) -> query_pb2.CancelQueryResponse: ...
 
 
-class ProofClient(Protocol):
+class VerifyClient(Protocol):
     """Provides checksums and rows of shards for verification.
 
     A leaf serves its own shards; an aggregator serves those of all leaves.
@@ -333,7 +333,7 @@ class NodeDirectory(Protocol):
         """Returns a leaf's client. Raises AlderError(UNAVAILABLE) if it is not in the catalog."""
         ...
 
-    def prover(self, node_id: str) -> ProofClient:
+    def prover(self, node_id: str) -> VerifyClient:
         """Returns a leaf's verification client. Raises AlderError(UNAVAILABLE) if it is unknown."""
         ...
 

@@ -20,9 +20,9 @@ from alder.contract.interfaces import (
     CatalogClient,
     LeafClient,
     LogClient,
-    ProofClient,
     QueryService,
     TailerClient,
+    VerifyClient,
 )
 from alder.contract.piece import parsed_response
 from alder.contract.push import serialized
@@ -102,9 +102,9 @@ def leaf_client(channel: grpc.aio.Channel) -> LeafClient:
     return cast(LeafClient, SimpleNamespace(**vars(client), answer=answer, shares_memory=False))
 
 
-def proof_client(channel: grpc.aio.Channel) -> ProofClient:
+def verify_client(channel: grpc.aio.Channel) -> VerifyClient:
     """A client for the verification service of a leaf or an aggregator."""
-    return cast(ProofClient, _client(channel, proof_pb2, "Proof"))
+    return cast(VerifyClient, _client(channel, proof_pb2, "Proof"))
 
 
 def checkpoint_client(channel: grpc.aio.Channel) -> CheckpointClient:

@@ -21,7 +21,7 @@ class CacheUsage:
     evictions: int = 0
 
 
-class Recent(Generic[K, V]):
+class LruCache(Generic[K, V]):
     """A thread-safe map that evicts the least recently used entries to stay within ``size_max``.
 
     An entry has size 1 by default, so ``size_max`` limits the number of entries. To limit memory,

@@ -15,7 +15,7 @@ from alder.cli.options import format_option, plain, print_json, print_table, ser
 from alder.errors import AlderError
 from alder_server.verify.coverage import OFFSETS_FULL_MAX, Wanted
 from alder_server.verify.model import EXIT_EQUAL, Finding, Report, ShardResult
-from alder_server.verify.run import ProofSettings, prove
+from alder_server.verify.run import VerifySettings, prove
 
 DOCUMENT_CHARACTERS_MAX: Final = 300
 NICENESS: Final = 10
@@ -127,7 +127,7 @@ def verify(
     leaf is down.
     """
     os.nice(NICENESS)
-    settings = ProofSettings(
+    settings = VerifySettings(
         server=wait_until_heard(server),
         collection=name,
         wanted=Wanted(

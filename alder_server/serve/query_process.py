@@ -94,7 +94,7 @@ async def query_process(
     for leaf in server.leaf_ids:
         channel = siblings.channel(stack, leaf)
         following = leaves.leaf(wrapped(clients.leaf_client(channel), _forwarding))
-        directory.add_leaf(leaf, following, clients.proof_client(channel))
+        directory.add_leaf(leaf, following, clients.verify_client(channel))
     others = [siblings.channel(stack, other) for other in siblings.names if other != name]
     aggregator = Aggregator(
         follower,

@@ -13,13 +13,13 @@ from typing import Any, Final, TypeVar
 
 from alder.catalog.model import Collection
 from alder.catalog.positions import PositionVector
-from alder.contract.interfaces import ProofClient
+from alder.contract.interfaces import VerifyClient
 from alder.contract.replica_digests import totals_compare
 from alder.errors import AlderError, Reason
 from alder.v1 import proof_pb2
 from alder_server.verify import bisect
 from alder_server.verify.model import Coverage, Finding, Kind, Range, ShardResult
-from leaf.calls.proof import ProofCalls
+from leaf.calls.proof import VerifyCalls
 from leaf.verify.predicate_digests import Condition
 
 T = TypeVar("T")
@@ -63,8 +63,8 @@ class ShardComparison:
     collection: Collection
     shard: int
     coverage: Coverage
-    serving: ProofClient
-    log: ProofCalls
+    serving: VerifyClient
+    log: VerifyCalls
     limits: Limits
     leaf: str = ""
     """The leaf whose replica is compared; if it is empty, any replica is used."""

@@ -32,7 +32,7 @@ from alder.errors import AlderError, Reason
 from alder.runtime.store.rocksdb import file_bytes
 from alder.v1 import catalog_pb2, leaf_pb2, log_pb2, quarantine_pb2, tailer_pb2
 from alder_server.verify.model import Coverage, Range
-from leaf.calls.proof import ProofCalls
+from leaf.calls.proof import VerifyCalls
 from leaf.service import Leaf
 from leaf.settings import LeafSettings
 from tailer.rows.patched_documents import merged_documents
@@ -90,7 +90,7 @@ async def replayed(
     directory: Path,
     size_bytes_max: int,
     progress: Progress,
-) -> AsyncIterator[ProofCalls]:
+) -> AsyncIterator[VerifyCalls]:
     """Rebuilds the shards in ``coverage`` from the log, and yields their verification service.
 
     Raises AlderError: LIMIT if they need more than ``size_bytes_max`` on disk, or the error that

@@ -21,7 +21,7 @@ from alder.common_errors import invalid
 from alder.contract.health import State
 from alder.contract.log_reach import unaccepted_losses
 from alder.errors import AlderError, Reason
-from alder.rpc.clients import catalog_client, log_client, proof_client
+from alder.rpc.clients import catalog_client, log_client, verify_client
 from alder.v1 import catalog_pb2, log_pb2, proof_pb2
 from alder_server.verify.compare import Limits, ShardComparison, with_retries
 from alder_server.verify.coverage import Wanted, coverage_of
@@ -36,7 +36,7 @@ PROGRESS_S: Final = 2.0
 
 
 @dataclass(frozen=True, slots=True)
-class ProofSettings:
+class VerifySettings:
     """The options of a verification. ``at``: the positions to compare; None for the newest."""
 
     server: str
@@ -55,19 +55,19 @@ Tell = Callable[[str], None]
 """A callback that shows progress messages to the user."""
 
 
-async def prove(settings: ProofSettings, tell: Tell) -> Report:
+async def prove(settings: VerifySettings, tell: Tell) -> Report:
     """Rebuilds a collection and compares it with the serving one. Raises AlderError."""
     async with credentials_for(settings.server).open_channel(settings.server) as channel:
         return await _Verification(settings, tell, channel).run()
 
 
 class _Verification:
-    def __init__(self, settings: ProofSettings, tell: Tell, channel: grpc.aio.Channel) -> None:
+    def __init__(self, settings: VerifySettings, tell: Tell, channel: grpc.aio.Channel) -> None:
         self._settings = settings
         self._tell = tell
         self._catalog = catalog_client(channel)
         self._log = log_client(channel)
-        self._serving = proof_client(channel)
+        self._serving = verify_client(channel)
         self._tailer_settings = replace(
             TAILER_SETTINGS, kafka=KafkaSettings(settings.kafka_config_file)
         )

@@ -55,8 +55,8 @@ ROWS_MAX: Final = 4_096
 
 
 @dataclass(eq=False, repr=False)
-class ProofCalls:
-    """Implements :class:`alder.contract.interfaces.ProofClient` for the shards of a leaf.
+class VerifyCalls:
+    """Implements :class:`alder.contract.interfaces.VerifyClient` for the shards of a leaf.
 
     ``threads`` is the leaf's pool of query threads.
     """

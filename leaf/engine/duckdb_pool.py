@@ -18,7 +18,7 @@ import pyarrow as pa
 from alder.catalog.field_types import quote
 from alder.errors import AlderError, Reason
 from alder.runtime import duckdb_engine
-from alder.runtime.lru import Recent
+from alder.runtime.lru import LruCache
 from alder.sql.size_bounds import TOO_LARGE
 from leaf.engine.projection import TABLE
 
@@ -104,7 +104,7 @@ class _Connection:
 
     duckdb: duckdb.DuckDBPyConnection
     rows: _CurrentTable
-    bound: Recent[str, tuple[pa.Schema, _Relation]]
+    bound: LruCache[str, tuple[pa.Schema, _Relation]]
 
     def relation(self, sql: str) -> _Relation | None:
         """Prepares a SELECT that reads only the current table, and rereads it on every run.
@@ -182,7 +182,7 @@ class Engine:
         connection = duckdb_engine.connect(memory_bytes=self._memory_bytes)
         rows = _CurrentTable()
         connection.register(TABLE, rows)
-        return _Connection(connection, rows, Recent(_RELATIONS_MAX))
+        return _Connection(connection, rows, LruCache(_RELATIONS_MAX))
 
 
 def _result(

@@ -16,7 +16,7 @@ from typing import Final
 from alder.runtime.signal import Signal
 from leaf.following import wire
 from leaf.following.chosen_replicas import chosen
-from leaf.following.updates import Edition, UpdateRequest, update_for
+from leaf.following.updates import SnapshotVersion, UpdateRequest, update_for
 from leaf.node.open_shards import ShardKey
 from leaf.shard.shard import Shard
 
@@ -34,7 +34,7 @@ class Publisher:
     address: Path
     shards: Callable[[], Iterable[tuple[ShardKey, Shard]]]
     revision: Callable[[], int]
-    _snapshot: Edition = field(default_factory=Edition)
+    _snapshot: SnapshotVersion = field(default_factory=SnapshotVersion)
     _published: Signal = field(default_factory=Signal)
 
     async def start(self) -> None:
@@ -49,7 +49,7 @@ class Publisher:
         """Stops listening and closes all connections."""
         self._serving.cancel()
         await asyncio.wait([self._serving])
-        self._snapshot = Edition()
+        self._snapshot = SnapshotVersion()
 
     def publish(self) -> int:
         """Creates a new snapshot version if anything has changed. Returns the newest version."""
@@ -62,7 +62,9 @@ class Publisher:
         ):
             # The monotonic clock is system-wide, so versions keep growing after this process
             # restarts.
-            self._snapshot = Edition(max(time.monotonic_ns(), last.version + 1), revision, shards)
+            self._snapshot = SnapshotVersion(
+                max(time.monotonic_ns(), last.version + 1), revision, shards
+            )
             self._published.notify()
         return self._snapshot.version
 
@@ -85,7 +87,7 @@ class Publisher:
             self._published.notify()
 
     async def _feed(self, connection: socket.socket) -> None:
-        sent = Edition()
+        sent = SnapshotVersion()
         with connection, suppress(OSError):
             while True:
                 request: UpdateRequest = await wire.receive(connection)

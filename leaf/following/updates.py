@@ -43,7 +43,7 @@ class Published(NamedTuple):
 
 
 @dataclass(frozen=True, slots=True)
-class Edition:
+class SnapshotVersion:
     """A snapshot version: all shards that can serve queries, and the catalog's revision.
 
     Later snapshots have higher version numbers. Version 0 is the empty snapshot.
@@ -81,9 +81,9 @@ class Update:
     shards: Mapping[ShardKey, ShardUpdate | None]
 
 
-def update_for(request: UpdateRequest, sent: Edition, newest: Edition) -> Update:
+def update_for(request: UpdateRequest, sent: SnapshotVersion, newest: SnapshotVersion) -> Update:
     """Builds the update for a request; it is a full one unless the requester has ``sent``."""
-    base = sent if request.version == sent.version else Edition()
+    base = sent if request.version == sent.version else SnapshotVersion()
     shards: dict[ShardKey, ShardUpdate | None] = dict.fromkeys(base.shards - newest.shards.keys())
     for key, now in newest.shards.items():
         before = None if key in request.lacking else base.shards.get(key)

@@ -16,7 +16,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 from numpy.typing import NDArray
 
-from alder.runtime.lru import CacheUsage, Recent
+from alder.runtime.lru import CacheUsage, LruCache
 from leaf.engine.duckdb_pool import Engine
 from leaf.kernels.global_dictionaries import Dictionaries, GlobalDictionary
 from leaf.kernels.grouping import Codes, Unsupported
@@ -56,7 +56,7 @@ class ColumnCodes:
         self.values: Final = ValueReader(engine)
         self._cache = PageCache(cache_bytes)
         self._dictionaries = Dictionaries(dictionary_bytes)
-        self._asked_once: Recent[Hashable, bool] = Recent(_ASKED_MAX)
+        self._asked_once: LruCache[Hashable, bool] = LruCache(_ASKED_MAX)
         self._lock = threading.Lock()
         self._of_chunks: WeakKeyDictionary[MemtableChunk, PageCache] = WeakKeyDictionary()
 

@@ -16,7 +16,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 from numpy.typing import NDArray
 
-from alder.runtime.lru import CacheUsage, Recent
+from alder.runtime.lru import CacheUsage, LruCache
 from leaf.format.growing_array import GrowingArray
 from leaf.format.hashing import hash_strings_wide
 from leaf.format.pages import integers_of, is_integral
@@ -176,7 +176,7 @@ class Dictionaries:
     def __init__(self, bytes_max: int) -> None:
         self._lock = threading.Lock()
         self._scopes = itertools.count()
-        self._cache: Recent[Hashable, GlobalDictionary] = Recent(bytes_max)
+        self._cache: LruCache[Hashable, GlobalDictionary] = LruCache(bytes_max)
 
     def usage(self) -> CacheUsage:
         """The cache's counters, with the current size of the dictionaries."""

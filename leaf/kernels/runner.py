@@ -9,7 +9,7 @@ from typing import Final
 
 import pyarrow as pa
 
-from alder.runtime.lru import CacheUsage, Recent
+from alder.runtime.lru import CacheUsage, LruCache
 from alder.v1 import leaf_pb2
 from leaf.engine.duckdb_pool import Engine
 from leaf.engine.projection import Projection, engine_names
@@ -36,7 +36,7 @@ class Kernels:
         self._engine = engine
         self._partials = partials
         self._columns = ColumnCodes(engine, codes_bytes, dictionary_bytes)
-        self._plans: Recent[bytes, KernelPlan | Unsupported] = Recent(_PLANS_MAX)
+        self._plans: LruCache[bytes, KernelPlan | Unsupported] = LruCache(_PLANS_MAX)
 
     def cache_usage(self) -> Mapping[str, CacheUsage]:
         """What the kernels keep, by what it is."""

@@ -8,12 +8,12 @@ import itertools
 from collections.abc import Callable, Hashable
 from typing import TypeVar, cast
 
-from alder.runtime.lru import Recent
+from alder.runtime.lru import LruCache
 
 T = TypeVar("T")
 
 
-class PageCache(Recent[Hashable, object]):
+class PageCache(LruCache[Hashable, object]):
     """An LRU cache with a limit in bytes. All values stored under one key have the same type."""
 
     def __init__(self, bytes_max: int) -> None:

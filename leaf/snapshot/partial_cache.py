@@ -12,7 +12,7 @@ from typing import Final
 import numpy as np
 import pyarrow as pa
 
-from alder.runtime.lru import Recent
+from alder.runtime.lru import LruCache
 from alder.v1 import leaf_pb2
 from leaf.segment.page_cache import PageCache
 from leaf.segment.reader import Segment
@@ -31,7 +31,7 @@ class PartialCache(PageCache):
 
     def __init__(self, bytes_max: int) -> None:
         super().__init__(bytes_max)
-        self._refused: Recent[bytes, bool] = Recent(_REFUSED_MAX)
+        self._refused: LruCache[bytes, bool] = LruCache(_REFUSED_MAX)
 
     def is_refused(self, name: bytes) -> bool:
         """True if this fragment's partials were found to be too large to be worth caching."""

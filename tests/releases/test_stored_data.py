@@ -69,7 +69,7 @@ def test_a_shared_catalog_opens_completely(path: Path, tmp_path: Path) -> None:
 def test_stored_users_keep_their_tokens_privileges_and_views(path: Path, tmp_path: Path) -> None:
     unpack(path.parent, tmp_path)
     snapshot = catalog_of(tmp_path).snapshot
-    ana = snapshot.access.rights_of(snapshot.access.principal_of_token(path.read_text()))
+    ana = snapshot.access.privileges_of(snapshot.access.principal_of_token(path.read_text()))
     assert ana.grants == {Grant(Right.QUERY, "event*"), Grant(Right.DEFINE, "event*")}
     assert snapshot.definitions["event_kinds"].newest.publisher == Publisher("ana")
 

@@ -14,7 +14,7 @@ from lifecycle_model import SETTINGS, Model, Replica, content, rows_of
 
 from leaf.following.followed_shards import FollowedShards
 from leaf.following.linked_segments import LINKS, LinkedSegments
-from leaf.following.updates import Edition, Published, UpdateRequest, update_for
+from leaf.following.updates import Published, SnapshotVersion, UpdateRequest, update_for
 from leaf.segment.page_cache import PageCache
 
 KEY = (1, 0)
@@ -26,7 +26,7 @@ class Way:
 
     def __init__(self, name):
         self.shards = FollowedShards(LinkedSegments(name, PageCache(1 << 16)))
-        self.sent = Edition()
+        self.sent = SnapshotVersion()
         self.under_way = []
 
     def ask(self, newest):
@@ -53,7 +53,7 @@ def simulate(path, seed):
     for version in range(1, STEPS + 1):
         replica.step()
         replica.shard.collect()
-        newest = Edition(version, 1, {KEY: Published.of(replica.shard)})
+        newest = SnapshotVersion(version, 1, {KEY: Published.of(replica.shard)})
         answers[version] = model.answer(tuple(replica.positions))
         for way in ways:
             if chance.random() < 0.8:

@@ -28,7 +28,7 @@ from waiting import eventually
 from alder.catalog.field_types import quote
 from alder.catalog.positions import PositionVector
 from alder.client import Connection
-from alder.rpc.clients import open_channel, proof_client
+from alder.rpc.clients import open_channel, verify_client
 from alder.v1 import proof_pb2
 from leaf.rows.digests import combined, digest_rows
 
@@ -150,7 +150,7 @@ def kept_digest(target: str, connection: Connection, name: str) -> str:
     async def ask() -> str:
         channel = open_channel(target)
         try:
-            return (await proof_client(channel).digest(request, 60.0)).total_digest
+            return (await verify_client(channel).digest(request, 60.0)).total_digest
         finally:
             await channel.close()
 

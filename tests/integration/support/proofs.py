@@ -7,14 +7,14 @@ from waiting import WAIT_S_MAX, eventually
 from alder.client import Connection
 from alder_server.verify.coverage import Wanted
 from alder_server.verify.model import EXIT_EQUAL, Report
-from alder_server.verify.run import ProofSettings, prove
+from alder_server.verify.run import VerifySettings, prove
 
 STILL = {"seal_rows": 700, "seal_age_s": 0.2, "seal_rows_min": 1, "merge_factor": 0}
 """Settings of leaves that soon have nothing left to seal, and merge nothing."""
 
 
 def verified(target: str, name: str, wanted: Wanted | None = None, conditions: int = 0) -> Report:
-    settings = ProofSettings(
+    settings = VerifySettings(
         server=target,
         collection=name,
         wanted=wanted or Wanted(),

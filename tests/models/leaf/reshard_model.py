@@ -16,7 +16,7 @@ from shard_model import merge_now, seal_now, shard_at
 
 from alder.catalog.model import Collection
 from alder.contract.arrow_ipc import to_bytes
-from leaf.calls.proof import ProofCalls
+from leaf.calls.proof import VerifyCalls
 from leaf.reshard.build import build_shard
 from leaf.rows.push_acceptance import PushHeader
 from leaf.service import Leaf
@@ -103,7 +103,7 @@ class World(ExitStack):
         return made
 
     @asynccontextmanager
-    async def prover(self, *shards: Fed) -> AsyncIterator[ProofCalls]:
+    async def prover(self, *shards: Fed) -> AsyncIterator[VerifyCalls]:
         """Starts a leaf that has copies of the given shards as its shards 0, 1 and so on."""
         path = next(self._paths)
         for number, one in enumerate(shards):

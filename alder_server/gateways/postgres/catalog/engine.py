@@ -13,7 +13,7 @@ from duckdb.func import SPECIAL
 from alder.common_errors import over_limit
 from alder.errors import AlderError, Reason
 from alder.runtime import duckdb_engine
-from alder.runtime.lru import Recent
+from alder.runtime.lru import LruCache
 from alder_server.gateways.postgres.catalog.functions import BARE, Context
 from alder_server.gateways.postgres.catalog.model import Column, Relation, SessionInfo
 from alder_server.gateways.postgres.catalog.tables import DEFINITIONS
@@ -55,7 +55,7 @@ class Engine:
         )
         types = {name: TYPE_OIDS.get(kind, 0) for name, kind in columns.fetchall()}
         self._translator = Translator(self._database, types)
-        self._translations: Recent[str, Translation] = Recent(100)
+        self._translations: LruCache[str, Translation] = LruCache(100)
         self._context: Context | None = None
         self._failure: AlderError | None = None
 

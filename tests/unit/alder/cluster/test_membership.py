@@ -14,7 +14,7 @@ from waiting import WAIT_S_MAX, until
 from alder.catalog.model import Collection, Node, Snapshot
 from alder.cluster import membership
 from alder.cluster.membership import CatalogFollower, Directory
-from alder.contract.interfaces import LeafClient, ProofClient
+from alder.contract.interfaces import LeafClient, VerifyClient
 from alder.errors import AlderError, Reason
 from alder.rpc.clients import catalog_client, open_channel
 from alder.rpc.server import Server
@@ -188,7 +188,7 @@ def test_a_directory_prefers_the_leaf_of_its_own_process(tmp_path: Path) -> None
         follower.snapshot = Snapshot(1, {}, nodes)
         directory = Directory(follower)
         local = cast(LeafClient, LocalLeaf())
-        prover = cast(ProofClient, LocalLeaf())
+        prover = cast(VerifyClient, LocalLeaf())
         directory.add_leaf("near", local, prover)
         assert directory.leaf("near") is local
         assert directory.prover("near") is prover

@@ -15,8 +15,8 @@ from alder.contract.interfaces import (
     CatalogClient,
     LeafClient,
     LogClient,
-    ProofClient,
     TailerClient,
+    VerifyClient,
 )
 from alder.errors import (
     DETAILS_KEY,
@@ -32,8 +32,8 @@ from alder.rpc.clients import (
     leaf_client,
     log_client,
     open_channel,
-    proof_client,
     tailer_client,
+    verify_client,
 )
 from alder.rpc.methods import methods
 from alder.rpc.server import Server
@@ -168,7 +168,7 @@ def test_a_client_has_the_methods_of_its_protocol_and_no_others() -> None:
             CatalogClient: catalog_client,
             LogClient: log_client,
             LeafClient: leaf_client,
-            ProofClient: proof_client,
+            VerifyClient: verify_client,
             TailerClient: tailer_client,
         }
         async with open_channel("127.0.0.1:1") as channel:

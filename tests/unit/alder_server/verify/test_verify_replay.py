@@ -17,14 +17,14 @@ from alder.catalog.model import Collection, CollectionSettings, Shard
 from alder.catalog.positions import PositionVector
 from alder.catalog.slots import slot_of_key
 from alder.catalog.sources import Source, SourcePartition
-from alder.contract.interfaces import CatalogClient, ProofClient
+from alder.contract.interfaces import CatalogClient, VerifyClient
 from alder.errors import AlderError, Reason
 from alder.v1 import log_pb2, proof_pb2
 from alder_server.verify.compare import Limits, ShardComparison
 from alder_server.verify.coverage import Wanted, coverage_of
 from alder_server.verify.model import Coverage, Kind, Range, ShardResult
 from alder_server.verify.replay import TAILER_SETTINGS, replayed
-from leaf.calls.proof import ProofCalls
+from leaf.calls.proof import VerifyCalls
 
 ROWS = 9_000
 KEY = ("log", 0)
@@ -79,7 +79,7 @@ def rebuilt(
     log: Log,
     directory: Path,
     size_bytes_max: int = 1 << 30,
-) -> AbstractAsyncContextManager[ProofCalls]:
+) -> AbstractAsyncContextManager[VerifyCalls]:
     return replayed(
         collection, coverage, NOBODY, log, TAILER_SETTINGS, directory, size_bytes_max, ignore
     )
@@ -91,7 +91,7 @@ def compared(
     """Builds shards from all of ``serving`` and from a part of ``log``, and compares them."""
     collection = collection_of(keyed)
 
-    async def with_both(mine: ProofCalls, other: ProofCalls) -> list[ShardResult]:
+    async def with_both(mine: VerifyCalls, other: VerifyCalls) -> list[ShardResult]:
         return [
             await ShardComparison(collection, shard, coverage, mine, other, LIMITS).run()
             for shard in coverage.shards
@@ -180,7 +180,7 @@ def test_retention_inherited_from_a_split_is_not_a_finding(tmp_path: Path) -> No
 class Lying:
     """Wraps the verification service and falsifies the result of one condition."""
 
-    def __init__(self, honest: ProofCalls) -> None:
+    def __init__(self, honest: VerifyCalls) -> None:
         self.digest = honest.digest
         self.check_stored = honest.check_stored
         self._honest = honest
@@ -199,7 +199,7 @@ def test_a_condition_that_finds_different_rows_is_reported(tmp_path: Path) -> No
         async with rebuilt(collection, coverage, Log(), tmp_path) as log:
             made = [await log.conditions("c", (1, shard), 1, 1) for shard in coverage.shards]
             shard = coverage.shards[0] if made[0] else coverage.shards[1]
-            lying = cast(ProofClient, Lying(log))
+            lying = cast(VerifyClient, Lying(log))
             return await ShardComparison(collection, shard, coverage, lying, log, LIMITS).run()
 
     proof = asyncio.run(main())

@@ -16,7 +16,7 @@ from leaf.following.followed_shards import FollowedShards
 from leaf.following.linked_segments import LINKS, LinkedSegments
 from leaf.following.publisher import Publisher
 from leaf.following.subscriber import Subscriber
-from leaf.following.updates import Edition, Published, UpdateRequest, update_for
+from leaf.following.updates import Published, SnapshotVersion, UpdateRequest, update_for
 from leaf.segment.page_cache import PageCache
 from leaf.snapshot.selection import SelectedRows, parts_of, stored_column
 
@@ -26,11 +26,13 @@ KEY = (1, 0)
 class Copy:
     def __init__(self):
         self.shards = FollowedShards(LinkedSegments("q", PageCache(0)))
-        self.sent = Edition()
+        self.sent = SnapshotVersion()
 
     def update(self, shard, lacking=frozenset()):
         before = self.sent
-        self.sent = Edition(before.version + 1, 1, {KEY: Published.of(shard)} if shard else {})
+        self.sent = SnapshotVersion(
+            before.version + 1, 1, {KEY: Published.of(shard)} if shard else {}
+        )
         return update_for(UpdateRequest(before.version, lacking), before, self.sent)
 
     def follow(self, shard, lacking=frozenset()):
