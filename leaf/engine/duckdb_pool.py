@@ -160,7 +160,7 @@ class Engine:
             raise query_error(error) from error
         except pa.ArrowException as error:
             raise AlderError(
-                Reason.LIMIT, f"the query result is too large for one Arrow table: {error}"
+                Reason.LIMIT, f"the query result is too large ({error}); read fewer rows or columns"
             ) from error
         finally:
             connection.rows.table = _NOTHING
@@ -207,7 +207,9 @@ def _result(
     kept = plain and not inputs and len(sql) <= _KEPT_SQL_MAX
     relation = connection.relation(sql) if kept else connection.duckdb.sql(sql)
     if relation is None:
-        raise AlderError(Reason.INVALID_ARGUMENT, "a fragment must be a SELECT")
+        raise AlderError(
+            Reason.INVALID_ARGUMENT, "the SQL of a fragment must be a SELECT statement"
+        )
     result: pa.Table = relation.to_arrow_table()
     if not plain:
         for name in reversed(tables):

@@ -226,13 +226,13 @@ class _Reader:
     def _take(self, pattern: re.Pattern[str]) -> str:
         found = pattern.match(self._text, self._at)
         if found is None:
-            raise ValueError("no JSON")
+            raise ValueError("the document is not valid JSON")
         self._at = found.end()
         return found[0]
 
     def _expect(self, character: str) -> None:
         if self._text[self._at] != character:
-            raise ValueError("no JSON")
+            raise ValueError("the document is not valid JSON")
         self._at += 1
 
     def _skip_space(self) -> None:

@@ -215,7 +215,8 @@ def decode_counters(data: bytes) -> Counters:
     """The inverse of :func:`encode_counters`. Raises AlderError(CORRUPT)."""
     if len(data) != _COUNTERS.size:
         raise AlderError(
-            Reason.CORRUPT, "the shard's stored counters can't be read: they have the wrong length"
+            Reason.CORRUPT,
+            "the shard's stored counters are corrupt: the value has the wrong length",
         )
     block_next, rows_born, quarantined, tombstone_next, digest, late = _COUNTERS.unpack(data)
     return Counters(
@@ -261,7 +262,7 @@ def encode_tombstones(block: TombstoneBlock) -> bytes:
 def decode_tombstones(data: bytes) -> TombstoneBlock:
     """The inverse of :func:`encode_tombstones`. Raises AlderError(CORRUPT)."""
     if len(data) % 32:
-        raise AlderError(Reason.CORRUPT, "a stored block of tombstones is truncated")
+        raise AlderError(Reason.CORRUPT, "a stored block of tombstones is corrupt: it is truncated")
     return TombstoneBlock(*np.frombuffer(data, dtype=">i8").astype(np.int64).reshape(4, -1))
 
 

@@ -251,7 +251,7 @@ def _decode_present(
         raise ValueError(str(error)) from error
     values = column.chunk(0) if isinstance(column, pa.ChunkedArray) else column
     if values.type != kind or len(values) != count:
-        raise ValueError("the values have the wrong type or count")
+        raise ValueError("the page's values have the wrong type or count")
     return _spread(values, present)
 
 

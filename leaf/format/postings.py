@@ -130,7 +130,7 @@ def term_offsets(data: bytes, what: str) -> NDArray[np.uint32]:
     with decoding(what):
         terms_count, width = _COUNTS_HEADER.unpack_from(payload)
         if terms_count > ROWS_MAX or width > 4:
-            raise ValueError("the term count or the width of the counts is too large")
+            raise ValueError("the header has too many terms, or too many bytes per row count")
         counts = from_planes(payload[_COUNTS_HEADER.size :], terms_count, width)
         offsets = np.zeros(terms_count + 1, dtype=np.uint64)
         np.cumsum(counts, out=offsets[1:])
@@ -150,7 +150,7 @@ def term_rows(data: bytes, offsets: NDArray[np.uint32], page: int, what: str) ->
     with decoding(what):
         width = payload[0]
         if count <= 0 or width > 4:
-            raise ValueError("invalid page number or row width")
+            raise ValueError("the page number, or the byte width of its row numbers, is invalid")
         steps = from_planes(payload[1:], count, width)
         inside = np.searchsorted(offsets, [begin, begin + count], "right")
         firsts = offsets[inside[0] : inside[1]].astype(np.int64) - begin
@@ -277,7 +277,7 @@ def _unpacked_rows(body: memoryview, count: int, half_bytes: int) -> NDArray[np.
     """The inverse of :func:`_packed_rows`. Raises ValueError."""
     whole = half_bytes // 2
     if len(body) != count * whole + (half_bytes % 2) * ((count + 1) // 2):
-        raise ValueError("the row data has the wrong length")
+        raise ValueError("the packed row numbers have the wrong length")
     parts = np.zeros((count, 4), dtype=np.uint8)
     for plane in range(whole):
         parts[:, plane] = np.frombuffer(body, np.uint8, count, plane * count)

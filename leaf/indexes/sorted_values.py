@@ -263,4 +263,4 @@ def decode_pairs(data: bytes, what: str) -> Pairs:
             distances = np.frombuffer(payload, f"<u{width}", count, _HEADER.size)
             keys = (distances.astype(np.uint64) + np.uint64(base % (1 << 64))).view(np.int64)
             return keys, np.frombuffer(payload, "<u4", count, middle)
-    raise AlderError(Reason.CORRUPT, f"{what} can't be decoded")
+    raise AlderError(Reason.CORRUPT, f"{what} can't be decoded: invalid header or length")

@@ -163,7 +163,7 @@ class _TermIndex:
         if page >= self._pages:
             raise AlderError(
                 Reason.CORRUPT,
-                f"{self._blocks.what()} is corrupt: the entry count exceeds its pages",
+                f"{self._blocks.what()} is corrupt: it lists more entries than its pages hold",
             )
         return self._blocks.decoded(
             TERM_PAGE,

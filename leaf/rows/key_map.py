@@ -64,7 +64,7 @@ def parsed(entries: Sequence[bytes | None], stream: int) -> KnownKeys:
     array = pa.array(entries, pa.binary())
     lengths = pc.fill_null(pc.binary_length(array), 0).to_numpy()
     if (lengths % _VERSION.size).any():
-        raise AlderError(Reason.CORRUPT, "an entry of the key map is truncated")
+        raise AlderError(Reason.CORRUPT, "an entry of the shard's key-to-row map is truncated")
     single = lengths == _VERSION.size
     lasts = np.zeros((len(entries), 3), dtype=np.int64)
     lasts[single] = np.frombuffer(
@@ -78,7 +78,7 @@ def all_versions(entries: Sequence[bytes]) -> tuple[Versions, NDArray[np.int64]]
     """All versions in the entries, and the index of each version's entry. Raises CORRUPT."""
     counts, rests = np.divmod(np.fromiter(map(len, entries), np.int64), _VERSION.size)
     if rests.any():
-        raise AlderError(Reason.CORRUPT, "an entry of the key map is truncated")
+        raise AlderError(Reason.CORRUPT, "an entry of the shard's key-to-row map is truncated")
     versions = np.frombuffer(b"".join(entries), dtype=">i8").astype(np.int64).reshape(-1, 3)
     return versions, np.repeat(np.arange(len(entries)), counts)
 

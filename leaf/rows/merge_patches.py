@@ -148,7 +148,7 @@ class KeyDocument:
         if value is None:
             return cls()
         if len(value) < _NUMBER.size:
-            raise AlderError(Reason.CORRUPT, "the stored document of a key is truncated")
+            raise AlderError(Reason.CORRUPT, "a document stored for merge patches is truncated")
         return cls(_NUMBER.unpack_from(value)[0], value[_NUMBER.size :] or None)
 
     def value(self) -> bytes:

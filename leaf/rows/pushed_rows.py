@@ -137,14 +137,14 @@ def parse_rows(
         return None
     if table.num_rows > rows_max:
         raise AlderError(
-            Reason.LIMIT, f"a push may have at most {rows_max} rows; push fewer at once"
+            Reason.LIMIT, f"a push may have at most {rows_max} rows; push fewer rows at once"
         )
     required = ["_offset", "_time", "_log_time", "_doc", *(["_key"] if keyed else [])]
     required += [ORDINALS] * bool(ordinal_bits)
     names = table.column_names
     missing = [name for name in required if name not in names]
     if missing or len(set(names)) != table.num_columns:
-        raise _refused(f"they lack the columns {missing} or have a duplicate column")
+        raise _refused(f"required columns are missing ({missing}), or a column occurs twice")
     places = _checked_places(table, push, ordinal_bits)
     numbers = _checked_numbers(table, keyed) if NUMBERS in names else np.zeros_like(places)
     stored = (name for name in names if name not in required and name != NUMBERS)
@@ -155,7 +155,7 @@ def parse_rows(
             "a row has no document, which means a deletion, but the collection has no key"
         )
     if any(table.column(name).null_count for name in kept if name in _FULL):
-        raise _refused("a time or a key is missing")
+        raise _refused("a row has a null _time, _log_time or _key")
     return PushedRows(places, table, numbers, ordinal_bits)
 
 
@@ -209,7 +209,7 @@ def _checked_numbers(table: pa.Table, keyed: bool) -> NDArray[np.int64]:
     if not keyed or column.type != pa.int64():
         raise _refused("_version must be int64, and is allowed only in a keyed collection")
     if pc.any(pc.and_(pc.is_null(column), pc.is_valid(table.column("_doc")))).as_py():
-        raise _refused("a document has no version")
+        raise _refused("a row has a document, but its _version is null")
     numbers: NDArray[np.int64] = pc.fill_null(column, UNNUMBERED).to_numpy()
     return numbers
 

@@ -81,8 +81,8 @@ def check_row_ids_fit(stream: int, to_offset: int, ordinal_bits: int) -> None:
     if not (0 <= stream <= STREAM_MAX and 0 <= to_offset <= offset_max):
         raise AlderError(
             Reason.LIMIT,
-            f"a shard supports {STREAM_MAX + 1} partitions and offsets up to {offset_max}; spread "
-            "the source over more collections",
+            f"a shard supports at most {STREAM_MAX + 1} source partitions, and offsets up to "
+            f"{offset_max}; spread the source over more collections",
         )
 
 

@@ -200,7 +200,9 @@ class DocumentReader:
         try:
             yield
         except (pa.ArrowException, ValueError, TypeError) as error:
-            raise AlderError(Reason.CORRUPT, f"{self._what()} can't be used: {error}") from error
+            raise AlderError(
+                Reason.CORRUPT, f"{self._what()} can't be filled in: {error}"
+            ) from error
 
     def _what(self) -> str:
         return self._blocks.what("the template of a document")

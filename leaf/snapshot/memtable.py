@@ -56,7 +56,7 @@ class TailBlock:
     def decode(cls, data: bytes) -> "TailBlock":
         """The inverse of :meth:`encode`. Raises AlderError(CORRUPT, UNSUPPORTED)."""
         if len(data) < _HEADER.size:
-            raise AlderError(Reason.CORRUPT, "a block of the live tail is truncated")
+            raise AlderError(Reason.CORRUPT, "a stored block of the live tail is truncated")
         version, stream, from_offset, to_offset, checksum = _HEADER.unpack_from(data)
         if version != TAIL_FORMAT:
             raise AlderError(
@@ -67,7 +67,7 @@ class TailBlock:
         payload = data[_HEADER.size :]
         head = _HEADER.pack(version, stream, from_offset, to_offset, 0)
         if crc32(payload, crc32(head)) != checksum:
-            raise AlderError(Reason.CORRUPT, "a block of the live tail has a wrong checksum")
+            raise AlderError(Reason.CORRUPT, "a stored block of the live tail has a wrong checksum")
         return cls(stream, from_offset, to_offset, from_bytes(payload))
 
 
