@@ -199,7 +199,7 @@ def _read_all(store: BackupStore) -> tuple[list[BackupManifest], list[str]]:
             continue
         lacking = sum(sizes.get(chunk.sha256) != chunk.size_bytes for chunk in chunks_of(one.parts))
         if lacking:
-            problems.append(f"backup {backup_id} is incomplete: missing chunks: {lacking}")
+            problems.append(f"backup {backup_id} is incomplete: it lacks {lacking} of its chunks")
         else:
             whole.append(one)
     return whole, problems

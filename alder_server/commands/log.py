@@ -73,7 +73,8 @@ def new_generation(name: str, server: str | None) -> None:
     click.echo(f"{name} accepts records and keeps its rows")
     if lost:
         click.echo(
-            f"its log lacks {lost:,} records that may exist only in shards; make a backup now"
+            f"its log lacks {lost:,} records, which may now exist only in the shards; "
+            "make a backup now"
         )
 
 

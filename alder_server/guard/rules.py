@@ -53,8 +53,8 @@ def _any_right(caller: Identity, name: str, _: object) -> None:
 def _node(*_: object) -> None:
     raise AlderError(
         Reason.FORBIDDEN,
-        "only nodes may make this call; if the caller is a node, check secret_file or "
-        "node_certificate in [auth] on both sides",
+        "only nodes of the cluster may make this call; if the caller is a node, check "
+        "secret_file or node_certificate in [auth] on both the caller and this node",
     )
 
 

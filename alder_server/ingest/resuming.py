@@ -93,7 +93,7 @@ class Uploads:
         except Error as error:
             click.echo(
                 "all events are stored, but the run could not be marked as completed "
-                f"({one_line(error.message)}); to append its files again, add --start-over",
+                f"({one_line(error.message)}); to append the same files again, add --start-over",
                 err=True,
             )
 
@@ -127,7 +127,7 @@ class Uploads:
         except NotSupportedError:
             return unnamed
         if not self._locks.take(f"{progress.topic_id}/{name}"):
-            unnamed.notice = "another run is sending this file too; both append all of it"
+            unnamed.notice = "another run is sending this file too; both runs append all of it"
             return unnamed
         if progress.documents:
             # Read it again: another run may have completed just before the lock was taken.

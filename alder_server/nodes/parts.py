@@ -83,8 +83,8 @@ async def follow(
         waited_s = time.monotonic() - begun_s
         if waited_s >= SNAPSHOT_S_MAX or IS_STOPPING.get()():
             raise unavailable(
-                f"the controller did not respond within {waited_s:.0f} s; start it first, or "
-                "check the log lines above for why it refuses this node"
+                f"the controller did not respond within {waited_s:.0f} s; start the controller "
+                "first, or check the log lines above for why it refuses this node"
             )
     return follower
 
@@ -191,5 +191,5 @@ def without_table(
     """Splits the node's settings into everything except the table ``name``, and that table."""
     table = config.settings.get(name, {})
     if not isinstance(table, Mapping):
-        raise invalid(f"settings.{name} must be a table")
+        raise invalid(f"settings.{name} must be a TOML table")
     return {key: value for key, value in config.settings.items() if key != name}, table

@@ -89,7 +89,7 @@ def _without_beginning(coverage: Coverage, collection: Collection) -> Coverage:
     """
     kept = collection.settings
     if kept.history_us or kept.retain_us:
-        why = "which rows should have been removed depends on records that can no longer be read"
+        why = "the records that determine which rows have expired can no longer be read"
         refusal = Refusal("all rows", why)
         return replace(coverage, ranges=(), refusals=(*coverage.refusals, refusal))
     why = "the latest version of each key depends on records that can no longer be read"

@@ -130,7 +130,7 @@ class _Guarded:
         except Exception as error:
             logger.exception("%s failed", self._action)
             details = {"query_id": query_id} if (query_id := QUERY_ID.get()) else {}
-            message = f"{self._action} failed inside the server"
+            message = f"{self._action} failed inside the server; see the server log"
             raise AlderError(Reason.INTERNAL, message, None, **details) from error
 
     async def _log_in(self, request: Request, connection: Connection) -> Identity:

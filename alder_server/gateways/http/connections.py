@@ -103,7 +103,7 @@ class Connections:
         if size_bytes > LARGE_BYTES:
             if size_bytes + sum(self._held.values()) > HELD_BYTES_MAX:
                 raise AlderError(
-                    Reason.OVERLOADED, "too many large request bodies are in progress", 1.0
+                    Reason.OVERLOADED, "too many large requests are in progress; retry shortly", 1.0
                 )
             self._held[task] = size_bytes
 

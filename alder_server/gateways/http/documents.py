@@ -116,7 +116,8 @@ async def append(call: Call) -> None:
         raise invalid("the body has no documents; send a JSON object on each line")
     if count < before:
         raise conflict(
-            "this Idempotency-Key was used for a longer body, so nothing was stored; use a new key"
+            "an earlier request with this Idempotency-Key had more documents, so this request is "
+            "not a retry of it and nothing was stored; use a new key"
         )
     positions = str(Token({call.name: ends}))
     await call.reply({"documents": count, "repeated": before, "positions": positions})

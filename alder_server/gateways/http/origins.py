@@ -24,8 +24,8 @@ def check_host(host: str) -> None:
     except ValueError:
         raise AlderError(
             Reason.FORBIDDEN,
-            "a server without authentication refuses this Host header; connect to localhost or "
-            "its IP address, or start it with --auth required",
+            "without authentication, the Host header must be localhost or an IP address; connect "
+            "with one of these, or start the server with --auth required",
         ) from None
 
 

@@ -49,8 +49,8 @@ async def answer(call: Call) -> None:
     request, timeout_s, rows_max = read() if is_short else await asyncio.to_thread(read)
     if form != "json" and (rows_max is not None or request.policy.HasField("coverage_min")):
         raise invalid(
-            "only format=json can mark a result as partial, so it is required with rows_max and "
-            "with a policy that allows missing shards"
+            "rows_max, or a policy that allows missing shards, can make the result incomplete, "
+            "and only format=json can mark it as incomplete; use format=json"
         )
     request.traceparent = call.request.headers.get("traceparent", "")
     writer = None if form == "arrow" else TextWriter(form, rows_max)

@@ -24,7 +24,7 @@ class Exchange:
     def __init__(self, verifier: ScramVerifier, first: bytes, nonce: bytes) -> None:
         match = _FIRST.fullmatch(first)
         if match is None:
-            raise Fatal(State.PROTOCOL_VIOLATION, "the first message of SCRAM is malformed")
+            raise Fatal(State.PROTOCOL_VIOLATION, "the client's first SCRAM message is malformed")
         nonces = b"r=" + match["nonce"] + nonce
         self.challenge = b"%b,s=%b,i=%d" % (nonces, b64encode(verifier.salt), verifier.iterations)
         self._keys = verifier.keys

@@ -83,7 +83,7 @@ async def _user_of(login: Login, credentials: Credentials) -> str | None:
 async def _by_password(wire: Wire) -> Credentials:
     if not _is_encrypted(wire):
         raise Fatal(
-            State.NOT_AUTHORIZED, "a JWT is accepted only over TLS, which this server does not have"
+            State.NOT_AUTHORIZED, "a JWT is accepted only over TLS, and this server has TLS off"
         )
     answer = await _ask(wire, messages.AuthenticationCleartextPassword(), messages.PasswordMessage)
     return Credentials(answer.password) if isinstance(answer.password, str) else NO_CREDENTIALS

@@ -78,7 +78,7 @@ class Translator:
         if parsed["error"]:
             raise AlderError(Reason.SYNTAX, parsed["error_message"])
         if len(parsed["statements"]) != 1:
-            raise AlderError(Reason.SYNTAX, "send one statement at a time")
+            raise AlderError(Reason.SYNTAX, "expected one statement; send one at a time")
         return parsed
 
     def _template(self, sql: str) -> Node:
@@ -144,7 +144,7 @@ class Translator:
 
     def _query(self, node: Node) -> Node:
         if node["type"] not in {"SELECT_NODE", "SET_OPERATION_NODE", "RECURSIVE_CTE_NODE"}:
-            raise AlderError(Reason.UNSUPPORTED, "the system catalog can only be read")
+            raise AlderError(Reason.UNSUPPORTED, "the system catalog is read-only")
         self._ctes.update(entry["key"].lower() for entry in node["cte_map"]["map"])
         for item in node.get("select_list", ()):
             if item["class"] != "STAR":
@@ -160,8 +160,8 @@ class Translator:
         if known not in INPUTS:
             raise AlderError(
                 Reason.UNKNOWN_COLLECTION,
-                f"the system catalog has no table {name}; read collections in a query without "
-                "system tables and PostgreSQL's own functions",
+                f"the system catalog has no table {name}; if it is a collection, read it in a "
+                "separate query that uses no system tables or PostgreSQL system functions",
             )
         self._made.inputs |= INPUTS[known]
         table = self._template(f"FROM memory.{known}")["from_table"]

@@ -50,8 +50,8 @@ class Reader:
         if not self.names and not options.header:
             raise PgError(
                 State.INVALID_VALUE,
-                "the collection has no fields yet, or you may not query it; name the columns, as "
-                "in COPY t (a, b), or send them in a HEADER",
+                "COPY can't infer the columns: the collection has no fields yet, or you may not "
+                "query it; name the columns, as in COPY t (a, b), or send a HEADER line",
             )
         untyped = [name for name in self.names if self._types.get(name) is None]
         if self.binary and untyped and self.names != [WHOLE_DOCUMENT]:

@@ -55,12 +55,12 @@ def _checked(given: dict[str, str]) -> Options:
     )
     rules = {
         "FORMAT must be text, csv or binary": kind in ("text", "csv", "binary"),
-        "DELIMITER and QUOTE must be two different one-byte symbols": signs and delimiter != quote,
+        "DELIMITER and QUOTE must be two different ASCII symbols": signs and delimiter != quote,
         "NULL must have at most 100 characters and no delimiter or newline": len(null) <= 100
         and not set(null) & {delimiter, "\r", "\n"},
         "ESCAPE can only be the same as QUOTE": given.get("ESCAPE", quote) == quote,
         "ENCODING can only be UTF8": given.get("ENCODING", "utf8").lower() in ("utf8", "utf-8"),
-        "the binary format has no HEADER": kind != "binary" or "HEADER" not in given,
+        "HEADER can't be used with FORMAT binary": kind != "binary" or "HEADER" not in given,
     }
     for rule, holds in rules.items():
         if not holds:

@@ -37,7 +37,7 @@ class Splitter:
         self._rest += data
         columns = self._binary(last) if self._options.format == "binary" else self._lines(last)
         if last and self._rest:
-            raise _bad("the data ends inside a row or a quoted value")
+            raise _bad("the COPY data ends in the middle of a row or a quoted value")
         if len(self._rest) > ROW_BYTES_MAX:
             raise PgError(
                 State.LIMIT,
@@ -57,7 +57,7 @@ class Splitter:
         with suppress(struct.error):  # the rest of the row comes with the next data
             while (found := struct.unpack_from("!h", data, place)[0]) != -1:
                 if found != count:
-                    raise _bad(f"a row has {found} values, not {count}")
+                    raise _bad(f"a row has {found} values, but COPY expects {count}")
                 row, place = sized_values(data, place + 2, count)
                 rows.append(row)
         self._rest = data[place:].removeprefix(BINARY_TRAILER if last else b"")

@@ -74,8 +74,8 @@ class Named(Generic[Item]):
         if name and (count >= self._count_max or size_bytes > HELD_BYTES_MAX):
             raise PgError(
                 State.LIMIT,
-                f"a session may have at most {self._count_max} {self._what}s, of "
-                f"{HELD_BYTES_MAX >> 20} MiB in total; close some",
+                f"a session may have at most {self._count_max} {self._what}s, with a total "
+                f"size of {HELD_BYTES_MAX >> 20} MiB; close the {self._what}s that you don't need",
             )
         self.items[name], self._size_bytes = item, size_bytes
 

@@ -112,7 +112,7 @@ def sized_values(data: bytes, place: int, count: int) -> tuple[list[bytes | None
         begin, place = place + 4, place + 4 + max(length, 0)
         values.append(None if length < 0 else data[begin:place])
     if place > len(data):
-        raise struct.error("the last value is not complete")
+        raise struct.error("the data ends in the middle of the last value")
     return values, place
 
 

@@ -23,8 +23,8 @@ def each_format(formats: Sequence[int], count: int) -> Sequence[int]:
     if len(formats) not in (0, 1, count) or not {TEXT, BINARY}.issuperset(formats):
         raise PgError(
             State.PROTOCOL_VIOLATION,
-            f"invalid format codes: for {count} values, send none, one, or {count}; 0 is text and "
-            "1 is binary",
+            f"invalid format codes for {count} values; send no code, one code for all values, or "
+            "one code per value, where each code is 0 (text) or 1 (binary)",
         )
     return formats if len(formats) == count else [formats[0] if formats else TEXT] * count
 
