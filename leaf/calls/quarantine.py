@@ -88,7 +88,7 @@ class QuarantineCalls:
                 raise self._shards.refusal(keys) or AlderError(
                     Reason.UNAVAILABLE,
                     "a shard of the collection is being copied; drop the records again once "
-                    "`alder jobs list` shows that it is done",
+                    "`alder jobs list` shows that the copy is done",
                 )
             check_complete(shards)
             dropped: set[Position] = set()

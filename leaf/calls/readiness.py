@@ -74,7 +74,7 @@ class Readiness:
         """The error for a caller whose shard map differs from that of this leaf."""
         return AlderError(
             Reason.NOT_OWNER,
-            f"{self._node_id} does not serve these shards of {collection} in this epoch; "
+            f"{self._node_id} does not serve these shards of {collection} in its shard map; "
             "try again, and see `alder status` if this lasts",
         )
 

@@ -43,7 +43,7 @@ class ReplicaCalls:
         ):
             raise AlderError(
                 Reason.UNAVAILABLE,
-                f"the leaf has not applied catalog revision {request.revision} yet",
+                f"the leaf has not applied catalog revision {request.revision} yet; try again",
             )
         progress = self.copier.progress
         if request.wait_ms and (building := progress.keys() & self._keys(request)):

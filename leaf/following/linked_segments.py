@@ -69,7 +69,7 @@ class LinkedSegments:
                 found[name] = Segment(blocks), blocks
                 same = SegmentName.of(found[name][0]) == name
             if not same:
-                raise AlderError(Reason.UNAVAILABLE, f"the replica {shard} was replaced")
+                raise AlderError(Reason.UNAVAILABLE, f"the replica {shard} was replaced; try again")
             found[name][1].move_to(store)
         return found
 

@@ -108,8 +108,8 @@ class Maintenance:
             )
         return (
             f"less than {self._settings.disk_free_bytes_min >> 20} MiB are free on the leaf's "
-            "disk, so it accepts no rows but still serves queries; free up space, and it resumes "
-            "automatically"
+            "disk, so the leaf accepts no rows but still serves queries; free up space, and "
+            "ingestion resumes automatically"
         )
 
     def has_tail_space(self, keys: Iterable[ShardKey]) -> bool:

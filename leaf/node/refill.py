@@ -55,14 +55,14 @@ class Refills:
             missing = await self.history.missing(collection, complete.refill_since)
             if missing:
                 complete.refill_problem = (
-                    f"that can't be completed, {beyond_repair(shard.path, missing)}"
+                    f"the rebuild can't be completed, {beyond_repair(shard.path, missing)}"
                 )
                 return
             target, unknown = target_of(collection, await self.history.ends(collection))
             if unknown:
                 complete.refill_problem = (
-                    f"the end of {unknown} is not known yet; see alder status for why it is not "
-                    "being read"
+                    f"the end of {unknown} is not known yet; see alder status for why that source "
+                    "is not being read"
                 )
                 return
             with self.shards.using([key]) as held:

@@ -52,7 +52,7 @@ def check_origin(path: Path, origin: int) -> None:
         raise AlderError(
             Reason.UNAVAILABLE,
             f"{path} has the rows of a collection of another catalog, and is left unchanged; "
-            "restore the catalog.sqlite that was used with it, or delete this directory",
+            "restore the catalog.sqlite that was used with these rows, or delete this directory",
             state=State.FOREIGN,
         )
 
@@ -72,9 +72,9 @@ def check_partitions(path: Path, read: Mapping[PartitionKey, str], collection: C
         if name != LOG_SOURCE and known.get((name, number)) != identity:
             raise AlderError(
                 Reason.UNAVAILABLE,
-                f"{path} has read {name}/{number} under a newer catalog, and is left unchanged; "
-                "restore that catalog, restore the leaves from the same backup as the catalog, "
-                "or delete this directory to have it refilled",
+                f"the replica in {path} has read {name}/{number} under a newer catalog, and is "
+                "left unchanged; restore that catalog, or restore the leaves from the same backup "
+                "as the current catalog, or delete this directory to have it refilled",
                 state=State.FOREIGN,
             )
 

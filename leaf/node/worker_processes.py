@@ -117,7 +117,7 @@ class WorkerProcesses:
                 await asyncio.to_thread(pool.shutdown)
                 raise
         except BrokenExecutor as error:
-            raise AlderError(Reason.UNAVAILABLE, "the worker process died") from error
+            raise AlderError(Reason.UNAVAILABLE, "the worker process died; try again") from error
         finally:
             pool.shutdown(wait=False)
 
@@ -176,7 +176,7 @@ class _ProcessCompute:
                 "the leaf is stopping; the merge will be repeated after a restart",
             )
         if not self.wanted():
-            raise AlderError(Reason.UNAVAILABLE, "the shard is being closed")
+            raise AlderError(Reason.UNAVAILABLE, "the shard is being closed; its merge was aborted")
         try:
             return self.executor.submit(function, *args, **kwargs).result()
         except BrokenExecutor as error:

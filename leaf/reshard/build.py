@@ -99,7 +99,7 @@ def _check_parents(parents: Sequence[Parent], slots: range) -> None:
             "exactly once",
         )
     if any(parent.view.log_time.missing(parent.ends) is not None for parent in parents):
-        raise too_far_apart("the history of one does not reach back to the other's positions")
+        raise too_far_apart("one shard's history does not reach back to the other's positions")
 
 
 def _copy(parents: Sequence[Parent], keyed: bool, finder: SlotFinder, writer: ChildWriter) -> None:

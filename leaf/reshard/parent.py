@@ -74,7 +74,7 @@ class Parent:
             raise AlderError(
                 Reason.INTERNAL,
                 f"the shard of slots {self.slots.start} to {self.slots.stop - 1} has rows of "
-                "other slots, which a split would lose; run alder verify to list them",
+                "other slots, which a split would lose; run alder verify to list those rows",
             )
         return _within(slots, self.inherited)
 

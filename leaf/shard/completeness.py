@@ -55,7 +55,7 @@ class Completeness:
             "built again from its sources"
         )
         if since is not None:
-            return f"{what}; {self.refill_problem or 'their end is being determined'}"
+            return f"{what}; {self.refill_problem or 'the end of the sources is being determined'}"
         key, offset = behind[0]
         return (
             f"{what}; it is at offset {here[key]} of {offset} in {key[0]}/{key[1]}; try again "

@@ -261,7 +261,7 @@ def _tombstones(store: Store, manifest: Manifest, counters: Counters) -> Tombsto
     numbers = range(manifest.tombstone_from, counters.tombstone_next)
     expected = [keyspace.tombstone_key(number) for number in numbers]
     if [key for key, _ in found] != expected:
-        raise AlderError(Reason.CORRUPT, "a block of tombstones is missing")
+        raise AlderError(Reason.CORRUPT, "a block of the shard's tombstones is missing")
     tombstones = Tombstones()
     for _, value in found:
         tombstones = tombstones.added(keyspace.decode_tombstones(value))

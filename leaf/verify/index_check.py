@@ -170,8 +170,8 @@ def _stopped(report: _Report, done: int, count: int) -> None:
     for tally in report.tallies.values():
         tally.note(
             leaf_pb2.INDEX_VERDICT_UNFINISHED,
-            f"the time ran out after {done} of {count} (segment, field) pairs; allow a longer "
-            "timeout",
+            f"the time ran out after checking {done} of {count} (segment, field) pairs; allow a "
+            "longer timeout",
         )
 
 
@@ -277,7 +277,7 @@ class _Comparison:
                 tally.rows_compared += self.segment.rows
                 if by_index.exact and by_index.count != len(matches):
                     text = f"{predicate.description} counts {by_index.count} rows, "
-                    tally.note(*self._differs(f"{text}a scan {len(matches)}"))
+                    tally.note(*self._differs(f"{text}but a scan finds {len(matches)}"))
                 if by_index.rows is not None:
                     missing = matches[~np.isin(matches, by_index.rows, assume_unique=True)]
                     if len(missing):

@@ -236,7 +236,8 @@ def parse_predicate(
     if not fits or not all(isinstance(value, Scalar) for value in values):
         raise AlderError(
             Reason.INVALID_ARGUMENT,
-            f"invalid condition on {path!r}: unknown operator {operator!r} or wrong values",
+            f"invalid condition on {path!r}: unknown operator {operator!r}, or the wrong number "
+            "or type of values for that operator",
         )
     binding = leaf_pb2.ColumnBinding(
         name=PREDICATE_COLUMN, path=path, sql_type=kind, types=sorted(types)

@@ -141,7 +141,7 @@ class Build:
         if all((leaf, shard) in self.damaged for leaf in leaves):
             raise Impossible(
                 f"no intact copy of shard {shard} is left ({'; '.join(self.troubles)}); see alder "
-                "status, and try again once it is repaired"
+                "status, and try again once the shard is repaired"
             )
 
     async def _tried(
@@ -167,7 +167,7 @@ class Build:
     async def _fetch(self, leaf: str, shard: int, target: Path) -> None:
         tools, placement = self.tools, self.tools.shards.placement
         if tools.peers is None or not placement.is_live(leaf):
-            raise AlderError(Reason.UNAVAILABLE, "it is not running")
+            raise AlderError(Reason.UNAVAILABLE, "that leaf is not running")
         peer = PeerReplica(tools.peers, leaf, (self.key[0], shard), tools.settings.copy_timeout_s)
         report, self.fragments = await peer.report(placement.snapshot.revision)
         reported = PositionVector.from_proto(report.positions)
@@ -188,7 +188,7 @@ class Build:
                 scrub = not (later or intact)
                 positions = await self._adopt(target, behind=self.replaces, scrub=scrub)
             if not positions.reaches(reported):
-                raise AlderError(Reason.UNAVAILABLE, "it has lost rows in the meantime")
+                raise AlderError(Reason.UNAVAILABLE, "its replica has lost rows during the copy")
         except AlderError as error:
             if error.reason is Reason.CORRUPT:
                 await peer.have_checked(self.collection, report.disk_bytes)
@@ -214,7 +214,7 @@ class Build:
         name = ShardName.of(placement.snapshot, self.collection, placement.replicas[self.key])
         stored = await store.newest(name, place)
         if stored is None:
-            raise AlderError(Reason.UNAVAILABLE, "there is none")
+            raise AlderError(Reason.UNAVAILABLE, "no such checkpoint exists")
         positions = PositionVector.from_proto(stored.parts[0].positions)
         self._check_further(positions)
         await self._check_history(positions)
@@ -241,7 +241,7 @@ class Build:
     def _check_further(self, offered: PositionVector) -> None:
         beyond = self.beyond
         if beyond is not None and (beyond.reaches(offered) or not offered.reaches(beyond)):
-            raise AlderError(Reason.UNAVAILABLE, "its copy is not ahead of the local one")
+            raise AlderError(Reason.UNAVAILABLE, "its copy is not ahead of the local replica")
 
     def _progress(self, source: str) -> Callable[[str], None]:
         return lambda progress: self.tell(f"is being copied from {source}: {progress}")

@@ -50,7 +50,7 @@ class PeerReplica:
             if report is not None and not report.incomplete:
                 return report, list(response.fragments)
             if report is None or request.wait_ms:
-                why = "is not there" if report is None else report.incomplete
+                why = "is not on that leaf" if report is None else report.incomplete
                 raise AlderError(Reason.UNAVAILABLE, f"shard {self.key[1]} {why}")
             # If the replica is being built, the peer responds as soon as it is done.
             request.wait_ms = round(self.timeout_s * 1_000 / 4)
@@ -70,7 +70,7 @@ class PeerReplica:
             async def next_piece() -> backup_pb2.FilePiece:
                 response = await self._in_time(anext(held, None))
                 if response is None or not response.HasField("piece"):
-                    raise AlderError(Reason.UNAVAILABLE, "it ended the checkpoint transfer early")
+                    raise AlderError(Reason.UNAVAILABLE, "the peer ended the file transfer early")
                 return response.piece
 
             await receive(next_piece, target, tell)

@@ -64,10 +64,10 @@ class Staging:
         if size_bytes + self._reserved_bytes > spare:
             if self._reserved_bytes:
                 raise AlderError(
-                    Reason.OVERLOADED, "other copies have reserved the free disk space"
+                    Reason.OVERLOADED, "other replica copies have reserved the free disk space"
                 )
             raise Impossible(
-                f"it needs {size_bytes / 1e6:,.1f} MB, and the leaf's disk has "
+                f"the replica needs {size_bytes / 1e6:,.1f} MB, and the leaf's disk has "
                 f"{max(spare, 0) / 1e6:,.1f} MB to spare; free up space, or choose another leaf"
             )
         self._reserved_bytes += size_bytes
