@@ -116,8 +116,8 @@ def _read(place: str) -> tuple[Key, ...]:
         raise invalid(message) from error
     if not keys:
         raise invalid(
-            f"{place} has no public key for JWTs; it must be a JWK Set, or a single key in PEM "
-            "format"
+            f"{place} has no public key for JWTs; the content must be a JWK Set, or a single key "
+            "in PEM format"
         )
     return keys
 

@@ -199,7 +199,7 @@ class CheckpointRouter:
     def _named(self, node_id: str) -> CheckpointClient:
         found = self.node(node_id)
         if found is None:
-            raise unavailable(f"this server has no node {node_id}; see alder status")
+            raise unavailable(f"this server has no node {node_id}; alder status lists the nodes")
         return found
 
 

@@ -51,7 +51,7 @@ class Notice:
         if listed := self._objects.listing(self._folder).get(self._name):
             return listed.written_s
         raise conflict(
-            "the operation took so long that its lock on chunks in the backup store expired; "
+            "the lock on chunks in the backup store expired because the operation took so long; "
             "try again"
         )
 

@@ -208,7 +208,7 @@ def _check_log_is_ahead(held: Sequence[_Held], catalog: Snapshot) -> None:
                 if sought.get(positions[key], positions[key]) > end[key]:
                     raise conflict(
                         f"{leaf.node_id} is ahead of the log of {part.topic}, which ends at "
-                        f"{end}; see alder status, and take the backup after that is fixed"
+                        f"{end}; see alder status, and take the backup when the log is repaired"
                     )
 
 

@@ -52,8 +52,8 @@ def plan_of(
     if to and LOG not in known:
         raise _invalid(
             backup,
-            "is of a cluster whose log is in Kafka, which can't be truncated; restore without "
-            "--to, and query the earlier state with AS OF",
+            "is of a cluster whose log is in Kafka, and that log can't be truncated; restore "
+            "without --to, and query the earlier state with AS OF",
         )
     owners = sorted({*only}) or known
     whole_ends = log_ends(backup)

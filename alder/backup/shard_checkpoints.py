@@ -102,7 +102,9 @@ class ShardCheckpoints:
         except AlderError as error:
             if stored.backup_id in await self.run(partial(self.store.ids, name.folder)):
                 raise
-            raise unavailable("the checkpoint was replaced by a newer one") from error
+            raise unavailable(
+                "the checkpoint was replaced by a newer one during the download"
+            ) from error
 
     async def upload(
         self, node: CheckpointClient, name: ShardName, revision: int, content: str

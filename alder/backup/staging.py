@@ -69,12 +69,12 @@ def _check_vacant(data: Path, plan: Plan) -> None:
             raise AlderError(
                 Reason.ALREADY_EXISTS,
                 f"{path} already exists, and a restore never overwrites data; choose another "
-                "directory, or stop the server and move it away",
+                "directory, or stop the server and move the existing data away",
             )
         if path.is_symlink() or path.is_mount():
             raise invalid(
-                f"{path} is a symbolic link or a mount point; restore this part with --only into "
-                "a directory on that disk, and move its files into place"
+                f"{path} is a symbolic link or a mount point; restore its data with --only into "
+                "a directory on that disk, and then move the restored files into place"
             )
 
 

@@ -63,16 +63,16 @@ def check_index_settings(
     for setting in settings:
         if setting.kind not in KINDS:
             raise invalid(
-                f"there is no index {setting.kind!r}; for {setting.path}, use one of "
+                f"there is no index kind {setting.kind!r}; for {setting.path}, use one of "
                 f"{', '.join(KINDS)}"
             )
         if setting.path in paths.SYSTEM_FIELDS:
             raise invalid(
-                f"the index of {setting.path} is fixed; index settings apply only to document "
-                "fields"
+                f"the index of the system field {setting.path} is fixed; index settings apply "
+                "only to document fields"
             )
         if len(setting.path) > characters_max:
-            raise over_limit(f"a path has at most {characters_max} characters")
+            raise over_limit(f"an index path has at most {characters_max} characters")
         try:
             paths.split(setting.path)
         except ValueError as error:

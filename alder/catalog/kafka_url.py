@@ -96,7 +96,7 @@ class TopicUrl:
         _check_format(parsed)
         if is_pattern(url) and isinstance(parsed.start, AtOffsets):
             raise _wrong(
-                "start offsets apply to a single topic; with a topic pattern, start at a time"
+                "start offsets apply to a single topic; with a topic pattern, start at a timestamp"
             )
         return parsed
 
@@ -144,7 +144,7 @@ def _parts(url: str) -> tuple[str, str, dict[str, str]]:
         raise _wrong(no_brokers)
     topic = unquote(parts.path.removeprefix("/"))
     if not _TOPIC.fullmatch(topic.replace("*", "x")) or topic in {".", ".."} or parts.fragment:
-        raise _wrong("it names no topic after the brokers, and no pattern such as orders-*")
+        raise _wrong("it names no topic (or topic pattern, such as orders-*) after the brokers")
     return parts.netloc, topic, dict(parse_qsl(parts.query, keep_blank_values=True))
 
 
@@ -165,7 +165,7 @@ def _check_format(url: TopicUrl) -> None:
     if form == "csv" and not url.columns:
         raise _wrong("format=csv needs the names of the fields, such as columns=id:number,name")
     if form != "csv" and (url.columns or url.delimiter != ","):
-        raise _wrong("columns and delimiter are for format=csv")
+        raise _wrong("the options columns and delimiter are for format=csv only")
     if len(url.delimiter) != 1 or url.delimiter in '"\r\n':
         raise _wrong("its delimiter must be a single character or tab")
 

@@ -74,7 +74,9 @@ class ReadOptions:
             sheet=texts.get("sheet") or None,
         )
         if options.decimal is not None and options.decimal == options.thousands:
-            raise invalid("decimal and thousands are the same character; they must differ")
+            raise invalid(
+                "the options decimal and thousands are the same character; they must differ"
+            )
         return options
 
 

@@ -121,7 +121,8 @@ class CatalogFollower:
         found = self.snapshot.collections.get(name)
         if found is None or found.collection_id != collection_id:
             raise AlderError(
-                Reason.UNKNOWN_COLLECTION, f"there is no collection {name!r} with this identity"
+                Reason.UNKNOWN_COLLECTION,
+                f"there is no collection {name!r} with this id; it may be dropped or replaced",
             )
         return found
 
@@ -241,7 +242,7 @@ class Directory:
     def _remote(self, node_id: str, client: Callable[[grpc.aio.Channel], T]) -> T:
         node = self._follower.snapshot.nodes.get(node_id)
         if node is None or not node.address:
-            raise unavailable(f"node {node_id} is not known here (yet); is it running?")
+            raise unavailable(f"node {node_id} is not known here yet; check that it is running")
         # A restarted leaf gets a new channel, because the old one is in its reconnect backoff.
         run = node.address, node.generation
         key = run, client

@@ -139,7 +139,7 @@ def _check_messages(data: bytes | memoryview) -> None:
         raise invalid(f"the records lack the column {VALUE}, or have a duplicate column")
     for name, kind in found:
         if _ALLOWED.get(name) != kind:
-            raise invalid(f"the records have a column {name!r} of type {kind}")
+            raise invalid(f"the records have an unsupported column {name!r} of type {kind}")
     _, *batches = pa.ipc.MessageReader.open_stream(pa.py_buffer(data))
     for message in batches:
         if message.type != "record batch" or _is_compressed(bytes(message.metadata)):

@@ -44,7 +44,7 @@ def login_of(config_file: str | None, server: str) -> Login:
         return Login()
     table = load_table(Path(config_file)).get(server, {})
     if not isinstance(table, Mapping):
-        raise invalid(f"{config_file}: {server!r} must be a table")
+        raise invalid(f"{config_file}: {server!r} must be a TOML table of Kafka properties")
     properties: dict[str, str] = {}
     secrets: list[str] = []
     for name, value in table.items():
@@ -60,7 +60,7 @@ def _resolved(text: str, where: str) -> str:
         name = text.removeprefix(_ENVIRONMENT)
         found = os.environ.get(name)
         if found is None:
-            raise invalid(f"{where}: the environment has no variable {name}")
+            raise invalid(f"{where}: the environment has no variable {name}; set it")
         return found
     if text.startswith(_FILE):
         path = Path(text.removeprefix(_FILE))

@@ -185,7 +185,8 @@ def _error(failure: grpc.aio.AioRpcError, peer: str) -> AlderError:
         return kind(error.reason, f"{peer} can't be reached ({why}); check that it runs")
     if error.reason is Reason.DEADLINE:
         return AlderError(
-            error.reason, f"{peer} did not answer before the deadline; it may hang or be overloaded"
+            error.reason,
+            f"{peer} did not answer before the deadline; it may be stuck or overloaded",
         )
     return error
 

@@ -92,7 +92,7 @@ def while_leading(
             raise AlderError(
                 Reason.UNAVAILABLE,
                 f"controller {node_id} is not the leader; if no other controller takes over, see "
-                "their logs, and check that each node's settings file lists all controllers",
+                "the controllers' logs, and check that each node's settings file lists all of them",
                 **{_STANDBY: node_id},
             )
         return getattr(leading, name)(request, timeout_s=timeout_s)

@@ -201,7 +201,7 @@ class Server:
         with suppress(DecodeError):
             if isinstance(single := await context.read(), Message):
                 return single
-        raise invalid(f"{method.path} takes a {method.request.__name__}")
+        raise invalid(f"the request to {method.path} is not a valid {method.request.__name__}")
 
 
 def address_taken(address: str) -> AlderError:
@@ -224,7 +224,7 @@ async def _abort(context: Context, method: Method, error: Exception) -> None:
     if not isinstance(error, AlderError):
         logger.error("%s failed", method.path, exc_info=error)
         error = AlderError(
-            Reason.INTERNAL, f"{method.path} failed inside the server; its log says why"
+            Reason.INTERNAL, f"{method.path} failed inside the server; the server log says why"
         )
         if query_id := QUERY_ID.get():
             error.metadata["query_id"] = query_id

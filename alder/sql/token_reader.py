@@ -22,7 +22,7 @@ class TokenReader:
         """Consumes the next token, whatever it is."""
         token = self.next
         if token is None:
-            raise self.unexpected("more")
+            raise self.unexpected("more SQL")
         self.next = next(self._tokens, None)
         return token
 

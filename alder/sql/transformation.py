@@ -217,12 +217,14 @@ class Transformation:
         try:
             found = self._connection.execute(f"DESCRIBE {source} {select}").fetchall()
         except duckdb.Error as error:
-            raise AlderError(Reason.WRONG_TYPE, f"the transformation: {_reason(error)}") from error
+            raise AlderError(
+                Reason.WRONG_TYPE, f"the transformation is invalid: {_reason(error)}"
+            ) from error
         finally:
             self._connection.unregister("records")
         every = [str(name) for name, *_ in found]
         if len({name.lower() for name in every}) < len(every):
-            raise invalid("the transformation names a column twice; use AS")
+            raise invalid("the transformation names a column twice; use AS to rename one")
         names = [name for name in every if name not in self._order]
         quoted = [f"{_literal(name)}, made.{quote(name)}" for name in names]
         whole = names == [DOCUMENT]
@@ -245,7 +247,7 @@ class Transformation:
             message = str(parsed["error_message"]).splitlines()[0]
             raise AlderError(Reason.SYNTAX, f"the transformation can't be parsed: {message}")
         if len(parsed["statements"]) != 1:
-            raise unsupported("it is not one statement")
+            raise unsupported("it is not exactly one statement")
         node: Node = parsed["statements"][0]["node"]
         return node
 

@@ -52,7 +52,7 @@ def branches_of(node: Node) -> Iterator[Node]:
     Raises AlderError for everything that is not allowed in a transformation.
     """
     if node["cte_map"]["map"]:
-        raise unsupported("it has a WITH")
+        raise unsupported("it has a WITH clause")
     if any(node.get(name) not in (value, None) for name, value in _EMPTY.items()):
         raise unsupported("it groups, orders, limits or samples rows, or has DISTINCT")
     if node["type"] == "SET_OPERATION_NODE":

@@ -67,7 +67,7 @@ def in_use(path: Path) -> AlderError:
 def gone(path: Path) -> AlderError:
     """The error for a path that was deleted, moved, unmounted or replaced while it was in use."""
     return unavailable(
-        f"{path} is gone, or is not the one that was opened; mount or move it back, or stop the "
+        f"{path} is gone, or was replaced while it was in use; mount or move it back, or stop the "
         "server and then restore a backup"
     )
 

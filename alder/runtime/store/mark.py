@@ -47,7 +47,7 @@ class StoreMark:
     def check(self, last_write: int) -> None:
         """Raises AlderError(CORRUPT) if the opened store lacks a write that was synced."""
         if last_write < self._write:
-            raise damaged(self._store, "its write-ahead log lacks writes that were on disk")
+            raise damaged(self._store, "its write-ahead log lacks writes that were synced to disk")
         self._inode = self._store.stat().st_ino
         self._follow_manifest()
         self.note(last_write)
