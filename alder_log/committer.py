@@ -56,7 +56,7 @@ class GroupCommitter:
     def submit(self, submission: Submission) -> None:
         """Queues a payload. Its call is notified when the payload is on disk, or has failed."""
         if self._closing:
-            self._fail(submission, unavailable("the log is closing"))
+            self._fail(submission, unavailable("the log is closing; try again later"))
             return
         self._queue.append(submission)
         self._arrived.set()
@@ -118,4 +118,7 @@ class GroupCommitter:
 
 def _deleted(entry: Submission) -> AlderError:
     name = entry.partition.topic.spec.name
-    return AlderError(Reason.UNKNOWN_COLLECTION, f"topic {name} was deleted while it was written")
+    return AlderError(
+        Reason.UNKNOWN_COLLECTION,
+        f"topic {name} was deleted while records were being appended to it",
+    )

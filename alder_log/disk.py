@@ -134,7 +134,8 @@ class LogDisk:
 
     def _unavailable(self, why: str) -> AlderError:
         message = (
-            f"the log takes no records for now, and resumes automatically once this is fixed: {why}"
+            "the log takes no records for now, and resumes automatically once this problem is "
+            f"fixed: {why}"
         )
         return AlderError(Reason.UNAVAILABLE, message, self._settings.retry_s)
 

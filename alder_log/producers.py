@@ -78,7 +78,9 @@ class Producer:
 def producer_key(topic_id: bytes, name: str) -> bytes:
     """The store key of a producer in a topic. Raises AlderError(LIMIT) if the name is too long."""
     if len(name) > NAME_CHARACTERS_MAX:
-        raise over_limit(f"a producer's name has at most {NAME_CHARACTERS_MAX} characters")
+        raise over_limit(
+            f"a producer's name has at most {NAME_CHARACTERS_MAX} characters; choose a shorter name"
+        )
     return topic_id + name.encode()
 
 

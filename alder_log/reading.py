@@ -80,8 +80,8 @@ class Reads:
             begins = "begins" if found == bounds.begin else "resumes after lost records"
             raise AlderError(
                 Reason.OUT_OF_RANGE,
-                f"the log of {spec.name} {begins} at offset {found} of partition {number}, which "
-                "is later than the requested time; use a later time",
+                f"the log of {spec.name} {begins} at offset {found} of partition {number}, and "
+                "that record is newer than the requested time; use a later time",
             )
         return found
 
@@ -121,7 +121,8 @@ class Reads:
             raise AlderError(
                 Reason.OUT_OF_RANGE,
                 f"topic {request.topic}, partition {partition.number} begins at offset "
-                f"{partition.bounds.begin} now, {request.offset} was truncated by its retention",
+                f"{partition.bounds.begin} now; the requested offset {request.offset} was "
+                "truncated by its retention",
                 begin_offset=str(partition.bounds.begin),
             )
         if lost := partition.history.lost_at(request.offset):

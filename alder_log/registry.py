@@ -76,7 +76,7 @@ class Topics:
         """Refuses appends to a topic until :meth:`release`."""
         self.held[name] = AlderError(
             Reason.UNAVAILABLE,
-            f"the log may be an older copy, so {name} takes records only after it has been "
+            f"the log may be an older copy, so {name} takes records only after the log has been "
             f"compared with all shards; {why}",
             state=State.UNCONFIRMED,
         )
@@ -107,7 +107,10 @@ class Topics:
                 name, how, not 0 < generation < partition.history.last_generation
             )
         if partition.history.contradicts(position, generation):
-            how = f"partition {number} has other records before offset {position} than were read"
+            how = (
+                f"partition {number} has other records before offset {position} than those that "
+                "were read earlier"
+            )
             raise self.mark_rolled_back(name, how, can_resume=False)
 
     def mark_rolled_back(self, name: str, how: str, can_resume: bool = True) -> AlderError:

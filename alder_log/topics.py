@@ -44,7 +44,7 @@ class TopicSpec:
             topic_id = uuid.UUID(fields["topic_id"])
             return cls(fields["name"], topic_id, fields["partitions"], fields["retention_ms"])
         except (ValueError, KeyError) as error:
-            message = f"the entry of a topic can't be read: {error}"
+            message = f"the stored metadata of a log topic can't be read: {error}"
             raise AlderError(Reason.CORRUPT, message) from error
 
 

@@ -68,8 +68,8 @@ class Writes:
             return None
         return AlderError(
             Reason.OUT_OF_RANGE,
-            f"the time of the log is {ahead_minutes:,} minutes ahead of this machine's clock, "
-            "which is or was wrong; see 'Wrong clock' in the manual",
+            f"the time of the log is {ahead_minutes:,} minutes ahead of this machine's clock, so "
+            "the clock is wrong now or was wrong earlier; see 'Wrong clock' in the manual",
             state=State.AHEAD_OF_CLOCK,
         )
 
@@ -98,7 +98,8 @@ class Writes:
         if spec.name not in topics:
             if len(topics) >= TOPICS_MAX:
                 raise over_limit(
-                    f"the log has {len(topics)} topics, which is the limit; drop some first"
+                    f"the log has {len(topics)} topics, which is the limit; drop some collections "
+                    "first"
                 )
             await self._disk.write(lambda store: store.put_topic(spec))
             topics[spec.name] = Topic(spec)

@@ -23,13 +23,16 @@ def announced(snapshot: Snapshot, node: Node, nodes_max: int) -> Sequence[Change
     if not node.protocol and node.live and has_replicas(snapshot):
         raise AlderError(
             Reason.UNSUPPORTED,
-            f"{node.node_id} runs a release that does not support replicas, and this cluster has "
-            "some; upgrade it",
+            f"{node.node_id} runs a release that does not support replicas; upgrade it, because "
+            "this cluster uses replicas",
         )
     known = snapshot.nodes.get(node.node_id)
     if known is None:
         if len(snapshot.nodes) >= nodes_max:
-            raise over_limit(f"the catalog has {len(snapshot.nodes)} nodes, which is the limit")
+            raise over_limit(
+                f"the catalog has {len(snapshot.nodes)} nodes, which is the limit; remove nodes "
+                "that are no longer used"
+            )
         return (PutNode(replace(node, drained=False)),)
     # Nodes of earlier versions send no generation. Keep the known one: leaves need it to
     # recognise outdated copies of shards.

@@ -240,7 +240,10 @@ class Controller:
         """Resumes a log that was rolled back. Raises like :meth:`LogValidator.new_generation`."""
         self._catalog.check_open()
         if self._guard is None:
-            raise AlderError(Reason.UNSUPPORTED, "this controller does not keep the log")
+            raise AlderError(
+                Reason.UNSUPPORTED,
+                "this controller does not keep the log, so it can't start a new log generation",
+            )
         async with self._defining:
             collection = self._collection(self._catalog.state, request.collection)
             rebuild.check_serves(collection)

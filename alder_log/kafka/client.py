@@ -118,7 +118,7 @@ class KafkaLogClient:
             if error.reason not in (Reason.UNAVAILABLE, Reason.DEADLINE):
                 raise
             self._silence = AlderError(
-                error.reason, f"appends need the controller: {error.message}"
+                error.reason, f"appends need the controller, which is unavailable: {error.message}"
             )
         self._silent_until_s = time.monotonic() + CONTROLLER_PAUSE_S
         return None
@@ -128,7 +128,10 @@ class KafkaLogClient:
             async with asyncio.timeout(timeout_s):
                 return await asyncio.get_running_loop().run_in_executor(self._threads, work)
         except TimeoutError:
-            message = f"the brokers of the log at {self._url} did not answer in time"
+            message = (
+                f"the brokers of the log at {self._url} did not answer in time; check that they "
+                "are running and reachable"
+            )
             raise AlderError(Reason.DEADLINE, message) from None
         except TopicMissing:
             raise unavailable(

@@ -125,7 +125,9 @@ def settle(brokers: Brokers, url: TopicUrl, number: int) -> None:
     deadline_s, pause_s = time.monotonic() + brokers.timeout_s, _SETTLE_PAUSE_S
     while brokers.stable_offsets(url, (number,))[number] < end:
         if time.monotonic() > deadline_s:
-            raise unreadable(url, "a write has been neither committed nor aborted yet; try again")
+            raise unreadable(
+                url, "a Kafka transaction has been neither committed nor aborted yet; try again"
+            )
         time.sleep(pause_s)
         pause_s += _SETTLE_PAUSE_S
 

@@ -59,8 +59,9 @@ class State:
         if self._entries and self.number(FORMAT) != STATE_FORMAT:
             raise AlderError(
                 Reason.UNSUPPORTED,
-                f"the state topic of the log is not in format {STATE_FORMAT}, which this version "
-                "reads; run the version that wrote it, or use another prefix in the setting log",
+                f"the state topic of the log is not in format {STATE_FORMAT}, the format that "
+                "this version reads; run the version that wrote it, or use another prefix in the "
+                "setting log",
             )
         topics = [self._stored(topic) for topic in self.topics() if exists(topic)]
         return Recovered(topics, self._under(PRODUCER), self.number(TIMESTAMP), is_copy=False)

@@ -46,7 +46,7 @@ class KafkaPlace:
     def check_reopening(self, failed: Storage | None) -> None:
         """Keeps a former leader from fencing its successor. Safety does not depend on this."""
         if not self._leads():
-            raise unavailable("this controller does not lead any more")
+            raise unavailable("this controller does not lead any more, so it can't write the log")
 
     def shortage(self, free_bytes_min: int) -> str:
         """Never reports a shortage: brokers without disk space reject the write themselves."""
@@ -142,7 +142,8 @@ class KafkaStorage:
             if known.key == topic.key and known.name != topic.name:
                 raise conflict(
                     f"the topic {self._url.topic(known).topic} has records of another collection "
-                    f"named {known.name}, and can't be renamed; delete it, then try again"
+                    f"named {known.name}, and Kafka topics can't be renamed; delete the topic, "
+                    "then try again"
                 )
         self._commit(self._state.without(topic) | {state.TOPIC + topic.key: topic.to_json()})
         config = {

@@ -106,7 +106,7 @@ def _checked_name(name: str, what: str) -> str:
     if not is_name(name) or tokens.id_of(name):
         raise invalid(
             f"the name of a {what} must have 1 to {NAME_CHARACTERS_MAX} printable characters, "
-            "must not begin or end with a space, and must not be a token"
+            "must not begin or end with a space, and must not be an access token"
         )
     return name
 

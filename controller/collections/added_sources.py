@@ -21,7 +21,8 @@ def with_urls(sources: Sources, urls: Sequence[str]) -> Sources:
     for known in sources:
         if known.url in urls:
             raise AlderError(
-                Reason.ALREADY_EXISTS, f"{known.url} is read already, as the source {known.name}"
+                Reason.ALREADY_EXISTS,
+                f"{known.url} is read already, as the source {known.name}; leave this URL out",
             )
     for url in urls:
         sources += (new_source(url, sources),)

@@ -58,8 +58,8 @@ def defined(
         return ()
     if len(known.versions) >= settings.versions_max:
         raise over_limit(
-            f"{known.name} has {len(known.versions)} versions, which is the limit; drop it, which "
-            "drops all versions, or choose another name"
+            f"{known.name} has {len(known.versions)} versions, which is the limit; drop it with "
+            "all its versions and create it again, or choose another name"
         )
     version = replace(Version.from_proto(request.definition), number=len(known.versions) + 1)
     _check_version(version, settings)
@@ -115,7 +115,7 @@ def check_unread(snapshot: Snapshot, name: str) -> None:
         reads = {unpinned(entry)[0] for entry in other.newest.reads}
         if other.is_view and other.name != name and name in reads:
             view = other.name if IDENTITY.get().sees(other.name) else "of another user"
-            raise conflict(f"the view {view} reads {name}; drop or replace it first")
+            raise conflict(f"the view {view} reads {name}; drop or replace that view first")
 
 
 def _bound(snapshot: Snapshot, request: catalog_pb2.DefineRequest) -> Sequence[Change]:
@@ -124,11 +124,17 @@ def _bound(snapshot: Snapshot, request: catalog_pb2.DefineRequest) -> Sequence[C
     # The guard sets the publisher in every request of a user. A forged binding could change which
     # rows another user's view shows.
     if sent.publisher is not None:
-        raise AlderError(Reason.FORBIDDEN, "only nodes may bind the names of an existing version")
+        raise AlderError(
+            Reason.FORBIDDEN,
+            "only nodes may bind the names of an existing version (resolve them to fields); to "
+            "change a definition, use CREATE OR REPLACE",
+        )
     known = snapshot.definitions.get(request.name)
     stored = None if known is None else known.version(sent.number)
     if known is None or stored is None or (stored.sql, stored.reads) != (sent.sql, sent.reads):
-        raise conflict(f"{request.name} was dropped while its names were being bound")
+        raise conflict(
+            f"{request.name} was dropped while its field names were being resolved; try again"
+        )
     if not {one.name for one in stored.tables} < {one.name for one in sent.tables}:
         return ()
     _check_binding(sent)
@@ -167,7 +173,8 @@ def _check_graph(snapshot: Snapshot, added: Definition, settings: ControllerSett
     deepest = max((_depth(snapshot, name, (), depths) for name in views), default=0)
     if deepest > settings.view_depth_max:
         raise over_limit(
-            f"views would be nested more than {settings.view_depth_max} deep; inline some of them"
+            f"views would be nested more than {settings.view_depth_max} deep; inline some of the "
+            "views"
         )
 
 
@@ -190,8 +197,8 @@ def _depth(snapshot: Snapshot, name: str, above: tuple[str, ...], depths: dict[s
     node = f"{base}@{version.number}"
     if node in above:
         raise invalid(
-            f"the view {base} would read itself ({' reads '.join((*above, node))}); "
-            f"read an earlier version, as {base}@{max(version.number - 1, 1)}, or none"
+            f"the view {base} would read itself ({' reads '.join((*above, node))}); read an "
+            f"earlier version, as {base}@{max(version.number - 1, 1)}, or remove the reference"
         )
     if node not in depths:
         inner = [_depth(snapshot, entry, (*above, node), depths) for entry in version.reads]

@@ -83,8 +83,8 @@ def registered_topic(
     if source.topic_id and topic_id != source.topic_id:
         raise AlderError(
             Reason.IDENTITY_CHANGED,
-            f"the topic of {source.shown_url} was deleted and created again; to read the new one, "
-            "drop the collection and create it again",
+            f"the topic of {source.shown_url} was deleted and created again; to read the new "
+            "topic, drop the collection and create it again",
             source=source.name,
         )
     known = {entry.partition: entry for entry in source.partitions}
@@ -97,7 +97,9 @@ def registered_topic(
             "without gaps"
         )
     if len(known) > partitions_max:
-        raise over_limit(f"a source has at most {partitions_max} partitions")
+        raise over_limit(
+            f"a source has at most {partitions_max} partitions; use a topic with fewer partitions"
+        )
     if len(known) == len(source.partitions):
         return source
     partitions = tuple(known[number] for number in sorted(known))

@@ -74,12 +74,13 @@ def begun(
     if known is not None:
         if known.settings.transform_sql != settings.transform_sql:
             raise conflict(
-                f"{serving.name} is being rebuilt with another transformation; abort that first"
+                f"{serving.name} is being rebuilt with another transformation; abort that rebuild "
+                "first"
             )
         if known.source(LOG_SOURCE) != serving.source(LOG_SOURCE):
             raise conflict(
                 f"{serving.name} is being rebuilt with records that have since been lost; abort "
-                f"that first with `alder rebuild {serving.name} --abort`"
+                f"that rebuild first with `alder rebuild {serving.name} --abort`"
             )
         return ()
     check_transformed(settings)

@@ -44,7 +44,7 @@ def check_create(
         raise invalid(f"a collection has 1 to {SLOTS} shards, not {request.shards}")
     check_replicas(request.replicas or settings.replicas_default)
     if request.log_partitions < 0:
-        raise invalid("a topic has at least 1 partition")
+        raise invalid("the number of log partitions is negative; a topic has at least 1 partition")
     for what, path in (
         ("key", request.key_path),
         ("time", request.time_path),
@@ -92,13 +92,13 @@ def _check_keyed(request: catalog_pb2.CreateCollectionRequest) -> None:
         raise invalid(f"{given[0]} is for collections with a key; specify the key field with --key")
     if kept.envelope and (kept.merge or kept.deleted_path):
         raise invalid(
-            "change events in an envelope have whole documents and mark their own deletions; "
-            "leave --merge and --deleted out"
+            "change events in an envelope contain whole documents and mark their own deletions, "
+            "so --merge and --deleted do not apply; leave --merge and --deleted out"
         )
     if kept.merge and request.log_partitions > 1:
         raise invalid(
             "--merge needs all patches of a key in one partition, but the log spreads documents "
-            "over partitions; leave --partitions out to get a single one"
+            "over partitions; leave --partitions out to get a single partition"
         )
 
 
@@ -114,8 +114,8 @@ def check_transformed(kept: CollectionSettings) -> None:
         raise AlderError(
             Reason.UNSUPPORTED,
             "--merge can't be combined with a transformation that makes several documents of a "
-            "record, since their patches can't be rejected atomically; leave --merge out, or "
-            "unnest in a view",
+            "record, because the patches of one record can't be rejected atomically; leave "
+            "--merge out, or unnest in a view",
         )
 
 
@@ -126,7 +126,9 @@ def _check_period(what: str, period_us: int) -> None:
 
 def _check_cluster_by(cluster_by: Sequence[str]) -> None:
     if len(cluster_by) > CLUSTER_BY_MAX:
-        raise over_limit(f"rows are ordered by at most {CLUSTER_BY_MAX} paths")
+        raise over_limit(
+            f"rows are ordered by at most {CLUSTER_BY_MAX} paths; give fewer cluster-by paths"
+        )
     if len(set(cluster_by)) < len(cluster_by):
         raise invalid("a cluster-by path is given twice")
     for path in cluster_by:
@@ -141,7 +143,7 @@ def _check_cluster_by(cluster_by: Sequence[str]) -> None:
 
 def _check_path(what: str, path: str) -> None:
     if len(path) > TEXT_CHARACTERS_MAX:
-        raise over_limit(f"a path has at most {TEXT_CHARACTERS_MAX} characters")
+        raise over_limit(f"a path has at most {TEXT_CHARACTERS_MAX} characters; use a shorter path")
     if path:
         try:
             paths.split(path)

@@ -42,8 +42,8 @@ def changed(
     """
     if next_name(collection.name) in state.snapshot.collections or collection.topic:
         raise conflict(
-            f"{collection.log_topic} is being rebuilt from the same sources; wait until that is "
-            f"done, or abort it with `alder rebuild {collection.log_topic} --abort`"
+            f"{collection.log_topic} is being rebuilt from the same sources; wait until the "
+            f"rebuild is done, or abort it with `alder rebuild {collection.log_topic} --abort`"
         )
     chosen = _chosen(collection, request.sources)
     sources = list(collection.sources)
@@ -80,8 +80,8 @@ def check_none_paused(collection: Collection) -> None:
         if source.paused:
             raise conflict(
                 f"the source {source.name} of {collection.name} is paused, and a rebuild would "
-                f"read past that point; resume it first with `alder source {collection.name} "
-                "resume`"
+                "read past the paused position; resume it first with `alder source "
+                f"{collection.name} resume`"
             )
 
 
@@ -101,7 +101,7 @@ def _check_seekable(
     collection: Collection, source: Source, chosen: frozenset[str], epoch: int
 ) -> None:
     if len(chosen) > 1:
-        raise invalid("to seek, name one source")
+        raise invalid("a seek applies to a single source; name one source")
     if not source.paused:
         raise conflict(
             f"the source {source.name} is being read; pause it first with "
@@ -109,11 +109,14 @@ def _check_seekable(
         )
     if any(one.state is not ReplicaState.DROPPED for one in collection.in_transit):
         raise conflict(
-            f"replicas of {collection.name} are being moved or created; wait for that or cancel "
-            "it, see `alder jobs list`"
+            f"replicas of {collection.name} are being moved or created; wait for that job or "
+            "cancel it, see `alder jobs list`"
         )
     if epoch != collection.epoch:
-        raise conflict(f"{collection.name} was changed meanwhile; seek again")
+        raise conflict(
+            f"{collection.name} was changed meanwhile by another request, so the seek was not "
+            "applied; seek again"
+        )
 
 
 def _sought(source: Source, seeks: Iterable[catalog_pb2.PartitionSeek], ranges_max: int) -> Source:

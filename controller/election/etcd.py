@@ -91,4 +91,6 @@ def _file_named_by(variable: str) -> bytes | None:
     try:
         return Path(name).read_bytes() if name else None
     except OSError as error:
-        raise invalid(f"can't read {name}, which {variable} names: {error.strerror}") from error
+        raise invalid(
+            f"can't read {name}, the file given in {variable}: {error.strerror}"
+        ) from error

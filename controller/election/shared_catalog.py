@@ -112,9 +112,9 @@ async def import_file(path: Path, store: SharedStore, check: Callable[[Snapshot]
         record, _ = await retried(partial(read_record, store))
     if list(record.parts) != parts:
         raise conflict(
-            f"there is a catalog in {path}, and one in {store.url}; to use the second, move the "
-            "file away; to use the file, stop all controllers, give them a catalog with an "
-            "unused prefix, and start this one first"
+            f"there is a catalog in {path}, and one in {store.url}; to use the shared catalog, "
+            "move the file away; to use the file, stop all controllers, set their catalog to a "
+            "URL with an unused prefix, and start this controller first"
         )
     kept = await asyncio.to_thread(path.replace, f"{path}.imported")
     logger.info("the catalog is in %s from now on; %s is not used any more", store.url, kept)

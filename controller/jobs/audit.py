@@ -87,8 +87,10 @@ class Audit:
         if live < collection.replicas > 1:
             yield (
                 State.UNDER_REPLICATED,
-                f"{live} of {collection.replicas} replicas are on live leaves; start the leaves "
-                "that are down or add some, and see `alder jobs list`",
+                (
+                    f"{live} of {collection.replicas} replicas are on live leaves; start the "
+                    "leaves that are down or add leaves, and see `alder jobs list`"
+                ),
             )
         for one, other in combinations(sorted(shard.leaves), 2):
             if (collection.collection_id, shard.shard, one, other) in self._differing:

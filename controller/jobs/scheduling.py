@@ -36,7 +36,9 @@ def scheduled(state: CatalogState, lost: Container[str], now_us: int) -> Sequenc
 def steered(job: Job, wanted: int) -> Sequence[Change]:
     """Pauses, resumes or cancels a job. Raises AlderError(INVALID_ARGUMENT, CONFLICT)."""
     if wanted not in (JobState.PAUSED, JobState.RUNNING, JobState.CANCELLING):
-        raise invalid("a job can be paused, resumed or cancelled")
+        raise invalid(
+            "the requested job state is not valid; a job can be paused, resumed or cancelled"
+        )
     if job.state == wanted or (job.state, wanted) == (JobState.CANCELLED, JobState.CANCELLING):
         return ()
     if job.has_ended or job.state is JobState.CANCELLING:

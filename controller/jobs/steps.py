@@ -139,7 +139,7 @@ class Running:
             owner, old = self.collection.collection_id, self.operation.removed
             answering = {one.shard for one in old if seen.reports.answers(owner, one)}
             if not seen.orphaned:
-                return Step.DRAINING, "the old replicas are kept, since no other answers"
+                return Step.DRAINING, "the old replicas are kept, since no other replica responds"
             if old and answering == {one.shard for one in old}:
                 return Step.UNDOING, "the new replicas were lost, so the old ones serve again"
         if seen.readers:

@@ -43,7 +43,7 @@ def submitted(state: CatalogState, plan: Job, now_us: int) -> Sequence[Change]:
     for one in plan.operations:
         collection = numbered.get(one.collection_id) or collection_of(snapshot, one)
         if collection is None or not _is_possible(collection, one):
-            raise _out_of_date(f"the shards of {one.collection} are not as it expects")
+            raise _out_of_date(f"the shards of {one.collection} are not as the plan expects")
         for replica in one.added:
             check_takes_replicas(snapshot, replica.leaf)
         is_served = any(snapshot.nodes[old.leaf].live for old in serving(collection, one))
@@ -65,7 +65,8 @@ def submitted(state: CatalogState, plan: Job, now_us: int) -> Sequence[Change]:
 def _check_limits(plan: Job, others: int) -> None:
     if others + len(plan.operations) > OPERATIONS_MAX:
         raise over_limit(
-            f"jobs can have {OPERATIONS_MAX:,} operations at a time; take fewer leaves at once"
+            f"all jobs together can have at most {OPERATIONS_MAX:,} operations at a time; take "
+            "fewer leaves at once"
         )
     if (
         not 0 < len(plan.plan_id) <= _PLAN_ID_CHARACTERS_MAX

@@ -65,7 +65,7 @@ def _serving(layout: Layout, min_serving: int) -> Iterator[int]:
         if given_up and after < min_serving:
             raise conflict(
                 f"only {after} of the replicas of {layout.shards[key].name} would keep serving, "
-                f"but {min_serving} must; give it more replicas first, or lower --min-serving"
+                f"but {min_serving} must keep serving; add replicas first, or lower --min-serving"
             )
         shards_with[serving[key]] -= 1
         shards_with[after] += 1

@@ -80,7 +80,8 @@ def _move(layout: Layout, placed: Placed, source: str, target: str) -> None:
         return
     if target in leaves or (source and source not in leaves):
         raise invalid(
-            f"{placed.name} is on {', '.join(leaves)}; move it from one of these to another leaf"
+            f"{placed.name} is on {', '.join(leaves)}; move it from one of these leaves to a leaf "
+            "that is not among them"
         )
     source = source or max(
         leaves, key=lambda leaf: (layout.zone(leaf) == layout.zone(target), layout.weights[leaf])
@@ -104,9 +105,9 @@ def _drain(layout: Layout, leaves: Sequence[str], wanted: str) -> None:
             target = wanted if layout.fits(placed, wanted) else layout.best_target(placed, leaf)
             if not target:
                 raise over_limit(
-                    f"no leaf can take {placed.name} from {leaf}: the others have it already, "
-                    "lack disk space, or are drained or down; add a leaf, or lower the number of "
-                    "replicas"
+                    f"no leaf can take {placed.name} from {leaf}: the other leaves have that "
+                    "shard already, lack disk space, or are drained or down; add a leaf, or "
+                    "lower the number of replicas"
                 )
             layout.move(placed, leaf, target)
 
@@ -126,8 +127,8 @@ def _check_free_space(layout: Layout, leaf: str, size_bytes: int) -> None:
         raise unavailable(f"{leaf} does not answer; see `alder nodes`")
     if (lacking := size_bytes - layout.usable_bytes[leaf]) > 0:
         raise over_limit(
-            f"{leaf} lacks {lacking:,} bytes on its disk for this; free some space, or choose "
-            "another leaf"
+            f"{leaf} lacks {lacking:,} bytes on its disk for the new replicas; free some space, "
+            "or choose another leaf"
         )
 
 
