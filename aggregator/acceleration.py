@@ -66,9 +66,9 @@ class Accelerator:
         if not any(_fragments(prepared).values()):
             raise AlderError(
                 Reason.UNSUPPORTED,
-                f"the view {view.name} can't be accelerated: it has no aggregates over a single "
-                "collection whose partial results can be combined; EXPLAIN shows the plan class "
-                "of each read",
+                f"the view {view.name} can't be accelerated: acceleration stores the partial "
+                "aggregates that leaves compute for one collection, and this view has no such "
+                "aggregates; use EXPLAIN on a SELECT from the view to see what leaves compute",
             )
 
     async def keep(self, view: Definition, left_s: float) -> Progress:

@@ -71,5 +71,5 @@ class VerifyRouter:
         raise AlderError(
             Reason.INVALID_ARGUMENT,
             f"{request.collection} has no shard {request.shard}{where}, or the collection was "
-            "replaced; list its shards again",
+            "replaced; the shard map may have changed, so run the verification again",
         )

@@ -53,7 +53,9 @@ class Quarantine:
         """
         if request.dropped:
             raise AlderError(
-                Reason.INVALID_ARGUMENT, "dropped records can't be redriven; append them again"
+                Reason.INVALID_ARGUMENT,
+                "records that were dropped from quarantine can't be redriven; append the "
+                "documents again",
             )
         # List all replicas, so that an interrupted redrive can be repeated.
         positions = list(map(_position, await self._page(self.collection, request)))

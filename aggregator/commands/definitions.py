@@ -114,6 +114,6 @@ async def wait_for_revision(server: Server, run: Run, revision: int) -> None:
     if not await server.follower.wait_until(lambda known: known.revision >= revision, left_s):
         raise AlderError(
             Reason.DEADLINE,
-            "the change was stored, but this server has not received it yet; wait a moment "
-            "before you use it",
+            "the change was stored, but this server has not received the new catalog yet; wait a "
+            "moment before you run a query that depends on the change",
         )

@@ -31,7 +31,8 @@ class SetReplicas:
         if server.cluster is None:
             raise AlderError(
                 Reason.UNSUPPORTED,
-                "a standalone server has only one replica of each shard; start a cluster for more",
+                "a standalone server has only one replica of each shard; start a cluster for "
+                "more replicas",
             )
         name = (await server.queries.collection(self.name)).name
         request = cluster_pb2.SetReplicasRequest(collection=name, replicas=self.replicas)

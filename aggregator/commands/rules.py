@@ -48,5 +48,6 @@ def _needs(command: Command) -> list[tuple[Right, str]]:
             return [(Right.OPERATE, ALL)]
     raise AlderError(
         Reason.FORBIDDEN,
-        f"the command {type(command).__name__} is refused because it has no privilege rule",
+        f"the command {type(command).__name__} is refused because Alder defines no required "
+        "privilege for it; report this as a bug",
     )

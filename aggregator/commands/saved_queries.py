@@ -86,8 +86,9 @@ class CreateQuery:
                 raise
             raise AlderError(
                 error.reason,
-                f"{error.message} (checked with NULL for {', '.join(without)}; declare a default "
-                "to check with that instead)",
+                f"{error.message} (the saved query was checked with NULL for "
+                f"{', '.join(without)}; if NULL causes this error, declare a default value, which "
+                "the check then uses)",
             ) from error
 
 
@@ -192,7 +193,7 @@ def execute_request(request: query_pb2.ExecuteRequest) -> Execute:
     if request.sql:
         raise AlderError(
             Reason.INVALID_ARGUMENT,
-            "a request must not have both SQL text and the name of a saved query",
+            "a request must not have both SQL text and the name of a saved query; send only one",
         )
     wanted = request.saved_query
     return Execute(wanted.name, wanted.version or None, parameters=tuple(request.parameters))
@@ -336,7 +337,8 @@ def _bound(
     if missing:
         raise AlderError(
             Reason.INVALID_ARGUMENT,
-            f"no value is given for {', '.join(missing)}, which has no default: {signature}",
+            f"no value is given for {', '.join(missing)}, which has no default; pass a value for "
+            f"each such parameter of {signature}",
         )
     return [values[name] for name in names]
 

@@ -83,7 +83,8 @@ def positions_of(vectors: Mapping[str, PositionVector], collection: Collection) 
         raise AlderError(
             Reason.INVALID_ARGUMENT,
             f"positions are given for {', '.join(sorted(vectors))}, but the query also reads "
-            f"{collection.name}; add {collection.name}=..., separated by a semicolon",
+            f"{collection.name}; add {collection.name}=... to the positions, separated by a "
+            "semicolon",
         )
     known = {
         (source.name, entry.partition)
@@ -115,8 +116,9 @@ async def _log_positions(
         if ahead_s > deadline_s - time.monotonic():
             raise AlderError(
                 Reason.DEADLINE,
-                f"the AS OF time for {collection.name} is {ahead_s:.1f} s ahead of its log; use "
-                "an earlier time or a longer timeout",
+                f"the AS OF time for {collection.name} is {ahead_s:.1f} s ahead of its log, and "
+                "the query would time out while waiting for that time; use an earlier time or a "
+                "longer timeout",
             )
         await asyncio.sleep(ahead_s)
 

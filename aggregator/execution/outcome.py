@@ -73,7 +73,8 @@ def log_missing_shards(trailer: query_pb2.ExecuteTrailer) -> None:
         for read in incomplete:
             first = read.shards_missing[0]
             logger.warning(
-                "a query result lacks %d of the shards of %s; shard %d on %s: %s",
+                "a query returned an incomplete result: %d shards of %s are missing; the first "
+                "is shard %d on %s: %s",
                 len(read.shards_missing),
                 read.collection,
                 first.shard,

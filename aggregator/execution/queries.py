@@ -271,8 +271,9 @@ class Queries:
                 raise
             raise AlderError(
                 error.reason,
-                f"the query failed on a value, which is not shown because {run.lent_by} may hide "
-                "it; wrap the expression in try(...) to get NULL where it fails",
+                "an expression failed on a value in a row; the value is not shown because you "
+                f"may read that data only through {run.lent_by}; wrap the expression in try(...) "
+                "to get NULL where it fails",
             ) from None
 
     async def _with_retries(self, run: Run, step: Callable[[Prepared], Awaitable[T]]) -> T:

@@ -122,8 +122,8 @@ async def log_lags_us(
         if not records:
             raise AlderError(
                 Reason.UNAVAILABLE,
-                f"the log of {collection.name} returned no record, so the lag can't be measured; "
-                "try again",
+                f"the log of {collection.name} returned no record at the offset that a shard has "
+                "reached, so the lag can't be measured; try again",
             )
         appended_us: int = from_bytes(records).column("timestamp_us")[0].as_py()
         return float(max(now_us - appended_us, 0))

@@ -141,8 +141,8 @@ class Coverage:
             )
             raise AlderError(
                 Reason.UNAVAILABLE,
-                f"policy {self.policy} not met: only {100 * share:.1f} % of "
-                f"{collection.name} is available; missing are {listed}",
+                f"policy {self.policy} not met: only {100 * share:.1f} % of {collection.name} is "
+                f"available; these shards are missing: {listed}",
             )
         return covered
 

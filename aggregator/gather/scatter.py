@@ -288,7 +288,10 @@ def _check_freshness(
     if not all(
         PositionVector.from_proto(one.positions).reaches(reported[one.shard]) for one in scans
     ):
-        raise AlderError(Reason.UNAVAILABLE, "the other replica is behind")
+        raise AlderError(
+            Reason.UNAVAILABLE,
+            "the replica that received the hedged request is behind the original replica",
+        )
 
 
 def _can_replace(

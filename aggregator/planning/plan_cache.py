@@ -178,7 +178,7 @@ class PlanCache:
         if parsed.open_pivot is not None:
             raise AlderError(
                 Reason.UNSUPPORTED,
-                "PIVOT without IN is not supported here; list the values with ON … IN (…)",
+                "PIVOT without IN is not supported in DIFF; list the values with ON … IN (…)",
             )
         given = parameters.literals(parsed.statement, values)
         nodes = {name: parameters.as_node(value) for name, value in given.items()}

@@ -72,7 +72,9 @@ class Planner:
             plan = self._gather_rows(bound)
         if plan is None:
             raise AlderError(
-                Reason.INVALID_ARGUMENT, f"this statement can't run as {label_of(wanted_class)}"
+                Reason.INVALID_ARGUMENT,
+                f"this statement can't run as {label_of(wanted_class)}, the requested plan "
+                "class; request no plan class, so that Alder chooses one",
             )
         return plan
 

@@ -103,8 +103,9 @@ class PoisonStatements:
         left_s = max(suspect.refused_until_s - now_s, 1.0)
         raise AlderError(
             Reason.QUARANTINED,
-            "leaves crashed twice while running statements like this one, so it is refused for "
-            f"{left_s:.0f} s; change the statement, or allow it with RELEASE '{suspect.statement}'",
+            "leaves crashed twice while running statements like this one, so the statement is "
+            f"refused for {left_s:.0f} s; change the statement, or allow it with RELEASE "
+            f"'{suspect.statement}'",
             left_s,
         )
 
@@ -122,7 +123,7 @@ class PoisonStatements:
             raise AlderError(
                 Reason.INVALID_ARGUMENT,
                 f"statement {statement!r} is not quarantined here; SHOW QUARANTINED STATEMENTS "
-                "lists those that are",
+                "lists the statements that can be released",
             )
         del self._suspects[statement]
 

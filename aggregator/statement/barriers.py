@@ -85,7 +85,7 @@ def check_names(queries: Sequence[tree.Node]) -> None:
         raise AlderError(
             Reason.FORBIDDEN,
             f"the name {found[1]} is reserved in queries of a view that uses its publisher's "
-            "privileges; choose another",
+            "privileges; choose another name",
         )
 
 

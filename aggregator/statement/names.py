@@ -316,8 +316,8 @@ def needs_publishing(table: str) -> AlderError:
     """The error for a table that has lost all columns that a definition was bound to."""
     return AlderError(
         Reason.UNKNOWN_COLUMN,
-        f"{table} no longer has the columns that the view or saved query was published with; "
-        "publish it again with CREATE OR REPLACE",
+        f"{table} no longer has the columns that it had when the view or saved query was "
+        "published; run CREATE OR REPLACE on the view or saved query to publish it again",
     )
 
 

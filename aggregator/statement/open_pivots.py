@@ -129,7 +129,8 @@ def _check_not_recursive(pivot: OpenPivot, cte: str) -> None:
     if cte.lower() in map(str.lower, tables_read.tables(pivot.values_query)):
         raise AlderError(
             Reason.UNSUPPORTED,
-            f"PIVOT without IN can't read {cte} inside of {cte}; list the values with ON … IN (…)",
+            f"a PIVOT without IN can't read the recursive CTE {cte} from within that CTE; list "
+            "the values with ON … IN (…)",
         )
 
 

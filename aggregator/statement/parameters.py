@@ -157,7 +157,7 @@ def _literal(parameter: query_pb2.Parameter) -> Value:
                 raise AlderError(
                     Reason.LIMIT,
                     f"a list parameter is longer than {SQL_BYTES_MAX} bytes; append its values to "
-                    "a collection and join with that",
+                    "a collection and join with that collection",
                 )
             elements = map(_literal, parameter.list_value.elements)
             return tree.function(memberships.LIST, *map(as_node, elements))

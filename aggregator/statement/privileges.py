@@ -78,8 +78,8 @@ def _publisher(
     if not publisher or not may_query(publisher, tables, snapshot):
         raise AlderError(
             Reason.FORBIDDEN,
-            f"neither you nor the publisher of {name} may query everything that it reads; a user "
-            "who has these privileges must publish it again with CREATE OR REPLACE",
+            f"neither you nor the publisher of {name} may query everything that {name} reads; a "
+            f"user who has these privileges must publish {name} again with CREATE OR REPLACE",
         )
     return publisher
 
@@ -89,7 +89,7 @@ def needs_own_privileges(what: str, name: str) -> AlderError:
     return AlderError(
         Reason.FORBIDDEN,
         f"{what} needs the query privilege on everything that {name} reads; ask an operator to "
-        "grant it",
+        "grant you that privilege",
     )
 
 

@@ -260,7 +260,10 @@ def unknown_column(known: Sequence[Source], parts: Sequence[str]) -> AlderError:
     )
     hint = did_you_mean(list(dict.fromkeys(near))[:3])
     if any(source.names and source.names.hides_fields for source in known):
-        hint = "; if it is newer than the view or saved query, publish that again"
+        hint = (
+            "; if the column is newer than the view or saved query, run CREATE OR REPLACE on the "
+            "view or saved query to publish it again"
+        )
     return AlderError(
         Reason.UNKNOWN_COLUMN, f"there is no column {'.'.join(parts)} in {where}{hint}"
     )

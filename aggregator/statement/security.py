@@ -73,7 +73,9 @@ class Catalog:
             if part.get("class") == "WINDOW":
                 self._check_function(part)
             if part.get("export_state"):
-                raise AlderError(Reason.FORBIDDEN, "EXPORT_STATE is not available to queries")
+                raise AlderError(
+                    Reason.FORBIDDEN, "EXPORT_STATE is not available to queries; remove it"
+                )
 
     def _check_function(self, part: tree.Node) -> None:
         name = str(part["function_name"]).lower()
@@ -84,7 +86,10 @@ class Catalog:
             )
         if part.get("is_operator") and "." in name:
             # The engine prints the schema of OPERATOR("...".+) without quotes, so it would be SQL.
-            raise AlderError(Reason.FORBIDDEN, "operators can't have a schema; remove it")
+            raise AlderError(
+                Reason.FORBIDDEN,
+                "an operator can't be qualified with a schema; remove the schema name",
+            )
         if name in self.scalars or part.get("is_operator") or name in TABLE_FUNCTIONS:
             return
         if is_refused(name):
@@ -144,7 +149,10 @@ def _check_table(part: tree.Node) -> None:
             f"{'.'.join(path)} is not a collection; the only schema is main, and may be left out",
         )
     if part["at_clause"] is not None:
-        raise AlderError(Reason.UNSUPPORTED, "AT (…) after a collection is not supported")
+        raise AlderError(
+            Reason.UNSUPPORTED,
+            "AT (…) after a collection is not supported; use AS OF to read an earlier state",
+        )
 
 
 def _forbidden(name: str) -> AlderError:
