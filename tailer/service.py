@@ -13,6 +13,7 @@ import time
 from collections.abc import Callable, Coroutine, Hashable, Iterable
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
+from functools import partial
 from typing import Final, Protocol
 
 from alder.catalog.model import LOG_SOURCE, Collection, Snapshot
@@ -20,6 +21,7 @@ from alder.catalog.positions import PositionVector
 from alder.catalog.sources import Source, SourcePartition
 from alder.cluster.rendezvous import owner
 from alder.cluster.source_history import topics_since
+from alder.common_errors import invalid, over_limit
 from alder.contract.interfaces import (
     QUARANTINE_RECORDS_MAX,
     CatalogClient,
@@ -165,7 +167,7 @@ class Tailer:
         fence.check()
         limit = QUARANTINE_RECORDS_MAX
         if len(request.records) > limit:
-            raise AlderError(Reason.LIMIT, f"at most {limit} records can be redriven in one call")
+            raise over_limit(f"at most {limit} records can be redriven in one call")
         collection = self._known(request.collection, request.collection_id)
         answers = await ask_all_replicas(self._positions, collection, request.records)
         offsets: dict[tuple[str, int], set[int]] = {}
@@ -218,25 +220,13 @@ class Tailer:
     def _redriven(
         self, collection: Collection, name: str, number: int, paths: frozenset[str]
     ) -> RedrivenPartition:
-        found = (
-            (source, partition)
-            for source in collection.sources
-            for partition in source.partitions
-            if (source.name, partition.partition) == (name, number)
-        )
-        source, partition = next(found, (None, None))
-        if source is None or partition is None:
-            raise AlderError(
-                Reason.INVALID_ARGUMENT,
-                f"collection {collection.name!r} has no partition {name}/{number}",
-            )
-        return RedrivenPartition(
-            collection,
-            source,
-            partition,
-            self._open(collection, source, partition),
-            lambda: builder_of(collection, name, number, self._settings, paths),
-        )
+        for source in collection.sources:
+            for partition in source.partitions:
+                if (source.name, partition.partition) == (name, number):
+                    reads = self._open(collection, source, partition)
+                    builder = partial(builder_of, collection, name, number, self._settings, paths)
+                    return RedrivenPartition(collection, source, partition, reads, builder)
+        raise invalid(f"collection {collection.name!r} has no partition {name}/{number}")
 
     def _open(
         self, collection: Collection, source: Source, partition: SourcePartition

@@ -3,7 +3,7 @@
 from dataclasses import dataclass, field
 from typing import Final
 
-from alder.errors import AlderError, Reason
+from alder.common_errors import invalid
 from tailer.decode import DecodeLimits
 
 RANGES_MAX: Final = 2
@@ -30,9 +30,8 @@ class KafkaSettings:
 
     def __post_init__(self) -> None:
         if self.lost_records not in LOST_RECORDS:
-            raise AlderError(
-                Reason.INVALID_ARGUMENT,
-                f"kafka.lost_records must be stop or quarantine, not {self.lost_records!r}",
+            raise invalid(
+                f"kafka.lost_records must be stop or quarantine, not {self.lost_records!r}"
             )
 
 
@@ -91,9 +90,8 @@ class TailerSettings:
 
     def __post_init__(self) -> None:
         if self.changed_files not in CHANGED_FILES:
-            raise AlderError(
-                Reason.INVALID_ARGUMENT,
-                f"changed_files must be {' or '.join(CHANGED_FILES)}, not {self.changed_files!r}",
+            raise invalid(
+                f"changed_files must be {' or '.join(CHANGED_FILES)}, not {self.changed_files!r}"
             )
 
     def log_read_bytes(self, partitions: int) -> int:

@@ -13,8 +13,7 @@ from alder.auth.model import ALL, Grant, Identity
 from alder.auth.tokens import id_of
 from alder.catalog.periods import PERIOD_US_MAX
 from alder.client.channel import Channel
-from alder.client.errors import ProgrammingError
-from alder.errors import Reason
+from alder.client.errors import invalid_argument
 from alder.v1 import access_pb2
 
 _CALL_S_MAX: Final = 30.0
@@ -54,7 +53,7 @@ class Access:
         """Creates an access token, and the user if it is new. Assigns ``roles`` to the user."""
         if lifetime_s is not None and not 0 < lifetime_s * 1e6 <= PERIOD_US_MAX:
             message = "the lifetime of a token must be above 0 and at most 1,000 years"
-            raise ProgrammingError(Reason.INVALID_ARGUMENT, message)
+            raise invalid_argument(message)
         request = access_pb2.CreateTokenRequest(user=user, roles=_listed(roles), note=note)
         request.lifetime_us = math.ceil((lifetime_s or 0) * 1e6)
         made = self._call("create_token", request)

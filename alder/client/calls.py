@@ -1,5 +1,9 @@
 """The state that all methods of a connection share, and checks of their arguments."""
 
+from typing import Any
+
+from google.protobuf.message import Message
+
 from alder.client import errors
 from alder.client.channel import Channel
 from alder.errors import Reason
@@ -19,11 +23,13 @@ class Calls:
             )
         return self._channel
 
+    def _unary(self, method: str, request: Message, timeout_s: float | None) -> Any:
+        """Calls a method; without ``timeout_s``, the connection's default timeout applies."""
+        return self._open_channel().unary(method, request, timeout_s or self._timeout_s)
+
 
 def checked_count(name: str, value: int | None) -> int:
     """Validates a count for a request. None becomes 0, which selects the server's default."""
     if value is not None and not 0 <= value < 1 << 31:
-        raise errors.ProgrammingError(
-            Reason.INVALID_ARGUMENT, f"{name} must be a number from 1 to {(1 << 31) - 1}"
-        )
+        raise errors.invalid_argument(f"{name} must be a number from 1 to {(1 << 31) - 1}")
     return value or 0

@@ -15,9 +15,8 @@ from google.protobuf.message import Message
 
 from alder.client.credentials import Given, credentials_for
 from alder.client.endpoint import Endpoint, NoAnswer, NotSent, ResponseStream, TlsFailed, nobody_at
-from alder.client.errors import Error, OperationalError, ProgrammingError
+from alder.client.errors import Error, OperationalError, invalid_argument
 from alder.config import DEFAULT_ADDRESS, SERVER_VARIABLE, is_address
-from alder.errors import Reason
 from alder.sql.tokens import tokens
 from alder.v1 import query_pb2
 
@@ -51,17 +50,15 @@ def resolve_target(target: str | None) -> str:
     """
     given = target or os.environ.get(SERVER_VARIABLE) or DEFAULT_ADDRESS
     if "@" in given or "?" in given:
-        raise ProgrammingError(
-            Reason.INVALID_ARGUMENT,
+        raise invalid_argument(
             "a server address must be only host:port; pass an access token as token= or in "
-            "ALDER_TOKEN",
+            "ALDER_TOKEN"
         )
     addresses = [part.strip().removeprefix(_SCHEME).removesuffix("/") for part in given.split(",")]
     if not all(map(is_address, addresses)):
-        raise ProgrammingError(
-            Reason.INVALID_ARGUMENT,
+        raise invalid_argument(
             f"{given!r} is not a valid server address; write host:port, such as {DEFAULT_ADDRESS}, "
-            "or several addresses separated by commas",
+            "or several addresses separated by commas"
         )
     return ",".join(dict.fromkeys(addresses))
 

@@ -8,7 +8,6 @@ import os
 import secrets
 import threading
 from collections.abc import Iterable, Sequence
-from types import TracebackType
 from typing import Final
 
 from alder.catalog.model import LOG_SOURCE, Collection, CollectionSettings, Snapshot
@@ -332,16 +331,12 @@ class Connection(QuarantineCalls):
     def describe(self, name: str, timeout_s: float | None = None) -> CollectionDescription:
         """Returns a collection and its columns, with their SQL types."""
         request = query_pb2.DescribeCollectionRequest(name=name)
-        response = self._open_channel().unary(
-            "Query.describe_collection", request, timeout_s or self._timeout_s
-        )
+        response = self._unary("Query.describe_collection", request, timeout_s)
         return CollectionDescription.from_proto(response)
 
     def status(self, timeout_s: float | None = None) -> ClusterStatus:
         """Returns the state of the cluster: its nodes and shards, their rows and their lag."""
-        response = self._open_channel().unary(
-            "Query.status", query_pb2.StatusRequest(), timeout_s or self._timeout_s
-        )
+        response = self._unary("Query.status", query_pb2.StatusRequest(), timeout_s)
         return ClusterStatus.from_proto(response)
 
     def queries(self, timeout_s: float | None = None, *, query_id: str = "") -> list[RunningQuery]:
@@ -350,9 +345,7 @@ class Connection(QuarantineCalls):
         With ``query_id``: only that query, including its lag.
         """
         request = query_pb2.ListQueriesRequest(query_id=query_id)
-        response = self._open_channel().unary(
-            "Query.list_queries", request, timeout_s or self._timeout_s
-        )
+        response = self._unary("Query.list_queries", request, timeout_s)
         return [RunningQuery.from_proto(query) for query in response.queries]
 
     def cancel(self, query_id: str, timeout_s: float | None = None) -> None:
@@ -362,7 +355,7 @@ class Connection(QuarantineCalls):
         query with this id.
         """
         request = query_pb2.CancelQueryRequest(query_id=query_id)
-        self._open_channel().unary("Query.cancel_query", request, timeout_s or self._timeout_s)
+        self._unary("Query.cancel_query", request, timeout_s)
 
     def commit(self) -> None:
         """Does nothing: appended documents are on disk as soon as ``append`` returns."""
@@ -383,10 +376,5 @@ class Connection(QuarantineCalls):
     def __enter__(self) -> "Connection":
         return self
 
-    def __exit__(
-        self,
-        kind: type[BaseException] | None,
-        error: BaseException | None,
-        trace: TracebackType | None,
-    ) -> None:
+    def __exit__(self, *_: object) -> None:
         self.close()

@@ -9,9 +9,9 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Final
 
-from alder.client.errors import ProgrammingError, as_client_error
+from alder.client.errors import as_client_error, invalid_argument
 from alder.config import TlsSettings, is_address, load_table
-from alder.errors import AlderError, Reason
+from alder.errors import AlderError
 from alder.rpc.security import ChannelSecurity
 from alder.rpc.tls import TlsFiles
 
@@ -35,7 +35,7 @@ def credentials_for(address: str, **given: Given) -> ChannelSecurity:
         found = {**_from_file(address), **_from_environment(), **arguments}
         token, *files = (found.get(name, "").strip() for name in _NAMES)
         if not _TOKEN.fullmatch(token):
-            raise _mistake(
+            raise invalid_argument(
                 f"an access token must be one word of at most {TOKEN_LENGTH_MAX:,} ASCII "
                 "characters; check that only the token was copied"
             )
@@ -53,7 +53,7 @@ def _from_environment() -> Mapping[str, str]:
                 found["token"] = file.readline(TOKEN_LENGTH_MAX + 1)
         except OSError as error:
             message = f"can't read the file named in {TOKEN_FILE_VARIABLE}: {error.strerror}"
-            raise _mistake(message) from None
+            raise invalid_argument(message) from None
     return found
 
 
@@ -68,19 +68,15 @@ def _from_file(address: str) -> Mapping[str, str]:
     entries = load_table(path)
     # Windows has no such mode bits: it reports every file as open to all.
     if os.name == "posix" and path.stat().st_mode & 0o077:
-        raise _mistake(f"other users have access to {path}; run: chmod 600 {path}")
+        raise invalid_argument(f"other users have access to {path}; run: chmod 600 {path}")
     entry = entries.get(address, {})
     if not (
         all(map(is_address, entries))
         and isinstance(entry, dict)
         and all(key in _NAMES and isinstance(value, str) for key, value in entry.items())
     ):
-        raise _mistake(
+        raise invalid_argument(
             f'{path} must have a table ["HOST:PORT"] for each server, with string values for '
             f"{', '.join(_NAMES)}"
         )
     return entry
-
-
-def _mistake(message: str) -> ProgrammingError:
-    return ProgrammingError(Reason.INVALID_ARGUMENT, message)

@@ -7,7 +7,6 @@ into memory. The time limit of a query therefore includes the fetching.
 from collections.abc import Iterable, Iterator, Sequence
 from importlib.util import find_spec
 from itertools import islice
-from types import TracebackType
 from typing import TYPE_CHECKING, Final, Protocol
 
 import pyarrow as pa
@@ -16,7 +15,12 @@ from alder.catalog.definitions import unpinned
 from alder.catalog.index_settings import ACCESS_KINDS
 from alder.client import parameters
 from alder.client.conversion import frames
-from alder.client.errors import InterfaceError, NotSupportedError, ProgrammingError
+from alder.client.errors import (
+    InterfaceError,
+    NotSupportedError,
+    ProgrammingError,
+    invalid_argument,
+)
 from alder.client.results import ResultInfo, ResultStream
 from alder.client.settings import Change, Settings, leading, plan_class_of, policy_of
 from alder.client.token import Token
@@ -106,12 +110,9 @@ class Cursor:
         """
         self._check_open()
         if not isinstance(sql, str):
-            raise ProgrammingError(Reason.INVALID_ARGUMENT, "the statement must be a string")
+            raise invalid_argument("the statement must be a string")
         if consistency is not None and consistency not in _CONSISTENCIES:
-            raise ProgrammingError(
-                Reason.INVALID_ARGUMENT,
-                f"consistency must be 'cut' or 'latest', not {consistency!r}",
-            )
+            raise invalid_argument(f"consistency must be 'cut' or 'latest', not {consistency!r}")
         script = leading(_sendable(sql))
         settings = script.changed(self.connection.settings)
         request = request_of(settings, params, consistency, plan_class, as_of, policy)
@@ -176,10 +177,7 @@ class Cursor:
         """Reports which data the query read and how. Available once all rows have been fetched."""
         info = self._open_result().info
         if info is None:
-            raise ProgrammingError(
-                Reason.INVALID_ARGUMENT,
-                "the trailer arrives after the last row; fetch all rows first",
-            )
+            raise invalid_argument("the trailer arrives after the last row; fetch all rows first")
         return info
 
     @property
@@ -202,9 +200,7 @@ class Cursor:
         self._open_result()
         rows = self.arraysize if size is None else size
         if rows < 0:
-            raise ProgrammingError(
-                Reason.INVALID_ARGUMENT, "the size for fetchmany must not be negative"
-            )
+            raise invalid_argument("the size for fetchmany must not be negative")
         return list(islice(self._rows, rows))
 
     def fetchall(self) -> list[Row]:
@@ -272,12 +268,7 @@ class Cursor:
     def __enter__(self) -> "Cursor":
         return self
 
-    def __exit__(
-        self,
-        kind: type[BaseException] | None,
-        error: BaseException | None,
-        trace: TracebackType | None,
-    ) -> None:
+    def __exit__(self, *_: object) -> None:
         self.close()
 
     def _forget(self) -> None:
@@ -293,9 +284,7 @@ class Cursor:
     def _open_result(self) -> ResultStream:
         self._check_open()
         if self._result is None:
-            raise ProgrammingError(
-                Reason.INVALID_ARGUMENT, "there is no result yet; call execute first"
-            )
+            raise invalid_argument("there is no result yet; call execute first")
         return self._result
 
 

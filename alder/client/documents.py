@@ -16,9 +16,8 @@ import pyarrow.compute as pc
 from alder.client.conversion import tables
 from alder.client.conversion.json_values import Record, encode, is_record
 from alder.client.conversion.tables import Table
-from alder.client.errors import DataError, ProgrammingError
+from alder.client.errors import DataError, invalid_argument
 from alder.contract import log_records
-from alder.errors import Reason
 from alder.v1 import log_pb2
 
 DOCUMENT_BYTES_MAX: Final = 16 << 20
@@ -57,9 +56,8 @@ class Target:
 
     def __post_init__(self) -> None:
         if self.partition is not None and not 0 <= self.partition < 1 << 31:
-            raise ProgrammingError(
-                Reason.INVALID_ARGUMENT,
-                f"there is no partition {self.partition}; partitions are numbered from 0",
+            raise invalid_argument(
+                f"there is no partition {self.partition}; partitions are numbered from 0"
             )
 
 
@@ -87,9 +85,8 @@ def batches(documents: Iterable[Document] | Table) -> Iterator[Batch]:
         return
     single = isinstance(documents, Mapping | str | bytes | TruncatedDocument)
     if single or is_record(documents) or not isinstance(documents, Iterable):
-        raise ProgrammingError(
-            Reason.INVALID_ARGUMENT,
-            "append takes an iterable of documents; put a single one into a list",
+        raise invalid_argument(
+            "append takes an iterable of documents; put a single one into a list"
         )
     values: list[bytes] = []
     original_sizes: list[int] = []
@@ -166,10 +163,9 @@ def _record(document: Document, index: int) -> tuple[bytes, int, str | None]:
     elif isinstance(document, TypedDocument):
         value, types = document.text.encode(), document.types
     else:
-        raise ProgrammingError(
-            Reason.INVALID_ARGUMENT,
+        raise invalid_argument(
             f"document {index} is a {type(document).__name__}; a document must be a dict, a "
-            "dataclass instance, or JSON as str or bytes",
+            "dataclass instance, or JSON as str or bytes"
         )
     if len(value) > DOCUMENT_BYTES_MAX:
         return value[:PREFIX_BYTES], len(value), None

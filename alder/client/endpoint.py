@@ -225,7 +225,7 @@ class _Feed:
     def put(self, request: Message) -> bool:
         """Adds a request, blocking while the queue is full. False if the call has already ended."""
         with self._changed:
-            self._changed.wait_for(self._has_room)
+            self._changed.wait_for(lambda: self._abandoned or len(self._pending) < self.PENDING_MAX)
             if self._abandoned:
                 return False
             self._pending.append(request)
@@ -243,9 +243,6 @@ class _Feed:
         with self._changed:
             self._abandoned = True
             self._changed.notify_all()
-
-    def _has_room(self) -> bool:
-        return self._abandoned or len(self._pending) < self.PENDING_MAX
 
     def __iter__(self) -> "_Feed":
         return self

@@ -80,6 +80,11 @@ _CLASSES: Final[Mapping[Reason, type[Error]]] = {
 }
 
 
+def invalid_argument(message: str) -> ProgrammingError:
+    """The error for an argument or a setting that the client refuses."""
+    return ProgrammingError(Reason.INVALID_ARGUMENT, message)
+
+
 def as_client_error(error: AlderError) -> Error:
     """The same error as an exception of DB-API 2.0."""
     if isinstance(error, Error):

@@ -14,9 +14,9 @@ from alder.client.cluster.status import (
     ShardState,
     TailerState,
 )
-from alder.client.errors import ProgrammingError
+from alder.client.conversion.messages import from_message
+from alder.client.errors import invalid_argument
 from alder.contract.lag import US_PER_S
-from alder.errors import Reason
 from alder.v1 import common_pb2, quarantine_pb2, query_pb2
 
 # Programs also import the status classes from this module.
@@ -92,14 +92,7 @@ class QuarantinedRecord:
     @classmethod
     def from_proto(cls, message: common_pb2.QuarantinedRecord) -> "QuarantinedRecord":
         """Converts the protobuf message."""
-        return cls(
-            source=message.source,
-            partition=message.partition,
-            offset=message.offset,
-            reason=message.reason,
-            value=message.value,
-            size_bytes=message.size_bytes,
-        )
+        return from_message(cls, message)
 
     @property
     def position(self) -> "RecordPosition":
@@ -124,9 +117,8 @@ class RecordPosition:
         stream, _, offset = text.rpartition("/")
         source, _, partition = stream.rpartition("/")
         if not (source and partition.isdecimal() and offset.isdecimal()):
-            raise ProgrammingError(
-                Reason.INVALID_ARGUMENT,
-                f"{text!r} is not a valid position; write source/partition/offset, as in log/0/17",
+            raise invalid_argument(
+                f"{text!r} is not a valid position; write source/partition/offset, as in log/0/17"
             )
         return cls(source, int(partition), int(offset))
 
@@ -138,9 +130,7 @@ class RecordPosition:
     def to_proto(self) -> quarantine_pb2.RecordPosition:
         """The position as a message. Raises ProgrammingError if a number is out of range."""
         if not (0 <= self.partition < 1 << 31 and 0 <= self.offset < 1 << 63):
-            raise ProgrammingError(
-                Reason.INVALID_ARGUMENT, f"record position {self} is out of range"
-            )
+            raise invalid_argument(f"record position {self} is out of range")
         return quarantine_pb2.RecordPosition(
             source=self.source, partition=self.partition, offset=self.offset
         )
@@ -185,17 +175,8 @@ class RunningQuery:
     @classmethod
     def from_proto(cls, message: query_pb2.RunningQuery) -> "RunningQuery":
         """Converts the protobuf message."""
-        return cls(
-            query_id=message.query_id,
-            sql=message.sql,
-            client=message.client,
-            started_us=message.started_us,
-            stage=message.stage,
-            rows_gathered=message.rows_gathered,
-            size_bytes_gathered=message.size_bytes_gathered,
-            user=message.user,
-            shards_done=message.shards_done,
-            shards_total=message.shards_total,
-            rows_read=message.rows_read,
+        return from_message(
+            cls,
+            message,
             lag_s=message.lag_us / US_PER_S if message.HasField("lag_us") else None,
         )

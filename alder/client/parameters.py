@@ -12,7 +12,7 @@ from typing import Any, Final
 import numpy as np
 
 from alder.client.conversion.missing import is_missing
-from alder.client.errors import DataError, ProgrammingError
+from alder.client.errors import DataError, invalid_argument
 from alder.errors import Reason
 from alder.v1 import query_pb2
 
@@ -58,16 +58,15 @@ def to_proto(parameters: Parameters) -> list[query_pb2.Parameter]:
     if isinstance(parameters, Mapping):
         return [_named(name, value) for name, value in parameters.items()]
     if isinstance(parameters, str | bytes) or not isinstance(parameters, Sequence):
-        raise ProgrammingError(
-            Reason.INVALID_ARGUMENT,
-            "parameters must be a list with a value for each `?`, or a dict for `$name`",
+        raise invalid_argument(
+            "parameters must be a list with a value for each `?`, or a dict for `$name`"
         )
     return [_parameter(value) for value in parameters]
 
 
 def _named(name: str, value: Value) -> query_pb2.Parameter:
     if not isinstance(name, str) or not name:
-        raise ProgrammingError(Reason.INVALID_ARGUMENT, f"{name!r} is not a valid parameter name")
+        raise invalid_argument(f"{name!r} is not a valid parameter name")
     parameter = _parameter(value)
     parameter.name = name
     return parameter
@@ -79,9 +78,7 @@ def _parameter(value: object) -> query_pb2.Parameter:
     match value:
         case str():
             return _text(value)
-        case None:
-            return query_pb2.Parameter(null_value=True)
-        case _ if is_missing(value):
+        case _ if value is None or is_missing(value):
             return query_pb2.Parameter(null_value=True)
         case bool():
             return query_pb2.Parameter(bool_value=value)
@@ -105,10 +102,9 @@ def _parameter(value: object) -> query_pb2.Parameter:
         case list() | tuple():
             elements = query_pb2.ParameterList(elements=map(_parameter, value))
             return query_pb2.Parameter(list_value=elements)
-    raise ProgrammingError(
-        Reason.INVALID_ARGUMENT,
+    raise invalid_argument(
         f"a {type(value).__name__} can't be a parameter; pass a number, text, bytes, bool, date, "
-        "time, datetime, Decimal, UUID, None, or a list of these",
+        "time, datetime, Decimal, UUID, None, or a list of these"
     )
 
 

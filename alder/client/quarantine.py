@@ -9,7 +9,6 @@ from alder.client.model import (
     RecordPosition,
     Redriven,
 )
-from alder.errors import Reason
 from alder.v1 import quarantine_pb2
 
 
@@ -68,9 +67,8 @@ class QuarantineCalls(Calls):
             )
             for message in stream:
                 return QuarantinedRecord.from_proto(message)
-        raise errors.ProgrammingError(
-            Reason.INVALID_ARGUMENT,
-            f"no record of {name} is in quarantine at {position}; check the position",
+        raise errors.invalid_argument(
+            f"no record of {name} is in quarantine at {position}; check the position"
         )
 
     def redrive(
@@ -88,9 +86,7 @@ class QuarantineCalls(Calls):
         """
         for request in _pages(name, positions):
             while True:
-                response = self._open_channel().unary(
-                    "Query.redrive_quarantine", request, timeout_s or self._timeout_s
-                )
+                response = self._unary("Query.redrive_quarantine", request, timeout_s)
                 for entry in response.records:
                     yield Redriven(RecordPosition.from_proto(entry.position), entry.reason)
                 if not response.records or request.HasField("only"):
@@ -111,9 +107,7 @@ class QuarantineCalls(Calls):
         """
         for request in _pages(name, positions):
             while True:
-                response = self._open_channel().unary(
-                    "Query.drop_quarantined", request, timeout_s or self._timeout_s
-                )
+                response = self._unary("Query.drop_quarantined", request, timeout_s)
                 yield from map(RecordPosition.from_proto, response.records)
                 if not response.records or request.HasField("only"):
                     break

@@ -7,11 +7,12 @@ queries, and any aggregator can run the next query. An unknown name or a wrong v
 import difflib
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
-from typing import Final
+from functools import partial
+from typing import Any, Final
 
 from alder.catalog.index_settings import ACCESS_KINDS
 from alder.catalog.policy import Policy
-from alder.client.errors import ProgrammingError, as_client_error
+from alder.client.errors import ProgrammingError, as_client_error, invalid_argument
 from alder.client.token import Token as Positions
 from alder.contract import plan_classes
 from alder.errors import AlderError, Reason
@@ -103,23 +104,25 @@ def _change(words: Sequence[Token]) -> Change:
     verb, *rest = words
     named = bool(rest) and rest[0].kind is Kind.WORD
     if named and verb.word == "RESET" and len(rest) == 1:
-        return (lambda _: DEFAULTS) if rest[0].word == "ALL" else _reader(rest[0].text)(None)
+        return (lambda _: DEFAULTS) if rest[0].word == "ALL" else _assignment(rest[0].text, None)
     if named and verb.word == "SET" and len(rest) > 2:
         name, between, *value = rest
         if between.text == "=" or between.word == "TO":
-            return _reader(name.text)(_text(value))
+            return _assignment(name.text, _text(value))
     raise ProgrammingError(
         Reason.SYNTAX, f"write SET name = value, or RESET name; settings are {_NAMES}"
     )
 
 
-def _reader(name: str) -> "_Reader":
-    known = _READERS.get(name.lower())
-    if known is not None:
-        return known
-    close = difflib.get_close_matches(name.lower(), _READERS, n=1, cutoff=0.5)
-    hint = f"did you mean {close[0]}?" if close else f"settings are {_NAMES}"
-    raise ProgrammingError(Reason.INVALID_ARGUMENT, f"there is no setting {name}; {hint}")
+def _assignment(name: str, text: str | None) -> Change:
+    """The change that gives a setting the value in ``text``, or its default for None."""
+    key = name.lower()
+    if key not in _PARSERS:
+        close = difflib.get_close_matches(key, _PARSERS, n=1, cutoff=0.5)
+        hint = f"did you mean {close[0]}?" if close else f"settings are {_NAMES}"
+        raise invalid_argument(f"there is no setting {name}; {hint}")
+    value = getattr(DEFAULTS, key) if text is None else _PARSERS[key](key, text)
+    return lambda settings: replace(settings, **{key: value})
 
 
 def _text(value: Sequence[Token]) -> str | None:
@@ -131,59 +134,6 @@ def _text(value: Sequence[Token]) -> str | None:
     if literal is not None:
         return literal
     return "".join(token.text for token in value)
-
-
-def _consistency(text: str | None) -> Change:
-    default = DEFAULTS.consistency
-    value = default if text is None else _one_of("consistency", text, ("cut", "latest"))
-    return lambda settings: replace(settings, consistency=value)
-
-
-def _plan_class(text: str | None) -> Change:
-    default = DEFAULTS.plan_class
-    value = default if text is None else plan_class_of(text)
-    return lambda settings: replace(settings, plan_class=value)
-
-
-def _memoise_partials(text: str | None) -> Change:
-    value = DEFAULTS.memoise_partials if text is None else _boolean("memoise_partials", text)
-    return lambda settings: replace(settings, memoise_partials=value)
-
-
-def _code_kernels(text: str | None) -> Change:
-    value = DEFAULTS.code_kernels if text is None else _boolean("code_kernels", text)
-    return lambda settings: replace(settings, code_kernels=value)
-
-
-def _direct_lookup(text: str | None) -> Change:
-    value = DEFAULTS.direct_lookup if text is None else _boolean("direct_lookup", text)
-    return lambda settings: replace(settings, direct_lookup=value)
-
-
-def _index_kinds(text: str | None) -> Change:
-    value = DEFAULTS.index_kinds if text is None else _some_of("index_kinds", text, ACCESS_KINDS)
-    return lambda settings: replace(settings, index_kinds=value)
-
-
-def _join_strategy(text: str | None) -> Change:
-    default = DEFAULTS.join_strategy
-    value = default if text is None else _one_of("join_strategy", text, JOIN_STRATEGIES)
-    return lambda settings: replace(settings, join_strategy=value)
-
-
-def _timeout_s(text: str | None) -> Change:
-    value = DEFAULTS.timeout_s if text is None else _seconds("timeout_s", text)
-    return lambda settings: replace(settings, timeout_s=value)
-
-
-def _as_of(text: str | None) -> Change:
-    value = DEFAULTS.as_of if text is None else str(Positions.from_text(text)) if text else ""
-    return lambda settings: replace(settings, as_of=value)
-
-
-def _policy(text: str | None) -> Change:
-    value = DEFAULTS.policy if text is None else policy_of(text)
-    return lambda settings: replace(settings, policy=value)
 
 
 def plan_class_of(text: str) -> str:
@@ -236,22 +186,22 @@ def _seconds(name: str, text: str) -> float:
 
 
 def _wrong(name: str, text: str, wanted: str) -> ProgrammingError:
-    return ProgrammingError(Reason.INVALID_ARGUMENT, f"{name} must be {wanted}, not {text[:80]!r}")
+    return invalid_argument(f"{name} must be {wanted}, not {text[:80]!r}")
 
 
-_Reader = Callable[[str | None], Change]
 _VERBS: Final = frozenset({"SET", "RESET"})
 _BOOLEANS: Final = {"true": True, "on": True, "1": True, "false": False, "off": False, "0": False}
-_READERS: Final[Mapping[str, _Reader]] = {
-    "consistency": _consistency,
-    "plan_class": _plan_class,
-    "memoise_partials": _memoise_partials,
-    "code_kernels": _code_kernels,
-    "direct_lookup": _direct_lookup,
-    "index_kinds": _index_kinds,
-    "join_strategy": _join_strategy,
-    "timeout_s": _timeout_s,
-    "as_of": _as_of,
-    "policy": _policy,
+_PARSERS: Final[Mapping[str, Callable[[str, str], Any]]] = {
+    "consistency": partial(_one_of, allowed=("cut", "latest")),
+    "plan_class": lambda _, text: plan_class_of(text),
+    "memoise_partials": _boolean,
+    "code_kernels": _boolean,
+    "direct_lookup": _boolean,
+    "index_kinds": partial(_some_of, allowed=ACCESS_KINDS),
+    "join_strategy": partial(_one_of, allowed=JOIN_STRATEGIES),
+    "timeout_s": _seconds,
+    "as_of": lambda _, text: str(Positions.from_text(text)) if text else "",
+    "policy": lambda _, text: policy_of(text),
 }
-_NAMES: Final = ", ".join(_READERS)
+"""For each setting, a function from the setting's name and a text to the value."""
+_NAMES: Final = ", ".join(_PARSERS)

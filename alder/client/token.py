@@ -11,8 +11,8 @@ from dataclasses import dataclass, field
 import orjson
 
 from alder.catalog.positions import PositionVector, vectors_of_text, vectors_text
-from alder.client.errors import ProgrammingError
-from alder.errors import AlderError, Reason
+from alder.client.errors import ProgrammingError, invalid_argument
+from alder.errors import AlderError
 from alder.v1 import query_pb2
 
 
@@ -62,9 +62,8 @@ class Token:
                 }
             )
         except (ValueError, AttributeError, TypeError) as error:
-            raise ProgrammingError(
-                Reason.INVALID_ARGUMENT,
-                "the text is not a valid position token; pass the result of Token.to_json()",
+            raise invalid_argument(
+                "the text is not a valid position token; pass the result of Token.to_json()"
             ) from error
 
     def __str__(self) -> str:
@@ -97,9 +96,8 @@ def merged(tokens: "Token | Iterable[Token] | None") -> Token:
     result = Token()
     for token in (tokens,) if isinstance(tokens, Token) else tokens:
         if not isinstance(token, Token):
-            raise ProgrammingError(
-                Reason.INVALID_ARGUMENT,
-                "min_positions takes the token of an append or of a result, or a list of tokens",
+            raise invalid_argument(
+                "min_positions takes the token of an append or of a result, or a list of tokens"
             )
         result |= token
     return result

@@ -2,6 +2,7 @@
 
 from collections.abc import Sequence
 from dataclasses import dataclass
+from functools import cache
 from typing import Final
 
 import numpy as np
@@ -57,17 +58,14 @@ def join_parts(parts: Sequence[Part]) -> tuple[RowIndices, pa.Table]:
         return rows, make_table(names, [parts[0].columns[name] for name in names], len(rows))
     types = _types(parts)
     # Missing columns share their nulls, so that rare fields of a long batch cost little memory.
-    nulls: dict[tuple[int, pa.DataType], pa.Array] = {}
+    nulls = cache(pa.nulls)
     names = sorted(types)
     columns: list[pa.ChunkedArray] = []
     for name in names:
-        chunks: list[pa.Array] = []
-        for part in parts:
-            key = (len(part.rows), types[name])
-            if name in part.columns:
-                chunks.append(part.columns[name])
-            else:
-                chunks.append(_shared_nulls(nulls, key))
+        chunks = [
+            part.columns[name] if name in part.columns else nulls(len(part.rows), types[name])
+            for part in parts
+        ]
         columns.append(pa.chunked_array(chunks, types[name]))
     rows = np.concatenate([np.zeros(0, dtype=np.int64), *(part.rows for part in parts)])
     return rows, make_table(names, columns, len(rows))
@@ -75,11 +73,3 @@ def join_parts(parts: Sequence[Part]) -> tuple[RowIndices, pa.Table]:
 
 def _types(parts: Sequence[Part]) -> dict[str, pa.DataType]:
     return {name: column.type for part in parts for name, column in part.columns.items()}
-
-
-def _shared_nulls(
-    nulls: dict[tuple[int, pa.DataType], pa.Array], key: tuple[int, pa.DataType]
-) -> pa.Array:
-    if key not in nulls:
-        nulls[key] = pa.nulls(*key)
-    return nulls[key]

@@ -10,7 +10,7 @@ import asyncio
 import time
 from collections.abc import Callable, Hashable, Iterable, Mapping
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Final
 
 from alder.catalog.kafka_url import TopicUrl
@@ -37,22 +37,16 @@ class FollowedPartition:
     topic: str
 
 
+@dataclass(eq=False)
 class EndOffsets:
     """Tracks the end offsets of all partitions that a tailer owns. Use from one event loop."""
 
-    def __init__(
-        self,
-        log: LogReader,
-        kafka: KafkaClients,
-        settings: TailerSettings,
-        monotonic_s: Callable[[], float] = time.monotonic,
-    ) -> None:
-        self._log = log
-        self._kafka = kafka
-        self._settings = settings
-        self._monotonic_s = monotonic_s
-        self._partitions: dict[Hashable, tuple[FollowedPartition, EndsSeen]] = {}
-        self._polling: asyncio.Task[None] | None = None
+    log: LogReader
+    kafka: KafkaClients
+    settings: TailerSettings
+    monotonic_s: Callable[[], float] = time.monotonic
+    _partitions: dict[Hashable, tuple[FollowedPartition, EndsSeen]] = field(default_factory=dict)
+    _polling: asyncio.Task[None] | None = None
 
     def follow(
         self, partitions: Mapping[Hashable, FollowedPartition], before: Iterable[Hashable]
@@ -70,7 +64,7 @@ class EndOffsets:
         """Polls at the configured interval until cancelled."""
         while True:
             await self.look()
-            await asyncio.sleep(self._settings.look_interval_s)
+            await asyncio.sleep(self.settings.look_interval_s)
 
     async def look(self) -> None:
         """Polls once. Concurrent callers share the poll, and failing sources are ignored."""
@@ -117,15 +111,15 @@ class EndOffsets:
         await asyncio.gather(*(ask() for _ in old[:LOG_CALLS_MAX]))
 
     def _is_old(self, ends: EndsSeen) -> bool:
-        usual_s = self._settings.read_wait_ms / 1_000 + self._settings.look_interval_s
-        return self._monotonic_s() - ends.seen_at_s() > usual_s
+        usual_s = self.settings.read_wait_ms / 1_000 + self.settings.look_interval_s
+        return self.monotonic_s() - ends.seen_at_s() > usual_s
 
     async def _poll_topic(
         self, source_url: str, partitions: list[tuple[FollowedPartition, EndsSeen]]
     ) -> None:
-        kafka = self._kafka
+        kafka = self.kafka
         numbers = tuple(sorted({one.partition for one, _ in partitions}))
-        begun_s = self._monotonic_s()
+        begun_s = self.monotonic_s()
         with suppress(AlderError):
             url = TopicUrl.parse(source_url)
             stable = found = await kafka.in_thread(kafka.end_offsets, url, numbers)
@@ -147,7 +141,7 @@ class EndOffsets:
             offset=max((end for end, _ in ends.ages_us(0.0)), default=0),
             size_bytes_max=1,
         )
-        begun_s = self._monotonic_s()
+        begun_s = self.monotonic_s()
         with suppress(AlderError):
-            response = await self._log.read(request, READ_TIMEOUT_S)
+            response = await self.log.read(request, READ_TIMEOUT_S)
             ends.saw(response.end_offset, begun_s)

@@ -44,7 +44,7 @@ class Discovery:
             failures = 0
             found = self._as_registered(listing.files)
             new = self._new(found)
-            self._report_changed(found)
+            self._report_changed(found, new)
             settled = [name for name, identity in new.items() if before.get(name) == identity]
             before = new
             if settled:
@@ -97,8 +97,7 @@ class Discovery:
             if name not in names or (self._rereads and (name, identity) not in generations)
         }
 
-    def _report_changed(self, found: dict[str, str]) -> None:
-        new = self._new(found)
+    def _report_changed(self, found: dict[str, str], new: dict[str, str]) -> None:
         for entry in self.source.current_partitions:
             identity = found.get(entry.name, entry.identity)
             if identity != entry.identity and entry.name not in new:

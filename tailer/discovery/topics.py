@@ -7,9 +7,11 @@ the error.
 """
 
 import asyncio
+from dataclasses import dataclass, field
 
 from alder.catalog.kafka_url import TopicUrl
 from alder.catalog.sources import Source
+from alder.common_errors import ignoring
 from alder.contract.interfaces import CatalogClient
 from alder.contract.source_state import WHOLE_SOURCE
 from alder.errors import AlderError, Reason
@@ -20,24 +22,17 @@ from tailer.settings import TailerSettings
 from tailer.sources.kafka.clients import KafkaClients
 
 
+@dataclass(eq=False)
 class TopicDiscovery:
     """Periodically fetches the Kafka metadata of one source, and registers what is new."""
 
-    def __init__(
-        self,
-        catalog: CatalogClient,
-        collection: str,
-        source: Source,
-        settings: TailerSettings,
-        clients: KafkaClients,
-    ) -> None:
-        self.collection = collection
-        self.errors: dict[int, str] = {}
-        self._catalog = catalog
-        self.source = source
-        self._settings = settings
-        self._clients = clients
-        self._listed: list[str] | None = None
+    catalog: CatalogClient
+    collection: str
+    source: Source
+    settings: TailerSettings
+    clients: KafkaClients
+    errors: dict[int, str] = field(default_factory=dict, init=False)
+    _listed: list[str] | None = field(default=None, init=False)
 
     async def run(self) -> None:
         """Runs until cancelled. An exception from here means a bug."""
@@ -48,22 +43,22 @@ class TopicDiscovery:
             except AlderError as error:
                 numbers = [entry.partition for entry in self.source.partitions]
                 self.errors = dict.fromkeys(numbers or [WHOLE_SOURCE], error.message)
-            await asyncio.sleep(self._settings.discovery_interval_s)
+            await asyncio.sleep(self.settings.discovery_interval_s)
 
     async def _find_partitions(self) -> None:
         try:
-            request = await self._clients.in_thread(self._news)
+            request = await self.clients.in_thread(self._news)
         except TopicMissing:
             if not (self.source.topic_id or self.source.listed):
                 await self._report_topics([])
             raise
         if request is not None:
-            answer = await self._catalog.register_partitions(request, timeout_s=10)
+            answer = await self.catalog.register_partitions(request, timeout_s=10)
             self.source = Source.from_proto(answer.source)
 
     async def _find_topics(self) -> None:
         url = TopicUrl.parse(self.source.url)
-        topics = await self._clients.in_thread(self._clients.matching_topics, url)
+        topics = await self.clients.in_thread(self.clients.matching_topics, url)
         if topics != self._listed:
             await self._report_topics(topics)
         if not topics:
@@ -72,23 +67,20 @@ class TopicDiscovery:
     async def _report_topics(self, topics: list[str]) -> None:
         listed = catalog_pb2.ListedTopics(source=self.source.name, topics=topics)
         request = catalog_pb2.ChangeSourcesRequest(collection=self.collection, listed=listed)
-        try:
-            await self._catalog.change_sources(request, timeout_s=10)
+        # Sources don't change during a rebuild; new topics are added after it.
+        with ignoring(Reason.CONFLICT):
+            await self.catalog.change_sources(request, timeout_s=10)
             self._listed = topics
-        except AlderError as error:
-            # Sources don't change during a rebuild; new topics are added after it.
-            if error.reason is not Reason.CONFLICT:
-                raise
 
     def _news(self) -> catalog_pb2.RegisterPartitionsRequest | None:
         """The request that registers new partitions, or None. Raises AlderError."""
         source = self.source
         url = TopicUrl.parse(source.url)
-        topic = self._clients.topic(url)
+        topic = self.clients.topic(url)
         known = {entry.partition for entry in source.partitions}
         if topic.topic_id == source.topic_id and known.issuperset(topic.partitions):
             return None
-        begins = {} if source.topic_id else begin_offsets(source, topic.partitions, self._clients)
+        begins = {} if source.topic_id else begin_offsets(source, topic.partitions, self.clients)
         return catalog_pb2.RegisterPartitionsRequest(
             collection=self.collection,
             source=source.name,

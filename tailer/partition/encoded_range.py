@@ -13,9 +13,9 @@ import pyarrow as pa
 
 from alder.catalog.schema import first_seen_fields
 from alder.catalog.shards import Replica, Shard
+from alder.common_errors import conflict
 from alder.contract.arrow_ipc import from_bytes, to_memory
 from alder.contract.push import ShardRows
-from alder.errors import AlderError, Reason
 from alder.v1 import common_pb2
 from tailer.partition import events
 from tailer.rows.routing import rows_by_shard, take_rows
@@ -131,8 +131,7 @@ def check_generations(prepared: PreparedRange, by_position: Mapping[int, int]) -
         is_inside = prepared.range.begin < offset <= prepared.range.end
         are_known = generation > 0 and prepared.leader_epoch > 0
         if is_inside and are_known and generation != prepared.leader_epoch:
-            raise AlderError(
-                Reason.CONFLICT,
+            raise conflict(
                 f"the log has other records before offset {offset} than a shard has; see "
-                "`alder log status`",
+                "`alder log status`"
             )

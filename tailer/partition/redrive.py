@@ -24,10 +24,12 @@ from alder.catalog import model
 from alder.catalog.positions import PositionVector
 from alder.catalog.slots import slots_of_offsets
 from alder.catalog.sources import Source, SourcePartition
+from alder.common_errors import conflict, unavailable
 from alder.contract.arrow_ipc import to_bytes
 from alder.contract.interfaces import PushDirectory
-from alder.errors import AlderError, Reason
+from alder.errors import AlderError
 from alder.v1 import quarantine_pb2
+from alder.v1.quarantine_pb2 import ShardRedrive
 from tailer.partition.encoded_range import without_empty_columns
 from tailer.partition.events import ReplicaId
 from tailer.partition.fence import Fence
@@ -65,19 +67,17 @@ async def ask_all_replicas(
     """
     fed = map_of(collection)
     if fed.joining:
-        raise AlderError(
-            Reason.CONFLICT,
+        raise conflict(
             f"a new replica of {collection.name} is being built, and would miss these records; "
-            "redrive them when its job has ended, see `alder jobs list`",
+            "redrive them when its job has ended, see `alder jobs list`"
         )
     answers = await calls.ask_all(collection, fed.replicas)
     if away := fed.replicas.difference(answers.positions):
         shard, leaf = min(away)
         why = answers.errors[leaf].message if leaf in answers.errors else "it is not open"
-        raise AlderError(
-            Reason.UNAVAILABLE,
+        raise unavailable(
             f"shard {shard} of {collection.name} on {leaf} would miss these records ({why}); "
-            "redrive them when it is back or replaced, see `alder shards`",
+            "redrive them when it is back or replaced, see `alder shards`"
         )
     if len(fed.replicas) > len(collection.shards):
         _check_replicas_agree(collection, answers.positions, records)
@@ -96,19 +96,17 @@ def _check_replicas_agree(
     if collection.key_path:
         # Whether a late row of a key is taken depends on the rows after it.
         if not all(source.paused for source in collection.sources):
-            raise AlderError(
-                Reason.CONFLICT,
+            raise conflict(
                 f"{collection.name} has a key, so a redrive needs its sources paused; run "
-                f"`alder source {collection.name} pause` before it, and `resume` afterwards",
+                f"`alder source {collection.name} pause` before it, and `resume` afterwards"
             )
         for one, vector in positions.items():
             wanted[one.shard] = wanted[one.shard].merged(vector)
     for one, vector in positions.items():
         if not vector.reaches(wanted[one.shard]):
-            raise AlderError(
-                Reason.UNAVAILABLE,
+            raise unavailable(
                 f"shard {one.shard} of {collection.name} on {one.leaf} is behind; redrive the "
-                "records when it has caught up, see `alder shards`",
+                "records when it has caught up, see `alder shards`"
             )
 
 
@@ -173,14 +171,10 @@ class Redriver:
 
     def _requests(
         self, rows: Rows, settled: Sequence[int]
-    ) -> tuple["dict[int, quarantine_pb2.ShardRedrive]", "dict[int, quarantine_pb2.ShardRedrive]"]:
+    ) -> tuple[dict[int, ShardRedrive], dict[int, ShardRedrive]]:
         """Returns the requests that apply rows, and the later ones that clear the quarantine."""
-        first: defaultdict[int, quarantine_pb2.ShardRedrive] = defaultdict(
-            quarantine_pb2.ShardRedrive
-        )
-        others: defaultdict[int, quarantine_pb2.ShardRedrive] = defaultdict(
-            quarantine_pb2.ShardRedrive
-        )
+        first: defaultdict[int, ShardRedrive] = defaultdict(ShardRedrive)
+        others: defaultdict[int, ShardRedrive] = defaultdict(ShardRedrive)
         row_shards: defaultdict[int, set[int]] = defaultdict(set)
         refused_groups = rows_by_shard(rows.quarantine_slots, self._replicas)
         for shard, mine in rows_by_shard(rows.slots, self._replicas).items():
@@ -206,9 +200,7 @@ class Redriver:
         for shard, places in rows_by_shard(slots, self._replicas).items():
             yield from ((offset, shard) for offset in wanted[places].tolist())
 
-    async def _send(
-        self, rows: Rows, parts: "Mapping[int, quarantine_pb2.ShardRedrive]"
-    ) -> Outcomes:
+    async def _send(self, rows: Rows, parts: Mapping[int, ShardRedrive]) -> Outcomes:
         what = self._what
         refused: dict[int, Outcomes] = {}
         for replica in (one for one in self._replicas if one.shard in parts):
@@ -231,10 +223,9 @@ class Redriver:
             response = await self._directory.leaf(replica.leaf).redrive(request, timeout_s)
             told = {entry.offset: entry.reason for entry in response.refused}
             if refused.setdefault(replica.shard, told).keys() != told.keys():
-                raise AlderError(
-                    Reason.CONFLICT,
+                raise conflict(
                     f"a replica of shard {replica.shard} rejected a record that a peer applied, "
-                    f"so they differ; run `alder rebuild {what.collection.name}`",
+                    f"so they differ; run `alder rebuild {what.collection.name}`"
                 )
         return {offset: reason for told in refused.values() for offset, reason in told.items()}
 

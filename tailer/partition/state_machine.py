@@ -20,32 +20,8 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
 
 from alder.v1 import leaf_pb2
-from tailer.partition.events import (
-    Ask,
-    AskFailed,
-    AwaitAssignment,
-    Effect,
-    Event,
-    FellBehind,
-    MapChanged,
-    Observed,
-    Offsets,
-    Positions,
-    Push,
-    Pushed,
-    PushFailed,
-    RangeRead,
-    Read,
-    Refused,
-    Release,
-    ReplicaId,
-    Replicas,
-    ShardMap,
-    ShardResult,
-    Slice,
-    Wait,
-    WaitOver,
-)
+from tailer.partition import events
+from tailer.partition.events import Offsets, ReplicaId, Replicas, ShardMap
 from tailer.settings import RANGES_MAX
 from tailer.sources.model import Range
 
@@ -76,7 +52,7 @@ class PartitionState:
     positions: Offsets = field(default_factory=dict)
     ranges: tuple[Range, ...] = ()
     reading: tuple[int, int] | None = None
-    pushes: Mapping[int, Push] = field(default_factory=dict)
+    pushes: Mapping[int, events.Push] = field(default_factory=dict)
     failed: Replicas = frozenset()
     went_back: Replicas = frozenset()
     trouble: bool = False
@@ -95,9 +71,13 @@ class PartitionState:
         return self.phase is Phase.RUNNING and not self.pushes and not self.ranges
 
 
+Transition = tuple[PartitionState, list[events.Effect]]
+"""The next state of a lane, and the effects to perform."""
+
+
 def start(
-    shard_map: ShardMap, spread_max: int, released: Release | None = None
-) -> tuple[PartitionState, list[Effect]]:
+    shard_map: ShardMap, spread_max: int, released: events.Release | None = None
+) -> Transition:
     """The initial state and effects of a lane. Released replicas start with one failure."""
     state = PartitionState(shard_map, spread_max)
     if released is not None:
@@ -105,40 +85,42 @@ def start(
     return _ask(state)
 
 
-def step(state: PartitionState, event: Event) -> tuple[PartitionState, list[Effect]]:
+def step(state: PartitionState, event: events.Event) -> Transition:
     """Returns the state after an event, and the effects to perform. Stale events are ignored."""
     if state.phase is Phase.STOPPED:
         return state, []
     match event:
-        case MapChanged():
+        case events.MapChanged():
             return _with_map(state, event)
-        case FellBehind(replicas):
+        case events.FellBehind(replicas):
             rest = replace(state.shard_map, replicas=state.shard_map.replicas - replicas)
-            after, effects = _with_map(state, MapChanged(rest))
-            return after, [Release(replicas, _of(state.positions, replicas)), *effects]
-        case WaitOver(number) if state.phase is Phase.WAITING and number == state.waiting_for:
+            after, effects = _with_map(state, events.MapChanged(rest))
+            return after, [events.Release(replicas, _of(state.positions, replicas)), *effects]
+        case events.WaitOver(number) if (
+            state.phase is Phase.WAITING and number == state.waiting_for
+        ):
             return _ask(state)
-        case Positions(number, positions) if _is_asked(state, number):
+        case events.Positions(number, positions) if _is_asked(state, number):
             return _start_running(state, positions)
-        case AskFailed(number, error) if _is_asked(state, number):
+        case events.AskFailed(number, error) if _is_asked(state, number):
             return _wait(replace(state, error=error))
-        case RangeRead(number, read) if state.reading == (number, read.begin):
+        case events.RangeRead(number, read) if state.reading == (number, read.begin):
             extended = replace(state, reading=None, ranges=(*state.ranges, read))
             return _advance(extended)
-        case Pushed(number, results) if number in state.pushes:
+        case events.Pushed(number, results) if number in state.pushes:
             return _advance(_with_results(state, number, results))
-        case PushFailed(number, error) if number in state.pushes:
+        case events.PushFailed(number, error) if number in state.pushes:
             failed = state.failed | _pushed_to(state.pushes[number])
             pushes = _without(state.pushes, number)
             return _advance(replace(state, pushes=pushes, failed=failed, error=error))
-        case Observed(sequence, positions) if state.idle and sequence == state.sequence:
+        case events.Observed(sequence, positions) if state.idle and sequence == state.sequence:
             return _start_running(state, positions)
-        case Refused(error):
+        case events.Refused(error):
             return replace(state, phase=Phase.STOPPED, error=error), []
     return state, []
 
 
-def _with_map(state: PartitionState, event: MapChanged) -> tuple[PartitionState, list[Effect]]:
+def _with_map(state: PartitionState, event: events.MapChanged) -> Transition:
     replicas = event.shard_map.replicas
     goes_on = event.keeps_ranges and event.shard_map.epoch == state.shard_map.epoch
     state = replace(
@@ -164,7 +146,7 @@ def _of(positions: Offsets, replicas: Replicas) -> Offsets:
     return {one: offset for one, offset in positions.items() if one in replicas}
 
 
-def _pushed_to(push: Push) -> Replicas:
+def _pushed_to(push: events.Push) -> Replicas:
     return frozenset(ReplicaId(piece.shard, push.leaf) for piece in push.slices)
 
 
@@ -172,15 +154,15 @@ def _is_asked(state: PartitionState, number: int) -> bool:
     return state.phase is Phase.ASKING and number == state.waiting_for
 
 
-def _ask(state: PartitionState) -> tuple[PartitionState, list[Effect]]:
+def _ask(state: PartitionState) -> Transition:
     number = state.sequence + 1
     asking = replace(state, phase=Phase.ASKING, sequence=number, waiting_for=number)
-    return asking, [Ask(number)]
+    return asking, [events.Ask(number)]
 
 
-def _wait(state: PartitionState) -> tuple[PartitionState, list[Effect]]:
+def _wait(state: PartitionState) -> Transition:
     number, failures = state.sequence + 1, state.failures + 1
-    effect = AwaitAssignment(number) if state.fenced else Wait(number, failures)
+    effect = events.AwaitAssignment(number) if state.fenced else events.Wait(number, failures)
     waiting = replace(
         state,
         phase=Phase.WAITING,
@@ -194,9 +176,7 @@ def _wait(state: PartitionState) -> tuple[PartitionState, list[Effect]]:
     return waiting, [effect]
 
 
-def _start_running(
-    state: PartitionState, positions: Offsets
-) -> tuple[PartitionState, list[Effect]]:
+def _start_running(state: PartitionState, positions: Offsets) -> Transition:
     told = _of(positions, state.shard_map.replicas)
     missing = state.shard_map.replicas.difference(told)
     if not told:
@@ -213,7 +193,7 @@ def _with_positions(state: PartitionState, told: Offsets) -> PartitionState:
 
 
 def _with_results(
-    state: PartitionState, number: int, results: Mapping[int, ShardResult]
+    state: PartitionState, number: int, results: Mapping[int, events.ShardResult]
 ) -> PartitionState:
     push, failed = state.pushes[number], state.failed
     told: dict[ReplicaId, int] = {}
@@ -264,15 +244,15 @@ def _with_results(
     )
 
 
-def _without(pushes: Mapping[int, Push], number: int) -> Mapping[int, Push]:
+def _without(pushes: Mapping[int, events.Push], number: int) -> Mapping[int, events.Push]:
     return {key: push for key, push in pushes.items() if key != number}
 
 
-def _advance(state: PartitionState) -> tuple[PartitionState, list[Effect]]:
+def _advance(state: PartitionState) -> Transition:
     """Starts the next round if the last one is over, and the next read if there is room."""
     if state.phase is not Phase.RUNNING:
         return state, []
-    effects: list[Effect] = []
+    effects: list[events.Effect] = []
     if not state.pushes:
         if state.failed or state.went_back or len(set(state.positions.values())) > 1:
             state, effects = _release(state)
@@ -286,7 +266,7 @@ def _advance(state: PartitionState) -> tuple[PartitionState, list[Effect]]:
     return state, effects + reads
 
 
-def _release(state: PartitionState) -> tuple[PartitionState, list[Effect]]:
+def _release(state: PartitionState) -> Transition:
     replicas, staying = state.shard_map.replicas, _staying(state)
     state = replace(state, went_back=frozenset())
     if staying == replicas:
@@ -297,7 +277,7 @@ def _release(state: PartitionState) -> tuple[PartitionState, list[Effect]]:
         positions=_of(state.positions, staying),
         failed=state.failed & staying,
     )
-    return rest, [Release(replicas - staying, _of(state.positions, replicas - staying))]
+    return rest, [events.Release(replicas - staying, _of(state.positions, replicas - staying))]
 
 
 def _staying(state: PartitionState) -> Replicas:
@@ -322,25 +302,25 @@ def _without_done_ranges(state: PartitionState) -> PartitionState:
     return replace(state, ranges=ranges)
 
 
-def _push(state: PartitionState) -> tuple[PartitionState, list[Effect]]:
+def _push(state: PartitionState) -> Transition:
     if not state.ranges:
         return state, []
     first = state.ranges[0]
-    by_leaf: dict[str, list[Slice]] = {}
+    by_leaf: dict[str, list[events.Slice]] = {}
     for (shard, leaf), offset in sorted(state.positions.items()):
         if offset < first.end:
-            by_leaf.setdefault(leaf, []).append(Slice(shard, offset))
+            by_leaf.setdefault(leaf, []).append(events.Slice(shard, offset))
     pushes = {
-        number: Push(number, leaf, first, tuple(slices))
+        number: events.Push(number, leaf, first, tuple(slices))
         for number, (leaf, slices) in enumerate(by_leaf.items(), state.sequence + 1)
     }
     return replace(state, sequence=state.sequence + len(pushes), pushes=pushes), [*pushes.values()]
 
 
-def _read_ahead(state: PartitionState) -> tuple[PartitionState, list[Effect]]:
+def _read_ahead(state: PartitionState) -> Transition:
     offset = state.ranges[-1].end if state.ranges else state.next_offset
     wanted = len(state.ranges) < RANGES_MAX
     if not wanted or (state.reading is not None and state.reading[1] == offset):
         return state, []
     number = state.sequence + 1
-    return replace(state, sequence=number, reading=(number, offset)), [Read(number, offset)]
+    return replace(state, sequence=number, reading=(number, offset)), [events.Read(number, offset)]

@@ -113,7 +113,8 @@ class RowBuilder:
             table, slots = self._with_deletes(table, slots, split.deletes)
         quarantined.sort(key=lambda record: record.offset)
         refused = _quarantine_table(quarantined) if quarantined else _NONE_QUARANTINED
-        refused_slots = self._offset_slots(refused.column("offset").to_numpy())
+        offsets = refused.column("offset").to_numpy()
+        refused_slots = slots_of_offsets(self._spec.source, self._spec.partition, offsets)
         whole = Rows(
             Range(raw.begin, raw.end),
             table,
@@ -222,17 +223,12 @@ class RowBuilder:
     def _rejected(
         self, raw: RawBatch, decoded: Decoded, originals: pa.Array | None
     ) -> list[Quarantined]:
-        refused: list[Quarantined] = []
-        limit = self._settings.decode.document_size_bytes_max
-        for row, reason in zip(
-            decoded.rejected.rows.tolist(), decoded.rejected.reasons, strict=True
-        ):
-            value = self._record_bytes(raw.records if originals is None else originals, row)
-            size = len(value)
-            if size > limit:
-                value = value[: self._settings.quarantine_prefix_bytes_max]
-            refused.append(Quarantined(int(raw.offsets[row]), reason, value, size))
-        return refused
+        records = raw.records if originals is None else originals
+        rejected = zip(decoded.rejected.rows.tolist(), decoded.rejected.reasons, strict=True)
+        return [
+            refusal(int(raw.offsets[row]), reason, self._record_bytes(records, row), self._settings)
+            for row, reason in rejected
+        ]
 
     def _record_bytes(self, records: pa.Array | pa.Table, row: int) -> bytes:
         if isinstance(records, pa.Table):
@@ -261,9 +257,6 @@ class RowBuilder:
         offsets = table.column("_offset").to_numpy()
         return slots_of_rows(self._spec.source, self._spec.partition, offsets, keys, shard_by)
 
-    def _offset_slots(self, offsets: NDArray[np.int64]) -> Slots:
-        return slots_of_offsets(self._spec.source, self._spec.partition, offsets)
-
     def _with_deletes(
         self, table: pa.Table, slots: Slots, deletes: pa.Table
     ) -> tuple[pa.Table, Slots]:
@@ -278,6 +271,13 @@ class RowBuilder:
         by_rows: int = -(-table.num_rows // self._settings.batch_rows_max)
         rows: int = table.num_rows
         return max(1, min(max(by_size, by_rows), rows))
+
+
+def refusal(offset: int, reason: str, record: bytes, settings: TailerSettings) -> Quarantined:
+    """The quarantine entry of a record. Only the beginning of an oversized record is kept."""
+    is_oversized = len(record) > settings.decode.document_size_bytes_max
+    value = record[: settings.quarantine_prefix_bytes_max] if is_oversized else record
+    return Quarantined(offset, reason, value, len(record))
 
 
 def _beside(decoded: Decoded, columns: pa.Table) -> pa.Table:
@@ -333,12 +333,7 @@ def _refused_documents(
 
 
 def _quarantine_table(records: Sequence[Quarantined]) -> pa.Table:
-    columns = {
-        "offset": [record.offset for record in records],
-        "reason": [record.reason for record in records],
-        "value": [record.value for record in records],
-        "size_bytes": [record.size_bytes for record in records],
-    }
+    columns = {name: [getattr(one, name) for one in records] for name in QUARANTINE_SCHEMA.names}
     return pa.table(columns, QUARANTINE_SCHEMA)
 
 

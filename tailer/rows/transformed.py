@@ -16,9 +16,9 @@ from numpy.typing import NDArray
 
 from alder.sql.transformation import KAFKA_COLUMNS, Transformation, Transformed
 from tailer.decode import JsonDecoder, TableDecoder
-from tailer.rows.row_builder import Builder, Rows
+from tailer.rows.row_builder import Builder, Rows, refusal
 from tailer.settings import TailerSettings
-from tailer.sources.model import Quarantined, RawBatch
+from tailer.sources.model import RawBatch
 
 
 class TransformingBuilder:
@@ -88,10 +88,11 @@ class TransformingBuilder:
         documents = [raw.records.take(pa.array(others)), made.documents.cast(pa.binary())]
         rows = rows[order]
         failed = (
-            self._refused(
+            refusal(
                 int(raw.offsets[good[row]]),
                 f"it can't be transformed: {reason}",
                 raw.records[int(good[row])].as_py(),
+                self._settings,
             )
             for row, reason in made.failed.items()
         )
@@ -132,8 +133,8 @@ class TransformingBuilder:
             row = places.get(int(str(entry["offset"])))
             if row is not None:
                 record: bytes = raw.records[row].as_py()
-                original = self._refused(int(raw.offsets[row]), str(entry["reason"]), record)
-                entries[place] = asdict(original)
+                offset, reason = int(raw.offsets[row]), str(entry["reason"])
+                entries[place] = asdict(refusal(offset, reason, record, self._settings))
         kept = ~np.isin(rows.table.column("_offset").to_numpy(), offsets)
         return replace(
             rows,
@@ -145,12 +146,6 @@ class TransformingBuilder:
                 path: seen for path, seen in rows.first_seen.items() if seen.offset not in offsets
             },
         )
-
-    def _refused(self, offset: int, reason: str, record: bytes) -> Quarantined:
-        size = len(record)
-        if size > self._settings.decode.document_size_bytes_max:
-            record = record[: self._settings.quarantine_prefix_bytes_max]
-        return Quarantined(offset, reason, record, size)
 
 
 def _record_column(raw: RawBatch, name: str, rows: NDArray[np.int64]) -> pa.Array:

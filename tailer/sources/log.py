@@ -8,12 +8,13 @@ last record, and the log compares it at each read.
 """
 
 from collections.abc import Callable
-from dataclasses import replace
+from dataclasses import dataclass, field, replace
 from typing import Final
 
 import numpy as np
 import pyarrow as pa
 
+from alder.common_errors import conflict
 from alder.contract.arrow_ipc import from_bytes
 from alder.contract.health import State, state_of
 from alder.contract.interfaces import LogReader
@@ -21,6 +22,7 @@ from alder.contract.log_read import Read, ReadFields
 from alder.contract.log_records import KEY, ORIGINAL_SIZE_BYTES, TIMESTAMP_US, TYPES, VALUE
 from alder.errors import AlderError, Reason
 from alder.v1 import log_pb2
+from tailer.decode.engine import one_array
 from tailer.sources.model import (
     Quarantined,
     RawBatch,
@@ -34,51 +36,42 @@ READ_TIMEOUT_S: Final = 10.0
 """How long a read may take beyond its wait before it counts as failed."""
 
 
+@dataclass(eq=False)
 class LogSource:
-    """Reads one partition of a collection's topic in the log."""
+    """Reads one partition of a collection's topic in the log.
+
+    ``size_bytes_max`` is called before each read: it may allow less than ``limits``. With
+    ``skip_expired``, records that retention removed are quarantined instead of an error.
+    """
 
     finite = False
 
-    def __init__(
-        self,
-        log: LogReader,
-        topic: str,
-        topic_id: str,
-        partition: int,
-        limits: ReadLimits,
-        size_bytes_max: Callable[[], int],
-        skip_expired: bool = False,
-    ) -> None:
-        """``size_bytes_max`` is called before each read: it may allow less than ``limits``.
-
-        With ``skip_expired``, records that retention removed are quarantined instead of an error.
-        """
-        self._skip_expired = skip_expired
-        self._log = log
-        self._topic = topic
-        self._topic_id = topic_id
-        self._partition = partition
-        self._limits = limits
-        self._size_bytes_max = size_bytes_max
-        self._last = 0, -1
-        """Where the last batch ended, and its generation."""
+    log: LogReader
+    topic: str
+    topic_id: str
+    partition: int
+    limits: ReadLimits
+    size_bytes_max: Callable[[], int]
+    skip_expired: bool = False
+    _last: tuple[int, int] = field(default=(0, -1), init=False)
+    """Where the last batch ended, and its generation."""
 
     async def read(self, offset: int, wait_ms: int, leader_epoch: int = -1) -> RawBatch:
         """The next records from ``offset`` on. The log responds as soon as it has one."""
         if leader_epoch <= 0:
             leader_epoch = self._last[1] if self._last[0] == offset else -1
         request = log_pb2.ReadRequest(
-            topic=self._topic,
-            partition=self._partition,
+            topic=self.topic,
+            partition=self.partition,
             offset=offset,
-            size_bytes_max=min(self._limits.size_bytes_max, self._size_bytes_max()),
+            size_bytes_max=min(self.limits.size_bytes_max, self.size_bytes_max()),
             wait_ms=wait_ms,
-            topic_id=self._topic_id,
+            topic_id=self.topic_id,
             types=True,
             generation=leader_epoch,
         )
         try:
-            response = await self._log.read(request, wait_ms / 1_000 + READ_TIMEOUT_S)
+            response = await self.log.read(request, wait_ms / 1_000 + READ_TIMEOUT_S)
         except AlderError as error:
             begin = int(error.metadata.get("begin_offset", -1))
             if error.reason is Reason.OUT_OF_RANGE and begin > offset:
@@ -88,7 +81,7 @@ class LogSource:
             if state_of(error) == State.WENT_BACK:
                 # Unlike a replaced topic, a rolled-back log can be repaired, so the read is
                 # retried.
-                raise AlderError(Reason.CONFLICT, error.message) from error
+                raise conflict(error.message) from error
             raise
         # Read the field only once: a message copies its records at each access.
         read = Read(
@@ -100,7 +93,7 @@ class LogSource:
         )
         if not read.records:
             return empty_batch(offset, read.end_offset)
-        batch = to_batch(offset, read, self._limits)
+        batch = to_batch(offset, read, self.limits)
         self._last = batch.end, batch.leader_epoch
         return batch
 
@@ -109,14 +102,14 @@ class LogSource:
 
     def _expired(self, offset: int, begin: int) -> RawBatch:
         removed = f"offsets {offset} to {begin - 1} were removed from the log before they were read"
-        if self._skip_expired:
+        if self.skip_expired:
             advice = "lengthen the topic's retention to keep records until they are indexed"
             return loss(offset, begin, f"{removed}; {advice}")
         raise AlderError(
             Reason.OUT_OF_RANGE,
             f"{removed}; if no replica or backup has them, pause the source and skip them with "
-            f"`alder source {self._topic} seek log {begin} --partition {self._partition}`, or "
-            f"rebuild from the remaining records with `alder log accept-loss {self._topic}`",
+            f"`alder source {self.topic} seek log {begin} --partition {self.partition}`, or "
+            f"rebuild from the remaining records with `alder log accept-loss {self.topic}`",
             begin_offset=str(begin),
         )
 
@@ -124,8 +117,8 @@ class LogSource:
 def to_batch(offset: int, response: ReadFields, limits: ReadLimits) -> RawBatch:
     """Converts the log's response to a read from ``offset`` into a batch."""
     table = from_bytes(response.records).slice(0, limits.rows_max)
-    values, keys = (_whole(table.column(name)) for name in (VALUE, KEY))
-    types = _whole(table.column(TYPES.name)) if TYPES.name in table.column_names else None
+    values, keys = (one_array(table.column(name)) for name in (VALUE, KEY))
+    types = one_array(table.column(TYPES.name)) if TYPES.name in table.column_names else None
     offsets = response.offset + np.arange(table.num_rows, dtype=np.int64)
     times = table.column(TIMESTAMP_US).to_numpy()
     original_sizes = table.column(ORIGINAL_SIZE_BYTES)
@@ -159,10 +152,6 @@ def to_batch(offset: int, response: ReadFields, limits: ReadLimits) -> RawBatch:
         leader_epoch=response.generation or -1,
         waited_s=response.waited_us / 1e6,
     )
-
-
-def _whole(column: pa.ChunkedArray) -> pa.Array:
-    return column.chunk(0) if column.num_chunks == 1 else column.combine_chunks()
 
 
 def _lost(offset: int, end: int, reason: str) -> RawBatch:

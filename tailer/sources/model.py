@@ -104,6 +104,11 @@ class ReadLimits:
     record_size_bytes_max: int
     prefix_bytes_max: int
 
+    def rows_per_read(self, size_bytes: int, rows: int) -> int:
+        """How many rows fit into one read, if ``rows`` rows take ``size_bytes``. At least 1."""
+        row_bytes = max(1, size_bytes // max(1, rows))
+        return max(1, min(self.size_bytes_max // row_bytes, self.rows_max))
+
 
 class PartitionSource(Protocol):
     """A partition that can be read from any offset, as often as needed, with the same result."""

@@ -36,28 +36,15 @@ def open_partition(
     share the memory for reading logs at the moment.
     Raises AlderError: UNSUPPORTED for a URL of another kind, INVALID_ARGUMENT for a wrong one.
     """
-    reads = _opened(log, topic, source, partition, settings, executor, busy_partitions, kafka)
-    return WithoutSkipped(reads, partition.skipped) if partition.skipped else reads
-
-
-def _opened(
-    log: LogReader,
-    topic: str,
-    source: Source,
-    partition: SourcePartition,
-    settings: TailerSettings,
-    executor: Executor,
-    busy_partitions: Callable[[], int],
-    kafka: KafkaClients,
-) -> PartitionSource:
     limits = ReadLimits(
         settings.batch_size_bytes_max,
         settings.batch_rows_max,
         settings.decode.document_size_bytes_max,
         settings.quarantine_prefix_bytes_max,
     )
+    reads: PartitionSource
     if source.url == LOG_SOURCE:
-        return LogSource(
+        reads = LogSource(
             log,
             topic,
             source.topic_id,
@@ -66,19 +53,22 @@ def _opened(
             lambda: settings.log_read_bytes(busy_partitions()),
             skip_expired=settings.kafka.lost_records == "quarantine",
         )
-    if source.url.startswith(FILE_SCHEMES):
+    elif source.url.startswith(FILE_SCHEMES):
         options = ReadOptions.parse(FileUrl.parse(source.url).options)
-        return FileSource(
+        reads = FileSource(
             partition.name, partition.identity, limits, executor, options, partition.rules
         )
-    if source.is_topic:
+    elif source.is_topic:
         # The queue can't shrink later, so size it for the case that all partitions are busy.
         queue_bytes = settings.log_read_bytes(len(source.partitions))
         url = TopicUrl.parse(source.url)
-        return KafkaSource(
+        reads = KafkaSource(
             kafka, url, source.topic_id, partition, limits, queue_bytes, source.added_us
         )
-    raise AlderError(
-        Reason.UNSUPPORTED,
-        f"source {source.name!r} has the URL {source.url!r}; use 'log', file://, s3:// or kafka://",
-    )
+    else:
+        raise AlderError(
+            Reason.UNSUPPORTED,
+            f"source {source.name!r} has the URL {source.url!r}; "
+            "use 'log', file://, s3:// or kafka://",
+        )
+    return WithoutSkipped(reads, partition.skipped) if partition.skipped else reads

@@ -1,6 +1,7 @@
 """``alder quarantine``: lists, redrives and drops records that could not be decoded."""
 
 import base64
+from dataclasses import asdict
 
 import click
 import orjson
@@ -126,13 +127,8 @@ def drop(
 
 def _as_json(record: QuarantinedRecord) -> dict[str, object]:
     """The record as JSON. A value that is not UTF-8 is in ``value_base64``, not ``value``."""
-    fields: dict[str, object] = {
-        "source": record.source,
-        "partition": record.partition,
-        "offset": record.offset,
-        "reason": record.reason,
-        "size_bytes": record.size_bytes,
-    }
+    fields = asdict(record)
+    del fields["value"]
     try:
         fields["value"] = record.value.decode()
     except UnicodeDecodeError:

@@ -2,6 +2,7 @@
 
 import time
 from collections.abc import Iterable, Mapping
+from functools import reduce
 from typing import Final
 
 import click
@@ -13,6 +14,7 @@ from alder.cli.connecting import connect
 from alder.cli.new_sources import checked_url, warn_of_missing_topics
 from alder.cli.options import print_table, server_option
 from alder.client import ClusterStatus, Connection
+from alder.common_errors import conflict, invalid, unavailable
 from alder.errors import AlderError, Reason
 from alder.v1 import catalog_pb2
 
@@ -136,9 +138,8 @@ def seek(
         collection = _collection(connection, name)
         chosen = _source(collection, source_name)
         if not chosen.paused:
-            raise AlderError(
-                Reason.CONFLICT,
-                f"{source_name} is not paused; run `alder source {name} pause {source_name}` first",
+            raise conflict(
+                f"{source_name} is not paused; run `alder source {name} pause {source_name}` first"
             )
         state = _wait_until_paused(connection, collection)
         current = _positions(state, name)
@@ -181,17 +182,15 @@ def _seeks(
         elif position == LATEST:
             offset = ends.get(key, -1)
             if offset < 0:
-                raise AlderError(
-                    Reason.UNAVAILABLE,
+                raise unavailable(
                     f"the end offset of {chosen.name}/{number} is not known yet; try again, or "
-                    "give an offset",
+                    "give an offset"
                 )
         elif position.isdecimal():
             offset = int(position)
         else:
-            raise AlderError(
-                Reason.INVALID_ARGUMENT,
-                f"{position!r} is not a valid position; give an offset, {EARLIEST} or {LATEST}",
+            raise invalid(
+                f"{position!r} is not a valid position; give an offset, {EARLIEST} or {LATEST}"
             )
         seeks.append(
             catalog_pb2.PartitionSeek(partition=number, position=current[key], offset=offset)
@@ -241,20 +240,17 @@ def _wait_until_paused(connection: Connection, collection: Collection) -> Cluste
         if not silent:
             return state
         if time.monotonic() > deadline:
-            raise AlderError(
-                Reason.UNAVAILABLE,
+            raise unavailable(
                 f"replicas of {collection.name} on {', '.join(silent)} have not reported "
-                "their positions; see `alder shards`",
+                "their positions; see `alder shards`"
             )
         time.sleep(POLL_S)
 
 
 def _positions(state: ClusterStatus, name: str) -> PositionVector:
     """For each partition, the position of the replica that has read furthest."""
-    furthest = PositionVector()
-    for replica in state.replicas(name).values():
-        furthest = furthest.merged(replica.positions)
-    return furthest
+    positions = (replica.positions for replica in state.replicas(name).values())
+    return reduce(PositionVector.merged, positions, PositionVector())
 
 
 def _ends(state: ClusterStatus, name: str) -> dict[tuple[str, int], int]:
@@ -277,8 +273,7 @@ def _source(collection: Collection, name: str) -> Source:
         if one.name == name:
             return one
     others = ", ".join(one.name for one in collection.sources if one.name != LOG_SOURCE)
-    raise AlderError(
-        Reason.INVALID_ARGUMENT,
+    raise invalid(
         f"{collection.name} has no source {name!r}; it has {LOG_SOURCE}{', ' * bool(others)}"
-        f"{others}",
+        f"{others}"
     )

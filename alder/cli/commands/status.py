@@ -65,18 +65,9 @@ def _print_tables(state: ClusterStatus, partitions: bool) -> None:
     click.echo()
     names = sorted(state.catalog.collections)
     sources = source_rows(state, partitions)
+    figures = ("shards", "rows", "dead", "late", "lag", "quarantined", "segments", "disk MB")
     print_table(
-        (
-            "collection",
-            "shards",
-            "rows",
-            "dead",
-            "late",
-            "lag",
-            "quarantined",
-            "segments",
-            "disk MB",
-        ),
+        ("collection", *figures),
         (
             (
                 name,
@@ -91,7 +82,7 @@ def _print_tables(state: ClusterStatus, partitions: bool) -> None:
             )
             for name in names
         ),
-        right=("shards", "rows", "dead", "late", "lag", "quarantined", "segments", "disk MB"),
+        right=figures,
     )
     click.echo()
     print_sources(sources, partitions)

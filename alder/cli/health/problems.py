@@ -38,10 +38,8 @@ def of_nodes(state: ClusterStatus) -> Iterator[Finding]:
         elif name in owners:
             message = "the node is down, so its replicas are unavailable; start it again"
         else:
-            level, message = (
-                Level.WARNING,
-                f"the node is down; start it, or run `alder nodes remove {name}`",
-            )
+            level = Level.WARNING
+            message = f"the node is down; start it, or run `alder nodes remove {name}`"
         yield Finding("ports", level, name, message)
 
 

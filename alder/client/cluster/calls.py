@@ -12,7 +12,13 @@ from google.protobuf.message import Message
 from alder.client.calls import checked_count
 from alder.client.channel import Channel, deadline_of
 from alder.client.cluster.model import MEASURES, ClusterDescription, NodeInfo, ShardInfo
-from alder.client.errors import InternalError, NotSupportedError, OperationalError, ProgrammingError
+from alder.client.errors import (
+    InternalError,
+    NotSupportedError,
+    OperationalError,
+    ProgrammingError,
+    invalid_argument,
+)
 from alder.cluster.jobs import Job
 from alder.errors import Reason
 from alder.v1 import cluster_pb2
@@ -227,9 +233,8 @@ class Cluster:
 def _id_of(job: Job | int) -> int:
     job_id = job.job_id if isinstance(job, Job) else job
     if not 0 < job_id < 1 << 63:
-        raise ProgrammingError(
-            Reason.INVALID_ARGUMENT,
-            f"there is no job {job_id}; a plan gets its number when it is submitted",
+        raise invalid_argument(
+            f"there is no job {job_id}; a plan gets its number when it is submitted"
         )
     return job_id
 
@@ -239,15 +244,13 @@ def _about_shards(
 ) -> cluster_pb2.PlanJobRequest:
     for shard in shards:
         if not 0 <= shard < 1 << 31:
-            raise ProgrammingError(Reason.INVALID_ARGUMENT, f"{collection} has no shard {shard}")
+            raise invalid_argument(f"{collection} has no shard {shard}")
     return cluster_pb2.PlanJobRequest(kind=kind, collection=collection, shards=shards)
 
 
 def _rules(by: str, min_serving: int | None, max_concurrent: int | None) -> dict[str, Any]:
     if by not in MEASURES:
-        raise ProgrammingError(
-            Reason.INVALID_ARGUMENT, f"by must be one of {', '.join(MEASURES)}, not {by!r}"
-        )
+        raise invalid_argument(f"by must be one of {', '.join(MEASURES)}, not {by!r}")
     return {
         "by": MEASURES[by],
         "min_serving": checked_count("min_serving", min_serving),

@@ -4,6 +4,7 @@ from dataclasses import dataclass
 
 from alder.catalog.model import Snapshot
 from alder.catalog.positions import PositionVector
+from alder.client.conversion.messages import from_message
 from alder.contract.lag import US_PER_S
 from alder.contract.source_state import State, state_of
 from alder.v1 import common_pb2, leaf_pb2, query_pb2, tailer_pb2
@@ -46,25 +47,14 @@ class ShardState:
     @classmethod
     def from_proto(cls, message: leaf_pb2.ShardDescription) -> "ShardState":
         """Converts the protobuf message."""
-        return cls(
-            collection=message.collection,
-            shard=message.shard,
-            rows=message.rows,
-            tail_rows=message.tail_rows,
-            segments=message.segments,
-            disk_bytes=message.disk_bytes,
-            quarantined=message.quarantined,
-            digest=message.digest,
+        return from_message(
+            cls,
+            message,
             positions=PositionVector.from_proto(message.positions),
-            rows_stored=message.rows_stored,
-            rows_late=message.rows_late,
-            tombstones=message.tombstones,
             history_from=PositionVector.from_proto(message.history_from),
             retained_from_us=(
                 message.retained_from_us if message.HasField("retained_from_us") else None
             ),
-            damage=message.damage,
-            epoch=message.epoch,
         )
 
 
@@ -82,14 +72,7 @@ class CacheState:
     @classmethod
     def from_proto(cls, message: leaf_pb2.CacheDescription) -> "CacheState":
         """Converts the protobuf message."""
-        return cls(
-            name=message.name,
-            size_bytes=message.size_bytes,
-            size_bytes_max=message.size_bytes_max,
-            hits=message.hits,
-            misses=message.misses,
-            evictions=message.evictions,
-        )
+        return from_message(cls, message)
 
 
 @dataclass(frozen=True, slots=True)
@@ -164,17 +147,9 @@ class PartitionProgress:
     @classmethod
     def from_proto(cls, message: tailer_pb2.PartitionProgress) -> "PartitionProgress":
         """Converts the protobuf message."""
-        return cls(
-            collection=message.collection,
-            source=message.source,
-            partition=message.partition,
-            next_offset=message.next_offset,
-            records=message.records,
-            quarantined=message.quarantined,
-            error=message.error,
-            held_bytes=message.held_bytes,
-            paused=message.paused,
-            at_open_transaction=message.at_open_transaction,
+        return from_message(
+            cls,
+            message,
             begin_offset=message.begin_offset if message.HasField("begin_offset") else None,
             state=state_of(message),
         )

@@ -15,7 +15,7 @@ from alder.client.conversion import json_rows, json_values
 from alder.client.conversion.json_type import JSON
 from alder.client.conversion.loaded import loaded
 from alder.client.conversion.times import innermost
-from alder.client.errors import DataError, ProgrammingError
+from alder.client.errors import DataError, invalid_argument
 from alder.contract.sent_types import BASE64, types_of
 from alder.errors import Reason
 
@@ -42,11 +42,11 @@ def batches_of(value: Any) -> Iterator[pa.RecordBatch] | None:
     if _is(value, "pandas", "DataFrame"):
         _check_names(value.columns)
         if len(value) and not len(value.columns):
-            raise _wrong("the data frame has only an index; call reset_index() to make it a column")
+            raise invalid_argument(
+                "the data frame has only an index; call reset_index() to make it a column"
+            )
         return _of_pandas(value)
-    if _is(value, "pandas", "Series"):
-        return None
-    if not hasattr(value, "__arrow_c_stream__"):
+    if _is(value, "pandas", "Series") or not hasattr(value, "__arrow_c_stream__"):
         return None
     if _is(value, "polars", "DataFrame"):
         value = _for_arrow(value)
@@ -100,14 +100,10 @@ def _check_names(names: Iterable[object]) -> None:
     seen = set()
     for name in names:
         if not isinstance(name, str):
-            raise _wrong(f"the column name {name!r} is not a string; rename the column")
+            raise invalid_argument(f"the column name {name!r} is not a string; rename the column")
         if name in seen:
-            raise _wrong(f"two columns are called {name!r}; rename one")
+            raise invalid_argument(f"two columns are called {name!r}; rename one")
         seen.add(name)
-
-
-def _wrong(message: str) -> ProgrammingError:
-    return ProgrammingError(Reason.INVALID_ARGUMENT, message)
 
 
 def _pieces(batches: Iterable[pa.RecordBatch]) -> Iterator[pa.RecordBatch]:
@@ -123,7 +119,9 @@ def _for_arrow(frame: Any) -> Any:
 
     for name, kind in frame.schema.items():
         if kind == polars.Object:
-            raise _wrong(f"the column {name!r} holds Python objects; convert it to another type")
+            raise invalid_argument(
+                f"the column {name!r} holds Python objects; convert it to another type"
+            )
     return frame.cast({polars.Int128: polars.Decimal(38, 0)})
 
 

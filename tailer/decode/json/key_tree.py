@@ -6,6 +6,7 @@ occurred recently. DuckDB extracts the hot paths (the plan); a row with any othe
 slower strict path. Both give the same columns, so heat affects only the speed.
 """
 
+import dataclasses
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 from typing import Final
@@ -23,6 +24,7 @@ _WINDOW_ROWS: Final = 8_192
 _LAYERS_MAX: Final = 4
 
 
+@dataclass(slots=True, eq=False, repr=False)
 class Node:
     """One JSON key at one path in the documents.
 
@@ -31,32 +33,17 @@ class Node:
     and ``textual`` is true if nearly all of them are strings.
     """
 
-    __slots__ = (
-        "atoms",
-        "children",
-        "field",
-        "hot_atom",
-        "hot_object",
-        "key",
-        "path",
-        "plan",
-        "seen",
-        "strings",
-        "textual",
-    )
-
-    def __init__(self, key: str, path: str) -> None:
-        self.key = key
-        self.path = path
-        self.children: dict[str, Node] = {}
-        self.field = False
-        self.seen = False
-        self.atoms = 0.0
-        self.strings = 0.0
-        self.textual = False
-        self.hot_atom = False
-        self.hot_object = False
-        self.plan: Plan | None = None
+    key: str
+    path: str
+    children: "dict[str, Node]" = dataclasses.field(default_factory=dict)
+    field: bool = False
+    seen: bool = False
+    atoms: float = 0.0
+    strings: float = 0.0
+    textual: bool = False
+    hot_atom: bool = False
+    hot_object: bool = False
+    plan: "Plan | None" = None
 
     def walk(self) -> Iterator["Node"]:
         """Yields this node and all its descendants."""

@@ -16,6 +16,7 @@ import pyarrow.compute as pc
 from alder.catalog import paths
 from alder.catalog.arrow_types import is_list, plain, scalar_tag
 from alder.catalog.field_types import arrow_type, column_name
+from alder.common_errors import invalid
 from alder.errors import AlderError, Reason
 from tailer.decode.engine import Engine
 from tailer.decode.model import Decoded, NewPath, rejected_rows
@@ -67,8 +68,7 @@ def _leaves(
     for name, column in zip(names, columns, strict=True):
         path = paths.child(parent, name)
         if names.count(name) > 1:
-            message = f"the column {path!r} occurs twice in the table; rename one of them"
-            raise AlderError(Reason.INVALID_ARGUMENT, message)
+            raise invalid(f"the column {path!r} occurs twice in the table; rename one of them")
         values = plain(column)
         if pa.types.is_struct(values.type) and values.type.num_fields:
             yield from _leaves(path, values.type, values.flatten())

@@ -68,7 +68,7 @@ def _written_by_engine(column: pa.Array, engine: Engine) -> pa.Array:
 
 
 def _written_here(column: pa.Array) -> pa.Array:
-    return pa.array([_text_or_none(value) for value in column], pa.string())
+    return pa.array([_text(value) if value.is_valid else None for value in column], pa.string())
 
 
 def _has(kind: pa.DataType, is_kind: Callable[[pa.DataType], bool]) -> bool:
@@ -88,10 +88,6 @@ def _is_finite(value: object) -> bool:
     if isinstance(value, list):
         return all(map(_is_finite, value))
     return not isinstance(value, float) or math.isfinite(value)
-
-
-def _text_or_none(value: pa.Scalar) -> str | None:
-    return _text(value) if value.is_valid else None
 
 
 def _text(value: pa.Scalar) -> str:

@@ -119,7 +119,10 @@ def choose_format(
         if head.startswith(ZIP) and is_spreadsheet(file):
             chosen = "xlsx"
         elif head.startswith(ZIP) and not isinstance(file, ArchivedFile):
-            return _unpacked(file, log_time_us, limits, options, rules)
+            try:
+                return choose_format(only_file(file), log_time_us, limits, options, rules)
+            except ArchiveError as error:
+                return Unreadable(f"{file.name} can't be read: {error}")
         chosen = chosen or _found_format(head)
     if chosen in _RUNS:
         since, earlier = _EARLIER_RUNS.get(chosen, (0, _RUNS[chosen]))
@@ -151,15 +154,6 @@ def _json(
         line = above.strip().partition(b"\n")[0][:40].decode(errors="replace")
         notes.append(f"the text begins with {line!r}, which is not JSON and was left out")
     return JsonDocuments(file, log_time_us, limits, encoding, above, tuple(notes))
-
-
-def _unpacked(
-    file: StoredFile, log_time_us: int, limits: ReadLimits, options: ReadOptions, rules: int
-) -> FileFormat:
-    try:
-        return choose_format(only_file(file), log_time_us, limits, options, rules)
-    except ArchiveError as error:
-        return Unreadable(f"{file.name} can't be read: {error}")
 
 
 def is_plain_lines(head: bytes) -> bool:

@@ -14,6 +14,7 @@ from dataclasses import replace
 import numpy as np
 
 from alder.catalog.read_options import ReadOptions
+from alder.common_errors import unavailable
 from alder.errors import AlderError, Reason
 from tailer.sources.files.formats import NO_OPTIONS, RULES, FileFormat, choose_format
 from tailer.sources.files.storage import stored_file, time_us_of
@@ -50,24 +51,22 @@ class FileSource(PartitionSource):
     async def read(self, offset: int, wait_ms: int, leader_epoch: int = -1) -> RawBatch:
         """The next rows or lines from ``offset`` on; never waits, since a file doesn't grow."""
         loop = asyncio.get_running_loop()
-        return await loop.run_in_executor(self._executor, self._read_alone, offset)
+        return await loop.run_in_executor(self._executor, self._read, offset)
 
     def close(self) -> None:
         """Drops the read position, which releases the open file."""
         self._batches = None
 
-    def _read_alone(self, offset: int) -> RawBatch:
-        with self._reading:
-            return self._read(offset)
-
     def _read(self, offset: int) -> RawBatch:
-        try:
-            batch = self._next(offset)
-            # Use the batch only if the file is still the registered one after the read.
-            self._check_identity()
-        except OSError as error:
-            self._batches = None
-            raise self._unavailable(error) from error
+        with self._reading:
+            try:
+                batch = self._next(offset)
+                # Use the batch only if the file is still the registered one after the read.
+                if self._file.identity() != self._identity:
+                    raise self._changed()
+            except OSError as error:
+                self._batches = None
+                raise self._unavailable(error) from error
         return batch
 
     def _next(self, offset: int) -> RawBatch:
@@ -89,15 +88,10 @@ class FileSource(PartitionSource):
     def _unavailable(self, error: OSError) -> AlderError:
         if error.errno == errno.ESTALE:
             return self._changed()
-        return AlderError(
-            Reason.UNAVAILABLE,
+        return unavailable(
             f"file {self._file.name} can't be read ({error.strerror or error}); "
-            "it must stay readable for every tailer",
+            "it must stay readable for every tailer"
         )
-
-    def _check_identity(self) -> None:
-        if self._file.identity() != self._identity:
-            raise self._changed()
 
     def _changed(self) -> AlderError:
         return AlderError(

@@ -189,9 +189,7 @@ _NO_BOOLEAN: Final = pa.scalar(None, pa.bool_())
 _SHEET_BOOLEANS: Final = Form(
     pa.bool_(),
     f"(?:{'|'.join(_TRUE.to_pylist())}|FALSCH|FAUX|FALSO|ONWAAR)",
-    lambda texts: pc.if_else(
-        pc.is_valid(texts), pc.is_in(texts, _TRUE), pa.scalar(None, pa.bool_())
-    ),
+    lambda texts: pc.if_else(pc.is_valid(texts), pc.is_in(texts, _TRUE), _NO_BOOLEAN),
 )
 """Booleans of spreadsheets in German, French, Spanish, Italian, Portuguese and Dutch."""
 _SHEET_TEXTS: Final = Form(

@@ -8,7 +8,7 @@ from collections.abc import Callable, Iterator
 from typing import TYPE_CHECKING, Final
 
 from alder.catalog.kafka_url import without_login
-from alder.errors import AlderError, Reason
+from alder.common_errors import invalid, unavailable
 from alder.kafka.logins import login_of
 
 if TYPE_CHECKING:
@@ -41,9 +41,8 @@ class SchemaRegistry:
             )
         except (ValueError, TypeError) as error:
             why = without_login(login.without_secrets(str(error)))
-            raise AlderError(
-                Reason.INVALID_ARGUMENT,
-                f"can't create a client for the schema registry {self._url}: {why}",
+            raise invalid(
+                f"can't create a client for the schema registry {self._url}: {why}"
             ) from error
 
     def schema(self, number: int, form: str | None = None) -> "Schema":
@@ -90,14 +89,8 @@ class SchemaRegistry:
 
         try:
             return ask()
-        except SchemaRegistryError as error:
-            if error.http_status_code == _NOT_FOUND:
+        except (SchemaRegistryError, OSError, HTTPError) as error:
+            if isinstance(error, SchemaRegistryError) and error.http_status_code == _NOT_FOUND:
                 raise SchemaUnknown(f"the schema registry has no {what}") from error
-            raise self._unavailable(what, str(error)) from error
-        except (OSError, HTTPError) as error:
-            raise self._unavailable(what, str(error)) from error
-
-    def _unavailable(self, what: str, why: str) -> AlderError:
-        return AlderError(
-            Reason.UNAVAILABLE, f"can't fetch {what} from the schema registry {self._url}: {why}"
-        )
+            message = f"can't fetch {what} from the schema registry {self._url}: {error!s}"
+            raise unavailable(message) from error

@@ -6,6 +6,7 @@ as a record, and goes to quarantine. Memory is bounded by the record size limit.
 
 import re
 from collections.abc import Iterator
+from dataclasses import dataclass
 from typing import Final
 
 import numpy as np
@@ -65,33 +66,27 @@ def _is_json(text: bytes) -> bool:
     return True
 
 
+@dataclass(frozen=True, slots=True)
 class JsonDocuments:
-    """A file with JSON documents one after the other, or in a list."""
+    """A file with JSON documents one after the other, or in a list.
 
-    def __init__(
-        self,
-        file: StoredFile,
-        log_time_us: int,
-        limits: ReadLimits,
-        encoding: str | None = None,
-        above: bytes = b"",
-        notes: tuple[str, ...] = (),
-    ) -> None:
-        """``encoding``: None to detect it. ``above``: leading bytes to skip, such as comments."""
-        self.notes = notes
-        self._file = file
-        self._log_time_us = log_time_us
-        self._limits = limits
-        self._encoding = encoding
-        self._above = above
+    ``encoding``: None to detect it. ``above``: leading bytes to skip, such as comments.
+    """
+
+    file: StoredFile
+    log_time_us: int
+    limits: ReadLimits
+    encoding: str | None = None
+    above: bytes = b""
+    notes: tuple[str, ...] = ()
 
     def batches(self, offset: int) -> Iterator[RawBatch]:
         """Consecutive batches that cover the file; some may lie before ``offset``."""
-        with ByteStream(self._file) as stream:
-            line = 1 + self._above.count(b"\n")
-            pieces = _Pieces(self._file.name, self._log_time_us, self._limits, line)
-            above = len(self._above)
-            for block in utf8_blocks(stream, self._limits.size_bytes_max, self._encoding):
+        with ByteStream(self.file) as stream:
+            line = 1 + self.above.count(b"\n")
+            pieces = _Pieces(self.file.name, self.log_time_us, self.limits, line)
+            above = len(self.above)
+            for block in utf8_blocks(stream, self.limits.size_bytes_max, self.encoding):
                 batch = pieces.add(block[above:])
                 above = max(0, above - len(block))
                 if batch.end > batch.begin:

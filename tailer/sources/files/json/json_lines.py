@@ -5,6 +5,7 @@ bounded by the limit on a record: of a longer line only the beginning is kept.
 """
 
 from collections.abc import Iterator
+from dataclasses import dataclass
 from typing import Final
 
 import numpy as np
@@ -22,32 +23,27 @@ _WHITESPACE: Final = (b" ", b"\t", b"\r", b"\x0b", b"\x0c")
 _NO_LINES: Final = pa.array([], pa.binary())
 
 
+@dataclass(frozen=True, slots=True)
 class JsonLines:
-    """A file with one JSON document per line."""
+    """A file with one JSON document per line.
 
-    def __init__(
-        self,
-        file: StoredFile,
-        log_time_us: int,
-        limits: ReadLimits,
-        encoding: str | None = None,
-        notes: tuple[str, ...] = (),
-    ) -> None:
-        """``encoding``: None to detect it from the text."""
-        self.notes = notes
-        self._file = file
-        self._log_time_us = log_time_us
-        self._limits = limits
-        self._encoding = encoding
+    ``encoding``: None to detect it from the text.
+    """
+
+    file: StoredFile
+    log_time_us: int
+    limits: ReadLimits
+    encoding: str | None = None
+    notes: tuple[str, ...] = ()
 
     def batches(self, offset: int) -> Iterator[RawBatch]:
         """Consecutive batches that cover the file from ``offset`` on; some may lie before it.
 
         In blocks that end before ``offset``, lines are only counted, which is much faster.
         """
-        with ByteStream(self._file) as stream:
-            splitter = _Splitter(self._file.name, self._limits)
-            for block in utf8_blocks(stream, self._limits.size_bytes_max, self._encoding):
+        with ByteStream(self.file) as stream:
+            splitter = _Splitter(self.file.name, self.limits)
+            for block in utf8_blocks(stream, self.limits.size_bytes_max, self.encoding):
                 if splitter.passed(block, offset):
                     continue
                 begin = splitter.next_line
@@ -70,7 +66,7 @@ class JsonLines:
             end,
             lines if is_record.all() else lines.filter(pa.array(is_record)),
             offsets,
-            np.full(len(offsets), self._log_time_us, np.int64),
+            np.full(len(offsets), self.log_time_us, np.int64),
             quarantined=refused,
         )
 

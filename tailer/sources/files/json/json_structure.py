@@ -60,12 +60,8 @@ class Structure:
         after = self._depth + np.cumsum(steps)
         if self.is_lost or (len(after) and after.min() < 0):
             sound = 0 if self.is_lost else int(np.argmax(after < 0))
-            places, marks, steps, after = (
-                places[:sound],
-                marks[:sound],
-                steps[:sound],
-                after[:sound],
-            )
+            places, marks = places[:sound], marks[:sound]
+            steps, after = steps[:sound], after[:sound]
             self.is_lost = True
         if not len(places):
             return Edges(places, places > 0, places > 0)

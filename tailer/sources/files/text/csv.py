@@ -5,7 +5,7 @@ of fields, or with invalid text, go to quarantine.
 """
 
 from collections.abc import Collection, Iterator
-from dataclasses import replace
+from dataclasses import dataclass, field, replace
 from typing import Final
 
 import numpy as np
@@ -23,32 +23,25 @@ from tailer.sources.files.text_encoding import DAMAGE, Utf8Stream, original
 from tailer.sources.files.value_forms import Form
 from tailer.sources.model import Quarantined, RawBatch, ReadLimits
 
-_NO_OPTIONS: Final = ReadOptions()
 _NOT_UTF_8: Final = (
     "the row is not valid UTF-8; if the whole file has another encoding, use encoding=NAME"
 )
 
 
+@dataclass(eq=False)
 class CsvRows:
-    """Reads a text table twice: to infer layout and types (:mod:`csv_survey`), then for rows."""
+    """Reads a text table twice: to infer layout and types (:mod:`csv_survey`), then for rows.
 
-    def __init__(
-        self,
-        file: StoredFile,
-        log_time_us: int,
-        limits: ReadLimits,
-        options: ReadOptions = _NO_OPTIONS,
-        rules: int = 1,
-        texts: Collection[str] | None = None,
-    ) -> None:
-        """``rules``: see :data:`formats.RULES`; ``texts``: see :func:`survey`."""
-        self._file = file
-        self._log_time_us = log_time_us
-        self._limits = limits
-        self._options = options
-        self._rules = rules
-        self._texts = texts
-        self._survey: Survey | None = None
+    ``rules``: see :data:`formats.RULES`; ``texts``: see :func:`survey`.
+    """
+
+    file: StoredFile
+    log_time_us: int
+    limits: ReadLimits
+    options: ReadOptions = field(default_factory=ReadOptions)
+    rules: int = 1
+    texts: Collection[str] | None = None
+    _survey: Survey | None = field(default=None, init=False)
 
     @property
     def notes(self) -> tuple[str, ...]:
@@ -62,14 +55,14 @@ class CsvRows:
         try:
             if self._survey is None:
                 self._survey = (
-                    survey(self._file, self._limits, self._options, self._texts)
-                    if self._rules
-                    else survey_by_first_rules(self._file, self._limits)
+                    survey(self.file, self.limits, self.options, self.texts)
+                    if self.rules
+                    else survey_by_first_rules(self.file, self.limits)
                 )
             found = self._survey
-            with Utf8Stream(self._file, found.encoding, found.layout.escapes_quotes) as stream:
+            with Utf8Stream(self.file, found.encoding, found.layout.escapes_quotes) as stream:
                 blocks = read_cells(
-                    stream, found.layout, self._limits.record_size_bytes_max, numbers
+                    stream, found.layout, self.limits.record_size_bytes_max, numbers
                 )
                 for cells in self._pieces(blocks):
                     if held is not None:
@@ -79,15 +72,14 @@ class CsvRows:
         except pa.ArrowException as error:
             if held is not None and self._survey is not None:
                 yield self._batch(numbers, held, self._survey)
-            yield damaged_rest(self._file.name, numbers.next_row, str(error))
+            yield damaged_rest(self.file.name, numbers.next_row, str(error))
             return
         yield from self._last(numbers, held, found, broken)
 
     def _pieces(self, blocks: Iterator[pa.Table]) -> Iterator[pa.Table]:
         """Splits the blocks into pieces within the limits on size and rows of one read."""
         for block in blocks:
-            row_bytes = max(1, block.nbytes // max(1, block.num_rows))
-            rows = max(1, min(self._limits.size_bytes_max // row_bytes, self._limits.rows_max))
+            rows = self.limits.rows_per_read(block.nbytes, block.num_rows)
             for first in range(0, block.num_rows, rows):
                 yield block.slice(first, rows)
 
@@ -105,7 +97,7 @@ class CsvRows:
             yield batch
         if broken:
             value = _raw_row(cut_row, 0) if cut_row is not None else b""
-            rest = damaged_rest(self._file.name, numbers.next_row, broken)
+            rest = damaged_rest(self.file.name, numbers.next_row, broken)
             refused = replace(rest.quarantined[0], value=value, size_bytes=len(value))
             yield replace(rest, quarantined=(refused,))
 
@@ -114,7 +106,7 @@ class CsvRows:
     ) -> RawBatch:
         begin = numbers.next_row
         rows = min(cells.num_rows, max(0, found.rows - numbers.good_rows))
-        offsets, refused = numbers.number(cells.num_rows, last, self._limits.prefix_bytes_max)
+        offsets, refused = numbers.number(cells.num_rows, last, self.limits.prefix_bytes_max)
         cells, offsets = cells.slice(0, rows), offsets[:rows]
         if found.is_damaged and cells.num_rows:
             bad = _damaged(cells)
@@ -125,7 +117,7 @@ class CsvRows:
             cells, offsets = cells.filter(pa.array(~bad)), offsets[~bad]
         forms = found.forms if cells.num_columns else {}
         typed = {name: _typed(cells[name], form, found.nulls) for name, form in forms.items()}
-        times = np.full(len(offsets), self._log_time_us, np.int64)
+        times = np.full(len(offsets), self.log_time_us, np.int64)
         return RawBatch(
             begin, numbers.next_row, pa.table(typed), offsets, times, quarantined=tuple(refused)
         )

@@ -38,37 +38,31 @@ class SpreadsheetError(Exception):
     """A spreadsheet that can't be read; the message says why, and what to do."""
 
 
+@dataclass(eq=False)
 class SpreadsheetRows:
     """Reads one sheet: the one that the options name, or the first with values."""
 
-    def __init__(
-        self, file: StoredFile, log_time_us: int, limits: ReadLimits, options: ReadOptions
-    ) -> None:
-        self._file = file
-        self._log_time_us = log_time_us
-        self._limits = limits
-        self._options = options
-        self._notes: tuple[str, ...] = ()
-
-    @property
-    def notes(self) -> tuple[str, ...]:
-        """Warnings about guesses that were made; available once reading has begun."""
-        return self._notes
+    file: StoredFile
+    log_time_us: int
+    limits: ReadLimits
+    options: ReadOptions
+    notes: tuple[str, ...] = ()
+    """Warnings about guesses that were made; available once reading has begun."""
 
     def batches(self, offset: int) -> Iterator[RawBatch]:
         """Consecutive batches that cover the sheet; some may lie before ``offset``."""
         try:
-            sheet, note = _chosen_sheet(_workbook(self._file), self._options.sheet)
+            sheet, note = _chosen_sheet(_workbook(self.file), self.options.sheet)
         except SpreadsheetError as error:
-            yield gap(0, 1, f"{self._file.name} can't be read: {error}")
+            yield gap(0, 1, f"{self.file.name} can't be read: {error}")
             return
-        written = _Written(sheet, self._options)
-        table = _SheetText(self._file.name, written.text)
+        written = _Written(sheet, self.options)
+        table = _SheetText(self.file.name, written.text)
         options = written.options()
         texts = written.texts(options)
-        rows = CsvRows(table, self._log_time_us, self._limits, options, texts=texts)
+        rows = CsvRows(table, self.log_time_us, self.limits, options, texts=texts)
         for batch in rows.batches(offset):
-            self._notes = (note, *rows.notes) if note else rows.notes
+            self.notes = (note, *rows.notes) if note else rows.notes
             yield batch
 
 

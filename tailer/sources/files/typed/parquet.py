@@ -39,7 +39,7 @@ def parquet_runs(file: StoredFile, limits: ReadLimits, *, far_times: bool = True
             far = stack.enter_context(opened(file.open(), coerce_int96_timestamp_unit="us"))
         for index in range(parquet.num_row_groups):
             group = parquet.metadata.row_group(index)
-            size = _rows_per_batch(group, limits)
+            size = limits.rows_per_read(group.total_byte_size, group.num_rows)
             yield Run(group.num_rows, partial(_read, parquet, far, old_times, index, size))
 
 
@@ -64,8 +64,3 @@ def _is_far(column: pa.Array) -> bool:
         return _is_far(column.flatten())
     ends = pc.min_max(column.cast(pa.int64())).as_py()
     return any(end is not None and abs(end) >= _NANOSECONDS_US for end in ends.values())
-
-
-def _rows_per_batch(group: pq.RowGroupMetaData, limits: ReadLimits) -> int:
-    row_bytes: int = max(1, group.total_byte_size // max(1, group.num_rows))
-    return max(1, min(limits.size_bytes_max // row_bytes, limits.rows_max))

@@ -80,16 +80,12 @@ class TableRows:
             yield damaged_rows(self._file.name, row, begin + run.rows, why)
 
     def _raw(self, begin: int, records: Records) -> Iterator[RawBatch]:
-        valid = _is_valid(records)
-        size = self._rows_at_once(records) if valid else _SUSPECT_ROWS
+        valid = not _validation_error(records)
+        size = self._limits.rows_per_read(records.nbytes, len(records)) if valid else _SUSPECT_ROWS
         for first in range(0, len(records), size):
             piece = records.slice(first, size)
             bad = {} if valid else _bad_rows(piece)
             yield self._batch(begin + first, piece, bad)
-
-    def _rows_at_once(self, records: Records) -> int:
-        row_bytes: int = max(1, records.nbytes // max(1, len(records)))
-        return max(1, min(self._limits.size_bytes_max // row_bytes, self._limits.rows_max))
 
     def _batch(self, begin: int, records: Records, bad: dict[int, str]) -> RawBatch:
         end = begin + len(records)
@@ -105,10 +101,6 @@ class TableRows:
         )
         table = records if isinstance(records, pa.Array) else pa.Table.from_batches([records])
         return RawBatch(begin, end, table, offsets, times, quarantined=refused)
-
-
-def _is_valid(records: Records) -> bool:
-    return not _validation_error(records)
 
 
 def _validation_error(records: Records) -> str:
