@@ -20,8 +20,32 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
 
 from alder.v1 import leaf_pb2
-from tailer.partition import events
-from tailer.partition.events import Offsets, ReplicaId, Replicas, ShardMap
+from tailer.partition.events import (
+    Ask,
+    AskFailed,
+    AwaitAssignment,
+    Effect,
+    Event,
+    FellBehind,
+    MapChanged,
+    Observed,
+    Offsets,
+    Positions,
+    Push,
+    Pushed,
+    PushFailed,
+    RangeRead,
+    Read,
+    Refused,
+    Release,
+    ReplicaId,
+    Replicas,
+    ShardMap,
+    ShardResult,
+    Slice,
+    Wait,
+    WaitOver,
+)
 from tailer.settings import RANGES_MAX
 from tailer.sources.model import Range
 
@@ -52,7 +76,7 @@ class PartitionState:
     positions: Offsets = field(default_factory=dict)
     ranges: tuple[Range, ...] = ()
     reading: tuple[int, int] | None = None
-    pushes: Mapping[int, events.Push] = field(default_factory=dict)
+    pushes: Mapping[int, Push] = field(default_factory=dict)
     failed: Replicas = frozenset()
     went_back: Replicas = frozenset()
     trouble: bool = False
@@ -71,13 +95,11 @@ class PartitionState:
         return self.phase is Phase.RUNNING and not self.pushes and not self.ranges
 
 
-Transition = tuple[PartitionState, list[events.Effect]]
+Transition = tuple[PartitionState, list[Effect]]
 """The next state of a lane, and the effects to perform."""
 
 
-def start(
-    shard_map: ShardMap, spread_max: int, released: events.Release | None = None
-) -> Transition:
+def start(shard_map: ShardMap, spread_max: int, released: Release | None = None) -> Transition:
     """The initial state and effects of a lane. Released replicas start with one failure."""
     state = PartitionState(shard_map, spread_max)
     if released is not None:
@@ -85,42 +107,40 @@ def start(
     return _ask(state)
 
 
-def step(state: PartitionState, event: events.Event) -> Transition:
+def step(state: PartitionState, event: Event) -> Transition:
     """Returns the state after an event, and the effects to perform. Stale events are ignored."""
     if state.phase is Phase.STOPPED:
         return state, []
     match event:
-        case events.MapChanged():
+        case MapChanged():
             return _with_map(state, event)
-        case events.FellBehind(replicas):
+        case FellBehind(replicas):
             rest = replace(state.shard_map, replicas=state.shard_map.replicas - replicas)
-            after, effects = _with_map(state, events.MapChanged(rest))
-            return after, [events.Release(replicas, _of(state.positions, replicas)), *effects]
-        case events.WaitOver(number) if (
-            state.phase is Phase.WAITING and number == state.waiting_for
-        ):
+            after, effects = _with_map(state, MapChanged(rest))
+            return after, [Release(replicas, _of(state.positions, replicas)), *effects]
+        case WaitOver(number) if state.phase is Phase.WAITING and number == state.waiting_for:
             return _ask(state)
-        case events.Positions(number, positions) if _is_asked(state, number):
+        case Positions(number, positions) if _is_asked(state, number):
             return _start_running(state, positions)
-        case events.AskFailed(number, error) if _is_asked(state, number):
+        case AskFailed(number, error) if _is_asked(state, number):
             return _wait(replace(state, error=error))
-        case events.RangeRead(number, read) if state.reading == (number, read.begin):
+        case RangeRead(number, read) if state.reading == (number, read.begin):
             extended = replace(state, reading=None, ranges=(*state.ranges, read))
             return _advance(extended)
-        case events.Pushed(number, results) if number in state.pushes:
+        case Pushed(number, results) if number in state.pushes:
             return _advance(_with_results(state, number, results))
-        case events.PushFailed(number, error) if number in state.pushes:
+        case PushFailed(number, error) if number in state.pushes:
             failed = state.failed | _pushed_to(state.pushes[number])
             pushes = _without(state.pushes, number)
             return _advance(replace(state, pushes=pushes, failed=failed, error=error))
-        case events.Observed(sequence, positions) if state.idle and sequence == state.sequence:
+        case Observed(sequence, positions) if state.idle and sequence == state.sequence:
             return _start_running(state, positions)
-        case events.Refused(error):
+        case Refused(error):
             return replace(state, phase=Phase.STOPPED, error=error), []
     return state, []
 
 
-def _with_map(state: PartitionState, event: events.MapChanged) -> Transition:
+def _with_map(state: PartitionState, event: MapChanged) -> Transition:
     replicas = event.shard_map.replicas
     goes_on = event.keeps_ranges and event.shard_map.epoch == state.shard_map.epoch
     state = replace(
@@ -146,7 +166,7 @@ def _of(positions: Offsets, replicas: Replicas) -> Offsets:
     return {one: offset for one, offset in positions.items() if one in replicas}
 
 
-def _pushed_to(push: events.Push) -> Replicas:
+def _pushed_to(push: Push) -> Replicas:
     return frozenset(ReplicaId(piece.shard, push.leaf) for piece in push.slices)
 
 
@@ -157,12 +177,12 @@ def _is_asked(state: PartitionState, number: int) -> bool:
 def _ask(state: PartitionState) -> Transition:
     number = state.sequence + 1
     asking = replace(state, phase=Phase.ASKING, sequence=number, waiting_for=number)
-    return asking, [events.Ask(number)]
+    return asking, [Ask(number)]
 
 
 def _wait(state: PartitionState) -> Transition:
     number, failures = state.sequence + 1, state.failures + 1
-    effect = events.AwaitAssignment(number) if state.fenced else events.Wait(number, failures)
+    effect = AwaitAssignment(number) if state.fenced else Wait(number, failures)
     waiting = replace(
         state,
         phase=Phase.WAITING,
@@ -193,7 +213,7 @@ def _with_positions(state: PartitionState, told: Offsets) -> PartitionState:
 
 
 def _with_results(
-    state: PartitionState, number: int, results: Mapping[int, events.ShardResult]
+    state: PartitionState, number: int, results: Mapping[int, ShardResult]
 ) -> PartitionState:
     push, failed = state.pushes[number], state.failed
     told: dict[ReplicaId, int] = {}
@@ -244,7 +264,7 @@ def _with_results(
     )
 
 
-def _without(pushes: Mapping[int, events.Push], number: int) -> Mapping[int, events.Push]:
+def _without(pushes: Mapping[int, Push], number: int) -> Mapping[int, Push]:
     return {key: push for key, push in pushes.items() if key != number}
 
 
@@ -252,7 +272,7 @@ def _advance(state: PartitionState) -> Transition:
     """Starts the next round if the last one is over, and the next read if there is room."""
     if state.phase is not Phase.RUNNING:
         return state, []
-    effects: list[events.Effect] = []
+    effects: list[Effect] = []
     if not state.pushes:
         if state.failed or state.went_back or len(set(state.positions.values())) > 1:
             state, effects = _release(state)
@@ -277,7 +297,7 @@ def _release(state: PartitionState) -> Transition:
         positions=_of(state.positions, staying),
         failed=state.failed & staying,
     )
-    return rest, [events.Release(replicas - staying, _of(state.positions, replicas - staying))]
+    return rest, [Release(replicas - staying, _of(state.positions, replicas - staying))]
 
 
 def _staying(state: PartitionState) -> Replicas:
@@ -306,12 +326,12 @@ def _push(state: PartitionState) -> Transition:
     if not state.ranges:
         return state, []
     first = state.ranges[0]
-    by_leaf: dict[str, list[events.Slice]] = {}
+    by_leaf: dict[str, list[Slice]] = {}
     for (shard, leaf), offset in sorted(state.positions.items()):
         if offset < first.end:
-            by_leaf.setdefault(leaf, []).append(events.Slice(shard, offset))
+            by_leaf.setdefault(leaf, []).append(Slice(shard, offset))
     pushes = {
-        number: events.Push(number, leaf, first, tuple(slices))
+        number: Push(number, leaf, first, tuple(slices))
         for number, (leaf, slices) in enumerate(by_leaf.items(), state.sequence + 1)
     }
     return replace(state, sequence=state.sequence + len(pushes), pushes=pushes), [*pushes.values()]
@@ -323,4 +343,4 @@ def _read_ahead(state: PartitionState) -> Transition:
     if not wanted or (state.reading is not None and state.reading[1] == offset):
         return state, []
     number = state.sequence + 1
-    return replace(state, sequence=number, reading=(number, offset)), [events.Read(number, offset)]
+    return replace(state, sequence=number, reading=(number, offset)), [Read(number, offset)]
