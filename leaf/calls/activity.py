@@ -49,7 +49,10 @@ class Activity:
         return load * math.exp((at_s - self._clock()) / WINDOW_S)
 
     def note(self, request: leaf_pb2.FragmentRequest) -> None:
-        """Remembers a request's fragment, unless it has input tables, keys or a join."""
+        """Remembers a request's fragment, so that a new replica can warm its caches with it.
+
+        A fragment that has input tables, key filters, group keys or a join is not remembered.
+        """
         fragment, joined = request.fragment, request.HasField("joined")
         if not (fragment.inputs or fragment.key_filters or request.groups.keys or joined):
             self._fragments[request.collection_id].append(fragment)

@@ -1,4 +1,7 @@
-"""Takes checkpoints of shards one at a time. A push waits only for its own shard's checkpoint."""
+"""Takes checkpoints of a leaf's shards, one shard at a time.
+
+A push to a shard is blocked only while the checkpoint of that same shard is taken.
+"""
 
 import math
 import time
@@ -32,7 +35,11 @@ class CheckpointCalls:
 
     @contextmanager
     def redriving(self) -> Iterator[None]:
-        """Marks a running redrive, which can make checkpoints of several shards inconsistent."""
+        """Records that a redrive runs during the ``with`` block.
+
+        A redrive changes several shards, so checkpoints that are taken meanwhile may be
+        inconsistent with each other.
+        """
         self._redrives += 1
         try:
             yield

@@ -1,10 +1,11 @@
-"""The requests of a query: reading shard positions, and running a fragment.
+"""Handles the two requests that a query sends to a leaf: read positions, and run a fragment.
 
-Each collection that a fragment reads is read from exactly the shards and at the cut that the
-request names (invariants I4, I6). A shard has the same slots in every epoch, so the caller may use
-any epoch. All shards stay open until the response is built. If one is missing or is being rebuilt,
-the request fails, because a result without its rows would be wrong (I5). A shard that turns out to
-be damaged is reported for repair.
+A fragment reads exactly the shards and the cut that its request names (invariants I4, I6). The
+request may come from any epoch, because the slots of a shard never change. The shards stay open
+until the response is built.
+
+If a shard is missing or is being rebuilt, the request fails, because a result without that shard's
+rows would be wrong (I5). A shard that turns out to be damaged is reported for repair.
 """
 
 import asyncio
@@ -46,7 +47,10 @@ T = TypeVar("T")
 
 @dataclass(frozen=True, slots=True)
 class _CollectionRead:
-    """The shards of one collection that a fragment reads, at a cut (None: their newest rows)."""
+    """The shards of one collection that a fragment reads, and the cut at which it reads them.
+
+    If ``cut`` is None, the fragment reads the newest rows of each shard.
+    """
 
     collection: Collection
     keys: list[ShardKey]
@@ -57,7 +61,8 @@ class _CollectionRead:
 class FragmentCalls:
     """Serves aggregators' position and fragment requests on the shards of a leaf.
 
-    ``on_error`` gets a request's error and its shards, and returns the error to raise.
+    If a fragment fails, ``on_error`` is called with the error and the keys of the fragment's
+    shards. It returns the error to raise.
     """
 
     shards: ServedShards
@@ -93,7 +98,10 @@ class FragmentCalls:
         timeout_s: float | None,
         unfinished: bool,
     ) -> FragmentAnswer:
-        """Runs a fragment for a caller in this process; ``take`` gets the result's size."""
+        """Runs a fragment for a caller in this process, and returns the result.
+
+        ``take`` is called with the size of the result in bytes.
+        """
         answer = await self.run(request, timeout_s, unfinished, fragment_answer)
         take(answer.size_bytes)
         return answer
@@ -105,11 +113,11 @@ class FragmentCalls:
         unfinished: bool,
         respond: Callable[[FragmentResult, float], T],
     ) -> T:
-        """Runs a fragment, passes the result to ``respond``, and returns what that returns.
+        """Runs a fragment, and returns the response that ``respond`` builds from the result.
 
-        ``respond`` runs on the fragment's thread, and also gets the request's arrival time in
-        seconds. If ``unfinished`` is set, the result may be the fragment's input rows instead, and
-        the caller then runs the fragment over them.
+        ``respond`` runs on the fragment's thread. Its second argument is the request's arrival time
+        in seconds. If ``unfinished`` is set, the leaf may return the fragment's input rows instead
+        of its result; the caller must then run the fragment over those rows itself.
 
         Raises AlderError: NOT_OWNER, UNAVAILABLE, DEADLINE, and the errors of :func:`run_fragment`.
         """

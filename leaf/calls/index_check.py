@@ -1,7 +1,7 @@
-"""CHECK INDEX requests, which compare the indexes of a leaf's shards with scans.
+"""Handles CHECK INDEX requests, which compare index lookups with full scans of a leaf's shards.
 
-A check reads a lot, so only one runs at a time. If it finds damage, the shard is reported for
-repair, just as if a query had found it.
+A check reads a lot of data, so only one check runs at a time. If a check finds damage, the shard is
+reported for repair, just as if a query had found the damage.
 """
 
 import asyncio

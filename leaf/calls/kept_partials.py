@@ -1,4 +1,4 @@
-"""The request with which an aggregator makes a leaf store an accelerated view's partials."""
+"""Handles an aggregator's request to store the partials of an accelerated view on a leaf."""
 
 from concurrent.futures import Executor
 from functools import partial
@@ -15,7 +15,11 @@ async def keep_partials(
     readiness: Readiness,
     threads: Executor,
 ) -> leaf_pb2.KeepPartialsResponse:
-    """Stores a view's fragments in each shard, and reports how many partials are ready."""
+    """Registers an accelerated view's fragments with each shard of the collection.
+
+    The partials of these fragments are built in the background. The response says how many of them
+    are ready.
+    """
     readiness.check_open()
     keys = await readiness.wait_for_shards(request.collection_id, [])
     ready = total = 0

@@ -1,8 +1,8 @@
-"""The requests of `alder verify`, which compares a shard with one rebuilt from the log.
+"""Handles the requests of `alder verify`, which compares a shard with a rebuild from the log.
 
-They return digests of the stored data, and of the rows that meet given predicates. Reading a whole
-shard takes a while, so this runs on the query threads and stops at its deadline. Background digest
-requests from the controller run one at a time on a separate thread.
+The responses contain digests of the stored data, or of the rows that match given predicates.
+Reading a whole shard takes a while, so a request runs on the query threads and stops at its
+deadline. Background digest requests from the controller run one at a time on a separate thread.
 """
 
 from collections.abc import Callable, Sequence
@@ -73,10 +73,10 @@ class VerifyCalls:
     async def digest(
         self, request: proof_pb2.DigestRequest, timeout_s: float | None = None
     ) -> proof_pb2.DigestResponse:
-        """Digests of what a shard stores, by ranges of offsets.
+        """Computes a digest of a shard's stored data for each requested range of offsets.
 
-        Raises AlderError: NOT_OWNER, UNAVAILABLE, DEADLINE, OUT_OF_RANGE for a cut before the
-        shard's history, LIMIT for more rows than one response may list.
+        Raises AlderError: NOT_OWNER, UNAVAILABLE, DEADLINE, OUT_OF_RANGE for a cut that is older
+        than the shard's retained history, LIMIT for more rows than one response may list.
         """
         at = PositionVector.from_proto(request.at) if request.HasField("at") else None
 
@@ -158,7 +158,10 @@ class VerifyCalls:
     async def conditions(
         self, collection: str, key: ShardKey, seed: int, count: int
     ) -> list[Condition]:
-        """Builds conditions from values that a shard stores. Raises NOT_OWNER or CORRUPT."""
+        """Builds up to ``count`` test predicates from values that are sampled from a shard.
+
+        Raises AlderError: NOT_OWNER or CORRUPT.
+        """
 
         def answer(shard: Shard, view: ShardView, cancellation: Cancellation) -> list[Condition]:
             return sample_conditions(view, shard.keyed, seed, count)
@@ -174,9 +177,10 @@ class VerifyCalls:
         timeout_s: float | None,
         background: bool = False,
     ) -> T:
-        """Waits until a shard has reached ``at``, and runs ``call`` while holding it open.
+        """Waits until a shard has reached the positions ``at``, and then runs ``call`` on it.
 
-        Raises AlderError: NOT_OWNER, UNAVAILABLE, DEADLINE, and the errors of ``call``.
+        The shard stays open during the call. Raises AlderError: NOT_OWNER, UNAVAILABLE, DEADLINE,
+        and the errors of ``call``.
         """
         self.readiness.check_open()
         collection_id, number = key
@@ -231,7 +235,10 @@ def _range_digest(sums: RangeSums) -> proof_pb2.RangeDigest:
 
 
 def _stored_rows(view: ShardView, report: RangeReport) -> list[proof_pb2.StoredRow]:
-    """The report's rows as messages, sorted by log position. Raises AlderError(LIMIT)."""
+    """Converts the rows of a range report to protobuf messages, sorted by log position.
+
+    Raises AlderError(LIMIT) if there are too many rows for one response.
+    """
     found: dict[int, proof_pb2.StoredRow] = {}
 
     def at(row_id: int) -> proof_pb2.StoredRow:
@@ -289,7 +296,7 @@ def _by_stream(mine: RowIds) -> list[RowIds]:
 
 
 def _between(view: ShardView, mine: RowIds) -> proof_pb2.OffsetRange:
-    """The offset range that contains the given ascending row ids of one stream."""
+    """The smallest offset range that contains the given ascending row ids of one partition."""
     source, partition = view.streams[int(streams_of(mine[:1])[0])]
     first, last = view.streams.offsets_of(mine[[0, -1]]).tolist()
     return proof_pb2.OffsetRange(

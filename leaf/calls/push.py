@@ -1,8 +1,8 @@
-"""Push requests. One push has a separate part for each of several shards.
+"""Handles pushes, the requests in which tailers send rows to the shards of a leaf.
 
-A push waits until the leaf knows its epoch and has opened its shards, and while the live tails are
-too large. Each shard accepts or rejects its part independently, so the parts of one push may have
-different outcomes.
+A push waits until the leaf has the push's epoch and has opened the target shards. It also waits
+while the live tails are too large. One push can carry rows for several shards. Each shard accepts
+or rejects its own rows independently, so one push may have several outcomes.
 """
 
 from collections import defaultdict
@@ -45,7 +45,11 @@ class PushCalls:
     """The epochs of the pushes that are being applied, by collection."""
 
     async def apply(self, request: PushFields) -> leaf_pb2.ApplyResponse:
-        """Applies a push. Raises UNAVAILABLE if disk or live tail is full, and shard errors."""
+        """Applies a push to its shards, and returns the outcome for each shard.
+
+        Raises AlderError(UNAVAILABLE) if the disk or the live tails are full, and the errors of
+        :meth:`Shard.apply`.
+        """
         keys = [(request.collection_id, part.shard) for part in request.shards]
         self.readiness.check_open()
         self.maintenance.check_disk_space()
@@ -69,8 +73,8 @@ class PushCalls:
     def _is_opening(self, key: ShardKey) -> bool:
         """True if the shard is about to open, so that a push should wait for it.
 
-        False while it is being built, repaired or dropped, since waiting would delay the other
-        parts.
+        False while the shard is being built, repaired or dropped, because that wait would delay the
+        rows that the push has for other shards.
         """
         shards = self.shards
         was_followed = shards.revision == shards.placement.snapshot.revision
@@ -113,9 +117,11 @@ def apply_all(
 ) -> leaf_pb2.ApplyResponse:
     """Applies a push to each of its shards. A shard that is not open here returns NOT_OWNER.
 
-    ``epoch`` and ``assignment`` are the newest ones that this leaf knows.
+    ``epoch`` is the newest epoch that this leaf has. ``assignment`` identifies its newest
+    assignment of partitions to tailers.
 
-    Raises the errors of :meth:`Shard.apply`; the shards before the failing one keep the push.
+    Raises the errors of :meth:`Shard.apply`. Shards that have applied the push before the error are
+    not rolled back.
     """
     response = leaf_pb2.ApplyResponse()
     first_seen = first_seen_of(request.fields)

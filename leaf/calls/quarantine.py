@@ -21,7 +21,10 @@ LISTED_BYTES_MAX: Final = 4 << 10
 
 
 class QuarantineCalls:
-    """Serves quarantine requests on the push threads, since most of them write."""
+    """Serves requests to list, redrive and drop quarantined records.
+
+    The requests run on the thread pool for pushes, because most of them write to a shard.
+    """
 
     def __init__(self, shards: Shards, readiness: Readiness, threads: Executor) -> None:
         self._shards = shards
@@ -73,7 +76,10 @@ class QuarantineCalls:
     async def drop(
         self, request: quarantine_pb2.LeafDropRequest
     ) -> quarantine_pb2.LeafDropResponse:
-        """Drops quarantined records. Raises LIMIT for too many, UNAVAILABLE or NOT_OWNER."""
+        """Drops the given quarantined records from the collection's shards on this leaf.
+
+        Raises AlderError: LIMIT if the request names too many records, UNAVAILABLE or NOT_OWNER.
+        """
         limit = QUARANTINE_RECORDS_MAX
         if len(request.records) > limit:
             raise AlderError(

@@ -1,9 +1,9 @@
-"""Waits until this leaf can serve a request: it has the epoch, the shards and their rows.
+"""Makes a request wait until this leaf has the epoch, the shards and the rows that it needs.
 
-A caller may learn of a catalog change before this leaf does, and a restarted leaf may be behind a
-cut that it reported earlier. So a request waits briefly. If the wait times out, the request is
-rejected with an error that says what to do. A request never runs on other shards or at another cut
-than it names (invariants I4, I6).
+The leaf can lag behind a request for two reasons. The caller may receive a catalog change before
+the leaf does. And after a restart, the leaf may be behind a cut that it reported earlier. So a
+request waits briefly, and fails if the wait times out. A request never runs on other shards or at
+another cut than those that it names (invariants I4, I6).
 
 Nothing is polled: every event that may end a wait calls :meth:`Readiness.changed`. Everything here
 runs on the event loop.
@@ -79,13 +79,14 @@ class Readiness:
         )
 
     def refusal(self, collection: str, keys: Sequence[ShardKey]) -> AlderError:
-        """The error for a request on these shards, when one of them is not open."""
+        """The error to raise for a request that needs the shards ``keys`` if one is not open."""
         return self._shards.refusal(keys) or self.not_owner(collection)
 
     async def wait_for_shards(self, collection_id: int, numbers: Sequence[int]) -> list[ShardKey]:
-        """The keys of the given shards of a collection, or of all its serving shards.
+        """Waits briefly for the given shards of a collection to open, and returns their keys.
 
-        Waits for shards that are about to open. They may still be missing afterwards.
+        If ``numbers`` is empty, the keys of all the collection's serving shards on this leaf are
+        returned. The wait may time out, so the caller must still check that the shards are open.
         """
         keys = [(collection_id, number) for number in numbers]
         await self.wait_for(

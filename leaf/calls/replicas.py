@@ -1,4 +1,8 @@
-"""Reports a leaf's replicas to the controller, which moves them, and to leaves that copy them."""
+"""Reports the state of a leaf's replicas.
+
+The controller uses the reports when it moves replicas. Other leaves use them when they copy a
+replica.
+"""
 
 import asyncio
 import shutil
@@ -33,8 +37,8 @@ class ReplicaCalls:
     async def report(self, request: ReplicasRequest) -> ReplicasResponse:
         """Reports the state and size of the requested replicas.
 
-        Raises AlderError(UNAVAILABLE) if the leaf is stopping or has not reached the catalog
-        revision.
+        Raises AlderError(UNAVAILABLE) if the leaf is stopping, or has not applied the catalog
+        revision that the request names.
         """
         self.readiness.check_open()
         shards, wait_for = self.shards, self.readiness.wait_for

@@ -23,7 +23,10 @@ from leaf.snapshot.view import ShardView
 
 
 def fragment_responses(result: FragmentResult, started_s: float) -> list[leaf_pb2.FragmentResponse]:
-    """The responses for a result: an Arrow stream in pieces; the last one has the trailer."""
+    """Serializes a fragment's result as an Arrow stream, split over response messages.
+
+    The last message also carries the trailer.
+    """
     pieces = chunks(to_bytes(result.table))
     responses = [leaf_pb2.FragmentResponse(arrow=piece) for piece in pieces]
     responses[-1].trailer.CopyFrom(_trailer(result, started_s))
@@ -31,7 +34,7 @@ def fragment_responses(result: FragmentResult, started_s: float) -> list[leaf_pb
 
 
 def fragment_answer(result: FragmentResult, started_s: float) -> FragmentAnswer:
-    """The result for a caller in this process, which gets the table by reference."""
+    """Wraps a fragment's result for a caller in this process, without copying the table."""
     trailer, table = _trailer(result, started_s), result.table
     return FragmentAnswer(table, trailer, table.nbytes, result.projection, result.fixed)
 
@@ -56,7 +59,7 @@ def positions_response(
     shards: Mapping[ShardKey, ServedShard], request: leaf_pb2.PositionsRequest, reached: bool
 ) -> leaf_pb2.PositionsResponse:
     """The positions of one collection's shards, with the schema if the caller needs it."""
-    # Read this before the views, or a shard that catches up in between would be reported as
+    # Read `missing` before the views, or a shard that catches up in between would be reported as
     # complete with its old positions.
     missing = {key: shard.missing for key, shard in shards.items()}
     views = {key: shard.view for key, shard in sorted(shards.items())}
@@ -89,7 +92,11 @@ def positions_response(
 def describe_shard(
     collection: str, number: int, shard: Shard, epoch: int
 ) -> leaf_pb2.ShardDescription:
-    """Describes a shard replica. No push of an epoch before ``epoch`` can change it any more."""
+    """Builds the protobuf description of a replica: its row counts, size and positions.
+
+    ``epoch`` is included in the description. It states that no push from an earlier epoch can
+    change the replica any more.
+    """
     view = shard.view
     rows, damage = 0, ""
     try:
@@ -134,7 +141,7 @@ def describe_caches(caches: Mapping[str, CacheUsage]) -> list[leaf_pb2.CacheDesc
 
 
 def rows_alive(view: ShardView) -> int:
-    """The number of rows that are alive at the newest cut. Raises AlderError(CORRUPT)."""
+    """Counts the rows that are neither deleted nor expired at the newest cut. Raises CORRUPT."""
     if not len(view.tombstones) and not view.log_time.retain_us:
         return sum(part.rows for part in parts_of(view))
     at = horizon_of(view, None)

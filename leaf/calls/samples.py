@@ -10,7 +10,7 @@ from leaf.shard.shard import Shard
 
 
 def shard_samples(shards: Mapping[ShardKey, Shard], catalog: Snapshot) -> list[metrics.Sample]:
-    """The metric samples of shards. It lists directories, so call it on a worker thread."""
+    """The metric samples of shards. Call it on a worker thread, because it lists directories."""
     names = {one.collection_id: one.name for one in catalog.collections.values()}
     return [
         metric.of(value, names[owner])
@@ -27,7 +27,7 @@ def shard_samples(shards: Mapping[ShardKey, Shard], catalog: Snapshot) -> list[m
 
 
 def cache_samples(caches: Iterable[leaf_pb2.CacheDescription]) -> Iterator[metrics.Sample]:
-    """The metric samples of caches. Counters start at 0 with the process."""
+    """The metric samples of caches. The counters restart at 0 when the process restarts."""
     for cache in caches:
         yield metrics.CACHE_BYTES.of(cache.size_bytes, cache.name)
         yield metrics.CACHE_LIMIT.of(cache.size_bytes_max, cache.name)

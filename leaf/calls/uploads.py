@@ -1,8 +1,11 @@
 """Periodically uploads checkpoints of this leaf's shards to the checkpoint store, one at a time.
 
-The first live leaf of a shard uploads it. It is always the same leaf, because only its files are
-already in the store. The next leaves take over if the stored checkpoint stays outdated. One leaf of
-the cluster prunes the store. If two leaves upload or prune at once, only work is wasted.
+Of the leaves that have a replica of a shard, the first live one uploads the checkpoint. Always
+using the same leaf keeps uploads small, because most of that leaf's files are already in the store.
+If the stored checkpoint stays outdated, the next leaf in the shard's list takes over.
+
+One leaf of the cluster prunes the store. If two leaves upload or prune at the same time, work is
+wasted, but nothing breaks.
 """
 
 import asyncio
@@ -28,12 +31,19 @@ from leaf.settings import LeafSettings
 logger = logging.getLogger(__name__)
 TICK_S: Final = 1.0
 TURNS_PER_RANK: Final = 3
-"""A leaf waits this many intervals for each live leaf ahead of it before it uploads."""
+"""How long a leaf leaves a shard's upload to the live leaves before it in the shard's list.
+
+It waits this many checkpoint intervals for each of those leaves.
+"""
 
 
 @dataclass(slots=True)
 class _Turn:
-    """When a shard was last compared with the store, and how often ``stored_id`` was outdated."""
+    """The state of one periodic task: uploading a shard's checkpoint, or pruning the store.
+
+    ``at_s`` is when the task last ran. ``missed`` counts the runs which found that the stored
+    checkpoint ``stored_id`` was outdated.
+    """
 
     at_s: float = -math.inf
     stored_id: str = ""

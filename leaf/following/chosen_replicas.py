@@ -1,4 +1,4 @@
-"""Chooses which replica query processes follow if a server has several replicas of a shard."""
+"""Chooses the replica that query processes read when a server has several replicas of a shard."""
 
 from collections import defaultdict
 from collections.abc import Iterable, Mapping, Sequence
@@ -11,7 +11,10 @@ from leaf.shard.shard import Shard
 def chosen(
     replicas: Iterable[tuple[ShardKey, Shard]], before: Mapping[ShardKey, Published]
 ) -> dict[ShardKey, Published]:
-    """Chooses one complete replica per shard, given the previous snapshot version's choice."""
+    """Chooses one replica of each shard to publish, among the replicas that can serve queries.
+
+    ``before`` has the replicas that were chosen for the previous snapshot version.
+    """
     complete = defaultdict(list)
     for key, shard in replicas:
         if not shard.missing:
@@ -20,10 +23,11 @@ def chosen(
 
 
 def _one_of(replicas: Sequence[Shard], before: Published | None) -> Published:
-    """Keeps the previous replica while it accepts pushes, since switching empties the caches.
+    """Chooses which of a shard's replicas to publish to the query processes.
 
-    Another replica takes over only after it has caught up, so that query results never go back in
-    time (invariant I8).
+    The previous choice is kept while that replica accepts pushes, because a switch invalidates the
+    caches. Another replica takes over only after it has caught up with the previous one, so that
+    query results never go back in time (invariant I8).
     """
     replicas = [one for one in replicas if not one.failing] or replicas
     if before is None:

@@ -1,7 +1,8 @@
-"""The shards of a query process: copies of the writer's views, kept current by updates.
+"""The shards of a query process: read-only copies of the writer process's shard snapshots.
 
-An update that is late, duplicated or follows a gap is ignored. The next request names the version
-that this process has, and the writer process continues from there or sends everything again.
+Updates from the writer process keep the copies current. An update that is late, duplicated or
+follows a gap is ignored. The next update request names the snapshot version that this process has,
+and the writer process continues from that version or sends everything again.
 """
 
 import logging
@@ -32,7 +33,7 @@ class FollowedShard:
 
     @property
     def opening(self) -> int:
-        """The number that identifies this opening of the followed replica in the writer process."""
+        """An id that changes each time the writer process opens the replica."""
         return self.store.opening
 
 
@@ -51,7 +52,10 @@ class FollowedShards:
         self._shards: Mapping[ShardKey, FollowedShard] = {}
 
     def take(self, update: Update) -> None:
-        """Applies an update if it is the next one. Blocks if :meth:`opens_files` is true."""
+        """Applies an update, unless it is outdated or is based on another snapshot version.
+
+        The call blocks on the disk if :meth:`opens_files` is true for the update.
+        """
         if update.base not in (0, self.version) or update.version < self.version:
             return
         shards = dict(self._shards) if update.base else {}
@@ -83,7 +87,10 @@ class FollowedShards:
 
     @contextmanager
     def using(self, keys: list[ShardKey]) -> Iterator[dict[ShardKey, FollowedShard]]:
-        """Yields those of the shards that this process has. References keep them open."""
+        """Yields those of the requested shards that this process has.
+
+        No locking is needed: a shard's files stay open as long as the shard is referenced.
+        """
         shards = self._shards
         yield {key: shards[key] for key in keys if key in shards}
 

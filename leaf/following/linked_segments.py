@@ -1,7 +1,8 @@
 """Opens a replica's segments in a query process, through hard links to its files.
 
-The links keep the files readable even if the writer process deletes them or exits. New links are
-made when the segments change, and the old ones are removed after the last query that reads them.
+The links keep the files readable even if the writer process deletes the originals or exits. A new
+set of links is made whenever the segments change. The old set is removed when the last query that
+uses it has ended.
 """
 
 import shutil
@@ -34,13 +35,16 @@ class LinkedSegments:
     """Opens segments for one query process. Calls block, and raise AlderError or OSError."""
 
     def __init__(self, process: str, cache: PageCache, memory: StoreMemory | None = None) -> None:
-        """``process`` is the name of this process's folder of links."""
+        """``process`` names the folder in which this query process keeps its hard links."""
         self._process = process
         self._cache = cache
         self._memory = memory
 
     def store(self, facts: StoreFacts) -> Store:
-        """Opens the replica's current files read-only. The links live as long as the store."""
+        """Makes hard links to a replica's current files, and opens them as a read-only store.
+
+        The links are removed when the store is garbage collected.
+        """
         folder = facts.path.parents[1] / LINKS / self._process
         folder.mkdir(parents=True, exist_ok=True)
         path = Path(tempfile.mkdtemp(dir=folder))
@@ -56,7 +60,11 @@ class LinkedSegments:
     def open(
         self, store: Store, facts: StoreFacts, names: list[SegmentName], known: OpenSegments
     ) -> OpenSegments:
-        """Opens the named segments. Known segments switch to ``store`` and keep their cache."""
+        """Opens the segments ``names`` in ``store``.
+
+        Segments that are already open (``known``) are reused: they read from ``store`` from now on,
+        and keep their cached pages.
+        """
         shard = f"{facts.path.parent.name}/{facts.path.name}"
         found: OpenSegments = {}
         for name in names:

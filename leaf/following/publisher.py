@@ -1,7 +1,8 @@
-"""The writer process's side of following: publishes snapshot versions to query processes.
+"""Publishes snapshot versions of the writer process's shards to the query processes.
 
-The version that was last sent to a query process is kept until the next one is sent. This keeps its
-segments on disk until the query process has linked them. Everything here runs on the event loop.
+The version that was last sent to a query process stays referenced until the next version is sent.
+This keeps its segments on disk until the query process has made hard links to their files.
+Everything here runs on the event loop.
 """
 
 import asyncio

@@ -1,8 +1,9 @@
 """The leaf service that the aggregator in a query process calls.
 
-Position and fragment requests are served locally. All other requests go to the leaf in the writer
-process. These two also go there if a shard is missing here or seems damaged, because only that leaf
-knows the reason and can repair the shard.
+Position and fragment requests are served in the query process. All other requests are forwarded to
+the leaf in the writer process. A position or fragment request is also forwarded if one of its
+shards is missing in the query process or seems damaged, because only the writer process can report
+the cause and repair the shard.
 """
 
 import asyncio
@@ -79,7 +80,10 @@ class FollowingLeaves:
         self._tools.engine.close()
 
     def leaf(self, writer_leaf: LeafClient) -> LeafClient:
-        """Wraps the client of a writer-process leaf, to serve queries locally if possible."""
+        """Returns a leaf client that serves queries in this process where possible.
+
+        All other requests are forwarded to ``writer_leaf``, a leaf in the writer process.
+        """
         return cast(LeafClient, _FollowingLeaf(self, writer_leaf))
 
     def has(self, collection_id: int, numbers: Sequence[int]) -> bool:
@@ -87,7 +91,7 @@ class FollowingLeaves:
         return all(self.shards.get((collection_id, number)) for number in numbers)
 
     def load_stored_partials(self, collection_id: int, numbers: Sequence[int]) -> None:
-        """Loads stored partials that a query has read from disk into memory, in the background."""
+        """Caches in memory the partials that a query has just read from disk, in the background."""
         for number in numbers:
             shard = self.shards.get((collection_id, number))
             if shard and shard.partial_store and (cold := shard.partial_store.take_cold()):

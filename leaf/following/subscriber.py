@@ -1,4 +1,4 @@
-"""A query process's side of following: requests updates and tracks how stale its shards are.
+"""Receives shard updates in a query process, and tracks how stale the process's shards are.
 
 While the writer process is down, the shards stay unchanged and the subscriber keeps reconnecting.
 Everything here runs on the event loop.
@@ -51,9 +51,9 @@ class Subscriber:
         return 0.0 if lives else time.monotonic() - self._last_update_s
 
     async def reach(self, version: int) -> None:
-        """Waits until the shards reach ``version`` or become stale.
+        """Waits until the shards reach snapshot ``version``, or the writer process seems down.
 
-        Always waits for the first update.
+        Before the first update has arrived, the call waits even if the writer process is down.
         """
         shards = self._shards
         while not shards.version or (shards.version < version and not self.stale_s):
@@ -64,7 +64,11 @@ class Subscriber:
         await asyncio.gather(self._count_silence(), self._keep_following())
 
     async def _count_silence(self) -> None:
-        """Counts heartbeat intervals, not clock time, so a pause of this process is ignored."""
+        """Measures how long the writer process has sent nothing.
+
+        It counts its own wake-ups instead of reading the clock, so that a pause of this process is
+        not mistaken for silence of the writer process.
+        """
         while True:
             await asyncio.sleep(HEARTBEAT_S)
             self._silent_s += HEARTBEAT_S

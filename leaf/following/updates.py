@@ -17,7 +17,11 @@ from leaf.snapshot.view import ShardView
 
 
 class StoreFacts(NamedTuple):
-    """Where a replica is stored. ``files`` changes whenever its files must be linked again."""
+    """What a query process needs to open a replica's files.
+
+    ``files`` is a counter. When it changes, the query process must make new hard links to the
+    files.
+    """
 
     path: Path
     keyed: bool
@@ -26,7 +30,10 @@ class StoreFacts(NamedTuple):
 
 
 class Published(NamedTuple):
-    """One shard in a snapshot version. Its segments stay on disk while this is referenced."""
+    """The state of one shard in a snapshot version.
+
+    The shard's segments stay on disk as long as this object is referenced.
+    """
 
     view: ShardView
     store: StoreFacts
@@ -38,7 +45,7 @@ class Published(NamedTuple):
         return cls(shard.view, facts)
 
     def same_as(self, other: "Published | None") -> bool:
-        """True if ``other`` has the same view and the same files."""
+        """True if ``other`` has the same shard snapshot and the same files."""
         return other is not None and self.view is other.view and self.store == other.store
 
 
@@ -56,7 +63,11 @@ class SnapshotVersion:
 
 @dataclass(frozen=True, slots=True)
 class UpdateRequest:
-    """A request for an update: the query process's version, and the shards it needs in full."""
+    """A query process's request for the next update.
+
+    ``version`` is the snapshot version that the process has. ``lacking`` lists the shards that it
+    could not open, which must be sent again in full.
+    """
 
     version: int
     lacking: frozenset[ShardKey] = frozenset()
@@ -64,7 +75,7 @@ class UpdateRequest:
 
 @dataclass(frozen=True, slots=True)
 class ShardUpdate:
-    """The change to one shard. If ``whole`` is set, it has the shard's complete state."""
+    """The change to one shard. If ``whole`` is set, ``change`` is the shard's complete state."""
 
     store: StoreFacts
     change: ViewChange
@@ -73,7 +84,10 @@ class ShardUpdate:
 
 @dataclass(frozen=True, slots=True)
 class Update:
-    """The changes from snapshot version ``base`` to ``version``. None marks a removed shard."""
+    """The changes to all shards from snapshot version ``base`` to ``version``.
+
+    In ``shards``, the value None means that the shard was removed.
+    """
 
     base: int
     version: int
@@ -82,7 +96,11 @@ class Update:
 
 
 def update_for(request: UpdateRequest, sent: SnapshotVersion, newest: SnapshotVersion) -> Update:
-    """Builds the update for a request; it is a full one unless the requester has ``sent``."""
+    """Builds the update that brings a query process to the snapshot version ``newest``.
+
+    If the process has the version that was last ``sent`` to it, the update contains only the
+    differences. Otherwise it contains every shard in full.
+    """
     base = sent if request.version == sent.version else SnapshotVersion()
     shards: dict[ShardKey, ShardUpdate | None] = dict.fromkeys(base.shards - newest.shards.keys())
     for key, now in newest.shards.items():

@@ -1,8 +1,10 @@
-"""Computes the difference between two views of a replica, and applies it to a copy.
+"""Computes the difference between two snapshots (views) of a replica, and applies it to a copy.
 
-The difference is found by comparing the views, so everything that the writer does reaches the
-copies: pushes, seals, merges, expiry and redrives. Unchanged parts stay the same objects in the
-copy, so partials that were computed from them stay usable. This module does no I/O.
+The difference is found by comparing the two snapshots, not by recording operations. So every kind
+of change reaches the copies: pushes, seals, merges, expiry and redrives.
+
+Unchanged segments and live tail chunks remain the same objects in the copy, so the partials that
+were cached for them stay valid. This module does no I/O.
 """
 
 from collections.abc import Callable, Mapping, Sequence
@@ -26,7 +28,10 @@ _SMALL: Final = {one.name for one in fields(ShardView)} - {
 
 @dataclass(frozen=True, slots=True)
 class SegmentName:
-    """Identifies a segment. Its number alone is not enough: it may be reused after a crash."""
+    """Identifies a segment by its number, its row count and its last row ids.
+
+    The number alone is not enough, because a number may be reused after a crash.
+    """
 
     number: int
     rows: int
@@ -40,11 +45,12 @@ class SegmentName:
 
 @dataclass(frozen=True, slots=True)
 class ViewChange:
-    """The difference between two views of a replica.
+    """The difference between two snapshots (views) of a replica.
 
-    ``segments`` is None if they are unchanged. ``tail`` maps the first block of each chunk to its
-    new rows, if any. ``tombstones`` has each new block itself, and for each known block its index
-    in the earlier view.
+    ``segments`` lists all segments, or is None if the list is unchanged. ``tail`` has one entry per
+    live tail chunk: the number of the chunk's first block, and the chunk's new rows or None.
+    ``tombstones`` has one entry per tombstone block: the block itself if it is new, and otherwise
+    its index in the earlier snapshot.
     """
 
     small: Mapping[str, Any]
@@ -54,7 +60,7 @@ class ViewChange:
 
 
 def change_between(before: ShardView | None, after: ShardView) -> ViewChange:
-    """The difference from an earlier view of the same replica, or from an empty view if None."""
+    """The difference between two snapshots of a replica. If ``before`` is None, all is new."""
     small = {
         name: value
         for name in _SMALL
@@ -78,7 +84,10 @@ def change_between(before: ShardView | None, after: ShardView) -> ViewChange:
 def changed(
     before: ShardView | None, change: ViewChange, segment_of: Callable[[SegmentName], Segment]
 ) -> ShardView:
-    """Applies a change to a copy of a view. Raises the errors of ``segment_of``."""
+    """Returns the shard snapshot that results from applying ``change`` to ``before``.
+
+    Raises the errors of ``segment_of``.
+    """
     if before is None:
         before = ShardView(segments=(), tail=(), tombstones=Tombstones(), **change.small)
     blocks, names = before.tombstones.blocks, change.segments
@@ -97,7 +106,11 @@ def changed(
 def _joined_into(
     first_blocks: Sequence[int], before: ShardView | None
 ) -> list[list[MemtableChunk]]:
-    """For each chunk of a later tail, the earlier chunks merged into it (chunks never split)."""
+    """For each chunk of a newer live tail, lists the chunks of ``before`` that it contains.
+
+    ``first_blocks`` has the first block number of each newer chunk. Chunks may be concatenated, but
+    are never split.
+    """
     chunks = () if before is None else before.tail
     return [
         [chunk for chunk in chunks if begin <= chunk.first_block < end]

@@ -1,18 +1,19 @@
-"""The newest snapshot version that any client may have seen, kept in shared memory.
+"""The watermark: the newest snapshot version that any client may have seen, in shared memory.
 
-A query starts only when its process has that version. So results never go back in time from one
-connection to another (invariant I8), and whatever a request has changed or reported is visible to
-the next query. Pushes do not raise the watermark, so no query waits for rows that nobody has seen
-yet.
+A query starts only when its process has reached the watermark. So results never go back in time
+from one connection to another (invariant I8), and whatever a request has changed or reported is
+visible to the next query. Pushes do not raise the watermark, so no query waits for rows that no
+client has seen yet.
 """
 
 import mmap
 
 
 class Watermark:
-    """One version number per process, which only that process writes, so no lock is needed.
+    """The newest snapshot version that each process has exposed to clients, in shared memory.
 
-    It must be created before the processes are forked.
+    Each process writes only its own entry, so no lock is needed. The watermark must be created
+    before the processes are forked.
     """
 
     def __init__(self, processes: int) -> None:

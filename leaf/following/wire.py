@@ -1,8 +1,8 @@
 """Sends requests and updates over a Unix socket between the processes of one server.
 
-Messages are pickled, which is safe because both ends are forks of one program and only their user
-can open the socket. Tables are sent outside the pickle as Arrow streams, and are received directly
-into their final memory.
+Messages are pickled. That is safe, because both ends are forks of one program and only the
+operating system user that runs them can open the socket. Tables are sent separately from the
+pickle, as Arrow streams, so that the receiver can use them without another copy.
 """
 
 import asyncio
@@ -18,7 +18,7 @@ import pyarrow as pa
 from alder.contract.arrow_ipc import to_memory
 
 SMALL_ROWS: Final = 2_000
-"""Fewer rows are handled on the event loop, which is faster than handing off to a thread."""
+"""Tables with fewer rows are handled on the event loop, which is faster than using a thread."""
 _HEAD: Final = struct.Struct("<QQ")
 """The header of a message part: its size, and the number of parts that follow it."""
 

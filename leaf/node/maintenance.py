@@ -44,9 +44,10 @@ class Maintenance:
         suspect: Callable[[ShardKey], None],
         clock: Callable[[], float] = time.monotonic,
     ) -> None:
-        """``changed`` is called after each seal and merge, ``suspect`` for a damaged shard.
+        """``changed`` is called after each seal and each merge.
 
-        ``clock`` returns the time in seconds.
+        ``suspect`` is called with the key of a shard that seems damaged. ``clock`` returns the time
+        in seconds.
         """
         self._shards = shards
         self._workers = workers
@@ -115,9 +116,10 @@ class Maintenance:
     def has_tail_space(self, keys: Iterable[ShardKey]) -> bool:
         """False while a push to these shards must wait until live tails are sealed.
 
-        All live tails of a leaf share one limit. Once it is reached, only shards with less than an
-        even share of it accept pushes, so that a bulk load delays no other collection. So the tails
-        never exceed twice the limit plus the pushes in flight.
+        All live tails of a leaf share one size limit. Once the limit is reached, a shard accepts
+        pushes only if its live tail is smaller than the limit divided by the number of shards. This
+        keeps a bulk load from delaying other collections. These small tails can together add at
+        most the limit again, so the total never exceeds twice the limit plus the pushes in flight.
         """
         bytes_max = self._settings.tail_bytes_max
         if self._tail_bytes >= bytes_max:
@@ -127,8 +129,9 @@ class Maintenance:
     def seal_if_due(self, key: ShardKey) -> None:
         """Starts sealing a shard's live tail if it is large enough.
 
-        Once all live tails together reach half of their limit, an even share of that is large
-        enough, so that many small tails are also sealed in time.
+        All live tails of a leaf share one size limit. Once they total half of that limit, every
+        live tail with at least an even share of that half is also sealed. Otherwise many small
+        tails could reach the limit without any of them being sealed.
         """
         if shard := self._shards.get(key):
             self._active.add(key)
@@ -163,7 +166,12 @@ class Maintenance:
                     await self._sync(key, shard)
 
     def _next_round(self) -> list[ShardKey]:
-        """The shards to visit: recently changed ones and some others; all if tails are large."""
+        """Chooses the shards that the next maintenance round visits.
+
+        These are the recently changed shards, plus the next few shards in rotation. If the live
+        tails total half of their size limit, the round includes all shards that are left in the
+        rotation.
+        """
         if not self._turns:
             self._count_tails()
             self._turns = list(self._tails)
@@ -174,7 +182,10 @@ class Maintenance:
         return sorted(keys)
 
     def _is_crowded(self, key: ShardKey, size_bytes: int) -> bool:
-        """True if all live tails total ``size_bytes`` and this one has an even share or more."""
+        """True if the live tails total at least ``size_bytes`` and this shard's tail is large.
+
+        A tail is large if it has at least ``size_bytes`` divided by the number of shards.
+        """
         return (
             self._tail_bytes >= size_bytes
             and self._tails.get(key, 0) * len(self._tails) >= size_bytes
@@ -252,8 +263,9 @@ class Maintenance:
     async def _reopen(self) -> None:
         """Retries shards that failed to open, and reopens shards that can't be written.
 
-        After a failed write, RocksDB rejects all writes until it is reopened. A stopping leaf waits
-        for the opening to finish, or the store would never be closed.
+        After a failed write, RocksDB rejects all writes until the store is reopened. The opening is
+        shielded from cancellation, because otherwise a leaf that stops meanwhile would never close
+        the store.
         """
         await self.measure_free_disk()
         if self._disk_problem:

@@ -1,13 +1,13 @@
 """The open shards of a leaf: opens those that the catalog places here, and closes the others.
 
-Replicas that the catalog dropped are deleted. Replicas that it never placed here are kept, but not
-used. A joining replica is opened once it is built.
+Replicas that the catalog dropped are deleted. Replicas that the catalog never placed here are kept,
+but not used. A replica that is newly placed here (a joining replica) is opened once it is built.
 
 Code that uses a shard holds it through :meth:`Shards.using`, and a shard is closed only when
-nothing holds it. A damaged shard is emptied and refilled by the tailers, if its sources still have
-their first records. Otherwise it stays closed, and queries fail with the reason. If a shard was
-wiped or replaced with an old copy from outside, its generation reveals that
-(:mod:`leaf.shard.completeness`).
+nothing holds it. A damaged shard is wiped and then refilled by the tailers, if its sources still
+have all their records. Otherwise the shard stays closed, and queries on it fail.
+:mod:`leaf.shard.completeness` detects a shard whose directory was wiped or restored from an old
+copy outside of Alder.
 
 Everything here runs on the event loop; stores are opened and closed on worker threads.
 """
@@ -93,7 +93,10 @@ class Shards:
 
     @property
     def generation(self) -> int:
-        """The leaf's start counter. It is known once the first catalog snapshot is applied."""
+        """The leaf's generation, a number that grows with each start of the leaf.
+
+        It is 0 until the first catalog snapshot is applied.
+        """
         return self._stores.generation
 
     def cache_usage(self) -> CacheUsage:
@@ -116,7 +119,7 @@ class Shards:
 
     @contextmanager
     def using(self, keys: list[ShardKey]) -> Iterator[dict[ShardKey, Shard]]:
-        """Yields those of the shards that are open, and keeps them open within the block."""
+        """Yields those of the requested shards that are open, and keeps them open in the block."""
         held = {key: self._open[key] for key in keys if key in self._open}
         for entry in held.values():
             entry.users += 1
@@ -137,7 +140,7 @@ class Shards:
         return self.placement.fed
 
     def is_unbuilt(self, key: ShardKey) -> bool:
-        """True for a joining replica that has no data on this leaf yet."""
+        """True for a replica that the catalog has newly placed here and that is not built yet."""
         return key in self._unbuilt
 
     def undeleted(self) -> set[ShardKey]:
@@ -145,7 +148,7 @@ class Shards:
         return self.placement.dropped.keys() - self._deleted
 
     def refusal(self, keys: Iterable[ShardKey]) -> AlderError | None:
-        """Why one of these shards could not be opened; None if all could."""
+        """The error with which one of the given shards failed to open; None if none failed."""
         found = next((self._refusals[key] for key in keys if key in self._refusals), None)
         # Clear the traceback, or an error that is raised many times would accumulate all their
         # frames.
@@ -204,7 +207,7 @@ class Shards:
                 await self._add(key, self._stores.open)
 
     async def rebuild(self, key: ShardKey) -> None:
-        """Empties a shard once it is unused. It serves again when it has all its rows back."""
+        """Wipes a shard once it is unused. It serves again when the tailers have refilled it."""
         async with self._changing:
             if entry := self._open.pop(key, None):
                 await self._close(entry)
@@ -240,7 +243,10 @@ class Shards:
                 await self._add(key, self._stores.open)
 
     async def _find_built(self, key: ShardKey, collection: Collection) -> bool:
-        """True if a joining replica exists on disk; otherwise records why it does not."""
+        """True if the directory of a newly placed (joining) replica exists on disk.
+
+        Otherwise the replica is marked as not built, or the error from the disk is recorded.
+        """
         path = self._stores.path(collection, key[1])
         try:
             if await self._on_thread(partial(self._stores.is_built, path)):
@@ -299,7 +305,11 @@ class Shards:
             self._drops[key] = asyncio.create_task(drop, name=f"leaf-drop-{key}")
 
     async def _drop(self, key: ShardKey, collection: Collection, entry: _OpenShard | None) -> None:
-        """Deletes a replica in its own task, so that other changes don't wait for its users."""
+        """Closes and deletes a dropped replica.
+
+        This runs in its own task, so that other catalog changes need not wait for the requests that
+        still use the replica.
+        """
         path = self._stores.path(collection, key[1])
         try:
             if entry is not None:

@@ -45,7 +45,7 @@ class Placement:
         return key in self.replicas and self.replicas[key].state is ReplicaState.SERVING
 
     def joins(self, key: ShardKey) -> bool:
-        """True for a joining replica, which will serve later."""
+        """True for a joining replica: one that is newly placed here and does not serve yet."""
         return key in self.replicas and self.replicas[key].state is ReplicaState.JOINING
 
     def peers(self, key: ShardKey) -> Sequence[str]:
@@ -57,14 +57,15 @@ class Placement:
         return not all(map(self.is_live, self.peers(key)))
 
     def is_live(self, leaf: str) -> bool:
-        """True if the leaf holds its lease."""
+        """True if the catalog lists the given leaf as live, meaning that its lease is valid."""
         return leaf in self.snapshot.nodes and self.snapshot.nodes[leaf].live
 
 
 def _sources(collection: Collection) -> dict[int, tuple[str, ...]]:
-    """The leaves from which each shard can be copied.
+    """Maps each shard of a collection to the leaves from which it can be copied.
 
-    A shard that does not serve yet is built by only one leaf, so that all its replicas are equal.
+    The new shard of a split or merge is built by only one leaf. The other leaves copy it from that
+    leaf, so that all its replicas are equal.
     """
     sources = {one.shard: one.leaves for one in collection.shards}
     for one in collection.in_transit:

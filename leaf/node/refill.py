@@ -1,9 +1,11 @@
 """Decides when a replica that lost rows may serve queries again.
 
 The replica is refilled from its sources, and must reach the positions that it last served
-(invariant I8). Those positions were lost with it. But no result can have included more rows than
-the sources had when the replica was opened, so it is enough to reach the end of the sources as of
-some later moment. The end of a file is known once the file has been read.
+(invariant I8). But those positions were lost together with the rows. So the replica's target is the
+end offsets of its sources, read at some time after the replica was opened. That is far enough,
+because no earlier query can have seen rows beyond these offsets.
+
+The end offset of a file is known only after the file has been read.
 """
 
 import asyncio
@@ -30,11 +32,11 @@ class Refills:
     _woken: asyncio.Event = field(default_factory=asyncio.Event)
 
     def wake(self) -> None:
-        """Starts the next round at once. It is called after a replica was built."""
+        """Makes :meth:`run_forever` check the shards at once. Called after a replica was built."""
         self._woken.set()
 
     async def run_forever(self) -> None:
-        """Finds the target of every refilling shard that has none yet, until cancelled."""
+        """Finds target positions for the refilling shards that have none, until cancelled."""
         while True:
             self._woken.clear()
             lost = {

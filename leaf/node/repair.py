@@ -1,9 +1,10 @@
 """Repairs replicas in which a query, a check or maintenance found damage.
 
-First the whole shard is read, because a false alarm would discard an intact replica. If it is
-damaged, it is replaced with a copy (:mod:`leaf.node.copying`). If there is no copy, it is emptied,
-and the tailers refill it, since they follow its positions. That happens only if the sources still
-have their first records, because rows that only this replica has must not be lost.
+First the whole shard is read to confirm the damage, so that a false alarm does not discard an
+intact replica. A damaged replica is replaced with a copy (:mod:`leaf.node.copying`). If no copy is
+available, the replica is wiped, and the tailers refill it from the start of its sources. A replica
+is wiped only if the sources still have all their records, because otherwise rows would be lost for
+good.
 """
 
 import asyncio
@@ -42,7 +43,7 @@ def _refilling(number: int, shard: ServedShard) -> AlderError:
 
 @dataclass(eq=False, repr=False)
 class Repair:
-    """Checks and repairs suspected shards. Everything here runs on the event loop.
+    """Checks shards that may be damaged, and repairs them. Runs on the event loop.
 
     A shard that was found intact or unrepairable is not checked again for ``retry_s``.
     """
@@ -65,14 +66,14 @@ class Repair:
             self._tasks[key].add_done_callback(lambda task: self._ended(key, task))
 
     def forget(self, key: ShardKey) -> None:
-        """Clears the findings about a replica, because it was replaced."""
+        """Forgets that a replica was found to be unrepairable. Called when it is replaced."""
         self._unrepairable.pop(key, None)
 
     def on_error(self, error: AlderError, keys: Sequence[ShardKey]) -> AlderError:
-        """Handles a request's error on these shards, and returns the error to raise.
+        """Handles the error of a request that used the shards ``keys``; returns the error to raise.
 
-        A CORRUPT error starts a check of the shards. If one is known to be unrepairable, the
-        returned error says so.
+        A CORRUPT error starts a check of these shards. If one of them is known to be unrepairable,
+        the reason is appended to the error's message.
         """
         if error.reason is not Reason.CORRUPT:
             return error
@@ -83,7 +84,7 @@ class Repair:
         return AlderError(error.reason, message, **error.metadata)
 
     def problems(self, node_id: str) -> list[common_pb2.Problem]:
-        """The problems of the serving shards on this leaf, with the errors that queries get."""
+        """Lists the problems of this leaf's serving shards, with the errors that queries get."""
         return [
             problem_of(collection.name, f"shard {key[1]} on {node_id}", error)
             for key, collection in self.shards.owned().items()

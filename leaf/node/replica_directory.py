@@ -1,8 +1,9 @@
-"""A replica's directory: which catalog placed it here, and how it is deleted and replaced.
+"""Manages a replica's directory: records which catalog owns it, and deletes or replaces it.
 
-Next to its store, a replica has a small file with the origin of its collection's id
-(:mod:`alder.catalog.origins`). Replicas of earlier releases have no such file, and belong to the
-first catalog that places them here. Everything here blocks.
+Next to its store, a replica has a small file with its origin, a random number that identifies the
+catalog which created the collection (:mod:`alder.catalog.origins`). Replicas of earlier releases
+have no such file, and belong to the first catalog that places them on this leaf. All functions here
+block.
 """
 
 import os
@@ -20,16 +21,16 @@ from alder.errors import AlderError, Reason
 
 _ORIGIN_FILE: Final = "ORIGIN"
 UNPLACED_FILE: Final = "UNPLACED"
-"""The file that marks a replica which the catalog did not list, until it is opened again."""
+"""The file that marks a replica which the catalog did not list. Opening the replica removes it."""
 _DIGITS_MIN: Final = 12
 _DELETED: Final = ".deleted"
 _SUCCESSOR: Final = ".new"
 
 
 def noted_origin(path: Path) -> str:
-    """The catalog origin recorded in a replica's directory; empty if there is none.
+    """Reads a replica's origin, the id of the catalog that placed it; empty if none is recorded.
 
-    Raises AlderError(UNAVAILABLE) if it can't be read at the moment.
+    Raises AlderError(UNAVAILABLE) if the origin file can't be read at the moment.
     """
     try:
         return (path / _ORIGIN_FILE).read_text(errors="replace")
@@ -46,7 +47,8 @@ def noted_origin(path: Path) -> str:
 def check_origin(path: Path, origin: int) -> None:
     """Raises AlderError(UNAVAILABLE) if another catalog placed the replica here.
 
-    An ``origin`` of 0 comes from a controller that does not track origins.
+    ``origin`` identifies the current catalog. If it is 0, the controller does not track origins,
+    and nothing is checked.
     """
     if origin and not _origin_matches(noted_origin(path), str(origin)):
         raise AlderError(
@@ -60,8 +62,9 @@ def check_origin(path: Path, origin: int) -> None:
 def check_partitions(path: Path, read: Mapping[PartitionKey, str], collection: Collection) -> None:
     """Raises AlderError(UNAVAILABLE) if the replica has read a partition unknown to the catalog.
 
-    A catalog restored from an older copy assigns file numbers again, so the replica's positions
-    could then refer to other files.
+    Each source file is a numbered partition. A catalog that was restored from an older copy may
+    give the same numbers to different files, so the replica's positions could refer to the wrong
+    files.
     """
     known = {
         (source.name, one.partition): source.topic_id or one.identity
@@ -80,9 +83,11 @@ def check_partitions(path: Path, read: Mapping[PartitionKey, str], collection: C
 
 
 def _origin_matches(noted: str, origin: str) -> bool:
-    """True if the recorded origin matches, allowing for truncation or one damaged digit.
+    """True if the catalog id recorded with a replica (``noted``) matches the id ``origin``.
 
-    This applies to long origins only: two random ones are never that similar.
+    An empty ``noted`` always matches. If ``origin`` is long, ``noted`` may also be truncated or
+    have one damaged digit, because two different long random ids are practically never that
+    similar.
     """
     differences = sum(one != other for one, other in zip(noted, origin, strict=False))
     is_long = len(origin) >= _DIGITS_MIN
@@ -92,8 +97,8 @@ def _origin_matches(noted: str, origin: str) -> bool:
 def note_origin(path: Path, origin: int) -> None:
     """Records which catalog placed the replica here.
 
-    If the write fails, the next opening retries it. Until then, the replica can't be deleted as
-    dropped.
+    A failed write is ignored, and is retried when the replica is next opened. Without this record,
+    the leaf does not delete the replica when its collection is dropped.
     """
     with suppress(AlderError, OSError):
         if origin and noted_origin(path) != str(origin):
@@ -106,7 +111,11 @@ def note_origin(path: Path, origin: int) -> None:
 
 
 def delete(path: Path) -> None:
-    """Deletes a replica. It is renamed first, so it is gone even if removing its files fails."""
+    """Deletes a replica's directory.
+
+    The directory is renamed first, so that the replica can't be opened again even if removing its
+    files fails.
+    """
     deleted = path.with_name(path.name + _DELETED)
     shutil.rmtree(deleted, ignore_errors=True)
     path.rename(deleted)
@@ -125,14 +134,14 @@ def is_deleted(path: Path) -> bool:
 
 
 def new_successor(path: Path) -> Path:
-    """The path at which a replica's replacement is built. Anything already there is removed."""
+    """Returns the path for building a replica's replacement, after deleting anything there."""
     successor = path.with_name(path.name + _SUCCESSOR)
     shutil.rmtree(successor, ignore_errors=True)
     return successor
 
 
 def replaced(path: Path) -> Path:
-    """The replica path that a directory belongs to: its own, or the one that it will replace."""
+    """If ``path`` holds a replacement, the path of the replica to replace; otherwise ``path``."""
     return path.with_name(path.name.removesuffix(_SUCCESSOR))
 
 
@@ -144,7 +153,7 @@ def install_successor(path: Path) -> None:
 
 
 def beyond_repair(replica: Path, missing: str) -> str:
-    """Why a replica can't be rebuilt and what to do, as the end of a sentence."""
+    """Builds the end of an error message: why a replica can't be rebuilt, and what to do."""
     return (
         f"because {missing}; replace {replica} with an intact copy of the replica, or drop the "
         "collection: see 'Lost leaf' in the manual"

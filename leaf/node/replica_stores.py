@@ -1,7 +1,7 @@
-"""The replicas in a leaf's directory: opens, empties, replaces and deletes them.
+"""Opens, wipes, replaces and deletes the replicas in a leaf's directory.
 
-Calls block, run one at a time, and raise AlderError or OSError. ``last`` is always the newest leaf
-generation in which the replica may have served queries.
+Calls block, run one at a time, and raise AlderError or OSError. The argument ``last`` is always the
+newest leaf generation (the leaf's start counter) in which the replica may have served queries.
 """
 
 import logging
@@ -44,9 +44,13 @@ class ReplicaStores:
         self.origins = Origins()
         self.generation = 0
         self.kept: set[Path] = set()
-        """Unused replicas: the catalog neither lists nor dropped them, or removal failed."""
+        """Unused replicas on disk: those unknown to the catalog, and those whose removal failed."""
         self.reached: dict[Path, PositionVector] = {}
-        """The positions of shards closed after a failed write, which may reopen with less."""
+        """The positions of shards that were closed after a failed write.
+
+        Such a shard may reopen at earlier positions, and must then catch up before it serves
+        queries.
+        """
 
     def path(self, collection: Collection, shard: int) -> Path:
         """The directory of a replica."""
@@ -68,12 +72,19 @@ class ReplicaStores:
         return shard
 
     def is_built(self, path: Path) -> bool:
-        """True if a joining replica's directory exists and was built for it."""
+        """True if the directory of a newly placed replica exists.
+
+        An old, unused replica at the same path does not count; it is renamed first.
+        """
         self._move_aside_if_kept(path)
         return path.exists()
 
     def empty(self, path: Path, collection: Collection, last: int) -> Shard:
-        """Replaces a replica with an empty one, saving its progress before deleting it."""
+        """Wipes a replica by replacing it with an empty one.
+
+        The empty replica records the positions of the old one, and serves queries only after it has
+        reached them again.
+        """
         past = past_of(path)
         successor = self._create_shard(replica_directory.new_successor(path), collection)
         try:
@@ -88,8 +99,8 @@ class ReplicaStores:
     ) -> Shard:
         """Installs a finished copy as a replica, replacing the existing one if there is one.
 
-        If ``owed`` is given, the copy serves queries once it reaches these positions, instead of
-        the end of its sources.
+        If ``owed`` is given, the copy serves queries as soon as it reaches these positions, and
+        need not catch up with the end of its sources first.
         """
         make_directory(path.parent)
         copy.rename(replica_directory.new_successor(path))
@@ -120,15 +131,19 @@ class ReplicaStores:
             sync(path.parent)
 
     def note_origins(self, opened: Mapping[ShardKey, Shard]) -> None:
-        """Records the origin of replicas opened under a controller that tracked no origins."""
+        """Records in each open replica which catalog placed it here.
+
+        This is needed for replicas that were opened while the controller did not yet provide that
+        information.
+        """
         for key, shard in opened.items():
             replica_directory.note_origin(shard.path, self.origins.of(key[0]))
 
     def _move_aside_if_kept(self, path: Path) -> None:
-        """Renames an unlisted replica whose path a new replica needs.
+        """Renames an old replica that the catalog did not list, so that a new one can use its path.
 
-        A catalog restored from an older copy reuses shard numbers, and undoing one of its jobs must
-        not delete the old rows.
+        A catalog that was restored from an older copy reuses shard numbers. Without the rename,
+        rolling back a job of that catalog would delete the old replica's rows.
         """
         if (path in self.kept and path.exists()) or (path / UNPLACED_FILE).exists():
             aside = replica_directory.move_aside(path)
@@ -179,8 +194,9 @@ class ReplicaStores:
     def remove_unplaced(self, placement: Placement) -> None:
         """Deletes the replicas of collections that were dropped.
 
-        An unlisted replica of an existing collection is kept, because the catalog may be an older
-        copy that does not know that the shard was moved here.
+        If the collection still exists, a replica that the catalog does not list is kept. The
+        catalog may have been restored from a copy that was made before the shard moved to this
+        leaf.
         """
         named = {**placement.fed, **placement.dropped}
         expected = {self.path(collection, key[1]) for key, collection in named.items()}

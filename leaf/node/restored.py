@@ -1,8 +1,9 @@
-"""Keeps a replica restored from a checkpoint from serving before it has caught up (I8).
+"""Prevents a replica restored from a checkpoint from serving queries before it has caught up.
 
-Its generation does not reveal that it is behind, because the leaf may not have restarted since the
-checkpoint was taken. So these functions write the records that :mod:`leaf.shard.completeness` reads
-into the closed replica.
+A leaf normally detects an outdated replica by the leaf's start counter (its generation), which
+every replica records. That fails if the leaf has not restarted since the checkpoint was taken. So
+these functions write a catch-up requirement into the closed replica, where
+:mod:`leaf.shard.completeness` finds it (invariant I8).
 """
 
 from contextlib import closing
@@ -14,7 +15,10 @@ from leaf.format import keyspace
 
 
 def wait_for_positions(path: Path, target: PositionVector) -> None:
-    """Makes a closed replica wait for ``target`` before it serves queries. Raises AlderError."""
+    """Marks a closed replica so that it serves queries only after it has reached ``target``.
+
+    Raises AlderError.
+    """
     with closing(Store(path, keyspace.FAMILIES)) as store:
         if noted := store.get(keyspace.META, keyspace.REBUILD_KEY):
             target = PositionVector({**keyspace.decode_positions(noted).offsets, **target.offsets})
@@ -22,7 +26,7 @@ def wait_for_positions(path: Path, target: PositionVector) -> None:
 
 
 def wait_for_sources(path: Path, positions: PositionVector) -> None:
-    """Makes a closed replica catch up with its sources before it serves queries.
+    """Marks a closed replica so that it serves queries only after catching up with its sources.
 
     ``positions`` are the replica's current positions. Raises AlderError.
     """
@@ -31,7 +35,10 @@ def wait_for_sources(path: Path, positions: PositionVector) -> None:
 
 
 def note_generation(path: Path, generation: int) -> None:
-    """Sets the leaf generation in a copied replica, so that its new leaf accepts it as current."""
+    """Records a leaf's generation (its start counter) in a copied replica.
+
+    Without this record, the leaf that receives the replica could treat it as outdated.
+    """
     with closing(Store(path, keyspace.FAMILIES)) as store:
         _note(store, keyspace.GENERATION_KEY, b"%d" % generation)
 

@@ -1,7 +1,8 @@
 """The scrubber: finds replicas that need repair before a query does.
 
-It finds damage by slowly reading each replica at intervals. A replica that lost its rows, can't be
-opened, or needs records that its sources no longer have is replaced as soon as a copy is available.
+The scrubber finds damage by slowly reading each replica at intervals. It also replaces a replica
+with a copy, as soon as one is available, if the replica has lost its rows, can't be opened, or
+needs records that its sources no longer have.
 """
 
 import asyncio
@@ -42,10 +43,10 @@ class Scrubber:
     _turns: list[ShardKey] = field(default_factory=list)
 
     async def scrub_forever(self) -> None:
-        """Scrubs the replicas one after the other, until cancelled.
+        """Checks the replicas for damage one after the other, until cancelled.
 
-        The order and the pauses are random, so that a leaf that restarts often still covers them
-        all.
+        The order and the pauses are random, so that every replica is eventually checked even if the
+        leaf restarts often.
         """
         while self.settings.scrub_every_s:
             keys = list(self.shards.all())
@@ -56,12 +57,16 @@ class Scrubber:
                 await self._scrub(key)
 
     async def scrub_copies_forever(self) -> None:
-        """Scrubs each new replica that was opened without a scrub, as soon as it is open."""
+        """Checks each copied replica for damage if that check was postponed when it was copied."""
         while True:
             await self._scrub(await self.copier.unscrubbed.get())
 
     async def replace_forever(self) -> None:
-        """Replaces replicas that can't recover by themselves, or only slowly, until cancelled."""
+        """Periodically replaces replicas with copies where that is needed, until cancelled.
+
+        A replica is replaced if it is damaged, was wiped, or needs records that its sources no
+        longer have.
+        """
         while True:
             self.copier.follow()  # Retries replicas whose directory was not accessible before.
             keys = list(filter(self.copier.has_sources, self.shards.owned()))

@@ -1,7 +1,7 @@
-"""Runs blocking work on worker threads, so that the event loop only decides and waits.
+"""Runs blocking work on worker threads, so that it does not stall the event loop.
 
-A caller that is cancelled or times out still waits until its thread has finished. Otherwise it
-would release a shard that the thread still reads, and the shard could be closed.
+A caller that is cancelled or times out still waits until its thread has finished. Otherwise the
+caller would release its shards, and a shard could be closed while the thread still reads it.
 """
 
 import asyncio
@@ -30,9 +30,9 @@ async def uninterrupted(threads: Executor, call: Callable[[], T]) -> T:
 async def interruptible(
     threads: Executor, call: Callable[[], T], cancellation: Cancellation, timeout_s: float | None
 ) -> T:
-    """Runs a call on a thread, and stops it through ``cancellation`` on timeout or cancel.
+    """Runs a call on a thread, and stops it if the caller times out or is cancelled.
 
-    A call that is still queued by then never runs.
+    A running call is stopped through ``cancellation``. A call that has not started yet never runs.
 
     Raises AlderError(DEADLINE), and the errors of the call.
     """
@@ -49,7 +49,10 @@ async def interruptible(
 async def in_turn(
     workers: Workers, call: Callable[[Cancellation], T], timeout_s: float | None
 ) -> T:
-    """Runs a read-only call when a worker is free, or in the workers' express lane.
+    """Runs a read-only call on one of the query threads.
+
+    If all threads are busy, the call waits for one. Meanwhile it may get time-limited attempts on
+    an extra thread, so that a short call need not wait behind long ones.
 
     Raises AlderError(DEADLINE), and the errors of the call.
     """

@@ -1,7 +1,7 @@
 """Builds the partials of accelerated views in the background, one per sealed segment.
 
-They are stored on disk, so that a query of the view need not read the segment. One thread builds
-them one at a time, which leaves CPU time for queries and merges. The partials of views that are no
+The partials are stored on disk, so that a query of the view need not read the segments. A single
+thread builds them, which leaves CPU time for queries and merges. The partials of views that are no
 longer accelerated are removed. Partials that a query has read from disk are loaded into memory for
 the next query.
 """
@@ -34,9 +34,10 @@ logger = logging.getLogger(__name__)
 
 @dataclass(eq=False, repr=False)
 class ViewPartialsBuilder:
-    """Builds and removes the stored partials of a leaf. Use it from one event loop only.
+    """Builds and removes the partials that a leaf stores for accelerated views.
 
-    ``suspect`` is called for a damaged shard.
+    Use it from one event loop only. ``suspect`` is called with the key of a shard that seems
+    damaged.
     """
 
     shards: Shards
@@ -51,11 +52,11 @@ class ViewPartialsBuilder:
     _woken: asyncio.Event = field(default_factory=asyncio.Event)
 
     def wake(self) -> None:
-        """Starts the next round at once. It is called after a view was accelerated."""
+        """Makes :meth:`run_forever` build partials at once. Called after a view was accelerated."""
         self._woken.set()
 
     def usage(self) -> CacheUsage:
-        """The size of the partials on disk, and its limit."""
+        """The total size of the partials on disk, and the limit for that size."""
         used = sum(shard.partial_store.size_bytes for shard in list(self.shards.all().values()))
         return CacheUsage(used, self.settings.stored_partials_bytes)
 
@@ -129,14 +130,20 @@ def load_into_memory(
     tools: FragmentTools,
     cancellation: Cancellation,
 ) -> None:
-    """Runs fragments whose partials were read from disk, which caches them in memory."""
+    """Loads the stored partials of the fragments ``cold`` into the in-memory cache.
+
+    It does so by running each fragment once and discarding the result.
+    """
     mode = FragmentMode(point_lookup=False)
     for one in cold:
         run_fragment({0: view}, one.fragment, None, keyed, tools, cancellation, mode)
 
 
 def _is_accelerated(kept: leaf_pb2.KeptFragment, snapshot: Snapshot) -> bool:
-    """False if a sufficiently new catalog snapshot no longer accelerates this view version."""
+    """True if the view version that ``kept`` belongs to is still current and accelerated.
+
+    Also True if the catalog snapshot is older than ``kept``, because it may not have the view yet.
+    """
     if snapshot.revision < kept.revision:
         return True
     view = snapshot.definitions.get(kept.view)

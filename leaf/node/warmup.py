@@ -31,7 +31,10 @@ _MODES: Final = (FragmentMode(), FragmentMode(memoise=False, kernels=False))
 
 
 def warm_up(tools: FragmentTools) -> list[FragmentResult]:
-    """Runs one aggregation on the kernels and then in DuckDB. Returns both results."""
+    """Runs a small aggregation twice: with Alder's own kernels, and with DuckDB.
+
+    Returns both results.
+    """
     table = pa.table({name: pa.array(c, column_type(name)) for name, c in _COLUMNS.items()})
     view = ShardView(
         streams=Streams([("rehearsal", 0)]),

@@ -1,7 +1,8 @@
 """Starts the worker processes of a leaf.
 
-A new process imports this module before any other leaf module, so it must not import any of them:
-they create Arrow values at import time, which would make pyarrow import pandas.
+A new worker process imports this module first. So this module must not import other leaf modules:
+they create Arrow values at import time, which would make pyarrow import pandas before the worker
+can prevent that.
 """
 
 import os
@@ -18,7 +19,7 @@ from alder.runtime.quick_import import quick_import
 
 LOWEST_PRIORITY: Final = 19
 LOW_PRIORITY: Final = 10
-"""The nice value for shard splits and merges. A user waits for them, so they must not starve."""
+"""The nice value for shard splits and merges. It is moderate, because a user waits for them."""
 
 
 def seal_pool(workers: int) -> ProcessPoolExecutor:
@@ -37,7 +38,11 @@ def low_priority_pool() -> ProcessPoolExecutor:
 
 
 class _LowPriorityProcess(SpawnProcess):
-    """A process whose priority is lowered at once, since imports may be most of its work."""
+    """A process whose priority is lowered by its parent right after the start.
+
+    If the process did that itself, its imports, which may be most of its work, would run at normal
+    priority.
+    """
 
     def start(self) -> None:
         super().start()

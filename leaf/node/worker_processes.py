@@ -3,10 +3,10 @@
 Both tasks are CPU-bound. In the leaf's own process they would hold the GIL and delay pushes and
 queries.
 
-- Workers that seal start with the leaf, so that a bulk load does not wait for their imports. One
-  that dies is replaced.
-- Nobody waits for a merge. Each has its own process at the lowest priority, which ends with the
-  merge and releases its memory.
+- Workers that seal start with the leaf, so that a bulk load does not wait for their imports. A
+  worker that dies is replaced.
+- No request waits for a merge, so each merge runs in its own process at the lowest priority. The
+  process ends with the merge, which releases its memory.
 - Rows go to a worker in a memory-mapped file, because a pipe would copy them several times.
 - A worker ends by itself when its leaf is gone, even if the leaf was killed.
 """
@@ -61,10 +61,11 @@ class WorkerProcesses:
         indexes: Sequence[IndexSetting],
         threads: Executor,
     ) -> SealedSegment:
-        """Seals tables into a segment in a worker. ``threads`` write them to a file for it.
+        """Builds a segment from tables of rows, in a worker process.
 
-        Raises AlderError(UNAVAILABLE) if they can't be written or the worker died; the next call
-        starts a new worker.
+        The tables reach the worker through a temporary file, which is written on one of
+        ``threads``. Raises AlderError(UNAVAILABLE) if the file can't be written or the worker died.
+        If the worker died, the next call starts a new one.
         """
         loop = asyncio.get_running_loop()
         path = await loop.run_in_executor(threads, self._write, tables)
@@ -83,10 +84,10 @@ class WorkerProcesses:
 
     @contextmanager
     def merging(self, wanted: Callable[[], bool] = lambda: True) -> Iterator[Compute]:
-        """Yields a function that runs each step of one merge in a dedicated process.
+        """Yields a function that runs each step of one segment merge in a dedicated process.
 
-        The function raises AlderError(UNAVAILABLE) if the process died, after :meth:`stop`, and
-        once ``wanted`` returns False.
+        The function raises AlderError(UNAVAILABLE) if the process has died, if :meth:`stop` was
+        called, or if ``wanted`` returns False.
         """
         if self._given_executor is not None:
             yield _ProcessCompute(self._given_executor, self._stopping, wanted)
@@ -132,7 +133,7 @@ class WorkerProcesses:
             self._own_pool = None
 
     def remove_leftovers(self) -> None:
-        """Removes files of rows that a killed leaf left behind."""
+        """Removes the temporary files for sealing that a killed leaf left behind."""
         for path in self._directory.glob(f"{_ROWS_PREFIX}*"):
             path.unlink()
 
@@ -186,7 +187,7 @@ class _ProcessCompute:
 
 
 def _do_nothing() -> None:
-    """The first task of a worker process, so that it starts before it is needed."""
+    """Does nothing. Submitting it to a pool makes the pool start a worker process early."""
 
 
 def _seal_file(
@@ -199,8 +200,9 @@ def _seal_file(
 def _read(path: Path) -> pa.Table:
     """Copies all rows of a file into one table, so that the file's mapped pages are released.
 
-    A segment's rows are sorted by row id, but partitions are interleaved in a live tail. So the
-    tables are sorted by their first row id, after which usually no row has to move again.
+    A segment's rows must be sorted by row id, but in a live tail the rows of different partitions
+    are interleaved. So the file's tables are concatenated in the order of their first row ids,
+    which usually leaves the rows fully sorted.
     """
     tables = []
     with pa.memory_map(str(path)) as source:

@@ -1,11 +1,12 @@
-"""Builds the store of a new shard, the child, from checkpoints of its parents, without the log.
+"""Builds the new shard of a split or merge (the child) from the shards it replaces (parents).
 
-A split has one parent. A merge has two, which are at different positions: the child starts at the
-smaller position of each partition, and reads from the log what only one parent had.
+The child is built from checkpoints of its parents, without reading the log. A split has one parent.
+A merge has two, which may be at different positions. For each partition, the child starts at the
+smaller position. It later gets from the log the rows that only one parent had reached.
 
-The child inherits its parents' whole schema, so the columns of the collection stay as they are.
-Memory holds one segment of rows, the parents' live tails and tombstones, and a few numbers for each
-row.
+The child inherits the whole schema of its parents, so the columns of the collection do not change.
+The build keeps in memory one segment of rows, the parents' live tails and tombstones, and a few
+numbers for each row.
 """
 
 from collections.abc import Mapping, Sequence
@@ -46,11 +47,14 @@ def build_shard(
     settings: LeafSettings,
     documents: MakeDocumentColumns | None,
 ) -> PositionVector:
-    """Builds a replica of ``slots`` in the new directory ``target``, and returns its positions.
+    """Builds the new shard of a split or merge in the new directory ``target``.
 
-    ``parents`` maps checkpoint directories, which nobody else may have open, to their slots. After
-    an error, the caller deletes ``target``. Raises AlderError: UNAVAILABLE if newer checkpoints may
-    work, CORRUPT if a checkpoint is damaged, and other reasons if a retry won't help.
+    The shard covers ``slots``. ``parents`` maps the checkpoint directory of each shard that it
+    replaces to that shard's slots; these directories must not be open elsewhere. Returns the
+    positions of the new shard. After an error, the caller must delete ``target``.
+
+    Raises AlderError: UNAVAILABLE if a retry with newer checkpoints may work, CORRUPT if a
+    checkpoint is damaged, and other reasons if a retry won't help.
     """
     cache = PageCache(CACHE_BYTES)
     with ExitStack() as stack:
@@ -76,7 +80,10 @@ def build_shard(
 def _stream_records(
     parents: Sequence[Recovered], at: PositionVector
 ) -> dict[PartitionKey, StreamRecord]:
-    """The child's stream records, without their log times."""
+    """Builds the new shard's progress record for each source partition, at positions ``at``.
+
+    The log times in the records are set later, by :func:`_meta`.
+    """
     records: dict[PartitionKey, StreamRecord] = {}
     for one in (record for parent in parents for record in parent.streams):
         key = one.source, one.partition
@@ -118,7 +125,11 @@ def _meta(
     records: Mapping[PartitionKey, StreamRecord],
     log_times_us: Sequence[int],
 ) -> dict[bytes, bytes]:
-    """The child's schema, streams, and the positions it must reach before serving queries (I8)."""
+    """Builds the metadata entries of the new shard.
+
+    The entries hold its schema, its progress in each source partition, and the positions that it
+    must reach before it serves queries (invariant I8).
+    """
     schema = reduce(Schema.merged, (parent.view.schema for parent in parents))
     reached = reduce(PositionVector.merged, (parent.view.positions for parent in parents))
     meta = {

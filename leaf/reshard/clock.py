@@ -1,8 +1,9 @@
-"""Derives the initial log time of a new shard (:mod:`leaf.rows.retention`) from its parents.
+"""Derives the initial log time of a split or merged shard from the shards that it replaces.
 
-The child's own rows could give an earlier log time, and expired rows that were not removed yet
-would then reappear in query results. After its next row, the child has the same log time as a shard
-that was fed from the start.
+A shard's log time decides which rows have expired (:mod:`leaf.rows.retention`). If it were derived
+from the new shard's own rows, it could be earlier than before, and expired rows that are still
+stored would reappear in query results. Once the new shard receives another row, it has the same log
+time as if it had been built from the log.
 """
 
 from collections.abc import Iterable, Sequence
@@ -16,7 +17,11 @@ from leaf.rows.row_ids import places_of
 
 
 def step_starts(parents: Sequence[Parent]) -> list[tuple[StepStart, ...]]:
-    """For each stream of the child, the positions at which its log time steps begin."""
+    """Computes the log time of the new shard from those of the shards that it replaces.
+
+    Log time advances in fixed steps. For each source partition, the result lists the positions at
+    which the steps begin.
+    """
     count = len(parents[0].child.streams)
     before_history: list[list[StepStart]] = [[] for _ in range(count)]
     in_history: list[list[StepStart]] = [[] for _ in range(count)]
@@ -44,7 +49,7 @@ def step_starts(parents: Sequence[Parent]) -> list[tuple[StepStart, ...]]:
 
 
 def _rising(starts: Iterable[StepStart]) -> tuple[StepStart, ...]:
-    """Sorts step starts by position, and keeps only those that advance the log time."""
+    """Sorts the starts of log time steps by position, keeping those that advance the time."""
     found: list[StepStart] = []
     for start in sorted(starts, key=lambda one: (one.place, -one.step)):
         if not found or start.step > found[-1].step:

@@ -1,10 +1,14 @@
-"""Copies a shard's key data to a child: the key map, tombstones and merge-patched documents.
+"""Copies the data about primary keys to the new shard of a split or merge.
 
-A tombstone does not name its key, and deletions are not stored as rows. But within a stream, every
-version of a key is deleted by exactly one other version, except the last, which is in the key map
-(:mod:`leaf.rows.upserts`). Following this chain forwards leads from a tombstone to its key.
-Following it backwards finds the version that a key had at earlier positions, which rolls one parent
-back to the positions of the other.
+This data consists of the key map (the last version of each key in each partition), the tombstones,
+and the current documents that merge patches apply to.
+
+The new shard needs only the tombstones of its own keys, but a tombstone does not name its key, and
+deletions are not stored as rows. So the key is found through a chain: within a partition, each
+version of a key is deleted by exactly one other version, except for the last version, which is in
+the key map (:mod:`leaf.rows.upserts`). Following the chain forwards leads from a tombstone to its
+key. Following it backwards finds the version that a key had at earlier positions. A merge needs
+that to roll one shard back to the positions of the other.
 """
 
 from collections.abc import Mapping, Sequence
@@ -29,10 +33,10 @@ from leaf.snapshot.view import ShardView
 
 @dataclass(frozen=True, slots=True)
 class _Earlier:
-    """The last version of a key in a stream at the child's positions; None if it had none.
+    """The version that a key had in one partition at the new shard's starting positions.
 
-    If ``may_be_removed`` is set, a version without a row may have expired, so it is not necessarily
-    a deletion.
+    ``version`` is None if the key had no version yet. A version without a stored row is normally a
+    deletion. But if ``may_be_removed`` is set, its row may instead have expired and been removed.
     """
 
     version: Version | None
@@ -40,7 +44,10 @@ class _Earlier:
 
 
 class KeyCopier:
-    """Copies the key data that belongs to the child from one parent."""
+    """Copies key map entries, tombstones and patched documents to a split or merged shard.
+
+    It reads one of the shards that are replaced, and copies only the keys in the new shard's slots.
+    """
 
     def __init__(self, parent: Parent, writer: ChildWriter) -> None:
         self._parent = parent
@@ -55,17 +62,20 @@ class KeyCopier:
             for row_id, by, time_us, number in np.stack(ahead.columns, axis=1).tolist()
             if row_id < by
         }
-        """Maps each version after the child's positions to the version that it replaced."""
+        """Maps each key version after the new shard's start to the version that it replaced."""
         self._rolled_back: dict[int, dict[bytes, _Earlier]] = {}
-        """For each stream, the keys that changed after the child's positions."""
+        """For each source partition, the keys that changed after the new shard's start."""
 
     def copy(self, rows: RowIds) -> None:
-        """Copies the key data. ``rows`` are the row ids that were copied from this parent."""
+        """Copies the key map entries, tombstones and patched documents of the new shard's keys.
+
+        ``rows`` has the ids of the rows that were already copied from the same old shard.
+        """
         parent, writer, every = self._parent, self._writer, self._tombstones
         chunks = map(self._copy_entries, parent.chunks(keyspace.KEYS))
         lasts = np.concatenate([np.empty(0, dtype=np.int64), *chunks])
-        # Expiry breaks chains, but only those of tombstones whose rows are gone, which are not
-        # needed.
+        # Expiry can break a chain of versions. That affects only tombstones whose rows are gone,
+        # and those tombstones are not needed.
         mine = every.chosen(np.isin(every.deleted, rows) | np.isin(_chain_ends(every), lasts))
         deleted, deleted_by = map(parent.renumbered, (mine.deleted, mine.deleted_by))
         writer.add_tombstones(TombstoneBlock(deleted, deleted_by, mine.times, mine.numbers))
@@ -79,7 +89,10 @@ class KeyCopier:
         return dict(compress(by_key.items(), self._parent.inherited_mask(slots_of_keys(by_key))))
 
     def _copy_entries(self, chunk: Mapping[bytes, bytes]) -> RowIds:
-        """Copies the key map entries that belong to the child. Returns their row ids."""
+        """Copies those key map entries in ``chunk`` whose keys belong to the new shard.
+
+        Returns the row ids, in the old shard, of the key versions in the copied entries.
+        """
         entries = self._inherited(chunk)
         keys = list(entries)
         versions, owners = key_map.all_versions(list(entries.values()))
@@ -95,7 +108,7 @@ class KeyCopier:
         return lasts
 
     def _roll_back(self, key: bytes, entry: bytes) -> bytes:
-        """Rolls a key map entry back to the child's positions."""
+        """Returns a key map entry as it was at the new shard's starting positions."""
         parent, lasts = self._parent, key_map.decode(entry)
         can_expire = parent.view.log_time.retain_us > 0 or len(lasts) > 1
         earlier = {}
@@ -111,7 +124,7 @@ class KeyCopier:
         return key_map.encode(earlier)
 
     def _copy_documents(self, stream: int) -> None:
-        """Copies the current documents that a stream's next merge patches will apply to."""
+        """Copies each key's current document in one partition, which later merge patches need."""
         old, new = name_prefix(stream), name_prefix(int(self._parent.numbers[stream]))
         rolled_back = self._rolled_back.get(stream, {})
         for chunk in self._parent.chunks(keyspace.LIVING, old):
@@ -124,12 +137,15 @@ class KeyCopier:
 
 
 def _chains(tombstones: TombstoneBlock) -> TombstoneBlock:
-    """The tombstones whose deleted row and deleting row are in the same stream."""
+    """The tombstones whose deleted row and deleting row come from the same source partition."""
     return tombstones.chosen(streams_of(tombstones.deleted) == streams_of(tombstones.deleted_by))
 
 
 def _chain_ends(tombstones: TombstoneBlock) -> RowIds:
-    """For each tombstone, the last version of its key in the stream of the deleting row."""
+    """For each tombstone, finds the row id of the last version of the deleted row's key.
+
+    Only versions from the same source partition as the deleting row are considered.
+    """
     links = _chains(tombstones)
     if not len(links):
         return tombstones.deleted_by

@@ -1,4 +1,4 @@
-"""A parent of a split or merge: a shard that has some of the new shard's slots."""
+"""Describes the new shard of a split or merge (the child) and those it replaces (the parents)."""
 
 from collections.abc import Iterator
 from dataclasses import dataclass
@@ -22,7 +22,10 @@ Slots = NDArray[np.int32]
 
 @dataclass(frozen=True, slots=True)
 class Child:
-    """The new shard. It starts at the positions ``at``, which every parent has reached."""
+    """The new shard that a split or merge builds.
+
+    It starts at the positions ``at``, which all the shards that it replaces have reached.
+    """
 
     slots: range
     streams: Streams
@@ -31,7 +34,10 @@ class Child:
 
 @dataclass(frozen=True)
 class Parent:
-    """An opened checkpoint of a parent. :meth:`renumbered` converts its row ids for the child."""
+    """An opened checkpoint of a shard that a split or merge replaces with the shard ``child``.
+
+    The two shards may use different row ids for the same row; :meth:`renumbered` converts them.
+    """
 
     store: Store
     view: ShardView
@@ -40,36 +46,45 @@ class Parent:
 
     @cached_property
     def numbers(self) -> NDArray[np.int64]:
-        """Maps each of the parent's stream numbers to the child's number for that stream."""
+        """Maps this shard's number for each source partition to the new shard's number for it.
+
+        Each shard numbers its partitions itself, and the number is part of every row id.
+        """
         numbers = {key: number for number, key in enumerate(self.child.streams)}
         return np.asarray([numbers[key] for key in self.view.streams], dtype=np.int64)
 
     @cached_property
     def ends(self) -> RowIds:
-        """For each stream, the first row id that the child will get from the log."""
+        """For each source partition, the first row id that is not copied to the new shard.
+
+        The new shard gets that row and all later rows from the log.
+        """
         return cut_ends(self.view.streams, self.child.at)
 
     @property
     def inherited(self) -> range:
-        """The slots that the child takes over from this parent."""
+        """The slots that the new shard takes over from this shard."""
         mine, wanted = self.slots, self.child.slots
         return range(max(mine.start, wanted.start), min(mine.stop, wanted.stop))
 
     @property
     def rows_removed(self) -> int:
-        """How many rows expiry has removed from this parent or from its own parents."""
+        """How many rows were purged from this shard, or from the shards that it was built from."""
         return self.view.counters.rows_born - self.view.rows_stored
 
     def in_cut(self, row_ids: RowIds) -> Mask:
-        """True for the row ids that lie before the child's starting positions."""
+        """A mask that is True for each row id before the new shard's starting positions."""
         return before(row_ids, self.ends)
 
     def renumbered(self, row_ids: RowIds) -> RowIds:
-        """Converts the parent's row ids to the child's row ids."""
+        """Converts row ids of this shard to the ids that the same rows have in the new shard."""
         return self.numbers[streams_of(row_ids)] << PLACE_BITS | places_of(row_ids)
 
     def inherited_mask(self, slots: Slots) -> Mask:
-        """True for each slot that the child inherits. Raises INTERNAL if one isn't the parent's."""
+        """A mask that is True for each of ``slots`` that the new shard takes over.
+
+        Raises AlderError(INTERNAL) if one of ``slots`` does not belong to this shard.
+        """
         if not _within(slots, self.slots).all():
             raise AlderError(
                 Reason.INTERNAL,
@@ -79,12 +94,15 @@ class Parent:
         return _within(slots, self.inherited)
 
     def share(self, count: int) -> int:
-        """The child's proportional share of a count. The shares of all children sum to it."""
+        """The part of ``count`` that goes to the new shard, in proportion to the slots it takes.
+
+        The rounding ensures that the parts of all new shards add up to ``count``.
+        """
         begin, end = (at - self.slots.start for at in (self.inherited.start, self.inherited.stop))
         return count * end // len(self.slots) - count * begin // len(self.slots)
 
     def chunks(self, family: str, prefix: bytes = b"") -> Iterator[dict[bytes, bytes]]:
-        """Yields the entries of a column family that have a key prefix, in bounded batches."""
+        """Yields the entries of a column family whose keys start with ``prefix``, in batches."""
         chunk: dict[bytes, bytes] = {}
         size_bytes = 0
         for key, value in self.store.scan(family, prefix, prefix_end(prefix)):
@@ -98,7 +116,7 @@ class Parent:
 
 
 def too_far_apart(why: str) -> AlderError:
-    """The error for a parent that can't be rolled back to the positions of the other parent."""
+    """The error for a shard merge that can't roll one shard back to the other's positions."""
     return AlderError(
         Reason.UNAVAILABLE,
         f"the checkpoints of the shards to merge are too far apart: {why}; retrying with newer "

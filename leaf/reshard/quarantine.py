@@ -1,4 +1,7 @@
-"""Copies quarantined records to a child shard, with their dropped and redriven marks."""
+"""Copies quarantined records to the new shard of a split or merge.
+
+The marks that say which records were dropped or redriven are copied too.
+"""
 
 from collections.abc import Sequence
 from itertools import compress
@@ -18,7 +21,11 @@ from leaf.rows.row_ids import places_of
 
 
 def copy_redriven(parent: Parent, writer: ChildWriter) -> None:
-    """Copies all redrive marks. Extra marks are harmless: a shard checks only rows it receives."""
+    """Copies to the new shard all the marks that say which records were already redriven.
+
+    This includes marks for rows of other shards. They are harmless, because a shard looks up marks
+    only for the rows that it receives.
+    """
     ends = places_of(parent.ends)
     for chunk in parent.chunks(keyspace.META, keyspace.SETTLED_PREFIX):
         marks = {}
@@ -32,7 +39,10 @@ def copy_redriven(parent: Parent, writer: ChildWriter) -> None:
 
 
 def copy_quarantine(parent: Parent, finder: SlotFinder, writer: ChildWriter) -> None:
-    """Copies the child's quarantined records, including dropped ones and their marks."""
+    """Copies the quarantined records that belong to the new shard of a split or merge.
+
+    Dropped records are copied too, and stay marked as dropped.
+    """
     bits = parent.view.streams.ordinal_bits
     for stream, key in enumerate(parent.view.streams):
         number, named = int(parent.numbers[stream]), StreamRecord(*key, identity="")
@@ -62,10 +72,11 @@ def _record_slots(
     records: Sequence[common_pb2.QuarantinedRecord],
     slots: Slots,
 ) -> Slots:
-    """The slot of each quarantined record: by offset, or by key for a rejected merge patch.
+    """Computes the slot of each quarantined record.
 
-    If the patch does not contain the key, any slot of the parent will do, so that exactly one child
-    gets the record.
+    The slot follows from the record's offset (given in ``slots``), or from its key if the record is
+    a rejected merge patch. A patch that does not contain its key gets an arbitrary slot of the old
+    shard, so that exactly one new shard receives the record.
     """
     patches = [n for n, record in enumerate(records) if record.reason.startswith(REFUSALS)]
     if patches:

@@ -1,6 +1,7 @@
-"""Copies a parent's rows to the child, including deleted ones.
+"""Copies rows to the new shard of a split or merge, including rows that are marked as deleted.
 
-Columns are copied as they are, not decoded again from the documents, whose text lacks some types.
+The stored columns are copied as they are. Decoding the documents again would lose types that their
+JSON text does not record.
 """
 
 from collections.abc import Iterator
@@ -19,7 +20,7 @@ from leaf.snapshot.view import ShardView
 
 
 def copy_rows(parent: Parent, finder: SlotFinder, writer: ChildWriter) -> RowIds:
-    """Copies the rows that belong to the child. Returns their row ids in the parent."""
+    """Copies the rows that belong to the new shard. Returns their row ids in the old shard."""
     view = parent.view
     copied = [np.empty(0, dtype=np.int64)]
     late_unseen = view.counters.rows_late

@@ -1,4 +1,7 @@
-"""Computes the slots of stored rows. Slots are not stored, so this repeats the tailer's rules."""
+"""Computes the slot of each stored row, which decides the row's shard after a split.
+
+A row's slot is not stored, so this module computes it again by the same rules as the tailer.
+"""
 
 from functools import cached_property
 
@@ -21,14 +24,21 @@ class SlotFinder:
         self._make_documents = documents
 
     def of_rows(self, streams: Streams, rows: pa.Table) -> Slots:
-        """The slot of each row: by its key, else by its ``shard_by`` value, else by its offset."""
+        """Computes the slot of each row.
+
+        The slot follows from the row's key if the collection has one, otherwise from its
+        ``shard_by`` value, and otherwise from its offset.
+        """
         if self._collection.keyed:
             return _of_texts(rows.column("_key").combine_chunks())
         slots = _of_offsets(streams, rows.column("_birth").to_numpy())
         return self.of_documents(rows, slots) if self._collection.shard_by_path else slots
 
     def of_documents(self, rows: pa.Table, otherwise: Slots) -> Slots:
-        """The slot of each document by its key or ``shard_by`` value, else from ``otherwise``."""
+        """Computes the slot of each document from its key or its ``shard_by`` value.
+
+        A document without such a value gets its slot from the array ``otherwise``.
+        """
         texts = self._documents.slot_texts(rows)
         slots = otherwise.copy()
         slots[texts.is_valid().to_numpy(zero_copy_only=False)] = _of_texts(texts.drop_null())

@@ -1,4 +1,7 @@
-"""Writes the store of a new shard. It skips the WAL, because an unfinished store is deleted."""
+"""Writes the store of the new shard of a split or merge.
+
+Writes skip the write-ahead log: an unfinished store is deleted, so it never needs recovery.
+"""
 
 import threading
 from collections.abc import Mapping
@@ -20,7 +23,10 @@ from leaf.shard.expiry import TOMBSTONES_PER_BLOCK
 
 
 class ChildWriter:
-    """Writes and counts the data that the child inherits. Row ids must be the child's."""
+    """Writes the data of the new shard of a split or merge, and maintains its counters.
+
+    All row ids must already be converted to those of the new shard.
+    """
 
     def __init__(
         self, store: Store, streams: Streams, kept: CollectionSettings, settings: LeafSettings
@@ -29,7 +35,7 @@ class ChildWriter:
         self.rows_late = 0
         self.quarantined = 0
         self.log_times_us = np.full(len(streams), np.iinfo(np.int64).min)
-        """For each stream, the latest log time of any version of a key."""
+        """For each source partition, the latest log time of any version of a key."""
         self._store = store
         self._origins = origins(streams)
         self._kept = kept
@@ -57,7 +63,7 @@ class ChildWriter:
             self._seal()
 
     def add_deletions(self, row_ids: RowIds) -> None:
-        """Adds deletions to the digest. They are not stored as rows."""
+        """Adds delete records to the shard's digest only, because they are not stored as rows."""
         self._add_to_digest(row_ids, pa.chunked_array([pa.nulls(len(row_ids), pa.string())]))
 
     def add_tombstones(self, tombstones: TombstoneBlock) -> None:
@@ -69,9 +75,9 @@ class ChildWriter:
             self._tombstone_next += 1
 
     def finish(self, records: Mapping[bytes, bytes]) -> None:
-        """Seals the remaining rows and writes ``records`` and the metadata of the replica.
+        """Seals the remaining rows, and writes the replica's metadata, including ``records``.
 
-        Until then, the store can't be opened as a replica.
+        The store can't be opened as a replica before this call.
         """
         if self._unsealed:
             self._seal()

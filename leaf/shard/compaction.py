@@ -1,7 +1,8 @@
 """Compaction of a shard: merges its segments, and purges data that no query can see.
 
-Both end in one commit of the new segment list. Existing views keep using the old segments, whose
-blocks are deleted after their last reader.
+A merge or a purge takes effect with a single commit of the new segment list. Queries that are
+already running keep reading the old segments. The blocks of an old segment are deleted when its
+last reader has finished.
 """
 
 import time
@@ -28,9 +29,9 @@ class Compaction:
         settings: LeafSettings,
         clock: Callable[[], float] = time.monotonic,
     ) -> None:
-        """``name`` is the shard's name, for errors; ``collection`` has its settings.
+        """``name`` is the shard's name in errors. ``collection`` has the collection's settings.
 
-        ``clock`` returns seconds, and affects only when segments are merged.
+        ``clock`` returns the time in seconds. It affects only the timing of merges.
         """
         self._replica = replica
         self._name = name
@@ -45,11 +46,11 @@ class Compaction:
         self._rows_born = replica.view.counters.rows_born
         self._last_row_s = clock()
         self._settled: tuple[object, ...] | None = None
-        """The last state that was found to need no compaction, however much time passes."""
+        """The last state of the shard that needed no compaction even though the shard was idle."""
 
     @property
     def due(self) -> bool:
-        """True if there is something to be purged or merged and nothing is being merged."""
+        """True if a purge or a segment merge is needed, and no merge is running."""
         view = self._replica.view
         state = view.positions, [one.number for one in view.segments], self._expiry.droppable
         if self._merge is not None or state == self._settled:
@@ -61,7 +62,9 @@ class Compaction:
         return due
 
     def purge(self) -> None:
-        """Drops expired segments and unneeded tombstones, and counts rows that merges can drop.
+        """Drops fully expired segments and tombstones that are no longer needed.
+
+        It also counts the removable rows of the other segments, for planning merges.
 
         Raises AlderError: CORRUPT for a damaged block, UNAVAILABLE if the store can't be written.
         """
@@ -147,7 +150,11 @@ class Compaction:
         return choose_merges(segments, self._policy, droppable, self._is_at_rest())
 
     def _is_at_rest(self) -> bool:
-        """True if no new rows were seen for a while. Only calls of this method observe rows."""
+        """True if the shard is idle, meaning that it has received no rows for a while.
+
+        New rows are noticed only when this method is called, so the idle time starts at the call
+        that notices them.
+        """
         rows_born = self._replica.view.counters.rows_born
         if rows_born != self._rows_born:
             self._rows_born, self._last_row_s = rows_born, self._clock()

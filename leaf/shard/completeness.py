@@ -1,11 +1,12 @@
-"""Tracks whether a replica has regained the positions that it once served (invariant I8).
+"""Prevents a replica that lost rows from serving queries until it has caught up (invariant I8).
 
-A replica that was emptied because of damage remembers its old positions. A replica whose disk was
-wiped or restored from an older copy does not, but this can be detected: each start of a leaf has a
-number, the generation, which the catalog stores and every opened shard records. A shard that did
-not record the last generation is not the one that served last. It serves queries again once it has
-reached the end positions that its sources had at a later moment, which is at least as far as any
-client can have seen.
+A replica that was wiped because of damage keeps its old positions as a catch-up target.
+
+A replica whose disk was wiped or restored from an older copy has no record of the positions that it
+served. Such a replica is detected by the leaf's generation, a counter that grows with each start of
+the leaf. The catalog stores the generation, and each replica records it when it is opened. So a
+replica that lacks the leaf's last generation is outdated. Its catch-up target is the end offsets of
+its sources, read after the replica was opened. No client can have seen rows beyond these offsets.
 """
 
 import secrets
@@ -17,7 +18,10 @@ from leaf.shard.state import ReplicaState
 
 
 class Completeness:
-    """Tracks whether a replica has caught up enough to serve queries. Methods that write block."""
+    """Tracks whether a replica has caught up enough to serve queries.
+
+    The methods that write to the store are blocking calls.
+    """
 
     def __init__(self, replica: ReplicaState, rebuild_to: PositionVector) -> None:
         """``rebuild_to`` has the positions that the replica must reach before serving queries."""
@@ -26,7 +30,10 @@ class Completeness:
         self._generation = int(replica.store.get(keyspace.META, keyspace.GENERATION_KEY) or 0)
         since = replica.store.get(keyspace.META, keyspace.REFILL_KEY)
         self.refill_since = None if since is None else keyspace.decode_positions(since)
-        """The positions of a replica that lost rows, until its catch-up target is known."""
+        """The positions at which the replica was found to have lost rows.
+
+        None if it has lost none, or once its catch-up target is known.
+        """
         self.refill_problem = ""
         """Why the catch-up target can't be determined, if there is a problem."""
         self.being_replaced = False
@@ -41,10 +48,13 @@ class Completeness:
 
     @property
     def missing(self) -> str:
-        """Why the replica can't serve queries, as the end of a sentence; empty if it can."""
+        """Why the replica can't serve queries; empty if it can.
+
+        The text continues a sentence such as "shard 3 ...".
+        """
         if self.being_replaced:
             return "is damaged, and is being replaced by a copy"
-        # Read this before the target: another thread sets the target first and then clears this.
+        # Read refill_since first: another thread sets the target and only then clears refill_since.
         since = self.refill_since
         here = self._replica.view.positions
         behind = [one for one in self._rebuild_to.offsets.items() if here[one[0]] < one[1]]
@@ -64,15 +74,21 @@ class Completeness:
 
     @property
     def owed(self) -> PositionVector | None:
-        """The positions that a replacement must reach before serving; None if unknown."""
+        """The positions that a replacement of this replica must reach before it serves queries.
+
+        None if these positions are not known yet.
+        """
         known = self.refill_since is None
         return self._replica.view.positions.merged(self._rebuild_to) if known else None
 
     def open_in(self, generation: int, last: int) -> bool:
-        """Records the leaf generation that opened the replica; False if it has lost rows.
+        """Records the leaf's current generation (its start counter) in the replica.
 
-        ``last`` is the newest generation in which a replica of this shard may have served queries,
-        or 0 for none. Raises AlderError(UNAVAILABLE) if the store can't be written.
+        ``last`` is the newest generation in which this shard may have served queries on the leaf,
+        or 0 for none. If the replica had recorded an older generation, it may have lost rows: it is
+        then marked for refilling, and False is returned.
+
+        Raises AlderError(UNAVAILABLE) if the store can't be written.
         """
         intact = self._generation >= last
         batch = self._replica.store.batch()
@@ -87,9 +103,10 @@ class Completeness:
         return intact
 
     def inherit_target(self, past: Past) -> None:
-        """Gives an empty replica the catch-up target of the damaged replica that it replaces.
+        """Makes an empty replica catch up with the damaged replica that it replaces.
 
-        Raises AlderError(UNAVAILABLE) if the store can't be written.
+        The empty replica serves no queries until it reaches the positions in ``past``. Raises
+        AlderError(UNAVAILABLE) if the store can't be written.
         """
         batch = self._replica.store.batch()
         batch.put(keyspace.META, keyspace.REBUILD_KEY, keyspace.encode_positions(past.reached))
@@ -101,7 +118,7 @@ class Completeness:
             self._replica.commit(batch)
 
     def rebuild_to(self, target: PositionVector) -> None:
-        """Marks the replica incomplete until it reaches ``target``, even across restarts.
+        """Stops the replica from serving queries until it reaches ``target``, even after a restart.
 
         Raises AlderError(UNAVAILABLE) if the store can't be written.
         """
@@ -113,7 +130,10 @@ class Completeness:
             self._rebuild_to, self.refill_since = target, None
 
     def reach_again(self, reached: PositionVector) -> None:
-        """Marks the replica incomplete if it is behind ``reached``. Raises UNAVAILABLE."""
+        """If the replica is behind ``reached``, stops it from serving queries until it catches up.
+
+        Raises AlderError(UNAVAILABLE) if the store can't be written.
+        """
         if self.refill_since is None and not self._replica.view.positions.reaches(reached):
             self.rebuild_to(self._rebuild_to.merged(reached))
 

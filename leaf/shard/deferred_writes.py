@@ -1,13 +1,15 @@
 """Deferred writes: large pushes that stay in memory until their rows are sealed.
 
-A bulk load would write its rows twice, first to the live tail and a moment later to a segment. The
-first write is unnecessary, since anything that a crash loses is read from the log again. So a large
-push is not written on its own; the commit that publishes its segment also writes its metadata. All
-later pushes are deferred too, because positions and blocks must reach the store in order. When a
-load ends, its rows are sealed soon; only a remainder that is too small for a segment is written as
-usual.
+Without this, a bulk load would write its rows to disk twice: first as live tail blocks, and a
+moment later as a segment. The first write is unnecessary, because rows that a crash loses are read
+from the log again. So a large push is deferred: its rows are written only as part of a segment, and
+its metadata is written by the commit that publishes that segment. All later pushes are deferred
+too, because positions and blocks must reach the store in order.
 
-Only collections in which no row is ever deleted or expires defer writes.
+When a load ends, its last rows are sealed soon afterwards. If they are too few for a segment, they
+are written as live tail blocks instead.
+
+Writes are deferred only in collections whose rows are never deleted and never expire.
 
 Invariant: the store holds exactly the state after some prefix of the pushes (I1, I2).
 """
@@ -51,12 +53,15 @@ class DeferredWrites:
 
     @property
     def large(self) -> bool:
-        """True if a large push is deferred. Small ones alone need not wait for a seal."""
+        """True if at least one deferred push is large.
+
+        If only small pushes are deferred, they can be written without waiting for a seal.
+        """
         return self._since_s is not None
 
     @property
     def due(self) -> bool:
-        """True if a large push has waited so long for its seal that the load seems to be over."""
+        """True if a large push has been deferred for so long that the bulk load seems over."""
         since_s = self._since_s
         return since_s is not None and self._clock() - since_s >= DEFERRED_S_MAX
 
@@ -65,7 +70,7 @@ class DeferredWrites:
         return bool(self._writes) or _is_large(write)
 
     def add(self, write: PushWrite) -> None:
-        """Appends a push to the deferred ones."""
+        """Appends a push to the queue of deferred pushes."""
         self._writes.append(_Deferred(write, _is_large(write), self._clock()))
         self._note_oldest_large()
 
@@ -79,16 +84,17 @@ class DeferredWrites:
         self._note_oldest_large()
 
     def put_sealed(self, batch: Batch, to_block: int) -> None:
-        """Adds the metadata of the pushes before ``to_block`` to their segment's commit batch.
+        """Adds the metadata of deferred pushes to the batch that commits their rows as a segment.
 
-        Call :meth:`drop_sealed` after the commit.
+        This covers the pushes whose live tail block number is below ``to_block``. Call
+        :meth:`drop_sealed` after the commit.
         """
         for deferred in self._writes:
             if deferred.write.number < to_block:
                 deferred.write.put_without_rows(batch)
 
     def drop_sealed(self, to_block: int) -> None:
-        """Removes the deferred pushes before block ``to_block``."""
+        """Removes the deferred pushes whose live tail block number is below ``to_block``."""
         while self._writes and self._writes[0].write.number < to_block:
             self._writes.popleft()
         self._note_oldest_large()

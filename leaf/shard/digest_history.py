@@ -1,4 +1,7 @@
-"""What the latest pushes added to a replica's digest; see :mod:`alder.contract.replica_digests`."""
+"""Records how each recent push changed a replica's digest, so that replicas can be compared.
+
+See :mod:`alder.contract.replica_digests`.
+"""
 
 import math
 from collections import deque
@@ -32,18 +35,26 @@ class DigestHistory:
         self._redriven_s = -math.inf
 
     def note_push(self, push: PushHeader, digest: int) -> None:
-        """Records a push and the resulting digest. Call it before the view is updated."""
+        """Records a push and the replica's digest after the push.
+
+        Call it before the replica's view is updated, because the previous digest is read from the
+        view.
+        """
         if push.to_offset > push.from_offset:
             added = (digest - self._replica.view.counters.digest) % MODULUS
             self._pushes.append((push.source, push.partition, push.from_offset, added))
 
     def note_redrive(self) -> None:
-        """Forgets all pushes, since rows may have been added to any of them."""
+        """Clears the history, because a redrive may add rows at the offsets of any earlier push."""
         self._pushes.clear()
         self._redriven_s = self._clock()
 
     def add_to(self, report: ReplicaReport) -> None:
-        """Adds a consistent set of positions, digest and recent pushes to a report. Blocks."""
+        """Adds the replica's positions, digest and recent pushes to a report.
+
+        All three are read under the replica's lock, so the call may block. Nothing is added shortly
+        after a redrive, when replicas may briefly differ.
+        """
         with self._replica.lock:
             view, pushes = self._replica.view, list(self._pushes)
         if self._clock() - self._redriven_s < REDRIVE_QUIET_S:

@@ -1,12 +1,11 @@
-"""Expiry: finds the rows and tombstones that no permitted query can see any more.
+"""Expiry: finds the rows and tombstones that no query can see any more.
 
-A shard serves queries at the newest cut and at cuts within its history
-(:mod:`leaf.rows.retention`). A row can be removed when it is invisible at all these cuts, because
-the row that deleted it is in all of them or because it has expired in all of them. It is removed
-when its segment is merged, which no query can observe. A tombstone can be removed when it is in all
-these cuts and the row that it deletes is no longer stored.
+A query may read a shard at the newest cut, or at an earlier cut within the retained history
+(:mod:`leaf.rows.retention`). A row can be removed when it is deleted or expired at all these cuts.
+The row is then dropped by the next merge of its segment, which changes no query result. A tombstone
+can be removed when it applies at all these cuts and the row that it deletes is no longer stored.
 
-Everything here only reads a view, except :func:`put_tombstones`, which writes.
+Only :func:`put_tombstones` writes; everything else here just reads a shard snapshot.
 """
 
 from collections.abc import Collection, Mapping, Sequence
@@ -32,9 +31,10 @@ TOMBSTONES_PER_BLOCK: Final = 1 << 18
 class Purge:
     """The criteria for removing rows from a shard.
 
-    ``dead`` has the sorted ids of rows that are deleted at every permitted cut, and ``oldest_us``
-    is the oldest event time visible at any of them. ``floor`` has, for each stream, the first row
-    id that a permitted cut may exclude.
+    A row can be removed if it is invisible at every cut that can still be queried. ``dead`` has the
+    sorted ids of the rows that are deleted at all these cuts. Rows with an event time before
+    ``oldest_us`` have expired at all these cuts. ``floor`` is the oldest of these cuts, given for
+    each source partition as the first row id after the cut.
     """
 
     floor: RowIds
@@ -58,7 +58,10 @@ class Purge:
 
 
 def purge_of(view: ShardView) -> Purge | None:
-    """The criteria for removing rows; None if everything is kept or nothing is old enough."""
+    """Computes the criteria by which rows can be removed from a shard.
+
+    Returns None if the collection keeps all rows, or if no row is old enough to be removed.
+    """
     floor = view.log_time.floor()
     if not floor.any():
         return None
@@ -70,7 +73,10 @@ def purge_of(view: ShardView) -> Purge | None:
 
 
 def tombstones_kept(view: ShardView, purge: Purge) -> TombstoneBlock:
-    """The tombstones that are still needed. The shard must have some. Raises CORRUPT."""
+    """Returns the tombstones that are still needed after a purge.
+
+    The shard must have at least one tombstone. Raises AlderError(CORRUPT).
+    """
     block = TombstoneBlock.merged(view.tombstones.blocks)
     kept = ~before(block.deleted_by, purge.floor)
     kept[~kept] = are_stored(view, block.deleted[~kept])
@@ -80,7 +86,7 @@ def tombstones_kept(view: ShardView, purge: Purge) -> TombstoneBlock:
 def tombstones_without(
     tombstones: Tombstones, replaced: Collection[tuple[int, int]]
 ) -> TombstoneBlock:
-    """All tombstones except the given (deleted, deleted by) pairs."""
+    """All tombstones except those in ``replaced``, given as (deleted row id, deleting row id)."""
     block = TombstoneBlock.merged([TombstoneBlock.of_rows([]), *tombstones.blocks])
     kept = np.ones(len(block), dtype=bool)
     for place in np.flatnonzero(np.isin(block.deleted, [row for row, _ in replaced])).tolist():
@@ -89,7 +95,11 @@ def tombstones_without(
 
 
 class ExpiryTracker:
-    """Caches how many rows can be removed, so that only changes are scanned. Not thread-safe."""
+    """Tracks how many rows of each segment can be removed. Not thread-safe.
+
+    The counts are cached, so a segment is scanned again only when the start of the retained history
+    moves.
+    """
 
     def __init__(self) -> None:
         self._floor: tuple[int, ...] = ()
@@ -98,15 +108,17 @@ class ExpiryTracker:
         """The number of removable rows, by segment number."""
 
     def due(self, view: ShardView) -> bool:
-        """True if there may be something that :meth:`scan` has not seen."""
+        """True if the retained history has moved or segments were added since the last scan."""
         floor = tuple(view.log_time.floor().tolist())
         numbers = frozenset(segment.number for segment in view.segments)
         return any(floor) and (floor != self._floor or not numbers <= self._segments)
 
     def scan(self, view: ShardView) -> tuple[set[int], TombstoneBlock | None]:
-        """Returns the segments that can be dropped, and the tombstones to keep (None: all).
+        """Finds the data that can be removed from a shard.
 
-        Raises AlderError(CORRUPT).
+        Returns the numbers of the segments that can be dropped whole, and the tombstones to keep.
+        The second value is None if the tombstones should stay as they are. Raises
+        AlderError(CORRUPT).
         """
         purge = purge_of(view)
         if purge is None:
@@ -129,7 +141,10 @@ class ExpiryTracker:
 
 
 def rows_dropped(view: ShardView, segments: Sequence[int]) -> tuple[Rows, ...]:
-    """The removable row numbers of each segment; empty if nothing can be. Raises CORRUPT."""
+    """For each of the given segments, the numbers of the rows that can be removed.
+
+    Returns an empty tuple if the shard keeps all its rows. Raises AlderError(CORRUPT).
+    """
     purge = purge_of(view)
     if purge is None:
         return ()
@@ -142,8 +157,9 @@ def put_tombstones(
 ) -> tuple[int, Tombstones]:
     """Adds writes to a batch that replace the tombstone blocks ``[begin, end)`` with ``kept``.
 
-    Uses as few blocks as possible. Returns the new first block number and all tombstones, including
-    those in the blocks from ``end`` to ``number_next``. Raises AlderError(CORRUPT).
+    ``kept`` is written in as few blocks as possible, and the last of them is block ``end - 1``. The
+    blocks ``[end, number_next)`` stay unchanged. Returns the number of the first remaining block,
+    and the tombstones of all remaining blocks. Raises AlderError(CORRUPT).
     """
     count = min(end - begin, -(-len(kept) // TOMBSTONES_PER_BLOCK))
     tombstones = Tombstones()

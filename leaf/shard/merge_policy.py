@@ -1,13 +1,15 @@
 """The size-tiered policy that chooses which segments of a shard to merge. No I/O.
 
-A tier holds segments with a similar number of rows. Once it has enough of them, some are merged
-into one segment of the next tier. So each row is rewritten a logarithmic number of times, and a
-query reads a logarithmic number of segments. When a shard is idle, the remaining segments are
-merged across tiers, provided that the result is clearly larger than each input; values that repeat
-across the shard then share one dictionary.
+A tier holds segments with a similar number of rows. Once a tier has enough segments, some of them
+are merged into one segment of the next tier. So each row is rewritten a logarithmic number of
+times, and a query reads a logarithmic number of segments.
 
-Deleted rows are kept, because queries at older cuts may need them, until no permitted cut can see
-them (:mod:`leaf.shard.expiry`). A segment with many such rows is rewritten regardless of its tier.
+When a shard is idle, its segments are also merged across tiers, provided that the result is clearly
+larger than each input. Values that repeat across those segments then share one dictionary.
+
+A deleted row is kept as long as a query at an older cut can still see it
+(:mod:`leaf.shard.expiry`). A segment in which many rows can be removed is rewritten regardless of
+its tier.
 """
 
 from collections.abc import Mapping, Sequence
@@ -19,14 +21,18 @@ from leaf.format.keyspace import SegmentEntry
 TIER_ROWS_MIN: Final = 1024
 """All segments with fewer rows belong to the lowest tier."""
 _AT_REST_RATIO_MAX: Final = 2
-"""In an idle shard, a segment joins smaller ones if it has at most N times their total rows."""
+"""When a shard is idle, a segment is merged with smaller ones only if their sizes are close.
+
+The segment may have at most this many times the total rows of the smaller ones.
+"""
 
 
 @dataclass(frozen=True, slots=True)
 class MergePolicy:
-    """``factor`` segments of a tier are merged into one, up to the row and byte limits.
+    """The settings for segment merges: ``factor`` segments of similar size are merged into one.
 
-    A factor below 2 disables merging.
+    The merged segment must not exceed ``rows_max`` and ``bytes_max``. A factor below 2 disables
+    merging.
     """
 
     factor: int
@@ -42,11 +48,14 @@ def choose_merges(
 ) -> list[tuple[SegmentEntry, ...]]:
     """Chooses disjoint groups of segments to merge.
 
-    A group is two or more segments of one tier, or a single segment in which at least half of the
-    rows can be removed; ``droppable`` has that row count by segment. Other segments above half of a
-    limit are left alone. So any two candidates fit together, and a group that a limit cuts short
-    yields a segment that is then left alone. If there is nothing else to do and the shard is idle
-    (``at_rest``), segments are merged across tiers.
+    A group is either two or more segments of one size tier, or a single segment in which at least
+    half of the rows can be removed. ``droppable`` has the number of removable rows of each segment.
+
+    A segment is not merged within its tier if it exceeds half of the policy's row limit or byte
+    limit. This guarantees that any two candidates fit into one segment. It also means that if a
+    limit cuts a group short, the merged segment is too large to be a candidate again.
+
+    If no group is found and the shard is idle (``at_rest``), segments are merged across tiers.
     """
     chosen: list[tuple[SegmentEntry, ...]] = [
         (entry,) for entry in segments if _is_mostly_gone(entry, droppable)
@@ -96,7 +105,11 @@ def _group(tier: Sequence[SegmentEntry], policy: MergePolicy) -> tuple[SegmentEn
 def _group_at_rest(
     segments: Sequence[SegmentEntry], policy: MergePolicy
 ) -> tuple[SegmentEntry, ...]:
-    """For an idle shard: the small segments, plus each larger one that does not dwarf them."""
+    """Chooses the segments of an idle shard to merge, regardless of their size tiers.
+
+    Segments are added to the group from the smallest up, until a size limit is reached. A segment
+    that is much larger than the whole group so far starts a new group instead.
+    """
     rows = size_bytes = 0
     group: set[int] = set()
     for entry in sorted(segments, key=lambda entry: entry.rows):

@@ -1,8 +1,9 @@
 """A shard's quarantined records: lists them in pages, drops them, and removes redriven ones.
 
-The outcome of a drop or redrive is stored as a mark, in the same write batch. A dropped record
-stays and is only marked, so that it can still be inspected and compared with the log. A redriven
-record leaves only a mark in the shard that has its row, so that a retry can't apply it twice.
+A drop or a redrive stores a mark for the record, in the same write batch as its other changes. A
+dropped record stays in the store, so that it can still be inspected and compared with the log. A
+redriven record is removed from the quarantine. Its mark is stored in the shard that received its
+row, so that a retried redrive can't apply the row twice.
 """
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
@@ -22,10 +23,12 @@ Position = tuple[str, int, int]
 
 @dataclass(frozen=True, slots=True)
 class Page:
-    """A request for up to ``records_max`` records after ``after``, or for the record ``only``.
+    """A request for one page of quarantined records.
 
-    ``dropped`` selects dropped records instead of pending ones. Values are truncated to
-    ``value_bytes_max``, except that of ``only``.
+    The page has up to ``records_max`` records that follow the position ``after``, with values
+    truncated to ``value_bytes_max``. If ``only`` is set, the page has just the record at that
+    position, with its whole value. With ``dropped``, dropped records are listed instead of pending
+    ones.
     """
 
     records_max: int
@@ -48,7 +51,10 @@ class Page:
         )
 
     def offsets(self, key: PartitionKey) -> tuple[int, int | None]:
-        """The offsets ``[begin, end)`` of a partition that can be in the page; None: no end."""
+        """The range of offsets ``[begin, end)`` that this page can include from a partition.
+
+        ``end`` is None if the range has no upper bound.
+        """
         if self.only is not None:
             offset = self.only[2]
             return (offset, offset + 1) if key == self.only[:2] else (0, 0)
@@ -68,7 +74,7 @@ class Quarantine:
     def __init__(
         self, replica: ReplicaState, records: Sequence[StreamRecord], write_out: Callable[[], None]
     ) -> None:
-        """``records`` is the shard's list of stream records, which may grow later.
+        """``records`` has the shard's progress record for each source partition, and may grow.
 
         ``write_out`` writes all applied pushes to the store; it is called with the lock held.
         """
@@ -99,7 +105,10 @@ class Quarantine:
     def between(
         self, key: PartitionKey, begin: int, end: int
     ) -> Iterator[common_pb2.QuarantinedRecord]:
-        """A partition's records at offsets ``[begin, end)`` in order, including dropped ones."""
+        """Yields a partition's quarantined records at the offsets ``[begin, end)``, in order.
+
+        Dropped records are included.
+        """
         stream = self._streams().get(key)
         return iter(()) if stream is None else self._scanned(stream, begin, end)
 
@@ -114,7 +123,7 @@ class Quarantine:
         ]
 
     def redriven(self, stream: int, places: Iterable[int]) -> list[bool]:
-        """For each position in the stream, whether a redrive has applied that row here."""
+        """For each row position in one partition, whether a redrive has applied that row here."""
         keys = [keyspace.settled_key(stream, place) for place in places]
         return [
             mark == keyspace.REDRIVEN for mark in self._replica.store.get_many(keyspace.META, keys)
@@ -126,12 +135,16 @@ class Quarantine:
             batch.delete(keyspace.QUARANTINE, keyspace.quarantine_key(stream, offset))
 
     def put_redriven(self, batch: Batch, stream: int, places: Iterable[int]) -> None:
-        """Adds marks to a batch which record that these rows were applied by a redrive."""
+        """Marks the given rows of a partition as applied by a redrive, in a write batch."""
         for place in places:
             batch.put(keyspace.META, keyspace.settled_key(stream, place), keyspace.REDRIVEN)
 
     def put_dropped(self, batch: Batch, positions: Iterable[Position]) -> list[Position]:
-        """Adds drop marks to a batch for the records that are pending here, and returns those."""
+        """Marks the records at ``positions`` as dropped, in a write batch.
+
+        Records that are not in this shard's quarantine, or are already dropped, are skipped.
+        Returns the positions that were marked.
+        """
         dropped = []
         streams = self._streams()
         for source, partition, offset in positions:
@@ -151,7 +164,11 @@ class Quarantine:
         return self._replica.store.get(keyspace.META, key) == keyspace.DROPPED
 
     def _dropped_key(self, stream: int, offset: int) -> bytes:
-        """The key of a record's drop mark. A record is dropped whole, via its first document."""
+        """The store key of the mark which says that a quarantined record was dropped.
+
+        Marks are stored per document. A record is always dropped whole, so it uses the key of its
+        first document.
+        """
         return keyspace.settled_key(stream, offset << self._replica.view.streams.ordinal_bits)
 
     def _scanned(

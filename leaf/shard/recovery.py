@@ -1,10 +1,9 @@
 """Opens a shard's store and validates its committed state.
 
-A leaf does not fsync each push, so after a crash RocksDB may have less than was written. Losing the
-latest writes is harmless: the recovered positions are older too, and the tailer sends the rows
-again. Losing writes in the middle is not harmless, and shows up as a gap in the block numbers
-between the manifest and the counters. Such a replica is rejected, so that it can be emptied and
-rebuilt from the log, which is the source of truth.
+A leaf does not fsync each push, so a crash may lose writes. Losing the latest writes is harmless:
+the recovered positions are older too, so the tailer sends the rows again. But if an earlier write
+is lost while later ones survive, rows would be missing for good. Recovery detects this as a gap in
+the block numbers, and rejects the replica. The replica can then be wiped and rebuilt from the log.
 """
 
 from collections.abc import Iterable
@@ -60,7 +59,10 @@ class Recovered:
         )
 
     def view(self, settings: CollectionSettings, acceptance: AcceptanceState) -> ShardView:
-        """The initial view for readers. Raises AlderError(LIMIT) if there are too many streams."""
+        """Builds the shard's initial snapshot for readers.
+
+        Raises AlderError(LIMIT) if the shard has more source partitions than row ids can encode.
+        """
         if self.streams:
             check_row_ids_fit(len(self.streams) - 1, 0, 0)
         keys = ((record.source, record.partition) for record in self.streams)
@@ -82,8 +84,8 @@ def open_replica(
 ) -> tuple[Store, Recovered]:
     """Opens or creates the store of the shard ``name``.
 
-    Raises AlderError: CORRUPT if it is damaged and may be emptied, UNSUPPORTED for another format,
-    UNAVAILABLE if it can't be opened at the moment.
+    Raises AlderError: CORRUPT if the store is damaged, so that the caller may wipe it; UNSUPPORTED
+    if it has another format version; UNAVAILABLE if it can't be opened at the moment.
     """
     store = Store(path, keyspace.FAMILIES, memory=memory)
     try:
@@ -103,9 +105,10 @@ def open_replica(
 class Past:
     """The progress of a replica that is being replaced.
 
-    ``reached`` is its positions, or its catch-up target if that is further. ``generation`` is the
-    leaf generation that last opened it. ``known`` is False if damage hides its progress, or if the
-    replica was still waiting to learn its catch-up target.
+    ``reached`` has the replica's positions, or the positions that it was catching up to if those
+    are further. ``generation`` is the leaf's start counter when the replica was last opened.
+    ``known`` is False if the progress can't be read because of damage, or if the replica had lost
+    rows and had no catch-up target yet.
     """
 
     reached: PositionVector = field(default_factory=PositionVector)
@@ -116,7 +119,7 @@ class Past:
 def past_of(path: Path) -> Past:
     """Reads how far a closed replica had progressed.
 
-    Raises AlderError(UNAVAILABLE) if that can't be read at the moment.
+    Raises AlderError(UNAVAILABLE) if the replica can't be read at the moment.
     """
     try:
         store = Store(path, keyspace.FAMILIES)
@@ -149,7 +152,8 @@ def _close(store: Store) -> None:
 def recover(store: Store, name: str, cache: PageCache) -> Recovered:
     """Loads the store of the shard ``name``, and removes leftovers of unfinished seals and merges.
 
-    Raises AlderError(CORRUPT) if the contents can't be a prefix of what was committed.
+    Raises AlderError(CORRUPT) if the store is in a state that no prefix of the committed writes
+    could have produced.
     """
     if store.get(keyspace.META, keyspace.FORMAT_KEY) is None:
         return _initialised(store)

@@ -2,9 +2,10 @@
 
 A quarantined record that can now be decoded becomes a row at its original log position. Afterwards
 the shard is the same as if the record had never been quarantined (invariant I1): it has the same
-rows, tombstones, digest and log time. Upserts are resolved again only where the late row is
-involved. If that is not enough, because the log time of other rows would depend on it, the row is
-refused.
+rows, tombstones, digest and log time.
+
+Upserts are resolved again only for the keys of the redriven rows. That is not enough if a redriven
+row's log time would change the order of later rows, so such a row is refused.
 """
 
 from collections.abc import Iterator, Mapping
@@ -53,9 +54,10 @@ _EARLIEST_US: Final = -(1 << 63)
 class Redrive:
     """The changes that redriven rows make to a shard.
 
-    ``replaced`` are stored (deleted, deleted by) tombstones that no longer apply, because a late
-    row now deletes that row. ``places`` are the stream positions of the applied rows. ``refused``
-    maps the offsets of the other rows to the reason.
+    ``replaced`` has the stored tombstones that no longer apply, because a redriven row now deletes
+    the same row. Each is a pair of the deleted and the deleting row id. ``places`` has the
+    positions of the applied rows in their partition. ``refused`` maps the offset of each refused
+    row to the reason.
     """
 
     write_set: WriteSet
@@ -65,7 +67,11 @@ class Redrive:
 
 
 def check_redrive(state: AcceptanceState, push: PushHeader) -> None:
-    """Raises AlderError unless the redrive is for this shard and it has passed the offsets."""
+    """Raises AlderError if a shard can't accept a redrive request now.
+
+    The request must match the shard's collection, epoch and source, and must not come from a tailer
+    with an outdated assignment. The shard must already have read past the redriven offsets.
+    """
     if push.collection_id != state.collection_id or push.epoch != state.epoch:
         raise AlderError(
             Reason.NOT_OWNER, "the shard map has changed in the meantime; redrive the records again"
@@ -90,7 +96,7 @@ def check_redrive(state: AcceptanceState, push: PushHeader) -> None:
 def late_parts(
     view: ShardView, stream: int, parsed: PushedRows, redriven: list[bool]
 ) -> Iterator[PushedRows]:
-    """Yields the rows that the shard does not have yet, in batches without duplicate keys.
+    """Yields the redriven rows that the shard does not have yet, in batches with distinct keys.
 
     ``redriven`` marks the rows that an earlier redrive has applied.
     """
@@ -112,7 +118,10 @@ def late_parts(
 def last_of_keys(
     stream: int, parsed: PushedRows, lookup: Lookup
 ) -> tuple[PushedRows, dict[int, str]]:
-    """The rows that are the last of their key in their stream, and why the others are refused."""
+    """Selects the redriven rows whose key has no later version in the same partition.
+
+    Returns these rows, and the reason for refusing each other row, by offset.
+    """
     entries = lookup([key.encode() for key in parsed.table.column("_key").to_pylist()])
     lasts = (decode(entry).get(stream) for entry in entries)
     numbers = pack_row_ids(stream, parsed.places).tolist()
@@ -132,10 +141,11 @@ def redrive_of(
     overflow: bool,
     lookup: Lookup | None,
 ) -> Redrive:
-    """Computes the changes for late rows. ``lookup`` reads the key map of a keyed collection.
+    """Computes the changes that redriven rows make to a shard, without writing anything.
 
-    ``record`` belongs to the rows' stream, which ``view.streams`` must include. Raises
-    AlderError(CORRUPT).
+    ``record`` is the shard's progress record for the rows' partition, which must be in
+    ``view.streams``. If the collection has a key, ``lookup`` reads the last versions of keys.
+    Raises AlderError(CORRUPT).
     """
     stream = view.streams.index(push.key)
     asked = parsed.offsets
@@ -199,9 +209,10 @@ def put_redrive(batch: Batch, replica: ReplicaState, late: Redrive) -> tuple[Wri
 def _in_order(
     view: ShardView, stream: int, parsed: PushedRows
 ) -> tuple[PushedRows, NDArray[np.int64]]:
-    """Keeps the rows that don't change the ordering time of later rows; also returns their times.
+    """Selects the redriven rows that would not change the ordering time of any stored row.
 
-    A row's ordering time is the largest log time up to that row in its stream, in microseconds.
+    A row's ordering time is the highest log time up to that row in its partition, in microseconds.
+    It is used to order the versions of a key. Returns the selected rows and their ordering times.
     """
     numbers, times = [np.empty(0, dtype=np.int64)], [np.empty(0, dtype=np.int64)]
     for part in parts_of(view):
@@ -241,7 +252,10 @@ def _inserted(
 
 
 def _passed(before: LogTime, stream: int, parsed: PushedRows) -> tuple[LogTime, int]:
-    """The log time after inserting the rows, and how many had already expired on arrival."""
+    """Returns the shard's log time after the redriven rows are inserted.
+
+    Also returns how many of these rows had already expired when they were logged.
+    """
     if not before.step_us or not parsed.table.num_rows:
         return before, 0
     times, log_times = times_of(parsed.table)

@@ -1,7 +1,7 @@
 """Scrubbing: reads everything that a shard stores and reports each damaged block.
 
-Queries verify only what they read. A scrub finds damage in the rest, while another replica or the
-log is still available to rebuild the shard.
+Queries verify only the blocks that they read. A scrub also finds damage in the other blocks, early
+enough that the shard can still be rebuilt from another replica or from the log.
 """
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
@@ -28,15 +28,18 @@ from leaf.segment.reader import Segment
 from leaf.snapshot.memtable import TailBlock
 
 FORMATS: Final = f"leaf {keyspace.LEAF_FORMAT.decode()}, frame {FRAME_FORMAT}"
-"""The format versions of this release. Data that another release found intact may be unreadable."""
+"""The format versions of this release. Another leaf's scrub counts only if it used the same."""
 _OF_COLUMNS: Final = frozenset({PAGE, TERMS})
 """The block kinds that hold a column's values. All other kinds belong to indexes."""
 _READ_BYTES: Final = 4 << 20
-"""The approximate size of one batched read, which releases the GIL, unlike a store scan."""
+"""The approximate size of one batched read. Unlike a store scan, such a read releases the GIL."""
 
 
 class Scrub:
-    """One scrub of the segments and keys of the shard ``name``. It counts what it reads."""
+    """One pass over the segments and keys of the shard ``name`` that checks them for damage.
+
+    ``blocks`` and ``size_bytes`` count the data that has been read.
+    """
 
     def __init__(
         self,
@@ -48,8 +51,8 @@ class Scrub:
     ) -> None:
         """``check`` is called between blocks, and raises an exception to end the scrub.
 
-        References to ``segments`` are held, because otherwise a merge could delete their blocks,
-        which would look like damage.
+        The scrub holds references to ``segments``. Otherwise a merge could delete their blocks
+        during the scrub, and the missing blocks would look like damage.
         """
         self._segments = segments
         self.blocks = 0
@@ -60,7 +63,10 @@ class Scrub:
         self._check = check
 
     def damages(self) -> Iterator[str]:
-        """Yields a message for each damaged or missing block. Slow. Raises UNSUPPORTED."""
+        """Reads all segments and keys, and yields a message for each damaged or missing block.
+
+        Raises AlderError(UNSUPPORTED) for a block in an unknown format.
+        """
         try:
             for _ in chain(*map(self._store.scan, (keyspace.KEYS, keyspace.LIVING))):
                 self._check()
@@ -72,7 +78,8 @@ class Scrub:
     def damages_everywhere(self) -> Iterator[str]:
         """Like :meth:`damages`, but also checks the live tail, quarantine and metadata.
 
-        The live tail has an intact copy in memory, so damage to it is no reason to empty a shard.
+        :meth:`damages` is used to decide whether to wipe a shard. It skips the live tail, because
+        the live tail has an intact copy in memory.
         """
         yield from self.damages()
         for family in (keyspace.META, keyspace.QUARANTINE):
@@ -91,7 +98,10 @@ class Scrub:
             yield f"the live tail of shard {self._name}: {_corrupt(error)}"
 
     def _is_intact(self, entry: SegmentEntry, columns: Mapping[str, ColumnMeta]) -> bool:
-        """Checks a segment by checksums and total size only, which is faster than by block."""
+        """Quickly checks a segment by its block checksums and its total size.
+
+        Unlike :meth:`_segment`, this does not find out which block is damaged or missing.
+        """
         blocks = size_bytes = 0
         try:
             for value in chain(self._column_blocks(entry, columns), self._index_blocks(entry)):
@@ -121,7 +131,11 @@ class Scrub:
             yield from self._store.get_many(keyspace.COLUMNS, keys[begin : begin + step])
 
     def _index_blocks(self, entry: SegmentEntry) -> Iterator[bytes]:
-        """Yields a segment's index blocks by a scan, since its metadata does not list them all."""
+        """Yields a segment's index blocks.
+
+        They are found by scanning the store, because the segment's metadata does not list all of
+        them.
+        """
         prefix = keyspace.number_key(entry.segment)
         for key, value in self._store.scan(keyspace.POSTINGS, prefix, prefix_end(prefix)):
             parts_of(key[len(prefix) :])  # Raises for a block kind from a newer release.

@@ -1,8 +1,9 @@
-"""The shard's side of sealing: which live tail chunks become a segment, and what is committed.
+"""Decides which live tail chunks are sealed into a segment, and what the seal commits.
 
-One commit adds the new segment to the manifest and deletes the tail blocks that it replaces. Before
-that commit, the segment's blocks (:mod:`leaf.segment.files`) are garbage, which is removed when the
-replica is next opened. After the commit, the tail blocks are garbage.
+One commit adds the new segment to the manifest and deletes the live tail blocks that the segment
+replaces. If the leaf crashes before that commit, the segment's blocks (:mod:`leaf.segment.files`)
+are unreferenced, and are removed when the replica is next opened. After the commit, the disk space
+of the live tail blocks can be freed.
 """
 
 from dataclasses import dataclass, replace
@@ -18,9 +19,10 @@ from leaf.snapshot.view import ShardView
 
 @dataclass(frozen=True, slots=True)
 class SealPlan:
-    """The chunks to be sealed as ``segment``: all tail blocks before ``to_block``.
+    """The plan for one seal: the live tail chunks that become the segment number ``segment``.
 
-    Rows are sorted by the paths ``cluster_by``; ``indexes`` come from the collection's settings.
+    The chunks consist of all live tail blocks before block ``to_block``. The rows will be sorted by
+    the paths ``cluster_by``. ``indexes`` has the collection's index settings.
     """
 
     segment: int
@@ -33,9 +35,10 @@ class SealPlan:
 def tail_to_seal(
     view: ShardView, rows_min: int, bytes_min: int
 ) -> tuple[tuple[MemtableChunk, ...], int]:
-    """The oldest chunks that fill a segment (or all chunks), and the first block after them.
+    """Chooses the oldest live tail chunks that together fill one segment, or all if too few.
 
-    Sealing a very long live tail at once would need many times its size in memory.
+    Returns the chunks and the number of the first block after them. The size is limited, because
+    sealing a very long live tail at once would need many times its size in memory.
     """
     rows = size_bytes = 0
     for index, chunk in enumerate(view.tail):
@@ -58,7 +61,7 @@ def remove_tail(store: Store, begin: int, end: int) -> None:
 
 
 def published(manifest: Manifest, plan: SealPlan, sealed: SealedSegment) -> Manifest:
-    """The manifest with the new segment, and without the tail blocks that it replaces."""
+    """The manifest after a seal: with the new segment, and without the sealed live tail blocks."""
     entry = SegmentEntry(plan.segment, sealed.rows, sealed.size_bytes)
     number_next = max(manifest.segment_next, plan.segment + 1)
     return replace(

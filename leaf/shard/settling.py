@@ -30,8 +30,9 @@ from leaf.snapshot.view import ShardView
 class Settling:
     """Redrives and drops a shard's quarantined records. The caller holds the replica's lock.
 
-    ``lookup`` reads the key map if the collection is keyed. ``with_rows`` returns the view of a
-    write set with its rows added to the live tail.
+    If the collection has a key, ``lookup`` reads the last versions of keys. ``with_rows`` takes a
+    write set and returns the shard's new snapshot, with the write set's rows added to the live
+    tail.
     """
 
     replica: ReplicaState
@@ -49,7 +50,10 @@ class Settling:
         waiting: pa.Table,
         overflow: bool,
     ) -> dict[int, str]:
-        """Applies redriven rows and updates the quarantine. Returns refusal reasons by offset."""
+        """Applies redriven rows and updates the quarantine.
+
+        Returns the reason for each refused row, by offset.
+        """
         refused: dict[int, str] = {}
         self.writer.write_all()
         stream = self.writer.numbers[push.key]
@@ -68,7 +72,7 @@ class Settling:
         return refused
 
     def drop(self, positions: Sequence[Position]) -> list[Position]:
-        """Drops the given records that are pending in this shard, and returns them."""
+        """Drops the given records from this shard's quarantine. Returns those that were pending."""
         self.writer.write_all()
         batch = self.replica.store.batch()
         dropped = self.quarantine.put_dropped(batch, positions)

@@ -1,9 +1,9 @@
-"""One shard replica: applies pushes exactly once and provides immutable views.
+"""One shard replica: applies pushes exactly once and provides immutable snapshots (views).
 
-Everything that a push changes (rows, tombstones, key map, quarantine, position) is one RocksDB
-batch (I2); :mod:`leaf.shard.store_writer` decides when it is written. There is one writer at a
-time. Readers take :attr:`Shard.view`, which is replaced only after the commit, so they never wait
-and never see a part of a push. A failed commit leaves the view as it was.
+Everything that a push changes (rows, tombstones, key map, quarantine, position) is written in one
+RocksDB batch (invariant I2); :mod:`leaf.shard.store_writer` decides when. There is one writer at a
+time. Readers use :attr:`Shard.view`, which is replaced only after the commit. So readers never wait
+and never see a partly applied push. A failed commit leaves the view unchanged.
 """
 
 import time
@@ -65,10 +65,13 @@ class Shard:
     ) -> None:
         """Opens or creates the replica.
 
-        ``collection`` has the collection's settings. ``documents`` is given if documents depend on
-        earlier ones (merge patches, or database change events that omit values); it is called with
-        the paths that have columns. ``clock`` returns seconds, and affects only when the live tail
-        is sealed. Raises the same errors as :func:`leaf.shard.recovery.open_replica`.
+        ``collection`` has the collection's settings. ``documents`` is needed if a document can
+        depend on earlier ones, as with merge patches or database change events that omit values. It
+        is called with the paths of the shard's fields, and returns the decoder that turns such
+        documents into columns. ``clock`` returns the time in seconds, and affects only the timing
+        of background work such as sealing.
+
+        Raises the same errors as :func:`leaf.shard.recovery.open_replica`.
         """
         self.path: Final = path
         self.keyed: Final = keyed
@@ -117,12 +120,18 @@ class Shard:
 
     @property
     def missing(self) -> str:
-        """Why the shard can't serve queries yet, as the end of a sentence; empty if it can."""
+        """Why the shard can't serve queries yet; empty if it can.
+
+        The text continues a sentence such as "shard 3 ...".
+        """
         return self.completeness.missing
 
     @property
     def files_version(self) -> int:
-        """A counter that grows when files change but the view does not: removals and partials."""
+        """A counter of file changes that :attr:`view` does not show.
+
+        It grows when unused data is removed from disk, and when the stored partials change.
+        """
         return self._replica.segments.removed + self._sealed_to_block + self.partial_store.version
 
     @property
@@ -144,7 +153,10 @@ class Shard:
         overflow: bool,
         assignment: int = 0,
     ) -> Decision:
-        """Applies a push or rejects it. ``epoch`` and ``assignment`` come from the catalog.
+        """Applies a push or rejects it.
+
+        ``epoch`` is the collection's epoch in the catalog. ``assignment`` identifies the catalog's
+        current assignment of partitions to tailers.
 
         Raises AlderError, in which case nothing is applied: INVALID_ARGUMENT, CORRUPT or LIMIT for
         invalid rows, UNAVAILABLE if the store can't be written.
@@ -163,14 +175,17 @@ class Shard:
         return decision
 
     def sync(self) -> None:
-        """Makes everything that was applied durable, including positions that moved without rows.
+        """Makes all applied pushes durable, including those that only advanced a position.
 
         Raises AlderError(UNAVAILABLE) if the store can't be written.
         """
         self._sync(hold=False)
 
     def _sync(self, *, hold: bool) -> None:
-        """Syncs the store. With ``hold``, deferred pushes stay deferred if a seal is near."""
+        """Writes the changes that are only in memory, and syncs the store.
+
+        With ``hold``, these changes stay in memory if a seal is expected to write their rows soon.
+        """
         with self._replica.lock:
             if self.failing or not (hold and self._seal_is_near):
                 self._writer.write_all()
@@ -200,11 +215,17 @@ class Shard:
             self._maintained = positions
 
     def damage(self) -> str:
-        """Describes the first damage in the store; empty if there is none. May read everything."""
+        """Describes the first damage found in the store; empty if there is none.
+
+        This is slow, because it may read all segments and keys.
+        """
         return self._replica.damage or next(self.scrub().damages(), "")
 
     def scrub(self, check: Callable[[], None] = lambda: None) -> Scrub:
-        """Prepares a scrub of the shard. ``check`` is called between blocks and may raise."""
+        """Prepares a scrub, which reads the shard's stored data to find damage.
+
+        ``check`` is called between blocks, and may raise an exception to abort the scrub.
+        """
         with self._replica.lock:
             manifest, segments = self._replica.manifest, self.view.segments
         return Scrub(self._replica.store, manifest, self._name, check, segments)
@@ -241,8 +262,8 @@ class Shard:
     def publish_seal(self, plan: SealPlan, sealed: SealedSegment) -> None:
         """Stores a sealed segment and replaces the live tail rows that it was built from.
 
-        The blocks are on disk before the single commit that makes them visible. Raises
-        AlderError(UNAVAILABLE) if the store can't be written.
+        The segment's blocks are written to disk first, and a single commit then makes the segment
+        visible. Raises AlderError(UNAVAILABLE) if the store can't be written.
         """
         self._replica.segments.write(plan.segment, sealed.blocks)
         segment = self._replica.segments.open(plan.segment)
@@ -289,11 +310,11 @@ class Shard:
         overflow: bool,
         assignment: int = 0,
     ) -> dict[int, str]:
-        """Durably applies quarantined records at their log positions, exactly once.
+        """Durably applies redriven rows at their original log positions, exactly once.
 
-        ``settled`` are the offsets that leave this shard's quarantine, and ``quarantine`` has the
-        records that stay in it. Returns the offsets of refused rows with the reason; their records
-        stay too.
+        ``settled`` has the offsets of the records to remove from this shard's quarantine.
+        ``quarantine`` has the records that remain quarantined. Returns the reason for each refused
+        row, by offset; the records of refused rows also remain quarantined.
 
         Raises the same errors as :meth:`apply` and :func:`leaf.shard.redrive.check_redrive`.
         """
@@ -308,7 +329,7 @@ class Shard:
         return refused
 
     def drop_quarantined(self, positions: Sequence[Position]) -> list[Position]:
-        """Durably drops the given records that are pending in this shard, and returns them.
+        """Durably drops the given quarantined records. Returns those that were pending here.
 
         Raises AlderError(UNAVAILABLE) if the store can't be written.
         """
@@ -332,7 +353,7 @@ class Shard:
         return self._replica.store.size_bytes()
 
     def close(self) -> None:
-        """Syncs and closes. Nothing may be running on the shard."""
+        """Syncs and closes the store. No other call on the shard may be running."""
         try:
             self.collect()
             self.sync()

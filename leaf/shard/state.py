@@ -1,7 +1,8 @@
-"""The state that all parts of a shard share: its store, its manifest and the readers' view.
+"""The state that the components of a shard share: its store, manifest and current snapshot.
 
-Every change commits to the store, then updates the manifest, then the view, under one lock. So a
-reader never sees a change before the store has it, and a failed commit leaves everything unchanged.
+A change is first committed to the store. Then the manifest is updated, and then the snapshot that
+readers use (the view), all under one lock. So a reader never sees a change before it is committed,
+and a failed commit leaves everything unchanged.
 """
 
 import threading
@@ -18,14 +19,21 @@ from leaf.snapshot.view import ShardView
 
 @dataclass(frozen=True, slots=True)
 class SyncMark:
-    """The state when a sync starts: whether any writes are unsynced, and the failure count."""
+    """The state of a replica at the start of a sync.
+
+    ``unsynced`` is True if any writes need syncing. ``failures`` counts the failed writes so far,
+    so that the sync can detect a write that fails while it runs.
+    """
 
     unsynced: bool
     failures: int
 
 
 class ReplicaState:
-    """A replica's store, manifest and view. Writers hold :attr:`lock`; readers need no lock."""
+    """A replica's store, manifest and current snapshot (view).
+
+    Writers hold :attr:`lock`; readers need no lock.
+    """
 
     def __init__(
         self, store: Store, segments: SegmentFiles, manifest: Manifest, view: ShardView
@@ -38,9 +46,9 @@ class ReplicaState:
         self.failing = False
         """True after a failed write, until a write succeeds again."""
         self.tombstones_replaced = 0
-        """Counts redrives that replaced stored tombstones, which invalidates running purges."""
+        """Counts redrives that replaced tombstones, so that a running purge can detect them."""
         self.damage = ""
-        """Damage that RocksDB found while compacting, in data that nothing else may ever read."""
+        """The damage that made a write fail. RocksDB may find it in data that no query reads."""
         self._failures = 0
         self.unsynced = False
 
@@ -56,7 +64,7 @@ class ReplicaState:
             raise self._failed(error) from error
 
     def publish(self, batch: Batch, manifest: Manifest, view: ShardView) -> None:
-        """Commits a batch with the manifest, then installs the manifest and the view.
+        """Commits a batch with a new manifest, then makes that manifest and ``view`` current.
 
         The caller holds the lock. Raises the same errors as :meth:`commit`.
         """
@@ -65,15 +73,15 @@ class ReplicaState:
         self.manifest, self.view = manifest, view
 
     def mark(self) -> SyncMark:
-        """Captures what :meth:`flush` has to sync. The caller holds the lock."""
+        """Begins a sync, and returns the argument for :meth:`flush`. The caller holds the lock."""
         mark = SyncMark(self.unsynced, self._failures)
         self.unsynced = False
         return mark
 
     def flush(self, mark: SyncMark) -> None:
-        """Syncs everything that was committed before the mark. The lock need not be held.
+        """Syncs to disk everything that was committed before :meth:`mark` returned ``mark``.
 
-        Raises the same errors as :meth:`commit`.
+        The lock need not be held. Raises the same errors as :meth:`commit`.
         """
         if not mark.unsynced:
             return

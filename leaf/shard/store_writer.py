@@ -1,9 +1,9 @@
 """Decides when a shard's applied changes are written to its store.
 
-Most pushes are written at once. Two things may wait in memory: positions that moved without rows,
-which are written with the next write or sync, and large pushes, which are written with their
-segment (:mod:`leaf.shard.deferred_writes`). Everything reaches the store in the order in which it
-was applied, so the store always holds the state after some prefix of the pushes.
+Most pushes are written at once. Two kinds may wait in memory. A push without rows only advances a
+position, which is written with the next write or sync. A large push is written together with its
+segment (:mod:`leaf.shard.deferred_writes`). Changes reach the store in the order in which they were
+applied, so the store always holds the state after some prefix of the pushes.
 """
 
 from collections.abc import Callable, Sequence
@@ -31,19 +31,23 @@ class StoreWriter:
         keyed: bool,
         clock: Callable[[], float],
     ) -> None:
-        """``records`` are the shard's stream records, ordered by stream number."""
+        """``records`` has the shard's progress in each source partition, in the shard's order."""
         self.records: Final = list(records)
         self.numbers: Final[dict[PartitionKey, int]] = {
             (record.source, record.partition): n for n, record in enumerate(records)
         }
-        """The number of each partition's stream."""
+        """The shard's number for each source partition, which is its index in ``records``."""
         self.deferred: Final = DeferredWrites(clock)
         self._replica = replica
         self._keyed = keyed
         self._moved: set[int] = set()
 
     def stream_after(self, push: PushHeader, ordinal_bits: int) -> tuple[int, StreamRecord]:
-        """The number and the record of the pushed stream after the push. Raises LIMIT."""
+        """Computes the progress record that the pushed partition will have after the push.
+
+        Returns the shard's number for that partition, and the record. Raises AlderError(LIMIT) if
+        that number or the offset does not fit into a row id.
+        """
         known = self.numbers.get(push.key)
         stream = len(self.records) if known is None else known
         check_row_ids_fit(stream, push.to_offset, ordinal_bits)
@@ -57,7 +61,7 @@ class StoreWriter:
         return stream, replace(record, next_offset=push.to_offset)
 
     def set_record(self, stream: int, record: StreamRecord) -> None:
-        """Updates the record of a stream, or appends it if the stream is new."""
+        """Sets the progress record of a source partition in memory, adding it if it is new."""
         if stream == len(self.records):
             self.records.append(record)
             self.numbers[record.source, record.partition] = stream
@@ -65,11 +69,14 @@ class StoreWriter:
             self.records[stream] = record
 
     def note_moved(self, stream: int) -> None:
-        """Records that a stream's position moved without rows and must be written later."""
+        """Records that a push without rows advanced a partition's position, to write it later."""
         self._moved.add(stream)
 
     def write(self, write_set: WriteSet) -> None:
-        """Writes a push, or defers it. Raises UNAVAILABLE, in which case it is not applied."""
+        """Writes a push to the store, or defers the write.
+
+        Raises AlderError(UNAVAILABLE) if the write fails; the push is then not applied.
+        """
         before = self._replica.view
         write = write_set.write(before)
         # Where rows can be deleted, a deletion must not reach the store before the deleted row.
@@ -85,9 +92,10 @@ class StoreWriter:
         self._moved.clear()
 
     def write_all(self) -> None:
-        """Writes everything that is only in memory. Raises AlderError(UNAVAILABLE).
+        """Writes all changes that are only in memory. Raises AlderError(UNAVAILABLE).
 
-        After a failed write it always writes, to find out whether writing works again.
+        If the last write failed, a batch is written even if nothing is pending, to test whether the
+        store accepts writes again.
         """
         self._write_deferred()
         if self._moved or self._replica.failing:
@@ -97,7 +105,10 @@ class StoreWriter:
             self._moved.clear()
 
     def _write_deferred(self) -> None:
-        """Writes deferred pushes in one batch each, since a write blocks other threads."""
+        """Writes the deferred pushes to the store.
+
+        Each push gets its own batch, because one large write would block other threads for long.
+        """
         while self.deferred:
             batch = self._replica.store.batch()
             self.deferred.put_first(batch)
@@ -105,9 +116,10 @@ class StoreWriter:
             self.deferred.drop_first()
 
     def _put_moved(self, batch: Batch) -> None:
-        """Adds the positions that moved without rows to a batch, together with the counters.
+        """Adds to a batch the positions that pushes without rows have advanced.
 
-        Without the counters, recovery could not detect that the rows before a position were lost.
+        The shard's counters are added too. Recovery needs them to detect that an earlier write was
+        lost, whose rows the positions would otherwise skip.
         """
         for stream in self._moved:
             record = keyspace.encode_stream(self.records[stream])

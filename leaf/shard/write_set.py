@@ -1,7 +1,7 @@
 """The write set of a push: all its changes to a shard, computed before anything is written.
 
-The write set is complete before its batch is committed, and its view is installed only afterwards,
-so a failed commit leaves nothing half done.
+The shard's new snapshot is published to readers only after the whole write set is committed, so a
+failed commit leaves nothing half done.
 """
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
@@ -33,10 +33,11 @@ Lookup = Callable[[Sequence[bytes]], list[bytes | None]]
 
 @dataclass(frozen=True, slots=True)
 class PushWrite:
-    """The part of a write set that every push has.
+    """The changes that a push makes to a shard, except for those that concern primary keys.
 
-    This is the live tail block ``number``, the new stream record and counters, the schema if it
-    changed, and quarantined records. It excludes the key map, tombstones and patched documents.
+    It includes the live tail block with its ``number``, the partition's new progress ``record``,
+    the counters, the schema if it changed, and quarantined records. It excludes the key map,
+    tombstones and patched documents.
     """
 
     number: int
@@ -65,11 +66,12 @@ class PushWrite:
 
 @dataclass(frozen=True, slots=True)
 class WriteSet:
-    """All changes that a push to one stream makes.
+    """All changes that one push makes to a shard.
 
-    ``record`` is the stream's new record. ``view`` is the shard's new view, except that ``block``
-    is not yet in its live tail. ``keys`` are new key map entries, and ``living`` are the new
-    current documents that patches produced.
+    ``stream`` is the shard's number for the pushed partition, and ``record`` is that partition's
+    new progress record. ``view`` is the shard's new snapshot, except that ``block`` is not yet in
+    its live tail. ``keys`` has the new last versions of keys. ``living`` has the documents that
+    result from the push's patches.
     """
 
     stream: int
@@ -82,13 +84,19 @@ class WriteSet:
     living: Mapping[bytes, bytes] = field(default_factory=dict)
 
     def write(self, before: ShardView) -> PushWrite:
-        """The part of the write set that every push has, relative to the view ``before``."""
+        """Returns the changes that do not concern primary keys.
+
+        ``before`` is the shard's snapshot before the push.
+        """
         number, counters = before.counters.block_next, self.view.counters
         schema = None if self.view.schema is before.schema else self.view.schema
         return PushWrite(number, self.block, self.record, counters, schema, self.quarantined)
 
     def put(self, batch: Batch, before: ShardView) -> None:
-        """Adds all changes to a batch. The records of other streams are not included."""
+        """Adds all changes of the push to a batch.
+
+        Unwritten positions of other partitions are not added.
+        """
         self.write(before).put(batch)
         batch.put_all(keyspace.KEYS, self.keys)
         batch.put_all(keyspace.LIVING, self.living)
@@ -111,10 +119,12 @@ def write_set_of(
     lookup: Lookup | None,
     patches: Patches | UnsentValues | None = None,
 ) -> WriteSet:
-    """Computes the changes of an accepted push. ``lookup`` reads a keyed collection's key map.
+    """Computes the changes that an accepted push makes to a shard, without writing anything.
 
-    ``record`` is the stream's record after the push, except for its log time; ``view.streams`` must
-    include the stream. ``patches`` is given if documents depend on earlier ones.
+    ``record`` is the progress record of the pushed partition after the push; only its log time is
+    not updated yet. That partition must be in ``view.streams``. If the collection has a key,
+    ``lookup`` reads the last versions of keys. ``patches`` is given if documents depend on earlier
+    ones.
     """
     stream = view.streams.index(push.key)
     if push.first_seen:
@@ -147,7 +157,7 @@ def _of_rows(
     overflow: bool,
     lookup: Lookup | None,
 ) -> WriteSet:
-    """The write set of a push that has rows, whose documents are complete."""
+    """Computes the changes of a push that has rows. Any patches must already be applied."""
     table = with_row_ids(stream, parsed)
     log_time, late = _passed(view.log_time, stream, parsed)
     if log_time is not view.log_time:
@@ -184,10 +194,11 @@ def with_row_ids(stream: int, parsed: PushedRows) -> pa.Table:
 def counted(
     before: Counters, push: PushHeader, parsed: PushedRows, rows: int, deletes: bool, late: int
 ) -> Counters:
-    """The counters after a block of pushed rows, of which ``rows`` are stored.
+    """Returns a shard's counters after it has applied one block of pushed rows.
 
-    ``deletes`` is True if the push adds a block of tombstones. ``late`` counts the rows that had
-    already expired on arrival.
+    ``rows`` is the number of rows that are stored, which excludes deletions. ``deletes`` is True if
+    the push adds a block of tombstones. ``late`` counts the rows that had already expired on
+    arrival.
     """
     documents = parsed.table.column("_doc")
     digest = digest_rows(push.source, push.partition, parsed.places, documents)
@@ -205,7 +216,7 @@ _NO_ROWS = pa.table({"_birth": pa.array([], pa.int64())})
 
 
 def _passed(before: LogTime, stream: int, parsed: PushedRows) -> tuple[LogTime, int]:
-    """The log time after the push, and how many of its documents had expired on arrival."""
+    """Returns the shard's log time after a push, and how many pushed rows had already expired."""
     if not before.step_us:
         return before, 0
     times, log_times = times_of(parsed.table)

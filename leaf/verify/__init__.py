@@ -1,1 +1,1 @@
-"""Verification: compares indexes with scans, and replicas with a rebuild from the log."""
+"""Verification: checks indexes against scans, and replicas against a rebuild from the log."""

@@ -36,8 +36,9 @@ def count_by_every_path(
     tools: FragmentTools,
     cancellation: Cancellation,
 ) -> Iterator[tuple[str, int, int]]:
-    """For each path that can run the predicate: its name, its count, and the count of the scan.
+    """Counts the rows that match a predicate, once by each execution path that supports it.
 
+    For each execution path, yields its name, its count, and the expected count from a full scan.
     Raises AlderError: CORRUPT, LIMIT, DEADLINE.
     """
     fragment = _count_fragment(binding, predicate)

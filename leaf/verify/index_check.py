@@ -2,7 +2,7 @@
 
 For each field of each sealed segment:
 
-- Every entry of every index, and every zone, is compared with the stored column.
+- Every entry of every index and zone map is compared with the stored column.
 - Predicates built from values in the column run once through the index filter of queries, and once
   as a scan in DuckDB.
 
@@ -58,8 +58,8 @@ Rows = NDArray[np.int64]
 class CheckContext:
     """The parameters of an index check. ``stop`` returns True when the time limit is reached.
 
-    Predicates are built from at most ``values_max`` values per field and segment; ``seed`` decides
-    which values.
+    Test predicates are built from at most ``values_max`` stored values per field and segment.
+    ``seed`` decides which values are sampled.
     """
 
     tools: FragmentTools
@@ -71,7 +71,11 @@ class CheckContext:
 
 @dataclass(frozen=True, slots=True)
 class _Field:
-    """A field to check: its binding, as a query would use it, and its stored columns."""
+    """A field to check.
+
+    ``binding`` maps the field to a SQL column, as in a query. ``columns`` has the names of the
+    stored columns that hold its values.
+    """
 
     binding: leaf_pb2.ColumnBinding
     columns: tuple[str, ...]
@@ -118,7 +122,11 @@ class _Report:
 def check_shards(
     views: Mapping[int, ShardView], keyed: bool, context: CheckContext
 ) -> list[leaf_pb2.IndexCheck]:
-    """Checks the indexes of several shards. Returns one message per shard and access path."""
+    """Checks the indexes of several shards.
+
+    Returns one result for each shard and each access path (such as a kind of index) that was
+    checked.
+    """
     return [
         check
         for number, view in sorted(views.items())
@@ -129,7 +137,10 @@ def check_shards(
 def check_shard(
     number: int, view: ShardView, keyed: bool, context: CheckContext
 ) -> list[leaf_pb2.IndexCheck]:
-    """Checks the indexes of one shard. Returns one message per access path, at least one.
+    """Checks the indexes of one shard.
+
+    Returns one result for each access path (such as a kind of index) that was checked; the list is
+    never empty.
 
     Raises AlderError: DEADLINE if cancelled, LIMIT if a column exceeds DuckDB's memory limit.
     """
@@ -208,7 +219,10 @@ class _Comparison:
     report: _Report
 
     def run(self) -> Sequence[Predicate]:
-        """Checks the field and adds to the report. Returns the predicates. Raises AlderError."""
+        """Checks the field's indexes in the segment, and adds the findings to the report.
+
+        Returns the predicates that were tested. Raises AlderError.
+        """
         stored = [name for name in self.target.columns if self.segment.has(name)]
         columns = {name: self.segment.column(name, None) for name in stored}
         usable = [self._check_entries(name, values) for name, values in columns.items()]
@@ -224,7 +238,10 @@ class _Comparison:
         return found
 
     def check_execution_paths(self, found: Sequence[Predicate]) -> None:
-        """Runs some predicates over the whole shard by each execution path. Raises AlderError."""
+        """Checks that all ways to execute a query count the same rows of the whole shard.
+
+        Only a few of the predicates in ``found`` are tested. Raises AlderError.
+        """
         if self.view.schema.overflow:
             return
         step = max(1, len(found) // PREDICATES_PER_SHARD)

@@ -49,10 +49,11 @@ class FamilySummary:
 
 @dataclass(frozen=True, slots=True)
 class SegmentSummary:
-    """Statistics of one segment. Times are microseconds since 1970 UTC; None if no row has one.
+    """Statistics of one segment.
 
-    ``dead`` counts deleted and replaced rows, even if a query at an earlier cut can still read
-    them.
+    The lowest and highest event time are in microseconds since 1970 UTC, or None if no row has an
+    event time. ``dead`` counts deleted and replaced rows, even if a query at an earlier cut can
+    still read them.
     """
 
     segment: int
@@ -67,7 +68,10 @@ class SegmentSummary:
 
 @dataclass(frozen=True, slots=True)
 class FieldSummary:
-    """Statistics of one column over all segments; ``terms`` sums their dictionary sizes."""
+    """Statistics of one column over all segments.
+
+    ``terms`` is the total number of entries in the column's dictionaries.
+    """
 
     column: str
     segments: int

@@ -28,7 +28,10 @@ class Pacer:
         self._busy_until_s = 0.0
 
     def __call__(self) -> None:
-        """Sleeps if a step has ended and the process is busy. Call it often during the scan."""
+        """Sleeps if the scan has used up its time slice and other threads are busy.
+
+        Call it often during the scan.
+        """
         self._check()
         own_s = time.thread_time()
         if (worked_s := own_s - self._own_s) < STEP_S:

@@ -1,8 +1,8 @@
 """For `alder verify`: how many rows of a shard meet a condition, and a digest of their row ids.
 
-The same conditions are evaluated on two replicas at the same cut, so that the results can be
-compared without sending rows: on the live replica through its indexes, and on a replica rebuilt
-from the log by a scan.
+The same conditions are evaluated on two replicas at the same cut. The live replica uses its
+indexes, and a replica that was rebuilt from the log uses a scan. The counts and digests can then be
+compared without sending any rows.
 """
 
 from collections.abc import Sequence
@@ -28,7 +28,7 @@ from leaf.verify.predicates import PREDICATE_COLUMN, parse_predicate, sample_pre
 from leaf.verify.range_digests import Range, RangeLookup
 
 ROWS_LOOKED_AT: Final = 64
-"""How many rows per part of a shard are sampled for the values in conditions."""
+"""How many rows of each segment or live tail chunk are sampled for the values in conditions."""
 VALUES_PER_PATH: Final = 2
 CONDITIONS_MAX: Final = 256
 """The maximum number of conditions in one request."""
@@ -43,7 +43,7 @@ _NOT_EVALUABLE: Final = frozenset(
 
 @dataclass(frozen=True, slots=True)
 class Condition:
-    """A condition on one path, with a human-readable ``description``."""
+    """A test predicate on one document path, with a human-readable ``description``."""
 
     path: str
     types: tuple[str, ...]
@@ -63,9 +63,10 @@ class Condition:
 
 @dataclass(frozen=True, slots=True)
 class PredicateDigests:
-    """Evaluates conditions on a shard at a cut, within offset ranges (all rows if empty).
+    """Evaluates conditions on a shard at a cut.
 
-    If ``scan`` is set, no index is used.
+    Only rows within the offset ``ranges`` are considered, or all rows if ``ranges`` is empty. If
+    ``scan`` is set, no index is used.
     """
 
     view: ShardView
@@ -77,9 +78,10 @@ class PredicateDigests:
     cancellation: Cancellation
 
     def answer(self, condition: proof_pb2.ProbeCondition) -> proof_pb2.ProbeAnswer:
-        """The count and digest of the rows that meet a condition, or why it can't be evaluated.
+        """Computes the count and the digest of the rows that meet a condition.
 
-        Raises AlderError if the shard is damaged or the deadline has passed.
+        If the condition can't be evaluated, the result has the reason instead. Raises AlderError if
+        the shard is damaged or the deadline has passed.
         """
         fragment = self._fragment(condition)
         try:
@@ -137,9 +139,9 @@ class PredicateDigests:
 
 
 def sample_conditions(view: ShardView, keyed: bool, seed: int, count: int) -> list[Condition]:
-    """Builds up to ``count`` conditions on the shard's paths from values that it stores.
+    """Builds up to ``count`` test predicates from values that are sampled from a shard.
 
-    ``seed`` decides which conditions are chosen. Raises AlderError(CORRUPT).
+    ``seed`` decides which predicates are chosen. Raises AlderError(CORRUPT).
     """
     chance = Random(seed)
     selections = [

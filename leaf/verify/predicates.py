@@ -1,9 +1,9 @@
 """Builds test predicates from a column's values, for CHECK INDEX and `alder verify`.
 
 There is a predicate for every kind of condition that an index supports: comparisons, prefixes, list
-elements, null checks, word searches, and boxes around points. A seed decides which values are used.
-They are spread evenly over the rows and include the minimum and maximum of pages, because index
-bugs are most common at boundaries.
+elements, null checks, word searches, and geographic bounding boxes. A seed decides which values are
+used. The values are spread evenly over the rows. They include the minimum and maximum of some
+pages, because index bugs are most common at boundaries.
 """
 
 import re
@@ -68,9 +68,10 @@ _VALUES_OF: Final[Mapping[str, int | None]] = {
 
 @dataclass(frozen=True, slots=True)
 class Predicate:
-    """A predicate in three forms: a term for indexes, SQL for a scan, and a readable description.
+    """A test predicate in three forms: for an index lookup, for a scan, and for messages.
 
-    ``exact`` is True if the term is equivalent to the SQL.
+    ``term`` is the index lookup, ``sql`` is the condition for the scan, and ``description`` is the
+    text for messages. ``exact`` is True if the term matches exactly the same rows as the SQL.
     """
 
     term: leaf_pb2.Term
@@ -87,11 +88,12 @@ def sample_predicates(
     seed: int,
     indexes: Container[Index] = (),
 ) -> list[Predicate]:
-    """Builds predicates from up to ``values_max`` values and the bounds of as many pages.
+    """Builds test predicates for one field from a sample of its stored values.
 
-    ``columns`` are the stored columns behind the binding, one chunk per page. ``indexes`` are the
-    kinds of index that any of these columns has. For types that no index supports there is only "is
-    null", or nothing.
+    The sample has up to ``values_max`` values, plus the minimum and maximum of up to ``values_max``
+    pages. ``binding`` describes the field. ``columns`` has its stored columns, with one Arrow chunk
+    per page. ``indexes`` has the kinds of index that exist on these columns. For a type that no
+    index supports, at most null checks are built.
     """
     made: list[Predicate] = []
     if binding.sql_type in _COMPARED:
@@ -126,7 +128,11 @@ def sample_predicates(
 def _equalities(
     binding: leaf_pb2.ColumnBinding, values: Sequence[Scalar], one: str, any_of: str
 ) -> list[Predicate]:
-    """One predicate for each value with operator ``one``, and one for all with ``any_of``."""
+    """Builds equality or membership predicates from ``values``.
+
+    Each value gets a predicate with the operator ``one``. One more predicate tests all values
+    together with the operator ``any_of``.
+    """
     made = [_predicate(binding, one, [value]) for value in values]
     return [*made, _predicate(binding, any_of, values)] if values else made
 
@@ -137,7 +143,10 @@ def _bounds(
     values_max: int,
     seed: int,
 ) -> list[tuple[str, Scalar]]:
-    """The minimum and maximum of sample pages, each with a comparison that just includes it."""
+    """Samples pages, and returns (operator, value) pairs that test their boundaries.
+
+    The pairs are ``<=`` with each page's minimum, and ``>=`` with each page's maximum.
+    """
     found: list[tuple[str, Scalar]] = []
     for name, values in columns.items():
         if name in {"_birth", "_key"} or values.type not in _ORDERED:
@@ -220,9 +229,8 @@ def parse_predicate(
 ) -> tuple[leaf_pb2.ColumnBinding, Predicate]:
     """Rebuilds a predicate from the operator and values in a verification request.
 
-    It can have all forms that :func:`sample_predicates` makes, except searches for words and boxes.
-
-    Raises AlderError(INVALID_ARGUMENT) if the predicate is invalid.
+    All predicates that :func:`sample_predicates` builds are supported, except for text searches and
+    geographic boxes. Raises AlderError(INVALID_ARGUMENT) if the predicate is invalid.
     """
     try:
         kind = sql_type(types) if types else _SYSTEM_TYPES[path]

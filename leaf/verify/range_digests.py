@@ -1,12 +1,12 @@
-"""For `alder verify`: digests of what a shard stores, by ranges of offsets, at a cut of the log.
+"""For `alder verify`: computes digests of a shard's data at a cut, for each range of offsets.
 
-A replica is compared with one that is rebuilt from the log. A range whose digests differ is
-requested again in smaller parts, down to single rows. Everything is read from the store, never from
-the query caches.
+A replica is compared with one that is rebuilt from the log. If the digests of a range differ,
+`alder verify` splits the range and compares again, down to single rows. Everything is read from the
+store, never from the query caches.
 
 Rows that no query can see any more may have been removed from one replica but not from the other
-(:mod:`leaf.shard.expiry`). So both replicas exclude them, by the same rule and with the same start
-of history, called the floor.
+(:mod:`leaf.shard.expiry`). So both replicas exclude such rows from their digests. To exclude the
+same rows, both use the same start of the retained history, called the floor.
 
 Unreadable rows are excluded from the digests, and are reported with the range of offsets that
 contains them.
@@ -49,7 +49,7 @@ ZONE_SHARE: Final = 4
 CACHE_BYTES: Final = 32 << 20
 """The size of the page cache while a segment is read, for pages that several zones need."""
 UNREADABLE_MAX: Final = 256
-"""After this many unreadable parts of a zone, no more are separated from their neighbours."""
+"""Bisecting a damaged zone stops once this many unreadable ranges of rows are found."""
 RECORDS_AT_ONCE: Final = 64
 _DAMAGE: Final = frozenset({Reason.CORRUPT, Reason.UNSUPPORTED})
 Quarantine = Callable[[PartitionKey, int, int], Iterable[common_pb2.QuarantinedRecord]]
@@ -69,8 +69,9 @@ class Range:
 class Floor:
     """The start of a shard's retained history.
 
-    Inserts and deletions before ``positions`` apply to every cut that can be queried. Rows with an
-    event time before ``oldest_us`` have expired; it is None if rows never expire.
+    Every cut that can still be queried includes the inserts and deletions before ``positions``.
+    Rows with an event time before ``oldest_us`` have expired. ``oldest_us`` is None if rows never
+    expire.
     """
 
     positions: PositionVector = field(default_factory=PositionVector)
@@ -87,7 +88,10 @@ class Floor:
 
 @dataclass(slots=True)
 class RangeSums:
-    """The count and digest of a range's rows, tombstones (``deaths``) and quarantined records."""
+    """The counts and digests of the rows, tombstones and quarantined records in an offset range.
+
+    The ``deaths`` fields describe the tombstones.
+    """
 
     rows: int = 0
     rows_digest: int = 0
@@ -119,10 +123,10 @@ class Damage:
 
 @dataclass(slots=True)
 class RangeReport:
-    """The counts and digests of the requested ranges, in their order.
+    """The counts and digests of the requested offset ranges, in the order of the request.
 
-    ``rows`` and ``deaths`` (pairs of a deleted row and the row that deleted it) are filled only if
-    single rows were requested.
+    ``rows`` and ``deaths`` are filled only if the request asked for a list of the individual rows.
+    ``deaths`` has the tombstones, as pairs of the deleted and the deleting row id.
     """
 
     sums: list[RangeSums]
@@ -188,7 +192,11 @@ class RangeReader:
             self._add(chunk, block, stored_column(SelectedRows(chunk, block), DOCUMENTS))
 
     def _read_segment(self, segment: Segment) -> None:
-        """Reads a segment zone by zone, so that damage in one does not hide the others."""
+        """Adds a segment's rows to the report.
+
+        The segment is read one zone (a run of consecutive rows) at a time, so that a damaged zone
+        does not prevent reading the others.
+        """
         try:
             opened = segment.reopened(PageCache(CACHE_BYTES))
             wanted = self._rows_in_ranges(opened)
@@ -211,7 +219,10 @@ class RangeReader:
                 self.report.damaged.append(Damage(what, segment.number, len(mine), mine))
 
     def _rows_in_ranges(self, part: MemtableChunk | Segment) -> NDArray[np.int64]:
-        """The numbers of the rows that are compared, ascending. Raises AlderError(CORRUPT)."""
+        """The ascending numbers of the rows to compare in a segment or a live tail chunk.
+
+        Raises AlderError(CORRUPT).
+        """
         found = part.row_ids()
         mask: Mask = before(found, self._ends) & (self._range_lookup.of(found) >= 0)
         if len(self._dead_at_floor):
@@ -229,7 +240,11 @@ class RangeReader:
         zone: int | None,
         found: dict[str, list[RowIds]],
     ) -> None:
-        """Adds the readable rows of a zone to the report, bisecting to isolate unreadable ones."""
+        """Adds those of the given rows of a segment that are readable to the report.
+
+        If a read fails, the rows are bisected to isolate the unreadable ones. Their ids are added
+        to ``found``, by error message.
+        """
         try:
             self._add(segment, rows, _documents(segment, rows, zone))
         except AlderError as error:
@@ -245,7 +260,10 @@ class RangeReader:
     def _add(
         self, part: MemtableChunk | Segment, rows: NDArray[np.int64], documents: pa.ChunkedArray
     ) -> None:
-        """Adds ascending rows to the report. Raises CORRUPT, in which case nothing is added."""
+        """Adds rows to the report; ``rows`` has their row numbers in ascending order.
+
+        Raises AlderError(CORRUPT), in which case nothing is added.
+        """
         mine = part.row_ids()[rows]
         hashes = row_hashes(self._seeds(mine), documents, self._check)
         places = self._range_lookup.of(mine)
@@ -262,7 +280,11 @@ class RangeReader:
     def _by_range(
         self, hashes: Hashes, places: NDArray[np.int64]
     ) -> Iterator[tuple[RangeSums, int, int]]:
-        """Groups hashes by range. Yields each range's sums so far, and the new count and digest."""
+        """Groups row hashes by offset range; ``places`` has the index of each hash's range.
+
+        For each range, yields its running totals in the report, and the count and digest of its
+        hashes. The caller adds the count and digest to the totals.
+        """
         present, groups, counts = np.unique(places, return_inverse=True, return_counts=True)
         digests = group_sums(hashes, groups.reshape(-1), len(present))
         for place, count, digest in zip(present.tolist(), counts.tolist(), digests, strict=True):
@@ -271,7 +293,8 @@ class RangeReader:
     def _read_tombstones(self) -> None:
         """Adds the tombstones of the compared rows to the report.
 
-        Tombstones of other rows may have been removed from one replica and not from the other.
+        Tombstones of other rows are skipped, because one replica may have purged them while the
+        other has not.
         """
         there = np.sort(np.concatenate(self._dead_rows_read))
         if not len(there):
@@ -307,7 +330,10 @@ class RangeReader:
 
 
 def _documents(segment: Segment, rows: NDArray[np.int64], zone: int | None) -> pa.ChunkedArray:
-    """The documents of rows in one zone; reads the whole zone if they are many. Raises CORRUPT."""
+    """Reads the documents of some rows of a segment, all within one zone (a run of rows).
+
+    If many rows of the zone are needed, the whole zone is read at once. Raises AlderError(CORRUPT).
+    """
     zones = segment.zones("_birth")
     if zone is None or ZONE_SHARE * len(rows) < zones[zone].rows:
         return stored_column(SelectedRows(segment, rows), DOCUMENTS)
@@ -329,8 +355,8 @@ class RangeLookup:
         found.sort()
         firsts, begins, ends, _ = np.asarray(found, dtype=np.int64).reshape(-1, 4).T
         self._begins = firsts | streams.first_places(begins)
-        # Compare with the last row id in each range, because the end of a stream's last offset is
-        # not a valid row id.
+        # Compare with the last row id in each range, because the position after the highest
+        # possible offset has no valid row id.
         last = (1 << streams.ordinal_bits) - 1
         self._lasts = firsts | streams.first_places(ends - 1) | last
         self._numbers = np.asarray([place for *_, place in found], dtype=np.int64)
@@ -347,7 +373,7 @@ class RangeLookup:
 def quarantined_hashes(
     key: PartitionKey, records: Sequence[common_pb2.QuarantinedRecord]
 ) -> Hashes:
-    """The hashes of quarantined records of one partition: of reason, size and stored value."""
+    """Hashes each quarantined record of one partition, including its reason, size and value."""
     offsets = np.asarray([one.offset for one in records], dtype=np.int64)
     values = [b"%b\0%d\0%b" % (one.reason.encode(), one.size_bytes, one.value) for one in records]
     seeds = seeds_of(offsets, origins([key])[0])

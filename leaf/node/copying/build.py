@@ -1,8 +1,8 @@
-"""Builds one replica in the staging folder, from the best available source.
+"""Builds one replica in the staging folder, from the best available origin of its data.
 
-The sources are, in this order: a peer, the newest stored checkpoint, and an empty replica that is
-filled from the log. A shard that no leaf has yet is built from the serving shards that have its
-slots.
+The build tries, in this order: copying the replica of another leaf, downloading the newest stored
+checkpoint, and creating an empty replica that is then filled from the log. The new shard of a split
+or merge has no replica to copy, so it is built from the shards that it replaces.
 """
 
 import asyncio
@@ -37,7 +37,7 @@ logger = logging.getLogger(__name__)
 TRANSFERS_MAX: Final = 3
 """How many copies a leaf fetches and checks at once. More would only slow its queries."""
 SOURCES_TIMEOUT_S: Final = 0.5
-"""How long to wait for sources to report their oldest offsets. After that, the copy is scrubbed."""
+"""How long to wait for the sources' oldest offsets. On timeout, a copy is scrubbed before use."""
 STORED: Final = ("the newest stored checkpoint", "the stored checkpoint before the newest")
 
 
@@ -62,10 +62,13 @@ class BuildTools:
 class Build:
     """One attempt to build a replica.
 
-    Each ``from_`` method returns a directory that exists as long as ``stack``, or None. ``damaged``
-    has the (source, shard) pairs to skip; sources that are found damaged are added. ``replaces`` is
-    set if the old replica may have served queries. ``beyond`` has the old replica's positions if it
-    is intact; then only a source that is further ahead is useful.
+    Each ``from_`` method tries one source of data, such as a peer leaf. It returns the directory of
+    the new replica, or None on failure. The directory is removed when ``stack`` is closed.
+
+    ``damaged`` has the (source, shard) pairs that are known to be damaged and are skipped; the
+    attempt adds those that it finds. ``replaces`` is set if the new replica replaces one that may
+    have served queries. If that old replica is intact, ``beyond`` has its positions, and only a
+    source that is ahead of them is used.
     """
 
     tools: BuildTools
@@ -101,7 +104,10 @@ class Build:
         return None
 
     async def from_log(self) -> Path | None:
-        """Creates an empty replica, if the sources still have all records that it needs."""
+        """Creates an empty replica for the tailers to fill.
+
+        Returns None if the collection's sources no longer have all their records.
+        """
         return await self._tried("the sources", self.key[1], self._begin_empty)
 
     async def from_parents(self) -> Path | None:
@@ -137,7 +143,10 @@ class Build:
         return target
 
     def check_possible(self, shard: int, leaves: Sequence[str]) -> None:
-        """Raises Impossible if all these leaves have a damaged copy. A down leaf may return."""
+        """Raises Impossible if the shard's replica is known to be damaged on all of ``leaves``.
+
+        A leaf that is merely down does not count as damaged, because it may come back.
+        """
         if all((leaf, shard) in self.damaged for leaf in leaves):
             raise Impossible(
                 f"no intact copy of shard {shard} is left ({'; '.join(self.troubles)}); see alder "
@@ -197,10 +206,12 @@ class Build:
         self.unscrubbed = later
 
     async def _scrub_can_wait(self, shard: int) -> bool:
-        """True if a replica of the shard is down and the sources could repair any damage.
+        """True if a new copy may be opened first and scrubbed (checked for damage) later.
 
-        Queries verify what they read, so they do not need the scrub. The scrub keeps a damaged copy
-        from replacing the last intact one, which is no risk while the sources have all records.
+        That is the case if another replica of the shard is down, so that the copy is urgent, and
+        the collection's sources still have all records. Queries do not need the scrub, because they
+        verify what they read. The scrub only prevents a damaged copy from replacing the last intact
+        replica, and that loses nothing while the shard can be rebuilt from its sources.
         """
         placement = self.tools.shards.placement
         if not self.replaces and shard == self.key[1] and placement.misses_a_peer(self.key):

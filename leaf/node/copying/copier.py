@@ -1,7 +1,7 @@
-"""Runs replica builds in the background: for joining replicas, and to replace lost ones.
+"""Builds replicas in the background: those newly placed on this leaf, and replacements.
 
-Each replica has at most one task, which ends when the catalog removes the replica. Everything here
-runs on the event loop.
+Each replica has at most one build task. The task is cancelled if the catalog removes the replica
+from this leaf. Everything here runs on the event loop.
 """
 
 import asyncio
@@ -55,9 +55,9 @@ class Copier:
         self._rest_until_s: dict[ShardKey, float] = {}
         self._closed = False
         self.progress: dict[ShardKey, str] = {}
-        """The progress of each replica that is being built, as the end of a sentence."""
+        """The progress of each running build, as text that continues "shard 3 ..."."""
         self.failures: dict[ShardKey, str] = {}
-        """Why joining replicas can't be built."""
+        """For each newly placed replica whose build has failed for good, the reason."""
         self.unscrubbed: asyncio.Queue[ShardKey] = asyncio.Queue()
         """New replicas that were opened without a scrub, and are due for one."""
 
@@ -73,14 +73,15 @@ class Copier:
                 self._start(key, self._join(key))
 
     def has_sources(self, key: ShardKey) -> bool:
-        """True if there may be a copy to replace this replica with."""
+        """True if a copy of the replica may be available from a live peer or a checkpoint."""
         placement = self._shards.placement
         return self._tools.store is not None or any(map(placement.is_live, placement.peers(key)))
 
     async def replace(self, key: ShardKey, beyond: PositionVector | None = None) -> bool:
         """Tries once to replace a replica with a copy; True on success.
 
-        ``beyond`` has the replica's positions if it is intact; the copy must be further ahead.
+        If the replica is intact and only behind, ``beyond`` has its positions. A copy is then used
+        only if it is ahead of these positions.
         """
         rests = time.monotonic() < self._rest_until_s.get(key, 0.0)
         if self._closed or rests or key in self._tasks or not self.has_sources(key):
@@ -137,9 +138,10 @@ class Copier:
         return True
 
     async def _joining(self, build: Build, patient: bool) -> Path | None:
-        """Builds a joining replica from the best source; None if no source works now.
+        """Builds a replica that was newly placed on this leaf. Returns None if that fails for now.
 
-        While ``patient``, a failing live peer is retried, because all other sources are slower.
+        While ``patient`` is set and a peer with an undamaged replica is live, only peers are tried,
+        because a build from a stored checkpoint or from the log is slower.
         """
         placement, number = self._shards.placement, build.key[1]
         peers = placement.peers(build.key)
@@ -192,10 +194,10 @@ class Copier:
             self.unscrubbed.put_nowait(build.key)
 
     async def _warm_up(self, key: ShardKey, fragments: Sequence[leaf_pb2.Fragment]) -> None:
-        """Replays the source's recent fragments, so that the first queries find warm caches.
+        """Warms a new replica's caches by running the fragments that recently ran on its peer.
 
-        This is skipped while a replica of the shard is down, since restoring redundancy comes
-        first.
+        This is skipped while another replica of the shard is down, because restoring redundancy is
+        more urgent.
         """
         if self._shards.placement.misses_a_peer(key):
             return

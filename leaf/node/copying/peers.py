@@ -19,7 +19,10 @@ from leaf.shard.scrub import FORMATS
 
 T = TypeVar("T")
 READ_BYTES_PER_S_MIN: Final = 20 << 20
-"""Extends the timeout by replica size, since a peer sends nothing while it flushes or checks."""
+"""The slowest expected disk rate of a peer, by which timeouts grow with a replica's size.
+
+A peer sends nothing while it flushes or checks the replica.
+"""
 
 
 class Peers(NodeDirectory, Protocol):
@@ -40,7 +43,10 @@ class PeerReplica:
     timeout_s: float
 
     async def report(self, revision: int) -> tuple[leaf_pb2.ReplicaReport, list[leaf_pb2.Fragment]]:
-        """The replica's state and its leaf's recent fragments. Raises if it is incomplete."""
+        """Fetches the replica's state, and the fragments that recently ran on the peer leaf.
+
+        Raises AlderError(UNAVAILABLE) if the replica is missing or can't serve queries yet.
+        """
         request = leaf_pb2.ReplicasRequest(
             revision=revision, collection_id=self.key[0], with_fragments=True
         )
@@ -58,8 +64,9 @@ class PeerReplica:
     async def fetch(self, target: Path, size_bytes: int, tell: Tell, scrub: bool) -> bool:
         """Downloads a fresh checkpoint of the replica into the new directory ``target``.
 
-        With ``scrub``, the peer is asked to scrub the checkpoint during the transfer. Returns True
-        if it did, with the same format versions as this leaf, and found no damage.
+        With ``scrub``, the peer is asked to scrub the checkpoint (check it for damage) during the
+        transfer. Returns True if this leaf can skip its own scrub: the peer found no damage, and
+        uses the same format versions as this leaf.
         """
         client = self.peers.checkpoints(self.leaf)
         request = backup_pb2.HoldCheckpointRequest(node_id=self.leaf, with_data=True, scrub=scrub)

@@ -1,4 +1,4 @@
-"""Scrubs a checkpoint while it is sent to another leaf, which can then skip its own scrub."""
+"""Checks a checkpoint for damage while it is being sent, so that the receiving leaf need not."""
 
 from collections.abc import Callable
 from concurrent.futures import Executor
@@ -18,13 +18,20 @@ from leaf.shard.scrub import FORMATS, Scrub
 
 @dataclass(slots=True)
 class SourceScrub:
-    """Scrubs one checkpoint at a time, since a leaf that many peers copy from is already busy."""
+    """Scrubs (checks for damage) the checkpoints that this leaf sends to other leaves.
+
+    Only one scrub runs at a time, because a leaf that many peers copy from is already busy.
+    """
 
     threads: Executor
     _busy: bool = False
 
     async def sound_in(self, checkpoint: Path) -> str:
-        """The format versions in which all shards are intact; empty if that is not verified."""
+        """Scrubs a checkpoint. Returns this leaf's format versions if all its shards are intact.
+
+        Returns an empty string if there is damage, if the scrub fails, or if another scrub is
+        running.
+        """
         if self._busy:
             return ""
         self._busy, stop = True, Cancellation()

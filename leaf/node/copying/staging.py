@@ -1,4 +1,4 @@
-"""The staging folder in which replicas are built, and their check before they leave it.
+"""Manages the staging folder in which replicas are built, and validates the built replicas.
 
 Everything in the folder is temporary: a finished replica is moved to its final location, and
 leftovers of a killed leaf are removed at the next start.
@@ -59,7 +59,11 @@ class Staging:
 
     @contextmanager
     def room(self, size_bytes: int) -> Iterator[None]:
-        """Reserves disk space. Raises Impossible, or OVERLOADED if other copies hold it."""
+        """Reserves disk space for one replica build during the ``with`` block.
+
+        If there is not enough space, raises AlderError(OVERLOADED) while other builds have
+        reservations, and Impossible otherwise.
+        """
         spare = self._spare_bytes()
         if size_bytes + self._reserved_bytes > spare:
             if self._reserved_bytes:
@@ -88,12 +92,13 @@ def adopt(
 ) -> PositionVector:
     """Validates a copied replica, marks it as this leaf's, and returns its positions. Blocks.
 
-    If ``path`` does not exist, an empty replica is created. A replica that may be ``behind`` what
-    was already served must first catch up with its sources (invariant I8). With ``scrub``, all its
-    data is verified first; ``check`` raises an exception to stop that.
+    If ``path`` does not exist, an empty replica is created. Set ``behind`` if the copy may lack
+    rows that queries have already seen; it must then catch up with its sources before it serves
+    queries (invariant I8). With ``scrub``, all data of the copy is checked for damage first;
+    ``check`` may raise an exception to abort the scrub.
 
-    Raises AlderError: CORRUPT if it is damaged; other reasons if it belongs to another catalog or
-    can't be read now.
+    Raises AlderError: CORRUPT if the copy is damaged; other reasons if it belongs to another
+    catalog or can't be read now.
     """
     replica_directory.check_origin(path, origin)
     with closing(Store(path, keyspace.FAMILIES)) as store:
