@@ -167,7 +167,7 @@ class Tailer:
         fence.check()
         limit = QUARANTINE_RECORDS_MAX
         if len(request.records) > limit:
-            raise over_limit(f"at most {limit} records can be redriven in one call")
+            raise over_limit(f"at most {limit} records can be redriven in one call; send fewer")
         collection = self._known(request.collection, request.collection_id)
         answers = await ask_all_replicas(self._positions, collection, request.records)
         offsets: dict[tuple[str, int], set[int]] = {}

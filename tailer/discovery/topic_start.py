@@ -20,7 +20,9 @@ def begin_offsets(
     match url.start:
         case AtTime(time_ms):
             if time_ms > time.time() * 1_000:
-                raise unreadable(url, "the start time is in the future; reading begins then")
+                raise unreadable(
+                    url, "the start time is in the future; reading begins at that time"
+                )
             return clients.offsets_at(url, partitions, time_ms)
         case AtOffsets() as start:
             wanted = dict.fromkeys(partitions, start.default) | dict(start.by_partition)
@@ -39,10 +41,12 @@ def begin_offsets(
 def _check_reached(url: TopicUrl, wanted: Mapping[int, int], ends: Mapping[int, int]) -> None:
     for number, offset in wanted.items():
         if number not in ends:
-            raise unreadable(url, f"start names partition {number}, which does not exist")
+            raise unreadable(
+                url, f"the URL's `start` names partition {number}, which does not exist"
+            )
         if offset > ends[number]:
             raise unreadable(
                 url,
-                f"start is offset {offset}, but partition {number} ends at {ends[number]}; "
-                "reading begins when the partition reaches that offset",
+                f"the URL's `start` is offset {offset}, but partition {number} ends at "
+                f"{ends[number]}; reading begins when the partition reaches the start offset",
             )

@@ -62,7 +62,7 @@ class TopicDiscovery:
         if topics != self._listed:
             await self._report_topics(topics)
         if not topics:
-            raise unreadable(url, "the brokers list no topic that matches yet")
+            raise unreadable(url, "no topic on the brokers matches the pattern yet")
 
     async def _report_topics(self, topics: list[str]) -> None:
         listed = catalog_pb2.ListedTopics(source=self.source.name, topics=topics)

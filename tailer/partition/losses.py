@@ -30,8 +30,8 @@ async def check_may_skip(
     if behind := replicas & maybe_behind(collection, positions):
         raise AlderError(
             Reason.OUT_OF_RANGE,
-            f"its replica of shard {min(behind).shard} lacks records that only other replicas may "
-            "still have; it waits for those replicas or for a copy, see `alder shards`",
+            f"a replica of shard {min(behind).shard} lacks records that only other replicas may "
+            "still have; it waits for those replicas, or to be copied from one; see `alder shards`",
         )
     # An earlier response may be from before the leaf lost its rows.
     response = await calls.ask(collection, push.leaf, replicas, patient=True)

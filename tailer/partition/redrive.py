@@ -68,16 +68,16 @@ async def ask_all_replicas(
     fed = map_of(collection)
     if fed.joining:
         raise conflict(
-            f"a new replica of {collection.name} is being built, and would miss these records; "
-            "redrive them when its job has ended, see `alder jobs list`"
+            f"a new replica of {collection.name} is being built, and would miss the redriven "
+            "records; retry when the job that builds it has ended, see `alder jobs list`"
         )
     answers = await calls.ask_all(collection, fed.replicas)
     if away := fed.replicas.difference(answers.positions):
         shard, leaf = min(away)
         why = answers.errors[leaf].message if leaf in answers.errors else "it is not open"
         raise unavailable(
-            f"shard {shard} of {collection.name} on {leaf} would miss these records ({why}); "
-            "redrive them when it is back or replaced, see `alder shards`"
+            f"shard {shard} of {collection.name} on {leaf} would miss the redrive ({why}); "
+            "retry when that replica is available again or replaced, see `alder shards`"
         )
     if len(fed.replicas) > len(collection.shards):
         _check_replicas_agree(collection, answers.positions, records)
@@ -98,7 +98,7 @@ def _check_replicas_agree(
         if not all(source.paused for source in collection.sources):
             raise conflict(
                 f"{collection.name} has a key, so a redrive needs its sources paused; run "
-                f"`alder source {collection.name} pause` before it, and `resume` afterwards"
+                f"`alder source {collection.name} pause`, redrive, and then resume the sources"
             )
         for one, vector in positions.items():
             wanted[one.shard] = wanted[one.shard].merged(vector)
@@ -224,8 +224,8 @@ class Redriver:
             told = {entry.offset: entry.reason for entry in response.refused}
             if refused.setdefault(replica.shard, told).keys() != told.keys():
                 raise conflict(
-                    f"a replica of shard {replica.shard} rejected a record that a peer applied, "
-                    f"so they differ; run `alder rebuild {what.collection.name}`"
+                    f"a replica of shard {replica.shard} rejected a record that another replica "
+                    f"applied, so they differ; run `alder rebuild {what.collection.name}`"
                 )
         return {offset: reason for told in refused.values() for offset, reason in told.items()}
 

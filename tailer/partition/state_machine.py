@@ -236,7 +236,7 @@ def _with_results(
             phase = Phase.STOPPED
             error = (
                 f"shard {piece.shard} was filled from a different topic or file of this name; "
-                "drop the collection and create it again to read the new one"
+                "drop the collection and create it again to read the new topic or file"
             )
         elif result.status == leaf_pb2.APPLY_STATUS_STALE_ASSIGNMENT:
             fenced = trouble = True

@@ -103,4 +103,4 @@ def _binary_chunks(values: pa.Array | pa.ChunkedArray) -> list[pa.Array]:
         return [chunk.cast(pa.large_binary()) for chunk in chunks]
     if pa.types.is_binary(values.type) or pa.types.is_large_binary(values.type):
         return chunks
-    raise TypeError(f"documents are binary or string, not {values.type}")
+    raise TypeError(f"documents must have a binary or string type, not {values.type}")

@@ -60,4 +60,4 @@ def _last_time(clients: KafkaClients, url: TopicUrl, consumer: Consumer, end: in
             found = int(known[-1])
         if not is_before.all():
             return found
-    raise unreadable(url, "no broker responds")
+    raise unreadable(url, "no broker responded in time; check that the brokers are reachable")

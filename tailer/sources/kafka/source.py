@@ -166,13 +166,13 @@ class KafkaSource(PartitionSource):
             raise AlderError(
                 Reason.IDENTITY_CHANGED,
                 f"the topic {self._url.topic} at {self._url.brokers} was deleted and created "
-                "again; to read the new one, drop the collection and create it again",
+                "again; to read the new topic, drop the collection and create it again",
             )
         if self._partition not in topic.partitions:
             raise unreadable(
                 self._url,
                 f"the brokers list {len(topic.partitions)} partitions, without partition "
-                f"{self._partition}; reading resumes when they list it again",
+                f"{self._partition}; reading resumes when the brokers list it again",
             )
 
     def _batch(self, consumer: Consumer, offset: int, records: Sequence[Message]) -> RawBatch:
@@ -251,7 +251,7 @@ class KafkaSource(PartitionSource):
             Reason.OUT_OF_RANGE,
             f"{reason}; to continue without them, pause the source and seek to earliest, or set "
             "kafka.lost_records to quarantine and restart the tailers; a longer retention "
-            "prevents this",
+            "on the topic prevents such losses",
         )
 
     def _close(self) -> None:
