@@ -168,7 +168,7 @@ def _awaited(waiting: _Waiting) -> Token | None:
     except TimeoutError:
         raise OperationalError(
             Reason.DEADLINE,
-            "the deadline passed before the documents were on disk; they may be in the log",
+            "the append timed out before it was acknowledged; the documents may be in the log",
         ) from None
     finally:
         # An append that timed out before it was sent must not reach the log later.

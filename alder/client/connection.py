@@ -250,7 +250,8 @@ class Connection(QuarantineCalls):
         if request.replicas > 1 and not response.collection.replicas:
             raise errors.NotSupportedError(
                 Reason.UNSUPPORTED,
-                f"{name} was created with one replica: the server is too old for more; upgrade it",
+                f"{name} was created with only one replica, because the server is too old for "
+                "replication; upgrade the server",
             )
         return Collection.from_proto(response.collection)
 
@@ -364,7 +365,7 @@ class Connection(QuarantineCalls):
     def rollback(self) -> None:
         """Raises NotSupportedError: appended documents can't be rolled back."""
         raise errors.NotSupportedError(
-            Reason.UNSUPPORTED, "there is nothing to roll back: an append is durable at once"
+            Reason.UNSUPPORTED, "there is nothing to roll back: every append commits immediately"
         )
 
     def close(self) -> None:

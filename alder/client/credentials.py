@@ -76,7 +76,7 @@ def _from_file(address: str) -> Mapping[str, str]:
         and all(key in _NAMES and isinstance(value, str) for key, value in entry.items())
     ):
         raise invalid_argument(
-            f'{path} must have a table ["HOST:PORT"] for each server, with string values for '
-            f"{', '.join(_NAMES)}"
+            f'{path} is not a valid credentials file; write a table ["HOST:PORT"] for each server, '
+            f"with string values and only these keys: {', '.join(_NAMES)}"
         )
     return entry

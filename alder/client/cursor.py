@@ -177,7 +177,7 @@ class Cursor:
         """Reports which data the query read and how. Available once all rows have been fetched."""
         info = self._open_result().info
         if info is None:
-            raise invalid_argument("the trailer arrives after the last row; fetch all rows first")
+            raise invalid_argument("cursor.trailer is not available yet; fetch all rows first")
         return info
 
     @property

@@ -54,8 +54,8 @@ def nobody_at(address: str) -> NotSent:
     """The error for addresses to which no connection can be made."""
     return NotSent(
         Reason.UNAVAILABLE,
-        f"no server answers at {address}; start one with `alder serve`, or name "
-        f"another one ({SERVER_VARIABLE}, or the option --server)",
+        f"no server answers at {address}; start one with `alder serve`, or give "
+        f"another address with --server or {SERVER_VARIABLE}",
     )
 
 

@@ -130,7 +130,7 @@ class RecordPosition:
     def to_proto(self) -> quarantine_pb2.RecordPosition:
         """The position as a message. Raises ProgrammingError if a number is out of range."""
         if not (0 <= self.partition < 1 << 31 and 0 <= self.offset < 1 << 63):
-            raise invalid_argument(f"record position {self} is out of range")
+            raise invalid_argument(f"the partition or offset in {self} is negative or too large")
         return quarantine_pb2.RecordPosition(
             source=self.source, partition=self.partition, offset=self.offset
         )

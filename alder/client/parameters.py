@@ -132,12 +132,14 @@ def _from_numpy(value: np.generic | np.ndarray[Any, Any]) -> object:
 def _decimal_text(value: int | Decimal) -> str:
     number = Decimal(value)
     if not number.is_finite():
-        raise DataError(Reason.OUT_OF_RANGE, f"{number} is not a decimal number; pass a float")
+        raise DataError(
+            Reason.OUT_OF_RANGE, f"{number} is not a decimal number; pass it as a float"
+        )
     digits, exponent = number.as_tuple().digits, number.adjusted()
     if len(digits) > _DIGITS_MAX or not -_DIGITS_MAX <= exponent < _DIGITS_MAX:
         raise DataError(
             Reason.OUT_OF_RANGE,
-            f"a numeric parameter can have at most {_DIGITS_MAX} digits; pass this one as a string",
+            f"a numeric parameter can have at most {_DIGITS_MAX} digits; pass the number as text",
         )
     return format(number, "f")
 

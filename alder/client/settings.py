@@ -110,7 +110,7 @@ def _change(words: Sequence[Token]) -> Change:
         if between.text == "=" or between.word == "TO":
             return _assignment(name.text, _text(value))
     raise ProgrammingError(
-        Reason.SYNTAX, f"write SET name = value, or RESET name; settings are {_NAMES}"
+        Reason.SYNTAX, f"syntax error; write SET name = value, or RESET name; settings: {_NAMES}"
     )
 
 

@@ -112,7 +112,7 @@ def script_of(statement: str | None = None, file: IO[bytes] | None = None) -> st
     if sys.stdin.isatty() and sys.stdout.isatty():
         return None
     if sys.stdin.isatty() or not (text := _read(sys.stdin.buffer, "on stdin")):
-        raise click.UsageError("there is no statement to run, and no terminal for a prompt")
+        raise click.UsageError("no statement to run; give STATEMENT or --file, or use a terminal")
     return text
 
 
@@ -133,4 +133,6 @@ def _read(file: IO[bytes], where: str) -> str:
     try:
         return file.read().decode("utf-8-sig")
     except UnicodeDecodeError as error:
-        raise click.UsageError(f"the statement {where} is not UTF-8") from error
+        raise click.UsageError(
+            f"the statement {where} is not UTF-8; convert it to UTF-8"
+        ) from error

@@ -34,7 +34,7 @@ def of_nodes(state: ClusterStatus) -> Iterator[Finding]:
             where = (
                 f" at {node.address}; check that this port is open, and" if node.address else ";"
             )
-            message = f"no answer{where} see the node's log"
+            message = f"no response{where} see the node's log"
         elif name in owners:
             message = "the node is down, so its replicas are unavailable; start it again"
         else:

@@ -166,7 +166,7 @@ class Session:
         try:
             text = file.read_bytes().decode("utf-8-sig")
         except UnicodeDecodeError as error:
-            raise CommandError(f"{name} is not UTF-8") from error
+            raise CommandError(f"{name} is not UTF-8; convert the file to UTF-8") from error
         self._including.add(file)
         try:
             self.run(text)

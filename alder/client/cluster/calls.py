@@ -234,7 +234,7 @@ def _id_of(job: Job | int) -> int:
     job_id = job.job_id if isinstance(job, Job) else job
     if not 0 < job_id < 1 << 63:
         raise invalid_argument(
-            f"there is no job {job_id}; a plan gets its number when it is submitted"
+            f"{job_id} is not a valid job id; if the job is only a plan, submit the plan first"
         )
     return job_id
 
@@ -250,7 +250,7 @@ def _about_shards(
 
 def _rules(by: str, min_serving: int | None, max_concurrent: int | None) -> dict[str, Any]:
     if by not in MEASURES:
-        raise invalid_argument(f"by must be one of {', '.join(MEASURES)}, not {by!r}")
+        raise invalid_argument(f"`by` must be one of {', '.join(MEASURES)}, not {by!r}")
     return {
         "by": MEASURES[by],
         "min_serving": checked_count("min_serving", min_serving),

@@ -82,7 +82,8 @@ def _for_polars(table: pa.Table) -> pa.Table:
         if lacking := next(filter(None, map(_lacking_in_polars, _parts(column))), None):
             raise DataError(
                 Reason.WRONG_TYPE,
-                f"Polars has no type for the {lacking} in {field.name!r}; cast them to VARCHAR",
+                f"Polars has no type for the {lacking} in {field.name!r}; "
+                "cast the column to VARCHAR",
             )
     return table
 

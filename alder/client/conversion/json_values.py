@@ -155,7 +155,7 @@ def _encoded_exactly(value: object) -> bytes:
 def _written(value: Any) -> str:
     if isinstance(value, Mapping):
         if not all(isinstance(key, str) for key in value):
-            raise DataError(Reason.WRONG_TYPE, "a dict key is not a string, which JSON requires")
+            raise DataError(Reason.WRONG_TYPE, "a dict key is not a string; use only string keys")
         members = [f"{json.dumps(key)}:{_written(value[key])}" for key in value]
         return "{" + ",".join(members) + "}"
     if isinstance(value, list | tuple):

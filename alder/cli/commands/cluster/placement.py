@@ -69,7 +69,7 @@ def nodes(context: click.Context, form: str, server: str | None) -> None:
             _print_nodes(connection.cluster, form)
     elif ParameterSource.COMMANDLINE in map(context.get_parameter_source, context.params):
         # Ignoring --server here would change another cluster.
-        raise click.UsageError(f"put the options after {context.invoked_subcommand}")
+        raise click.UsageError(f"put the options after the subcommand {context.invoked_subcommand}")
 
 
 def _add_change(name: str, change: Callable[[Cluster, str], None], summary: str) -> None:

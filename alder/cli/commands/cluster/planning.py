@@ -158,7 +158,7 @@ def _refuse_beside(given: str, *names: str) -> None:
     for option in context.command.params:
         name = option.name or ""
         if name in names and context.get_parameter_source(name) is ParameterSource.COMMANDLINE:
-            raise click.UsageError(f"{option.opts[0]} can't be given with {given}")
+            raise click.UsageError(f"{option.opts[0]} can't be combined with {given}")
 
 
 @click.command(epilog=EXIT_CODES)
