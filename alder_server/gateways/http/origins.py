@@ -24,8 +24,8 @@ def check_host(host: str) -> None:
     except ValueError:
         raise AlderError(
             Reason.FORBIDDEN,
-            "without authentication, the Host header must be localhost or an IP address; connect "
-            "with one of these, or start the server with --auth required",
+            "without authentication, the Host header must be localhost, an IP address or the "
+            "server's host name; use one of these, or start the server with --auth required",
         ) from None
 
 
