@@ -1,4 +1,4 @@
-"""Everything that composes the tiers or stands in front of them: servers, gateways, offline tools.
+"""The code that combines Alder's tiers: server startup, gateways and offline tools.
 
 This is the only package that imports more than one tier.
 """
@@ -9,9 +9,10 @@ from pathlib import Path
 
 
 def _prefer_own_tiers() -> None:
-    """Puts Alder's folder first on the import path if a user's module has the name of a tier.
+    """Makes sure that a user's module, such as ``leaf.py``, does not shadow one of Alder's tiers.
 
-    Worker processes inherit the path. Without such a module, the user's order is left unchanged.
+    If a tier is shadowed, Alder's folder is put first on the import path, which worker processes
+    inherit. Otherwise the import path is left unchanged.
     """
     root = Path(__file__).parents[1]
     for tier in ("aggregator", "controller", "leaf", "tailer"):

@@ -33,9 +33,9 @@ def restore(
     as_of_backup: bool,
     tell: Tell,
 ) -> Plan:
-    """Restores the backup ``wanted`` (None for the newest) into ``data``.
+    """Restores a backup into the data directory ``data``.
 
-    Raises AlderError and OSError.
+    ``wanted`` is the backup's id, or None for the newest backup. Raises AlderError and OSError.
     """
     backup_id = store.find(wanted)
     plan = plan_of(store.manifest(backup_id), only, to, _before(store, backup_id))
@@ -97,8 +97,9 @@ def _prepare_catalog(path: Path, plan: Plan) -> None:
 def _restored(collection: Collection, plan: Plan) -> Collection:
     """Adjusts a collection's catalog entry to match the restored data.
 
-    Replicas that were being moved are not in the backup. They are removed from the entry but not
-    marked as dropped, because they may be serving by now.
+    The backup does not contain replicas that were being moved between leaves, so they are removed
+    from the entry. They are not marked as dropped, because the move may have finished since the
+    backup, and they may be serving queries by now.
     """
     collection = _without_skips_after(collection, plan.cut.get(collection.log_topic, {}))
     restore_id = secrets.randbits(62) if LOG in plan.owners else collection.restore_id
@@ -106,7 +107,11 @@ def _restored(collection: Collection, plan: Plan) -> Collection:
 
 
 def _cancelled(job: Job, at_us: int) -> Job:
-    """Cancels an unfinished job, keeping the replicas that were serving at backup time."""
+    """Marks a job that was unfinished at backup time, such as a rebalance, as cancelled.
+
+    Each of its operations is marked as done or undone, so that the replicas that were serving
+    queries at backup time are kept.
+    """
     operations = tuple(
         replace(one, step=Step.DONE)
         if one.step in (Step.DRAINING, Step.DROPPING, Step.DONE)
@@ -117,9 +122,10 @@ def _cancelled(job: Job, at_us: int) -> Job:
 
 
 def _without_skips_after(collection: Collection, ends: Mapping[int, int]) -> Collection:
-    """Clips the offset ranges skipped by `seek` to the ends of the restored log.
+    """Removes skipped offset ranges that lie beyond the end of the restored log.
 
-    New records reuse the offsets after those ends, and must not be skipped.
+    The catalog lists the offsets that a user skipped with `seek`. If the restored log ends before
+    such offsets, new records will reuse them, and these new records must not be skipped.
     """
 
     def clipped(partition: SourcePartition) -> SourcePartition:

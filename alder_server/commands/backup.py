@@ -45,8 +45,8 @@ def backup() -> None:
 def create(store: str, form: str, server: str | None) -> None:
     """Back up a running server: log, catalog and all shards.
 
-    The backup contains every record that was acknowledged before it started. Data that is already
-    in STORE is not copied again.
+    The backup contains every record that the server acknowledged before the backup started. Data
+    that is already in STORE is not copied again.
     """
     opened = BackupStore(store)
     address = wait_until_heard(server)
@@ -185,7 +185,7 @@ async def _create(address: str, store: BackupStore, progress: _Progress) -> Back
 
 
 def _read_all(store: BackupStore) -> tuple[list[BackupManifest], list[str]]:
-    """Returns the complete backups, and an error message for each of the others."""
+    """Returns the complete backups, and an error message for each incomplete or unreadable one."""
     whole, problems, progress = [], [], _Progress()
     ids, sizes = store.ids(), store.chunk_sizes()
     for number, backup_id in enumerate(ids, 1):

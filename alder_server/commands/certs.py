@@ -70,7 +70,10 @@ def dev(directory: Path, hosts: Sequence[str], users: Sequence[str], days: int) 
 def write_certificates(
     directory: Path, hosts: Sequence[str] = (), users: Sequence[str] = ("admin",), days: int = 1
 ) -> None:
-    """Writes ``ca.pem``, and a ``.pem`` and a ``.key`` for ``node`` and for each user."""
+    """Writes a new CA's certificate, and a certificate and a key for the nodes and for each user.
+
+    The files are ``ca.pem``, ``node.pem``, ``node.key``, ``USER.pem`` and ``USER.key``.
+    """
     for user in users:
         if not _USER.fullmatch(user) or user in ("ca", "node", NODE_NAME):
             raise CommandError(f"{user!r} is invalid or reserved as a user name; choose another")
@@ -98,7 +101,7 @@ class _CertificateAuthority:
 
     @property
     def name(self) -> str:
-        """A name derived from the key, so that clients can trust two such CAs at the same time."""
+        """The CA's name, derived from its key so that a client can trust two trial CAs at once."""
         return f"Alder trial authority {self.key.public_key().public_numbers().x % 10**8:08}"
 
     def own_certificate(self) -> bytes:
@@ -108,7 +111,10 @@ class _CertificateAuthority:
         return self._sign(self.name, self.key, [x509.BasicConstraints(True, 0), signs_certificates])
 
     def issue(self, name: str, hosts: Sequence[str]) -> tuple[bytes, bytes]:
-        """Returns a new certificate and its key. Without ``hosts`` it is valid only for clients."""
+        """Returns a new certificate and its private key.
+
+        Without ``hosts``, the certificate can identify only a client, not a server.
+        """
         key = ec.generate_private_key(ec.SECP256R1())
         uses = [ExtendedKeyUsageOID.CLIENT_AUTH]
         extensions: list[x509.ExtensionType] = [x509.BasicConstraints(False, None)]

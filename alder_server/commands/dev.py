@@ -40,9 +40,9 @@ _STEM_LENGTH_MAX: Final = 55
 def dev(files: tuple[str, ...], into: str | None, keep: Path | None, options: ReadOptions) -> None:
     """Load each FILE into a collection named after it, and open a SQL prompt and a web page.
 
-    Files are read the same way as by `alder ingest`. The server listens on free local ports. On
-    exit it stops, and its data is deleted unless you give --keep. If SQL is piped to stdin, it is
-    run instead of the prompt.
+    Files are read the same way as by `alder ingest`. A temporary server listens on free local
+    ports. When you exit, the server stops, and its data is deleted unless you give --keep. If SQL
+    is piped to stdin, that SQL runs and no prompt opens.
     """
     again = f"`alder serve --data {shlex.quote(str(keep))}`"
     if keep is not None and keep.exists() and any(keep.iterdir()):
@@ -80,7 +80,10 @@ def collection_names(files: Sequence[str]) -> list[str]:
 
 
 def _clear_client_credentials() -> None:
-    """Removes the user's access token and TLS settings, which are meant for other servers."""
+    """Removes the user's access token and TLS settings from this process's environment.
+
+    These settings are meant for other servers, not for the temporary server.
+    """
     for name in list(os.environ):
         if name.startswith(("ALDER_TOKEN", "ALDER_TLS_")):
             del os.environ[name]

@@ -1,8 +1,8 @@
 """``alder ingest``: appends documents from files or stdin to a collection.
 
-Each batch is acknowledged before the next one is sent. So all documents that the summary counts are
-on the server's disk, and the log has them in file order. The next run resumes an interrupted run
-(:mod:`alder_server.ingest.resuming`).
+The command sends a batch only after the server has acknowledged the previous batch. Therefore every
+document that the final summary counts is on the server's disk, and the log has the documents in
+file order. An interrupted run can be resumed (see :mod:`alder_server.ingest.resuming`).
 """
 
 import difflib
@@ -101,9 +101,10 @@ def send_files(
     start_over: bool = False,
     resumable: bool = True,
 ) -> None:
-    """Appends files, with progress and a summary on stderr. Raises CommandError if a file fails.
+    """Appends the documents of files to a collection, with progress and a summary on stderr.
 
-    ``wait_s`` is how long to wait until queries see all documents; 0 means don't wait.
+    ``wait_s`` is how long to wait until queries see all documents; 0 means don't wait. Raises
+    CommandError if a file is damaged or all its records are rejected.
     """
     before = Before.of(connection, name) if wait_s else None
     with closing(Uploads(connection, name, resumable)) as uploads:
@@ -144,8 +145,10 @@ def _ensure_collection(connection: Connection, name: str, create: bool) -> None:
 def _append_all(
     uploads: Uploads, name: str, inputs: Sequence[DocumentInput], display: "_Display"
 ) -> tuple[Token, list[SentFile], list[str]]:
-    """Sends all files. Returns the position token, counts per file, and errors for damaged
-    files.
+    """Appends the documents of all files to the collection.
+
+    Returns a position token that covers the appends, the record counts of each file, and an error
+    message for each damaged file.
     """
     token = Token()
     sent, damages = [], []
@@ -252,19 +255,25 @@ class _Display:
         self.progress.console.out(one_line(line), highlight=False)
 
     def advance(self, events: int, position_bytes: int) -> None:
-        """Counts acknowledged documents; ``position_bytes``: how far the files have been read."""
+        """Updates the progress bar after the server has acknowledged ``events`` more documents.
+
+        ``position_bytes`` is the number of bytes read so far from all files.
+        """
         self.events += events
         self._appended_s = time.monotonic() - self._started
         rate = self.events / max(self._appended_s, 1e-9)
         self.progress.update(self._task, completed=position_bytes, events=self.events, rate=rate)
 
     def lag(self, records: int) -> None:
-        """Shows how many records queries don't see yet."""
+        """Shows in the progress bar how many records are not yet visible to queries."""
         self._visible_s = time.monotonic() - self._started
         self.progress.update(self._task, stage="waiting", lag=f"lag {records:,}")
 
     def summary(self, name: str, refused: int) -> str:
-        """The summary in one line; ``refused`` records are not counted as events."""
+        """Returns a line with the number of ingested events, the elapsed time and the rate.
+
+        ``refused`` is the number of quarantined records, which don't count as ingested.
+        """
         events = self.events - refused
         rate = events / max(self._appended_s, 1e-9)
         line = f"{events:,} events into {name} in {self._appended_s:.2f} s ({rate:,.0f}/s)"

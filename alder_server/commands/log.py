@@ -64,8 +64,9 @@ def status(names: tuple[str, ...], form: str, server: str | None) -> None:
 def new_generation(name: str, server: str | None) -> None:
     """Keep the rows of NAME, and resume its log at offsets after them.
 
-    Use this after the log was rolled back. Rows whose log records were lost then exist only in the
-    shards and can't be rebuilt, so make a backup.
+    Use this command after the log was rolled back and lost records that the shards have already
+    stored as rows. Those rows exist only in the shards and can't be rebuilt from the log, so make a
+    backup afterwards.
     """
     with connect(server), _channel(server) as channel:
         _new_generation(channel, name)

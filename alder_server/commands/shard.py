@@ -23,7 +23,7 @@ def shard() -> None:
 def inspect(directory: Path, form: str) -> None:
     """Show keys, sizes, segments and fields of the replica in DIRECTORY.
 
-    Stop its leaf first, or inspect a copy of the directory.
+    First stop the leaf that stores the replica, or inspect a copy of the directory.
     """
     summary = inspect_store(directory)
     if form == "json":
@@ -96,7 +96,7 @@ def _mb(size_bytes: int) -> str:
 
 
 def _time(micros: int | None) -> str:
-    """Formats a timestamp, as raw microseconds if it is outside the range of ``datetime``."""
+    """Formats a timestamp as a date and time, or as microseconds if ``datetime`` overflows."""
     if micros is None:
         return "-"
     try:

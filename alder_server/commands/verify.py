@@ -1,4 +1,4 @@
-"""``alder verify``: rebuilds a collection from its log and compares it with the serving one."""
+"""``alder verify``: rebuilds a collection from its log and compares it with the live data."""
 
 import asyncio
 import os
@@ -118,13 +118,13 @@ def verify(
 ) -> None:
     """Check that the collection NAME matches its log.
 
-    Rebuilds the shards from the log with the server's own code, then compares rows, deletions,
-    quarantine and index results with each replica as of the same positions. Ingestion can continue
-    meanwhile.
+    Rebuilds the shards from the log with the server's own code. Then compares the rebuilt shards
+    with each replica on the server, as of the same positions: rows, deletions, quarantine and index
+    results. Ingestion can continue meanwhile.
 
-    Exit code 0: everything compared is equal. 3: something differs or is damaged; the output says
-    what. 4: nothing differs, but a part can't be verified because the log no longer has it or a
-    leaf is down.
+    The exit code is 0 if everything compared is equal, and 3 if something differs or is damaged;
+    the output says what. It is 4 if nothing differs but some data can't be verified, because the
+    log no longer has its records or a leaf is down.
     """
     os.nice(NICENESS)
     settings = VerifySettings(

@@ -1,1 +1,4 @@
-"""The HTTP and PostgreSQL gateways. They call the same services as gRPC, with the same checks."""
+"""The HTTP and PostgreSQL gateways, which call the same services as gRPC clients do.
+
+Authentication and privilege checks are the same for all three protocols.
+"""

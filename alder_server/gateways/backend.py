@@ -13,28 +13,38 @@ from alder.v1.log_pb2 import AppendRequest
 
 
 class Login(Protocol):
-    """Authenticates the credentials that a gateway has set in :mod:`alder.rpc.caller`."""
+    """The interface through which a gateway authenticates its clients.
+
+    The gateway first stores the client's credentials in the context variables of
+    :mod:`alder.rpc.caller`.
+    """
 
     async def authenticate(self, action: str) -> Identity:
-        """Returns the caller's identity, or audits ``action`` and raises UNAUTHENTICATED."""
+        """Authenticates the current caller and returns the caller's identity.
+
+        On failure, records the attempted ``action`` in the audit log and raises
+        AlderError(UNAUTHENTICATED).
+        """
         ...
 
     def scram_verifier(self, user: str) -> ScramVerifier:
-        """Returns the user's SCRAM verifier.
+        """Returns the salt and keys that are needed to check a user's SCRAM login.
 
-        An unknown user gets one without keys, so that a caller can't find out which users exist.
+        For an unknown user it returns a verifier without keys instead of failing, so that a caller
+        can't find out which users exist.
         """
         ...
 
 
 @dataclass(frozen=True, slots=True)
 class Backend:
-    """The services that a gateway calls. Each checks the caller's privileges.
+    """The services that a gateway calls on behalf of its clients.
 
-    A gateway must set ``CALLER`` and ``CREDENTIALS`` in its task first. ``login`` is None if
-    authentication is off. ``tls`` returns the SSL context with the newest certificate.
-    ``unguarded_query`` does no checks: it is for PostgreSQL cancel requests, which carry a
-    session's secret key but no credentials.
+    The services check the client's privileges, so the gateway must first set the context variables
+    ``CALLER`` and ``CREDENTIALS``. ``login`` is None if authentication is off. ``tls`` returns the
+    SSL context with the newest certificate. ``unguarded_query`` is the query service without
+    privilege checks. It is for PostgreSQL cancel requests, which carry a session's secret key but
+    no credentials.
     """
 
     query: QueryService
@@ -53,5 +63,5 @@ def common_name(transport: asyncio.BaseTransport) -> str:
 
 
 async def as_stream(request: AppendRequest) -> AsyncIterator[AppendRequest]:
-    """A stream of one request, because the log's ``append`` takes a stream."""
+    """Wraps one append request in an async iterator, which is what the log's ``append`` takes."""
     yield request

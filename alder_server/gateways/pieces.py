@@ -10,12 +10,15 @@ class Pieces:
 
     def __init__(self) -> None:
         self._head = b""
-        """The schema and the dictionaries, without which later batches can't be read."""
+        """The stream's schema and dictionary messages, which are needed to decode each batch."""
         self._parts: list[bytes] = []
         self._missing_bytes = 0
 
     def add(self, piece: bytes, last: bool) -> pa.Table | None:
-        """Adds a chunk and returns the rows that it completes, or None if more data is needed."""
+        """Adds the next chunk of the Arrow stream, and returns the rows that can now be decoded.
+
+        Returns None if more data is needed. ``last`` is true for the final chunk.
+        """
         self._parts.append(piece)
         self._missing_bytes -= len(piece)
         if self._missing_bytes > 0 and not last:

@@ -1,1 +1,1 @@
-"""The guard in front of all services: authentication, authorization, audit, response filtering."""
+"""Access control for all services: authentication, authorization, audit and response filtering."""

@@ -1,8 +1,8 @@
 """The audit log: who requested what, from where, and whether it was allowed.
 
-An event that repeats within a minute is written once and then counted, so a busy client does not
-cost one line per call. Each user has a budget of lines per minute, so a flood of calls neither
-fills the disk nor hides the calls of other users.
+An event that repeats within a minute is written once, and its repeats are only counted, so a busy
+client does not produce one line per call. Each user may produce a limited number of lines per
+minute. A flood of calls therefore can't fill the disk or crowd out the entries of other users.
 """
 
 import asyncio
@@ -23,9 +23,15 @@ from alder.runtime.metrics import AUTH_REFUSALS
 logger = logging.getLogger("alder.audit")
 WINDOW_S: Final = 60.0
 LINES_MAX: Final = 1_000
-"""The most lines per user and window. Changes and other calls each have this budget."""
+"""The maximum number of audit lines per user and time window.
+
+Calls that change something and all other calls are counted separately against this limit.
+"""
 REFUSALS_MAX: Final = 100
-"""The most refusal lines per user and window. Unauthenticated callers count as one user."""
+"""The maximum number of lines about refused calls, per user and time window.
+
+All unauthenticated callers count as one user.
+"""
 REFUSALS: Final = (Reason.UNAUTHENTICATED, Reason.FORBIDDEN)
 TEXT_CHARACTERS_MAX: Final = 500
 OTHERS: Final = "others"
@@ -51,7 +57,7 @@ class AuditLog:
     """Writes audit events. Use it on one event loop, between :meth:`start` and :meth:`close`."""
 
     def __init__(self, path: str) -> None:
-        """If ``path`` is empty, events go to the process's own log."""
+        """``path`` is the audit file. If ``path`` is empty, events go to the server log."""
         self._path = path
         self._repeats: dict[Event, int] = {}
         self._written: Counter[tuple[str, str, bool]] = Counter()
@@ -60,7 +66,7 @@ class AuditLog:
         self._writing: asyncio.Task[None] | None = None
 
     async def start(self) -> None:
-        """Raises AlderError(INVALID_ARGUMENT) if the file can't be written."""
+        """Checks that the audit file is writable. Raises AlderError(INVALID_ARGUMENT) if not."""
         try:
             if self._path:
                 await asyncio.to_thread(self._append, b"")
@@ -68,13 +74,17 @@ class AuditLog:
             raise invalid(f"can't write the audit log {self._path}: {error.strerror}") from error
 
     async def close(self) -> None:
-        """Writes the pending repeat counts and waits until all lines are written."""
+        """Writes the repeat counts of recent events, and waits until all lines are written."""
         self._end_window()
         if self._writing is not None:
             await self._writing
 
     def record(self, event: Event, is_change: bool = False) -> None:
-        """Logs or counts an event. A repeated change gets its own line, because order matters."""
+        """Writes an event to the audit log, or only counts it if it repeats a recent event.
+
+        An event that changes something (``is_change``) is written even if it is a repeat, because
+        the order of changes matters. Events beyond the user's limit of lines are only counted.
+        """
         if event.refusal in REFUSALS:
             AUTH_REFUSALS.add(1, event.refusal)
         if not is_change and event in self._repeats:
@@ -122,8 +132,10 @@ class AuditLog:
                     _log(event, calls)
 
     def _append(self, data: bytes) -> None:
-        """Appends to the file, reopening it each time so it can be rotated and shared by
-        processes.
+        """Appends ``data`` to the audit file.
+
+        The file is opened again for each write, so that it can be rotated and several processes can
+        share it.
         """
         flags = os.O_WRONLY | os.O_APPEND | os.O_CREAT
         with os.fdopen(os.open(self._path, flags, 0o600), "ab") as file:

@@ -1,4 +1,4 @@
-"""Authenticates credentials, and encodes the caller for calls forwarded to another node."""
+"""Authenticates callers, and encodes a caller's identity for calls forwarded to another node."""
 
 import math
 from collections.abc import Sequence
@@ -20,7 +20,7 @@ A_NODE: Final = Principal("", NODE)
 
 
 class Authenticator:
-    """Maps credentials to a principal.
+    """Determines who a caller is (the principal) from the caller's credentials.
 
     An access token takes precedence over a client certificate, so several users can share one
     mutual TLS connection.
@@ -61,7 +61,8 @@ class Authenticator:
 def header_of(principal: Principal, roles: Sequence[str], client: str) -> bytes:
     """Encodes the header that identifies the original caller of a forwarded call.
 
-    ``roles`` has only those claimed roles that exist, because header size is limited.
+    ``roles`` lists the roles that the caller's JWT claims. The size of a header is limited, so pass
+    only the roles that exist in the catalog.
     """
     return orjson.dumps([principal.user, principal.proof, roles, principal.expires_s, client])
 
@@ -69,7 +70,7 @@ def header_of(principal: Principal, roles: Sequence[str], client: str) -> bytes:
 def from_header(header: bytes) -> tuple[Principal, str]:
     """Decodes the original caller and client host from the header of a forwarded call.
 
-    A null expiry means never, because JSON has no infinity.
+    An expiry time of null means that the credentials never expire; JSON can't represent infinity.
     """
     user, proof, roles, expires_s, client, *_ = orjson.loads(header)
     return Principal(user, proof, tuple(roles), expires_s or math.inf), client

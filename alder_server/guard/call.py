@@ -1,4 +1,8 @@
-"""One authenticated call: authorizes its requests, filters its responses, and can abort it."""
+"""Access control for one authenticated RPC call.
+
+It authorizes the call's requests, filters its responses, and aborts the call if the caller loses a
+privilege.
+"""
 
 import asyncio
 import time
@@ -25,9 +29,10 @@ _REQUEST_BYTES_MAX: Final = 4_096
 
 @dataclass(frozen=True, slots=True)
 class Rpc:
-    """An RPC and its rule.
+    """An RPC method and the access rule that applies to it.
 
-    ``action`` is its name in rules and the audit log; ``path`` is its gRPC method path.
+    ``action`` is the method's name in the rule table and the audit log, such as ``Log.Append``.
+    ``path`` is its gRPC method path.
     """
 
     action: str
@@ -94,7 +99,10 @@ class Call:
             request.definition.publisher.CopyFrom(by)
 
     async def step(self, work: Callable[[], Awaitable[T]]) -> T:
-        """Awaits the service's next response, with the caller's identity set only for that time."""
+        """Awaits ``work``, which produces the service's next response, on behalf of the caller.
+
+        The context variables with the caller's identity are set only while ``work`` runs.
+        """
         self._raise_if_ended()
         identity, call = IDENTITY.set(self.identity), GUARDED_CALL.set(self)
         task = self._waiting = asyncio.current_task()
@@ -110,7 +118,7 @@ class Call:
                 self._raise_if_ended()
 
     def trimmed(self, answer: T) -> T:
-        """Removes from a response what the caller's current privileges don't allow it to see."""
+        """Returns a response without the data that the caller currently may not see."""
         if (trim := self.rpc.rule.trim) is not None and not self.identity.node:
             self.review()
             self._raise_if_ended()
@@ -119,7 +127,7 @@ class Call:
         return answer
 
     def review(self) -> None:
-        """Aborts the call if its access token is no longer valid or it has lost a privilege."""
+        """Aborts the call if the caller's token is no longer valid or a privilege was revoked."""
         if self._ended is not None:
             return
         try:
@@ -139,10 +147,11 @@ class Call:
         return Event(who.user, who.proof, self.client, self.rpc.action, about, refusal)
 
     def refusal_in(self, error: AlderError) -> str:
-        """Returns the refusal reason to audit for an error, or "" if access was not refused.
+        """Decides whether the audit log should record a failed call as refused access.
 
-        Any error about an object that the caller may not see counts as a refusal, because the
-        service may report such an object as not existing.
+        Returns the error reason to record, or "" if access was not refused. If the request names an
+        object that the caller may not see, any error counts as a refusal, because the service may
+        report such an object as not existing.
         """
         if error.reason in REFUSALS:
             return error.reason.value
@@ -163,9 +172,10 @@ class Call:
 
 
 def _other_matches(snapshot: Snapshot, name: str, collection_id: int) -> list[str]:
-    """Returns the other collections that a request might refer to.
+    """Returns the collections that a request could reach other than by an exact name match.
 
-    Some services match names case-insensitively, and some look up the collection id.
+    Some services match names case-insensitively, and some look up the collection id. The caller's
+    privileges must therefore be checked on these collections too.
     """
     named = snapshot.collections.get(name)
     if named is not None and collection_id in (0, named.collection_id):

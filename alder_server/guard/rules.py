@@ -1,6 +1,6 @@
 """The privileges that each RPC requires.
 
-Nodes may call every RPC. An RPC without a rule is for nodes only.
+The nodes of a cluster may call every RPC. Users may not call an RPC that has no rule here.
 """
 
 from collections.abc import Callable, Mapping, Sequence
@@ -14,21 +14,21 @@ from alder.v1 import catalog_pb2, cluster_pb2
 from alder_server.guard import visible
 
 Check = Callable[[Identity, str, Any], None]
-"""An authorization check.
+"""A function that authorizes a request, and raises AlderError(FORBIDDEN) to refuse it.
 
-It takes the caller, the name of the request's target, and the request, and raises
-AlderError(FORBIDDEN) to refuse.
+Its arguments are the caller, the name of the request's target, and the request.
 """
 QUERY, APPEND, DEFINE, OPERATE = Right.QUERY, Right.APPEND, Right.DEFINE, Right.OPERATE
 
 
 @dataclass(frozen=True, slots=True)
 class Rule:
-    """How the guard treats one RPC.
+    """The access rule of one RPC: how its calls are authorized, audited and filtered.
 
-    - ``field``: the request field that names the target. If empty, the RPC targets all collections.
-    - ``is_change``: each call gets its own line in the audit log.
-    - ``trim``: removes from a response what the caller may not see.
+    ``check`` raises an error if the caller lacks a privilege. ``field`` is the request field that
+    names the target, such as a collection; if ``field`` is empty, the RPC targets all collections.
+    If ``is_change`` is true, each call gets its own line in the audit log. ``trim`` removes from a
+    response what the caller may not see.
     """
 
     check: Check
@@ -68,9 +68,10 @@ def _manage(caller: Identity, *_: object) -> None:
 
 
 def _check_sources(caller: Identity, urls: Sequence[str]) -> None:
-    """Requires the admin role for adding sources.
+    """Requires the admin role if a request adds sources to a collection.
 
-    A user who can make the server read any file can also read its data and its node secret.
+    A source makes the server read a file of the user's choice. A user could thereby read the
+    server's own data files and its node secret.
     """
     if urls:
         _require_admin(
@@ -111,8 +112,10 @@ def _describe_cluster(
 NODES_ONLY: Final = Rule(_node)
 ANY_USER: Final = Rule(_needs())
 _RECORDS: Final = _needs(QUERY, OPERATE)
-"""The check for reading raw records, which still contain deleted rows and the fields that a
-transformation drops.
+"""The privilege check for reading raw records.
+
+It is stricter than the check for queries, because raw records still contain deleted rows and the
+fields that a transformation drops.
 """
 
 RULES: Final[Mapping[str, Rule]] = {

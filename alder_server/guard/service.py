@@ -1,6 +1,6 @@
-"""The guard of one process: wraps its services with authentication, authorization and audit.
+"""Wraps the services of one process with authentication, authorization and audit logging.
 
-It also implements :class:`alder_server.gateways.backend.Login`.
+:class:`Guard` also implements :class:`alder_server.gateways.backend.Login` for the gateways.
 """
 
 import asyncio
@@ -31,7 +31,7 @@ Serve = Callable[..., Any]
 OthersHave = Callable[[int], bool]
 """Returns true if all other user-facing processes have reached the given catalog revision."""
 REVIEW_S: Final = 0.5
-"""How often open streams are checked for revoked privileges and expired access tokens."""
+"""How often streaming calls are checked for revoked privileges and expired access tokens."""
 _SPREAD_S_MAX: Final = 2.0
 _SPREAD_POLL_S: Final = 0.005
 _NO_CATALOG: Final = Snapshot()
@@ -39,13 +39,16 @@ _UNAUTHENTICATED: Final = Principal("", "")
 
 
 class Guard:
-    """Checks and audits calls.
+    """Authenticates, authorizes and audits the calls to the services that it wraps.
 
     Use it on one event loop, between :meth:`start` and :meth:`close`.
     """
 
     def __init__(self, settings: AuthSettings, secrets: Sequence[str]) -> None:
-        """``secrets`` are the accepted node secrets. Raises AlderError for invalid JWT keys."""
+        """``secrets`` are the shared secrets with which other nodes may authenticate.
+
+        Raises AlderError if the configured JWT keys are invalid.
+        """
         self._authenticator = Authenticator(settings, secrets)
         self._audit = AuditLog(settings.audit_file)
         self._follower: CatalogFollower | None = None
@@ -54,30 +57,33 @@ class Guard:
         self._next_review: asyncio.TimerHandle | None = None
 
     async def start(self) -> None:
-        """Raises AlderError if the audit log can't be written."""
+        """Checks that the audit log is writable. Raises AlderError if not."""
         await self._audit.start()
 
     async def close(self) -> None:
-        """Stops checking open streams and flushes the audit log."""
+        """Stops the periodic privilege checks of streaming calls, and flushes the audit log."""
         if self._next_review is not None:
             self._next_review.cancel()
         await self._audit.close()
 
     def follow(self, follower: CatalogFollower, others_have: OthersHave | None = None) -> None:
-        """Sets the catalog that provides users, roles and access tokens.
+        """Sets the catalog follower from which users, roles and access tokens are read.
 
-        Before this there are none.
+        Until this is called, no users, roles or access tokens are known.
         """
         self._follower, self._others_have = follower, others_have
 
     def services(
         self, services: Mapping[ServiceDescriptor, object]
     ) -> dict[ServiceDescriptor, object]:
-        """Wraps each of the services as :meth:`service` does."""
+        """Wraps each service so that its RPCs are access-checked (see :meth:`service`)."""
         return {service: self.service(service, one) for service, one in services.items()}
 
     def service(self, service: ServiceDescriptor, implementation: T) -> T:
-        """Returns a wrapper that exposes only the service's RPCs, each checked by its rule."""
+        """Wraps a service so that every call is checked against the access rule of its RPC.
+
+        The wrapper exposes only the service's RPC methods.
+        """
         calls = {}
         for method in methods(service):
             action = _action_of(method.path)
@@ -92,16 +98,19 @@ class Guard:
         return cast(T, SimpleNamespace(**calls))
 
     async def authenticate(self, action: str) -> Identity:
-        """Returns the caller's identity, or audits ``action`` and raises
+        """Authenticates the current caller and returns the caller's identity.
+
+        On failure, records the attempted ``action`` in the audit log and raises
         AlderError(UNAUTHENTICATED).
 
-        For a forwarded call this is the forwarding node, not the user. A controller that is not the
-        leader has no user list, but must still be able to respond that it is not the leader.
+        If a node forwards a call on behalf of a user, this method authenticates the node, not the
+        user. A standby controller has no list of users, so it would otherwise refuse the call, when
+        it should respond that it is not the leader.
         """
         return (await self._caller(action, b""))[1]
 
     def scram_verifier(self, user: str) -> ScramVerifier:
-        """Returns the user's SCRAM verifier. An unknown user gets a verifier without keys."""
+        """Returns the salt and keys to check a user's SCRAM login; no keys for an unknown user."""
         return self._snapshot().access.scram_verifier(user)
 
     async def _unary(
@@ -173,8 +182,10 @@ class Guard:
     async def _caller(
         self, action: str, on_behalf_of: bytes
     ) -> tuple[Principal, Identity, str, bool]:
-        """Returns the caller's principal, privileges and host, and whether the call is
-        forwarded.
+        """Authenticates the current caller. If that fails, the failure goes to the audit log.
+
+        Returns the caller's principal, identity (with privileges) and host, and whether another
+        node forwarded the call.
         """
         shown, client, principal = CREDENTIALS.get(), _host_of(CALLER.get()), _UNAUTHENTICATED
         try:
@@ -212,9 +223,10 @@ class Guard:
             self._watch(call)
 
     async def _wait_for_revision(self, revision: int) -> None:
-        """Waits briefly until all processes have the catalog revision with a privilege change.
+        """Waits, for a limited time, until all processes have seen a change of privileges.
 
-        The change then applies to the next call, whichever process receives it.
+        ``revision`` is the catalog revision that contains the change. After the wait, the change
+        applies to the next call, whichever process receives that call.
         """
         for _ in range(round(_SPREAD_S_MAX / _SPREAD_POLL_S)):
             is_here = self._snapshot().revision >= revision
@@ -227,15 +239,15 @@ class Guard:
 
 
 def _action_of(path: str) -> str:
-    """Converts an RPC path to an action name such as ``Log.Append``.
+    """Converts a gRPC method path to an action name for the audit log, such as ``Log.Append``.
 
-    Other strings are unchanged.
+    A string that is not such a path is returned unchanged.
     """
     rest = path.removeprefix("/alder.v1.")
     return path if rest == path else rest.replace("/", ".")
 
 
 def _host_of(address: str) -> str:
-    """Strips the port from a client address, because it differs for each connection."""
+    """Returns the host of a client address, without the port, which differs for each connection."""
     host, _, port = address.rpartition(":")
     return host if port.isdigit() else address

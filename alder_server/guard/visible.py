@@ -10,10 +10,10 @@ from alder.v1 import catalog_pb2, cluster_pb2, query_pb2
 
 
 def snapshot(message: catalog_pb2.CatalogSnapshot, caller: Identity) -> None:
-    """Filters a catalog snapshot.
+    """Removes from a catalog snapshot everything that the caller may not see.
 
-    A view's SQL reveals what the view hides, so it is removed for callers who may only read the
-    view.
+    The SQL text of a view can reveal data that the view is meant to hide. The text is therefore
+    removed for a caller who may query the view but not the collections behind it.
     """
     message.ClearField("access")
     _keep(message.collections, lambda one: caller.sees(one.name))
@@ -31,9 +31,10 @@ def snapshot(message: catalog_pb2.CatalogSnapshot, caller: Identity) -> None:
 
 
 def status(message: query_pb2.StatusResponse, caller: Identity) -> None:
-    """Filters a status response.
+    """Removes from a status response the collections that the caller may not see.
 
-    All nodes remain visible. Only operators see problems that belong to no collection.
+    All nodes remain visible. Problems that concern no particular collection are shown only to
+    callers with the OPERATE privilege.
     """
     snapshot(message.catalog, caller)
     _of_collections(message.lags, caller)
@@ -46,7 +47,10 @@ def status(message: query_pb2.StatusResponse, caller: Identity) -> None:
 
 
 def cluster(message: cluster_pb2.DescribeClusterResponse, caller: Identity) -> None:
-    """Filters a cluster description. Only operators see the details of leaves and machines."""
+    """Removes from a cluster description what the caller may not see.
+
+    The details of leaves and machines are shown only to callers with the OPERATE privilege.
+    """
     snapshot(message.catalog, caller)
     _of_collections(message.problems, caller)
     if not caller.may(Right.OPERATE):
@@ -55,14 +59,15 @@ def cluster(message: cluster_pb2.DescribeClusterResponse, caller: Identity) -> N
 
 
 def collection(message: Any, caller: Identity) -> None:
-    """Hides source credentials in any response that has a ``collection`` field."""
+    """Hides the credentials in the source URLs of a response's ``collection`` from non-admins."""
     _hide_logins(message.collection, caller)
 
 
 def _hide_logins(message: catalog_pb2.Collection, caller: Identity) -> None:
-    """Removes credentials from source URLs, where earlier releases allowed them.
+    """Removes credentials from a collection's source URLs, unless the caller is an admin.
 
-    Admins still get them, because `alder verify` needs them to read the sources.
+    Earlier releases allowed credentials in these URLs. Admins get the full URLs, because `alder
+    verify` needs the credentials to read the sources.
     """
     if not caller.is_admin:
         for source in message.sources:

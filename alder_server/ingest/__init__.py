@@ -1,1 +1,1 @@
-"""The parts of `alder ingest`: reading files, previews, and resuming an interrupted load."""
+"""Helpers for `alder ingest`: reading files, previewing them, and resuming an interrupted load."""

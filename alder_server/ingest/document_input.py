@@ -1,7 +1,7 @@
 """Reads documents in batches from a file or stdin, using the same readers as file sources.
 
-JSON text is passed on unchanged, and table rows become JSON documents. If a part of a file can't be
-read, everything else is returned before the error is raised.
+JSON text is passed on unchanged, and table rows become JSON documents. If a file is partly
+unreadable, all its readable documents are returned first, and then an error is raised.
 """
 
 import io
@@ -48,22 +48,22 @@ _SAMPLE_BYTES: Final = 1 << 20
 
 
 class DamagedInputError(CommandError):
-    """Parts of a file can't be read. All readable parts were returned before this error."""
+    """Raised for a partly unreadable file, after all its readable documents have been returned."""
 
 
 @dataclass(frozen=True, slots=True)
 class Batch:
-    """Documents, and how many bytes of the file have been read so far."""
+    """A batch of documents from a file, with the number of bytes of the file read so far."""
 
     documents: list[Document]
     position_bytes: int
 
 
 class DocumentInput:
-    """The documents of a file, or of stdin (``-``).
+    """Reads the documents of one file, or of stdin if the name is ``-``.
 
-    ``size_bytes`` is 0 for stdin. ``refused`` is the reason why the reader rejected its first
-    invalid record, or empty if it rejected none.
+    ``size_bytes`` is the file's size, or 0 for stdin. ``refused`` says why the first invalid record
+    was rejected, and is empty if no record was rejected.
     """
 
     def __init__(self, name: str, options: ReadOptions = NO_OPTIONS) -> None:
@@ -80,14 +80,15 @@ class DocumentInput:
 
     @property
     def notes(self) -> tuple[str, ...]:
-        """One-line notes about ambiguous input that the reader interpreted by a default rule."""
+        """Messages for the user about input that was ambiguous, and how it was interpreted."""
         return () if self._format is None else self._format.notes
 
     def fingerprint(self) -> str | None:
-        """Hashes the file and its read options. Returns None for input that can't be read twice.
+        """Returns a hash of the file and its read options, to recognize the file in a later run.
 
-        A replaced file can keep its size and modification time, so the hash also covers content:
-        all of it up to 64 MiB, and evenly spaced samples of a larger file.
+        Returns None for input that can't be read twice, such as stdin. A replaced file can keep its
+        size and modification time, so the hash also covers the content: the whole file up to 64
+        MiB, and evenly spaced samples of a larger file.
         """
         path = Path(self._path).resolve()
         if self._path == STDIN or not path.is_file():
@@ -96,7 +97,7 @@ class DocumentInput:
         try:
             with path.open("rb") as file:
                 status = os.fstat(file.fileno())
-                # The name as given counts, because its suffix may decide the format.
+                # Hash the name as given too, because its suffix may decide the format.
                 known = (str(path), Path(self._path).name, identity_of(status), astuple(options))
                 digest = xxhash.xxh3_128(ascii(known).encode())
                 step = max(_SAMPLE_BYTES, status.st_size // _SAMPLES)
@@ -121,7 +122,7 @@ class DocumentInput:
             raise DamagedInputError(f"{named} ({taken})")
 
     def records(self) -> Iterator[tuple[RawBatch, int]]:
-        """Yields each raw batch of the file, with the number of bytes read so far."""
+        """Yields the file's records in undecoded batches, each with the bytes read so far."""
         if self._path != STDIN:
             yield from self._read(_LocalFile(self._path, self._path))
             return
@@ -179,7 +180,10 @@ class DocumentInput:
 
 
 def _rows(table: pa.Table, decoder: TableDecoder) -> list[Document]:
-    """Converts table rows to documents, annotated with the column types that JSON lacks."""
+    """Converts table rows to JSON documents.
+
+    If a column has a type that JSON can't express, the documents carry the column types too.
+    """
     documents: list[Document] = []
     for batch in table.to_batches():
         texts = decoder.documents(pa.Table.from_batches([batch])).to_pylist()
@@ -217,7 +221,8 @@ class _LocalFile:
 class _Pipe:
     """Presents a pipe as a file that can be opened once. Implements StoredFile.
 
-    A read returns the data that is available, because more data may take a long time to arrive.
+    A read returns whatever data is available instead of waiting for the requested size, because
+    more data may take a long time to arrive.
     """
 
     def __init__(self, name: str, first: bytes, pipe: io.BufferedReader) -> None:

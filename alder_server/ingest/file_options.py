@@ -1,4 +1,7 @@
-"""Command-line flags that specify how to read a file when that can't be detected from the file."""
+"""Command-line flags that say how to read a file, such as its format, encoding or delimiter.
+
+They are needed only if these properties can't be detected from the file.
+"""
 
 from collections.abc import Callable
 from dataclasses import replace
@@ -24,7 +27,10 @@ _FLAGS: Final = {
 
 
 def file_options(function: Callable[..., Any]) -> Callable[..., Any]:
-    """Adds the file-reading flags to a command, which receives them as ``options``."""
+    """Decorates a click command with the flags that say how to read a file.
+
+    The command receives all of their values in one argument, ``options``.
+    """
 
     @wraps(function)
     def run(*args: Any, types: tuple[str, ...], header: bool | None, **given: Any) -> Any:

@@ -20,9 +20,9 @@ _ROWS_SHOWN: Final = 5
 
 
 def show(file: DocumentInput) -> None:
-    """Reads the beginning of a file and prints what was found. Sends nothing.
+    """Prints the columns and first documents of a file, without sending anything to the server.
 
-    Raises CommandError if nothing can be read.
+    Raises CommandError if all records of the file are rejected.
     """
     refused: list[str] = []
     for batch, _ in file.records():
@@ -52,7 +52,10 @@ def _print(name: str, records: pa.Array | pa.Table, refused: list[str]) -> None:
 
 
 def _types(decoded: Decoded, columns: Sequence[str]) -> list[tuple[str, str]]:
-    """Returns each field path with its SQL type. A table's ``columns`` come first, in order."""
+    """Returns each field path with its SQL type.
+
+    If the file is a table, ``columns`` lists its columns, which come first and keep their order.
+    """
     names = sorted(map(split_column_name, decoded.batch.column_names), key=lambda name: name[1])
     found = {
         path: sql_type(tag for tag, _ in group)

@@ -1,8 +1,9 @@
 """Lets ``alder ingest`` resume an interrupted run.
 
-Each file is sent by a producer whose name is derived from the file and its read options. So the log
-itself tracks the progress of each file, and nothing is stored on this machine. A completed run
-deletes its producers from the log; the next run then appends the files again.
+The log remembers how many documents each named producer has appended. Each file is sent by its own
+producer, whose name is derived from the file and its read options. A later run can therefore ask
+the log how much of the file is stored, and needs no local state. A completed run deletes its
+producers from the log, so the next run appends the files again.
 """
 
 import fcntl
@@ -33,8 +34,9 @@ _FORGETTING_THREADS: Final = 16
 class Upload:
     """The progress of appending one file to the log.
 
-    ``stored``: how many of its records are known to be in the log. ``earlier``: the position token
-    of the records stored by earlier runs. ``notice``: a message to show before the file is sent.
+    ``stored`` is the number of the file's records that are known to be in the log. ``earlier`` is
+    the position token of the records that earlier runs stored. ``notice`` is a message to show to
+    the user before the file is sent.
     """
 
     name: str
@@ -87,7 +89,10 @@ class Uploads:
         self._seen.clear()
 
     def finish(self) -> None:
-        """Marks the run as completed. A failure is only a warning: all documents are stored."""
+        """Marks the run as completed, so that the next run sends the files from the beginning.
+
+        If this step fails, it only prints a warning, because all documents are already stored.
+        """
         try:
             _forget(self._begun)
         except Error as error:
@@ -143,9 +148,10 @@ class Uploads:
 
 
 def _forget(uploads: Sequence[Upload]) -> None:
-    """Deletes the uploads' producers from the log.
+    """Deletes the log's record of how far each upload got, by deleting the uploads' producers.
 
-    They are deleted in parallel, to shorten the time in which only some files count as completed.
+    The producers are deleted in parallel. This shortens the time in which an interruption would
+    leave only some of the files marked as completed.
     """
     producers = [upload.producer for upload in uploads if upload.can_resume and upload.stored]
     with ThreadPoolExecutor(_FORGETTING_THREADS) as threads:
@@ -153,10 +159,12 @@ def _forget(uploads: Sequence[Upload]) -> None:
 
 
 class _FileLocks:
-    """Per-file locks that distinguish an ingest running on this machine from an interrupted one.
+    """Locks that show which input files an ``alder ingest`` on this machine is still sending.
 
-    Each lock covers one byte of an empty file, so all locks share one descriptor and are released
-    when the process ends. If the lock file can't be opened, taking a lock always succeeds.
+    Without them, a second run could mistake a running upload for an interrupted one and resume it.
+    Each lock covers one byte of a shared, empty lock file, so all locks need only one file
+    descriptor. The locks are released when the process ends. If the lock file can't be opened,
+    taking a lock always succeeds.
     """
 
     def __init__(self) -> None:

@@ -1,8 +1,9 @@
 """Counts the records that ``alder ingest`` sent from each file, and how many were rejected.
 
-The log accepts every record; records that can't be decoded go to quarantine later. To report a file
-with the wrong format immediately, records that are not JSON objects are counted on the client. Only
-the server detects other problems, after it has read the records.
+The log accepts every record, and records that can't be decoded go to quarantine only later. The
+client therefore counts the records that are not JSON objects itself, so that it can report a file
+with the wrong format immediately. All other problems are detected by the server when it decodes the
+records.
 """
 
 from bisect import bisect_right
@@ -28,9 +29,10 @@ _FORMATS: Final = (
 class SentFile:
     """Record counts for one sent file, and the log position after its last record.
 
-    ``refused``: records that are or will be in quarantine. ``no_objects``: records that are not
-    JSON objects. ``reason``: why the first record was rejected, if the file reader reported it.
-    ``earlier``: records sent by an interrupted run, which the other counts exclude.
+    ``refused`` counts the records that are or will be in quarantine. ``no_objects`` counts the
+    records that are not JSON objects. ``earlier`` counts the records that an interrupted run
+    already sent; the other counts exclude them. ``reason`` says why the first rejected record was
+    rejected, if the file reader gave a reason.
     """
 
     name: str
@@ -55,7 +57,10 @@ class SentFile:
         return 0 < self.records == self.refused and not self.earlier
 
     def report(self, collection: str) -> str:
-        """Describes how many of the file's records are in quarantine, with advice if all are."""
+        """Returns a message that says how many of the file's records are in quarantine.
+
+        If the whole file was rejected, the message also says what to do.
+        """
         listed = f"alder quarantine {collection} list"
         why = f"; {self.reason}" if self.reason else ""
         if not self.failed:
@@ -73,7 +78,7 @@ class SentFile:
 
 @dataclass(frozen=True, slots=True)
 class Before:
-    """The end of a collection's log and the size of its quarantine before the command."""
+    """A collection's log end and quarantine size, recorded before ``alder ingest`` sends data."""
 
     end: PositionVector
     quarantined: int
@@ -88,11 +93,12 @@ class Before:
 def count_refused(
     connection: Connection, collection: str, before: Before, files: Sequence[SentFile]
 ) -> None:
-    """Sets ``refused`` of each file to the number of its records in quarantine.
+    """Sets ``refused`` of each file to the number of the file's records in quarantine.
 
-    Call it once the server has read all records. The quarantine is listed only if it has grown by
-    more than the records that are known not to be JSON objects. If other clients append at the same
-    time, some of their records may be counted too, but never more than a file has.
+    Call this after the server has processed all records. The client has already counted the records
+    that are not JSON objects, so the quarantine is listed only if it has grown by more than that
+    count. If other clients append at the same time, some of their records may be counted too. The
+    count for a file never exceeds the file's number of records.
     """
     refused = connection.status().quarantined(collection) - before.quarantined
     if refused <= sum(file.no_objects for file in files):
@@ -127,7 +133,10 @@ def _count_listed(
 
 
 def _is_no_object(document: Document) -> bool:
-    """True if a line can't be a JSON object. Rows of CSV and Parquet files are always objects."""
+    """True if a document is truncated or is not enclosed in braces, so is not a JSON object.
+
+    Rows of tables, such as CSV and Parquet files, are always objects.
+    """
     if isinstance(document, TruncatedDocument):
         return True
     if not isinstance(document, bytes) or (document[0], document[-1]) == _BRACES:

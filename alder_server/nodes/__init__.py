@@ -1,1 +1,1 @@
-"""Startup code for the nodes of a cluster, and the parts that all server processes share."""
+"""Startup code for the nodes of a cluster, and the components that all server processes share."""

@@ -30,11 +30,14 @@ from alder_server.nodes.parts import (
 from alder_server.nodes.security import auth_of, secure_node, warnings_of
 
 SPILL: Final = "spill"
-"""The directory for data that does not fit into an aggregator's memory. Emptied at each start."""
+"""The directory for data that does not fit into an aggregator's memory. Wiped at each start."""
 
 
 async def aggregator_node(stack: AsyncExitStack, config: NodeConfig) -> str:
-    """Starts an aggregator; users reach the log and the catalog through it."""
+    """Starts an aggregator node, and returns the message that announces it is ready.
+
+    Besides running queries, the node forwards users' log and catalog requests to the controller.
+    """
     ports = config.pg_port, config.http_port, config.metrics_port
     listeners = stack.enter_context(listening(config.listen, *ports))
     security = await secure_node(stack, config)

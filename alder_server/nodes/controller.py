@@ -39,7 +39,11 @@ from controller.settings import ControllerSettings
 
 
 async def controller_node(stack: AsyncExitStack, config: NodeConfig) -> str:
-    """Starts a controller, either alone or as one of several that share a ``catalog``."""
+    """Starts a controller node, and returns the message that announces it is ready.
+
+    If the ``catalog`` setting is set, several controllers share that catalog and elect a leader.
+    Otherwise this is the only controller.
+    """
     own, log_table = without_table("log", config)
     settings = settings_from(ControllerSettings, own, "settings")
     log_settings = settings_from(LogSettings, log_table, "settings.log")
@@ -94,7 +98,7 @@ async def control_plane(
     log_settings: LogSettings,
     log_url: str = "",
 ) -> tuple[Controller, EmbeddedLog]:
-    """Starts the log and the catalog in the data directory."""
+    """Starts a controller and its log, with the catalog stored in the directory ``data``."""
     await _prepare_directory(data)
     log = log_of(data, log_url, log_settings)
     await start(stack, log.start, log.close)
@@ -135,7 +139,7 @@ async def _controller(
 async def control_checkpoints(
     stack: AsyncExitStack, data: Path, controller: Controller, log: EmbeddedLog
 ) -> Checkpoints:
-    """Starts the service that provides checkpoints of the catalog and the log for backups."""
+    """Starts the service that takes checkpoints of the catalog and the log, which backups copy."""
 
     async def take(_: backup_pb2.HoldCheckpointRequest, target: Path) -> backup_pb2.Checkpoint:
         snapshot = await controller.checkpoint(target / manifest.CATALOG_FILE)

@@ -1,6 +1,7 @@
-"""Starts one of several controllers. It always listens, but serves only while it is the leader.
+"""Runs a controller that takes part in leader election with other controllers.
 
-The leader's services are created again for each term, so no state survives from an earlier term.
+The controller always listens on its port, but serves requests only while it is the leader. Its
+services are created again for each term as leader, so no state survives from an earlier term.
 """
 
 import asyncio
@@ -54,7 +55,10 @@ class Leading:
 
 
 class ElectedController:
-    """A controller that takes part in leader election. ``lead`` starts its services for a term."""
+    """A controller that takes part in leader election.
+
+    Each time it becomes the leader, it calls ``lead`` to start its services.
+    """
 
     def __init__(
         self,
@@ -80,7 +84,7 @@ class ElectedController:
         self._now: tuple[Term, Leading] | None = None
 
     async def start(self, stack: AsyncExitStack) -> str:
-        """Joins the election. Returns the address that it listens on."""
+        """Starts listening and joins the leader election. Returns this controller's address."""
         config = self._config
         await self._prepare_store()
         store = store_at(config.catalog, self._lease_s / RENEWALS_PER_LEASE)
@@ -99,7 +103,7 @@ class ElectedController:
         return address
 
     def problems(self) -> list[common_pb2.Problem]:
-        """Returns the current problems, or none if this controller is not the leader."""
+        """Returns the problems that the leader's services report; [] if this is not the leader."""
         keepers = self._now[1].keepers if self._now else ()
         return [problem for keeper in keepers for problem in keeper.problems()]
 

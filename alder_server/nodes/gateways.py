@@ -1,4 +1,7 @@
-"""Serves users over gRPC, the PostgreSQL protocol and HTTP in a process that has an aggregator."""
+"""Serves client requests over gRPC, the PostgreSQL protocol and HTTP.
+
+Every process that runs an aggregator uses this module.
+"""
 
 import logging
 import os
@@ -33,7 +36,7 @@ class Listeners:
     http: socket.socket | None = None
 
     def described(self, tls: TlsSettings) -> str:
-        """Formats the gateway addresses for the end of the server's ready line."""
+        """Formats the gateway addresses for the message that the server prints when it is ready."""
         scheme = "https" if tls.cert else "http"
         words = {"PostgreSQL on ": self.postgres, f"HTTP on {scheme}://": self.http}
         named = [text + _address(one) for text, one in words.items() if one]
@@ -44,9 +47,11 @@ class Listeners:
 def listening(
     listen: str, pg_port: int | str, http_port: int | str, metrics_port: int = 0
 ) -> Iterator[Listeners]:
-    """Opens the gateway ports on the host of ``listen``.
+    """Opens the listening sockets of the PostgreSQL and HTTP gateways.
 
-    Each port is a number, "off", or empty for the default.
+    They use the host of the gRPC address ``listen``. Each port is a number, "off", or empty for the
+    default. By default HTTP is off, and PostgreSQL uses the port in ALDER_PG_PORT, or else
+    127.0.0.1:5433 if that is free.
     """
     host, _, grpc_port = listen.rpartition(":")
     promised = {int(grpc_port), metrics_port} - {0}
@@ -83,7 +88,10 @@ async def serve_users(
     security: Security,
     shared_port: bool = False,
 ) -> str:
-    """Serves the services, behind the guard, on all ports. Returns the gRPC address."""
+    """Serves ``services`` over gRPC and the enabled gateways, with access control if it is on.
+
+    Returns the gRPC address.
+    """
     guarded: Any = security.services(services)
     tls = security.channels.tls
     backend = Backend(
@@ -105,7 +113,10 @@ async def serve_users(
 
 @dataclass(frozen=True, slots=True)
 class WithWarnings:
-    """Wraps an aggregator to add security warnings about this node and others to its status."""
+    """Wraps an aggregator so that its status responses include security warnings.
+
+    The warnings cover this node's own settings, and other nodes that have no authentication.
+    """
 
     aggregator: Any
     own: Sequence[str]

@@ -20,9 +20,9 @@ from alder_log.kafka.url import LogUrl, is_in_kafka, new_topic_id
 def log_of(
     data: Path, url: str, settings: LogSettings, leads: Callable[[], bool] = lambda: True
 ) -> EmbeddedLog:
-    """Creates a controller's log.
+    """Creates a controller's log: in Kafka if ``url`` is set, and otherwise on disk in ``data``.
 
-    Starting a Kafka log fences the writes of all other controllers.
+    When a log in Kafka is started, Kafka fences all other controllers: it rejects their writes.
     """
     if not url:
         return EmbeddedLog(data / manifest.LOG, _now_us, settings)
@@ -33,7 +33,11 @@ def log_of(
 def with_kafka(
     stack: AsyncExitStack, url: str, controller: LogClient, follower: CatalogFollower
 ) -> LogClient:
-    """Returns the log client for a tailer or aggregator: a Kafka client if ``url`` is set."""
+    """Returns the log client that a tailer or aggregator should use.
+
+    If ``url`` is set, the log is in Kafka and a Kafka log client is returned. Otherwise the result
+    is ``controller``, the client of the controller's log.
+    """
     if not url:
         return controller
     client = KafkaLogClient(LogUrl.parse(url), controller, lambda: follower.snapshot)
@@ -42,7 +46,10 @@ def with_kafka(
 
 
 def check_kind(snapshot: Snapshot, url: str) -> None:
-    """Raises AlderError(INVALID_ARGUMENT) if a collection's log is not of the configured kind."""
+    """Checks that every collection's log is where the ``log`` setting says: in Kafka or on disk.
+
+    Raises AlderError(INVALID_ARGUMENT) otherwise.
+    """
     for name, collection in sorted(snapshot.collections.items()):
         if is_in_kafka(topic_of(collection)) != bool(url):
             where = "on the controller's disk" if url else "in Kafka"

@@ -1,7 +1,7 @@
 """The HTTP port for Prometheus metrics and health probes.
 
-Gauges are collected only when Prometheus scrapes them. They come from the same source as the output
-of ``alder status``, so both always agree.
+Gauges are computed only when Prometheus scrapes them. They use the same data as ``alder status``,
+so the metrics and that command always agree.
 """
 
 import asyncio
@@ -49,9 +49,10 @@ from alder.v1 import common_pb2, tailer_pb2
 SCRAPE_S_MAX: Final = 5.0
 SHARE_EVERY_S: Final = 1.0
 PARTITIONS_MAX: Final = 1_024
-"""The most partitions per source that get their own series; the rest share one.
+"""The maximum number of partitions per source that get their own time series.
 
-Each file of a source is a partition, so the number of series needs a limit.
+All further partitions share one series. The limit is needed because each file of a file source is a
+partition.
 """
 TOKEN_BYTES_MIN: Final = 16
 _PIDS: Final = shared_cells(PROCESSES_MAX)
@@ -81,8 +82,9 @@ async def serve_metrics(
 ) -> None:
     """Serves metrics and probes over HTTP until ``stack`` closes. Does nothing for port 0.
 
-    ``token_file`` is None if metrics need no authentication. If it is an empty string, all requests
-    for metrics are refused. Raises OSError and AlderError.
+    ``token_file`` is the file with the bearer token that requests for metrics must send. With None,
+    metrics need no authentication. With an empty string, all requests for metrics are refused.
+    Raises OSError and AlderError.
     """
     if not port:
         return
@@ -104,7 +106,10 @@ async def serve_metrics(
 
 
 def share_metrics(stack: AsyncExitStack, port: int, samples: Callable[[], list[Sample]]) -> None:
-    """Periodically copies a query process's metrics to shared memory for the metrics port."""
+    """Periodically copies a query process's metrics to shared memory.
+
+    The writer process, which serves the metrics port, reads them from there.
+    """
 
     async def share_forever() -> None:
         counted: dict[tuple[str, ...], float] = {}
@@ -136,10 +141,10 @@ def _read_token(path: str) -> bytes:
 
 @dataclass(frozen=True, slots=True, repr=False)
 class _Routes:
-    """The WSGI application for metrics and probes.
+    """The WSGI application for metrics and health probes.
 
-    Metric labels and probe failure reasons contain collection names, so unauthenticated callers get
-    neither.
+    Metric labels and the failure reasons of probes contain collection names. An unauthenticated
+    caller therefore gets no metrics, and learns only whether a probe passed.
     """
 
     metrics: WSGIApplication
@@ -180,7 +185,7 @@ class LatencyMetrics(Collector):
     """Collects the latency histograms of all processes of this server."""
 
     def collect(self) -> Iterator[Metric]:
-        """Yields one histogram family for each kind of work, with its stages as labels."""
+        """Yields one latency histogram family per kind of operation, labelled by stage or class."""
         bounds = [*(str(float(bound)) for bound in BOUNDS_S), "+Inf"]
         for work, stages in groupby(Timed, lambda one: one.name.lower().partition("_")[0]):
             by = "class" if work == "answer" else "stage"
@@ -202,9 +207,9 @@ class DeclaredMetrics(Collector):
         self._loop = loop
 
     def collect(self) -> Iterator[Metric]:
-        """Yields one family per metric.
+        """Yields one Prometheus metric family for each declared metric.
 
-        It has no samples if the metric does not apply to this node.
+        A family has no samples if its metric does not apply to this node.
         """
         kept = asyncio.run_coroutine_threadsafe(self._of_keepers(), self._loop).result(SCRAPE_S_MAX)
         counted = (
@@ -257,7 +262,10 @@ def _of_processes() -> Iterator[Sample]:
 
 
 class TailerMetrics(Collector):
-    """Metrics of the tailers in this process. Prometheus calls it on a thread of its own."""
+    """Collects the metrics of the tailers in this process.
+
+    The Prometheus client library calls this collector on a separate thread, not on the event loop.
+    """
 
     def __init__(self, tailers: Sequence[TailerClient], loop: asyncio.AbstractEventLoop) -> None:
         self._tailers = tailers

@@ -1,7 +1,7 @@
 """Building blocks of all nodes: the catalog follower, the gRPC server and the metrics port.
 
-Each part starts before the parts that use it and stops after them, so that no data is lost when the
-server stops.
+Each component starts before the components that use it and stops after them, so that no data is
+lost when the server stops.
 """
 
 import time
@@ -75,7 +75,11 @@ async def follow(
     lease: Lease | None = None,
     revision_in_use: Callable[[], int] | None = None,
 ) -> CatalogFollower:
-    """Starts a catalog follower and waits for its first snapshot. Registers ``node``, if given."""
+    """Starts a catalog follower, which keeps a local copy of the catalog up to date.
+
+    Waits until the first copy has arrived. If ``node`` is given, the follower also registers that
+    node in the catalog.
+    """
     follower = CatalogFollower(catalog, node, lease, revision_in_use)
     await start(stack, follower.start, follower.stop)
     begun_s = time.monotonic()
@@ -95,7 +99,10 @@ async def join(
     security: Security,
     others_have: OthersHave | None = None,
 ) -> tuple[CatalogFollower, Directory]:
-    """Follows the catalog, which gives this node the users and the addresses of other nodes."""
+    """Starts following the catalog, from which this node learns the users and the other nodes.
+
+    Returns the catalog follower, and a directory that provides clients for the other nodes.
+    """
     follower = await follow(stack, catalog)
     security.follow(follower, others_have)
     directory = Directory(follower, security.channels.open_channel)
@@ -188,7 +195,10 @@ def data_of(config: NodeConfig) -> Path:
 def without_table(
     name: str, config: NodeConfig
 ) -> tuple[Mapping[str, object], Mapping[str, object]]:
-    """Splits the node's settings into everything except the table ``name``, and that table."""
+    """Separates the TOML table ``name`` from the node's other settings.
+
+    Returns the other settings first, and then that table.
+    """
     table = config.settings.get(name, {})
     if not isinstance(table, Mapping):
         raise invalid(f"settings.{name} must be a TOML table")

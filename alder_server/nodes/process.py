@@ -1,4 +1,4 @@
-"""Runs a server process: starts its parts, reports readiness, and stops the parts on a signal."""
+"""Runs a server process: starts its components, reports readiness, and stops them on a signal."""
 
 import asyncio
 import gc
@@ -23,29 +23,34 @@ from alder.runtime.traces import exporting
 
 logger = logging.getLogger(__name__)
 Build = Callable[[AsyncExitStack], Awaitable[str]]
-"""Starts all parts, puts their clean-up on the stack, and returns the text of the ready line."""
+"""A function that starts a process's components and registers their cleanup on the stack.
+
+It returns the message to print when the process is ready.
+"""
 
 SWITCH_INTERVAL_S: Final = 0.001
 """The longest time for which a thread that runs Python code can block the event loop."""
 IS_STOPPING: Final[ContextVar[Callable[[], bool]]] = ContextVar("stopping", default=lambda: False)
-"""Returns true after a stop signal.
+"""Holds a function that returns true once a stop signal has arrived.
 
-Signals don't interrupt startup, so long waits must poll this.
+A signal does not interrupt startup, so long waits during startup must poll this function.
 """
 
 
 def run_until_signal(build: Build, warnings: Sequence[str] = ()) -> None:
-    """Runs until SIGTERM or SIGINT, then stops the parts in reverse order.
+    """Starts a server's components with ``build``, and runs until SIGTERM or SIGINT.
 
-    Standard output gets only the ready line and the warnings; the rest goes to standard error.
+    The components then stop in reverse order. Standard output gets only the message that the server
+    is ready, and the warnings. All other output goes to standard error.
     """
     run_parts(build, partial(say_ready, warnings), [signal.SIGTERM, signal.SIGINT])
 
 
 def say_ready(warnings: Sequence[str], line: str) -> None:
-    """Prints the ready line and the warnings.
+    """Prints ``line``, the message that the server is ready, followed by the warnings.
 
-    It uses a single write, because a reader may close the pipe after the ready line.
+    Everything is printed in a single write, because a parent process may close the pipe as soon as
+    it has read the first line.
     """
     for warning in warnings:
         logger.warning("%s", warning)
@@ -54,9 +59,10 @@ def say_ready(warnings: Sequence[str], line: str) -> None:
 
 @contextmanager
 def server_process(log_format: str, log_level: str, node: str) -> Iterator[None]:
-    """Applies process-wide settings, such as logging, which forked processes inherit.
+    """Sets up a server process: logging, the limit of open files and other global settings.
 
-    With the JSON log format, a fatal error is also logged as JSON.
+    Forked processes inherit these settings. With the JSON log format, a fatal error inside the
+    ``with`` block is also logged as JSON.
     """
     configure_logs(log_format, log_level, node)
     allow_open_files()
@@ -73,13 +79,20 @@ def server_process(log_format: str, log_level: str, node: str) -> Iterator[None]
 
 
 def run_parts(build: Build, ready: Callable[[str], None], signals: Sequence[int]) -> None:
-    """Starts the parts, calls ``ready`` with the ready line, and stops on any of ``signals``."""
+    """Starts a process's components with ``build``, and runs until one of ``signals`` arrives.
+
+    Once the components have started, ``ready`` is called with the message that ``build`` returned.
+    """
     with exporting(), asyncio.Runner(loop_factory=uvloop.new_event_loop) as runner:
         runner.run(_run(build, ready, signals))
 
 
 def allow_open_files() -> None:
-    """Raises the limit of open files, which is often 1024; each shard needs some dozen files."""
+    """Increases this process's limit of open files to the hard limit.
+
+    The default is often 1024, which is too low because each shard keeps about a dozen files or more
+    open.
+    """
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     if soft != hard:
         resource.setrlimit(resource.RLIMIT_NOFILE, (hard, hard))

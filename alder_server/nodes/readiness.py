@@ -1,9 +1,9 @@
-"""Probes that report whether a leaf has caught up, for use in rolling restarts.
+"""Health probes that report whether a leaf has caught up, for use in rolling restarts.
 
-A replica is compared with the other replicas of its shard, not with its sources, because what
-matters is whether it can replace them. So no leaf becomes unready when a source, the tailers or the
-controller are down, or when all replicas are equally slow. Alder itself ignores the probes: an
-unready leaf still receives rows.
+A replica counts as caught up if it is as current as the other replicas of its shard, because it
+must be able to take over while they restart. Its lag behind the sources does not matter. A leaf
+therefore stays ready when a source, the tailers or the controller are down, or when all replicas
+are equally slow. Alder itself ignores the probes: a leaf that is not ready still receives rows.
 """
 
 import asyncio
@@ -26,21 +26,22 @@ Reports = Mapping[ShardKey, leaf_pb2.ReplicaReport]
 
 
 class PeerPositions:
-    """The recent history of the positions of a shard's other replicas."""
+    """Remembers which positions the replicas of a shard on other leaves had at recent times."""
 
     def __init__(self) -> None:
         self._seen: deque[tuple[float, PositionVector]] = deque()
 
     def record(self, now_s: float, others: list[leaf_pb2.ReplicaReport]) -> None:
-        """Records the highest positions among the replicas that can serve queries."""
+        """Records the highest positions that any healthy replica in ``others`` has at ``now_s``."""
         healthy = [PositionVector.from_proto(one.positions) for one in others if not _fault(one)]
         if healthy:
             self._seen.append((now_s, reduce(PositionVector.merged, healthy)))
 
     def at(self, time_s: float) -> PositionVector:
-        """Returns the last positions recorded by ``time_s``, or else the oldest recorded ones.
+        """Returns the positions that the other replicas had reached at the time ``time_s``.
 
-        Earlier entries are discarded.
+        If nothing was recorded that early, returns the oldest recorded positions. Entries older
+        than the returned one are discarded.
         """
         while len(self._seen) > 1 and self._seen[1][0] <= time_s:
             self._seen.popleft()
@@ -50,7 +51,7 @@ class PeerPositions:
 class Readiness:
     """A leaf's startup and readiness probes.
 
-    Each runs on request and returns its failure reasons.
+    Each probe runs when it is requested, and returns the reasons why it fails, or [] if it passes.
     """
 
     def __init__(
@@ -71,17 +72,17 @@ class Readiness:
         self._has_started = False
 
     async def started(self) -> list[str]:
-        """Fails until the leaf has caught up once.
+        """The startup probe, which fails until the leaf has caught up for the first time.
 
-        Replicas that can't be opened are ignored: a restart would not fix them, and would interrupt
-        the other replicas.
+        Replicas that can't be opened are ignored. A failing startup probe gets the leaf restarted,
+        which would not fix those replicas and would interrupt the leaf's healthy ones.
         """
         behind = [] if self._has_started else (await self._check())[0]
         self._has_started |= not behind
         return behind
 
     async def ready(self) -> list[str]:
-        """Fails while a serving replica lags or can't serve queries."""
+        """The readiness probe: fails while a replica on this leaf lags or can't be queried."""
         behind, faults = await self._check()
         return behind + faults
 

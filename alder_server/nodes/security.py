@@ -1,4 +1,4 @@
-"""Sets up authentication and TLS for one process, and warns when they are missing."""
+"""Sets up authentication and TLS for one process, and warns about insecure settings."""
 
 from collections.abc import Mapping
 from contextlib import AsyncExitStack
@@ -29,29 +29,36 @@ UNPROTECTED: Final = (
 
 @dataclass(frozen=True, slots=True)
 class Security:
-    """The security setup of one process.
+    """The authentication and TLS setup of one process.
 
-    ``channels`` secures calls to other nodes. ``guard`` is None if authentication is off.
+    ``channels`` has the credentials and TLS settings for outgoing calls to other nodes. ``guard``
+    checks incoming calls, and is None if authentication is off.
     """
 
     channels: ChannelSecurity
     guard: Guard | None
 
     def follow(self, follower: CatalogFollower, others_have: OthersHave | None = None) -> None:
-        """Sets the catalog that provides the users. Before this, only nodes can authenticate."""
+        """Sets the catalog follower from which users and their access tokens are read.
+
+        Until this is called, no access token of a user is accepted.
+        """
         if self.guard:
             self.guard.follow(follower, others_have)
 
     def service(self, service: ServiceDescriptor, implementation: T) -> T:
-        """Wraps a service so that each call is checked, if authentication is on."""
+        """Wraps a service so that each call's privileges are checked, if authentication is on."""
         return self.guard.service(service, implementation) if self.guard else implementation
 
     def services(self, services: Services) -> Services:
-        """Wraps several services so that each call is checked, if authentication is on."""
+        """Wraps services so that each call's privileges are checked, if authentication is on."""
         return self.guard.services(services) if self.guard else services
 
     def server(self, shared_port: bool = False) -> Server:
-        """Creates a gRPC server that authenticates callers. :meth:`services` checks privileges."""
+        """Creates a gRPC server that authenticates callers.
+
+        The server does not check privileges; wrap its services with :meth:`services` for that.
+        """
         return Server(
             shared_port, self.guard.authenticate if self.guard else None, self.channels.tls
         )
@@ -64,7 +71,11 @@ class Security:
 async def secure(
     stack: AsyncExitStack, auth: AuthSettings, tls: TlsSettings, data: Path | None = None
 ) -> Security:
-    """Sets up TLS and the guard. A standalone server keeps its node secret in ``data``."""
+    """Sets up TLS and access control for one process.
+
+    ``data`` is the data directory of ``alder serve``, which stores its node secret there. Nodes of
+    a cluster pass None.
+    """
     if not tls.cert and tls != TlsSettings():
         message = "a server needs its own certificate for TLS; set it with --tls-cert and --tls-key"
         raise invalid(message)
@@ -78,7 +89,7 @@ async def secure(
 
 
 async def secure_node(stack: AsyncExitStack, config: NodeConfig) -> Security:
-    """Sets up TLS and the guard for a cluster node from its configuration."""
+    """Sets up TLS and access control for a cluster node from its configuration."""
     return await secure(stack, auth_of(config), config.tls)
 
 
@@ -93,7 +104,7 @@ def metrics_token_file(auth: AuthSettings) -> str | None:
 
 
 def is_unprotected(listen: str, auth: AuthSettings, tls: TlsSettings) -> bool:
-    """True if unauthenticated callers on other machines have access."""
+    """True if callers on other machines can use this server without authenticating."""
     return not (auth.required or tls.mutual or is_loopback(listen))
 
 

@@ -22,7 +22,10 @@ from tailer.settings import TailerSettings
 
 
 async def tailer_node(stack: AsyncExitStack, config: NodeConfig, lease: Lease | None = None) -> str:
-    """Starts a tailer. Tests can pass a ``lease`` that uses a fake clock."""
+    """Starts a tailer node, and returns the message that announces it is ready.
+
+    Tests can pass a ``lease`` that uses a fake clock.
+    """
     security = await secure_node(stack, config)
     catalog, log = controller_clients(controllers_of(stack, config, security))
     settings = settings_from(TailerSettings, config.settings, "settings")

@@ -1,4 +1,7 @@
-"""Starts a query process: an aggregator, and read-only shards that follow the writer process."""
+"""Starts a query process, which runs an aggregator and read-only copies of the shards.
+
+The copies are kept up to date from the writer process.
+"""
 
 import asyncio
 from collections.abc import AsyncIterator, Iterator, Sequence
@@ -43,16 +46,16 @@ UPDATES: Final = "updates"
 
 @dataclass(frozen=True, slots=True)
 class Siblings:
-    """How the processes of a server reach each other. ``names`` lists the query processes."""
+    """The Unix sockets and shared counters through which the processes of a server communicate.
+
+    ``names`` lists the names of the query processes.
+    """
 
     sockets: Path
     names: Sequence[str]
     watermark: Watermark
     revisions: Watermark
-    """The catalog revision that each query process has reached.
-
-    Tracked only with authentication.
-    """
+    """The catalog revision that each query process has reached, if authentication is on."""
 
     def address(self, name: str) -> str:
         """Returns the Unix socket address on which a process or leaf accepts internal calls."""
@@ -61,7 +64,7 @@ class Siblings:
     def channel(
         self, stack: AsyncExitStack, name: str, security: ChannelSecurity = PLAIN
     ) -> grpc.aio.Channel:
-        """Opens a channel to the process or leaf ``name``. It is closed with ``stack``."""
+        """Opens a gRPC channel to the process or leaf ``name``, to be closed with ``stack``."""
         channel = security.open_channel(self.address(name))
         stack.push_async_callback(channel.close)
         return channel
@@ -70,7 +73,10 @@ class Siblings:
 async def query_process(
     server: Standalone, siblings: Siblings, number: int, stack: AsyncExitStack
 ) -> str:
-    """Starts query process ``number``, counted from 1. It listens once it has loaded the shards."""
+    """Starts query process ``number``, counted from 1.
+
+    The process accepts client connections only after it has loaded the shards.
+    """
     name, settings = siblings.names[number - 1], server.settings
     remove_leftovers(server.data, name)
     stack.callback(remove_leftovers, server.data, name)
@@ -130,10 +136,10 @@ async def _note_revisions(follower: CatalogFollower, revisions: Watermark, place
 
 @contextmanager
 def _forwarding() -> Iterator[None]:
-    """Converts connection errors into an error that says the writer process is down.
+    """Wraps a call to the writer process, and reports a lost connection as "restarting".
 
-    Otherwise the aggregator would avoid the leaf as unreachable, although this process can still
-    read its shards.
+    The original error would make the aggregator treat the leaf as unreachable and stop querying it.
+    That would be wrong, because this query process can still read its own copies of the shards.
     """
     try:
         yield
@@ -146,10 +152,11 @@ def _forwarding() -> Iterator[None]:
 
 @dataclass(frozen=True, slots=True)
 class CaughtUp:
-    """Wraps an aggregator so that each call first waits for the shards to reach the watermark.
+    """Wraps the aggregator of a query process so that clients never see data go back in time.
 
-    The watermark is the newest snapshot version that any client has seen. If the shards can't catch
-    up, query results are marked as stale.
+    Each call first waits until this process's copies of the shards reach the watermark, which is
+    the newest snapshot version that any client has seen. If the copies can't catch up, query
+    results are marked as stale.
     """
 
     aggregator: Aggregator
@@ -164,7 +171,10 @@ class CaughtUp:
     async def execute(
         self, request: query_pb2.ExecuteRequest, timeout_s: float | None = None
     ) -> AsyncIterator[query_pb2.ExecuteResponse]:
-        """Catches up and runs :meth:`Aggregator.execute`. The trailer reports any staleness."""
+        """Catches up with the writer process, then runs :meth:`Aggregator.execute`.
+
+        If catching up failed, the result's trailer reports how stale the data is.
+        """
         await self._catch_up()
         stale_us = round(self.leaves.subscriber.stale_s * 1e6)
         async with aclosing(self.aggregator.execute(request, timeout_s)) as responses:

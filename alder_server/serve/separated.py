@@ -69,7 +69,10 @@ async def _writer_process(server: Standalone, siblings: Siblings, stack: AsyncEx
 
     @contextmanager
     def publishing() -> Iterator[None]:
-        """Publishes a snapshot after a call, so the next query sees what it changed or reported."""
+        """Wraps a call, and afterwards publishes a snapshot of the shards to the query processes.
+
+        The next query then sees everything that the call changed or reported.
+        """
         yield
         siblings.watermark.raise_to(0, publisher.publish())
 
@@ -96,8 +99,9 @@ async def _writer_process(server: Standalone, siblings: Siblings, stack: AsyncEx
 def _reserved(listen: str) -> Iterator[str]:
     """Reserves a port for the query processes and yields its address. Port 0 picks a free port.
 
-    The port is first bound exclusively. Otherwise a second server could share it and receive half
-    of the connections.
+    The query processes share the port with SO_REUSEPORT, so a second server could join them
+    unnoticed and receive half of the connections. To prevent that, the port is first bound
+    exclusively, which fails if another server uses it.
     """
     host, _, port = listen.rpartition(":")
     try:

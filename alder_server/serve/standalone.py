@@ -1,6 +1,6 @@
-"""Starts all parts of a server in one process, and connects them by direct calls.
+"""Starts all components of a server in one process, and connects them by direct calls.
 
-The only difference from a cluster is that cluster nodes use gRPC clients.
+A cluster runs the same components, but connects them through gRPC.
 """
 
 import shutil
@@ -122,7 +122,7 @@ class IngestParts:
 
 
 async def standalone(server: Standalone, stack: AsyncExitStack) -> str:
-    """Starts all parts in this process. Returns the text of the ready line."""
+    """Starts a whole server in this process, and returns the message that announces it is ready."""
     security = await server.security(stack)
     parts = await ingest_parts(stack, server)
     security.follow(parts.follower)
@@ -206,9 +206,11 @@ async def ingest_parts(stack: AsyncExitStack, server: Standalone) -> IngestParts
 
 
 def remove_leftovers(data: Path, process: str = "") -> None:
-    """Removes the temporary files of one query process, or of all if ``process`` is empty.
+    """Removes the temporary files of the query process named ``process``.
 
-    Call it only after this server has taken ownership of the data directory.
+    If ``process`` is empty, removes the temporary files of all processes. Call this only after this
+    server has taken ownership of the data directory; until then, another server may be using the
+    files.
     """
     for folder in (data / SPILL, *data.glob(f"leaf-*/{LINKS}")):
         shutil.rmtree(folder / process, ignore_errors=True)

@@ -1,7 +1,7 @@
 """Forks the processes of a server, restarts those that exit, and stops them in order.
 
-The processes are forked after all imports, so they share that memory and start quickly. The
-supervisor itself never starts gRPC or a thread, neither of which survives a fork.
+The processes are forked after all modules are imported, so they share the modules' memory and start
+quickly. The supervisor itself never starts gRPC or a thread, because neither survives a fork.
 """
 
 import gc
@@ -51,7 +51,7 @@ class Child:
         logger.info("%s is process %d", self.name, self.process.pid, extra=ALWAYS)
 
     def wait_until_ready(self) -> None:
-        """Waits until the process is ready. Raises its startup error if it failed."""
+        """Waits until the process is ready. If its startup failed, raises the startup error."""
         try:
             reported = self._report.recv()
         except EOFError:
@@ -60,7 +60,7 @@ class Child:
             raise reported
 
     def ending(self) -> str:
-        """Waits for the process to exit, and returns a message that says why it did."""
+        """Waits for the process to exit, and returns a message with the reason for the exit."""
         self.process.join()
         with suppress(EOFError):
             while self._report.poll():
@@ -85,7 +85,7 @@ class Child:
 
 
 class Supervisor:
-    """Runs groups of processes. Groups start in order and stop in reverse order."""
+    """Runs groups of server processes. Groups start in order and stop in reverse order."""
 
     def __init__(self) -> None:
         self._groups: list[Sequence[Child]] = []
@@ -106,7 +106,7 @@ class Supervisor:
             child.wait_until_ready()
 
     def run_until_signal(self) -> None:
-        """Restarts processes that exit, until SIGTERM or SIGINT."""
+        """Restarts any child process that exits. Returns when SIGTERM or SIGINT arrives."""
         children = [child for group in self._groups for child in group]
         while True:
             ended = wait([self._signalled, *(child.process.sentinel for child in children)])

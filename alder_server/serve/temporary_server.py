@@ -1,8 +1,9 @@
 """A temporary server that stops when its parent process exits, even if the parent is killed.
 
-A small helper process, the keeper, runs this module. It starts the server and waits for EOF on its
-own stdin, which comes however the parent exits. Then it stops the server and removes the directory.
-The keeper has its own session, so Ctrl-C at the prompt reaches neither it nor the server.
+A small helper process runs this module. The helper starts the server and waits for EOF on its own
+stdin, which arrives no matter how the parent exits. Then the helper stops the server and removes
+the data directory, unless that is to be kept. The helper has its own session, so Ctrl-C at the SQL
+prompt reaches neither the helper nor the server.
 """
 
 import os
@@ -39,9 +40,10 @@ class TemporaryServer:
 
 @contextmanager
 def temporary_server(kept: Path | None) -> Iterator[TemporaryServer]:
-    """Starts a server and yields it when ready.
+    """Starts a temporary server, yields it once it is ready, and stops it afterwards.
 
-    Its data is in ``kept``, or else in a temporary directory that is removed afterwards.
+    The server stores its data in the directory ``kept``. If ``kept`` is None, it uses a temporary
+    directory that is removed afterwards.
     """
     directory = kept or Path(tempfile.mkdtemp(prefix="alder-dev-"))
     directory.mkdir(parents=True, exist_ok=True)

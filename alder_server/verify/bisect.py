@@ -1,8 +1,8 @@
 """Finds the rows in which two copies of a shard differ, by comparing checksums of offset ranges.
 
 A range whose checksums differ is split repeatedly, until it is short enough to compare row by row.
-Only a limited number of ranges is examined; the others are only counted. This module only decides
-what to request next; it does no I/O.
+Each step examines a limited number of differing ranges, and only counts the rest. This module does
+no I/O: it decides which ranges its caller should fetch next.
 """
 
 from collections.abc import Mapping, Sequence
@@ -18,13 +18,13 @@ PARTS: Final = 32
 OFFSETS_SINGLE_MAX: Final = 64
 """Ranges with no more offsets than this are compared row by row."""
 RANGES_FOLLOWED_MAX: Final = 32
-"""The most differing ranges that are examined per step, which keeps responses small."""
+"""The maximum number of differing ranges examined per step, which keeps responses small."""
 
 
 def cut_up(one: Range, parts: int, offsets_min: int = 1) -> list[Range]:
-    """Splits a range into at most ``parts`` parts of about the same size.
+    """Splits an offset range into at most ``parts`` subranges of about the same size.
 
-    Each part has at least ``offsets_min`` offsets.
+    Fewer subranges are made if one would otherwise have less than ``offsets_min`` offsets.
     """
     count = max(1, min(parts, one.offsets // offsets_min))
     bounds = [one.begin + one.offsets * part // count for part in range(count + 1)]
@@ -32,9 +32,9 @@ def cut_up(one: Range, parts: int, offsets_min: int = 1) -> list[Range]:
 
 
 def same(a: proof_pb2.RangeDigest, b: proof_pb2.RangeDigest, deaths: bool) -> bool:
-    """True if two checksums are equal.
+    """True if two copies of an offset range have the same row counts and checksums.
 
-    ``deaths``: also compare which rows are replaced or deleted.
+    If ``deaths`` is true, the copies must also agree on which rows were replaced or deleted.
     """
     if (a.deaths, a.deaths_digest) != (b.deaths, b.deaths_digest) and deaths:
         return False
@@ -45,8 +45,10 @@ def same(a: proof_pb2.RangeDigest, b: proof_pb2.RangeDigest, deaths: bool) -> bo
 
 @dataclass(frozen=True, slots=True)
 class Step:
-    """What to request next: the checksums of ``ranges``, and all rows of the ranges in
-    ``single``.
+    """The next step in the search for differing rows: what to fetch from both copies of a shard.
+
+    ``ranges`` are to be compared by checksum. The ranges in ``single`` are short enough to be
+    compared row by row.
     """
 
     ranges: tuple[Range, ...] = ()
@@ -61,7 +63,10 @@ def next_step(
     serving: Sequence[proof_pb2.RangeDigest],
     deaths: bool,
 ) -> Step:
-    """Decides what to request next, from the checksums of the ranges in ``asked``."""
+    """Compares the checksums of the ranges in ``asked``, and decides what to fetch next.
+
+    A long range that differs is split into subranges. A short one is to be compared row by row.
+    """
     pairs = zip(asked, log, serving, strict=True)
     differing = [one for one, a, b in pairs if not same(a, b, deaths)]
     followed = differing[:RANGES_FOLLOWED_MAX]
@@ -80,7 +85,10 @@ def findings_of(
     unreadable: Sequence[proof_pb2.DamagedRows],
     deaths: bool,
 ) -> list[Finding]:
-    """The differences between the rows of one shard, sorted by source, partition and offset."""
+    """Returns the differences between the rows of the rebuilt and the serving copy of a shard.
+
+    They are sorted by source, partition and offset.
+    """
     expected, found = _by_place(log), _by_place(serving)
     pairs = ((expected.get(place), found.get(place)) for place in sorted({*expected, *found}))
     return [finding for a, b in pairs if (finding := _finding(shard, a, b, unreadable, deaths))]
@@ -150,9 +158,10 @@ _OTHER: Final = {
 
 
 def _is_unreadable(row: proof_pb2.StoredRow, unreadable: Sequence[proof_pb2.DamagedRows]) -> bool:
-    """True if a missing row may be one of the unreadable rows, which are reported together.
+    """True if a row may be missing from the serving shard only because it is in damaged data.
 
-    If even the offsets of some unreadable rows are unknown, every missing row may be one of them.
+    Damaged rows are reported together in one finding, so such a row needs no finding of its own. If
+    the offsets of some damaged rows are unknown, the result is true for every row.
     """
     if any(not damage.births for damage in unreadable):
         return True

@@ -1,8 +1,9 @@
-"""Compares the rebuilt shards with the serving ones, as of the same positions in the log.
+"""Compares the shards rebuilt from the log with the serving shards, which users query.
 
-The serving shards continue to receive rows, so every request specifies these positions. They may
-also delete old rows meanwhile. So the serving shard is always queried first, and its response
-determines where the comparison with the rebuilt shard starts.
+The serving shards continue to receive rows, so every request names the log positions to compare at.
+The serving shards may also delete old rows meanwhile. Each request therefore goes to the serving
+shard first. Its response says which old rows are gone, and the request to the rebuilt shard
+excludes the same rows.
 """
 
 import asyncio
@@ -27,7 +28,7 @@ FIRST_PARTS: Final = 64
 """The number of parts into which each range is divided at the beginning."""
 FIRST_OFFSETS_MIN: Final = 4096
 FINDINGS_MAX: Final = 100
-"""The most differences of a shard that are listed; further ones are only counted."""
+"""The maximum number of differences listed per shard; further differences are only counted."""
 CONDITIONS_AT_ONCE: Final = 16
 PATIENCE_S: Final = 60.0
 """How long to wait for a serving shard that is unavailable or has not caught up."""
@@ -37,7 +38,7 @@ _WAITS: Final = frozenset({Reason.UNAVAILABLE, Reason.NOT_OWNER})
 
 @dataclass(frozen=True, slots=True)
 class Limits:
-    """The random seed, the number of conditions to compare, and the timeout of one request."""
+    """Settings for comparing a shard: random seed, number of filter conditions, request timeout."""
 
     seed: int
     conditions: int
@@ -72,7 +73,10 @@ class ShardComparison:
     _more: int = 0
 
     async def run(self) -> ShardResult:
-        """Compares the shard. Raises AlderError if the shard does not respond."""
+        """Compares the replica with the rebuilt shard, and returns the differences and counts.
+
+        Raises AlderError if the replica does not respond.
+        """
         asked = [
             part
             for one in self.coverage.ranges
@@ -107,7 +111,7 @@ class ShardComparison:
 
     @property
     def _replica(self) -> dict[str, Any]:
-        """The fields of a request that select the replica."""
+        """The request fields that identify the compared replica: collection, shard and leaf."""
         return {
             "collection": self.collection.name,
             "collection_id": self.collection.collection_id,
@@ -117,10 +121,11 @@ class ShardComparison:
 
     @property
     def _answers_compare(self) -> bool:
-        """True if the results of filter conditions can be compared.
+        """True if filter conditions must match the same rows on the rebuilt and serving shards.
 
-        They can't for a sample of a collection with a retention period: the newest row determines
-        which rows have expired, and the sample may not include it.
+        This is false if it is unknown which rows were replaced or deleted. It is also false if only
+        a sample of offsets was rebuilt and the collection has a retention period. The newest row
+        determines which rows have expired, and the sample may not include that row.
         """
         sampled = bool(self.coverage.sampled) and not self.collection.keyed
         return self.coverage.deaths and not (sampled and self.collection.settings.retain_us)
@@ -143,7 +148,10 @@ class ShardComparison:
         return serving, await self.log.digest(request)
 
     def _built_to(self) -> PositionVector:
-        """Returns the positions of the rebuilt shard, which omit unreadable partitions."""
+        """Returns the positions that the rebuilt shard has reached.
+
+        These are the positions of the comparison, without the partitions that were not read.
+        """
         keys = {one.key for one in self.coverage.ranges}
         offsets = self.coverage.at.offsets
         return PositionVector({key: at for key, at in offsets.items() if key in keys})
@@ -151,10 +159,11 @@ class ShardComparison:
     def _compare_totals(
         self, serving: proof_pb2.DigestResponse, log: proof_pb2.DigestResponse
     ) -> bool:
-        """Compares the checksums of all rows that the shards ever received.
+        """Compares the two shards' checksums of all rows ever received, including removed rows.
 
-        Returns false if that is impossible: one of the shards has already read further, or a split
-        or merge could not count rows that had been removed.
+        Returns false if these checksums are not comparable. That is the case if only some records
+        were rebuilt, if a shard has already read past the compared positions, or if a shard split
+        or merge could not account for rows that had been removed.
         """
         if not totals_compare(self.collection):
             return False
@@ -193,7 +202,10 @@ class ShardComparison:
             serving, log = await self._digests(asked)
 
     async def _compare_answers(self) -> int:
-        """Runs the same filter conditions on both shards. Returns how many were compared."""
+        """Checks that filter conditions match the same rows on the serving and rebuilt shards.
+
+        Returns the number of conditions that were compared.
+        """
         key = (self.collection.collection_id, self.shard)
         made = await self.log.conditions(
             self.collection.name, key, self.limits.seed, self.limits.conditions

@@ -1,11 +1,11 @@
-"""Decides which part of a collection is compared: everything, or only a sample.
+"""Decides how much of a collection ``alder verify`` compares: everything, or only a sample.
 
-In a collection without keys, rows don't depend on each other, so a sample is a set of offset
-ranges. With keys, a row may replace any earlier one, so a sample is a set of shards, each rebuilt
-from the whole log.
+In a collection without a key, rows don't depend on each other, so a sample is a set of offset
+ranges. In a collection with a key, a row may replace any earlier row. There a sample is a set of
+shards, and each of these shards is rebuilt from the whole log.
 
-If the log no longer has its oldest records, their rows can't be checked. With keys, it is then also
-unknown which version of a key should be the latest.
+If the log no longer has its oldest records, the rows from those records can't be checked. In a
+collection with a key, it is then also unknown which row should be the latest for each key.
 """
 
 from collections.abc import Mapping, Sequence
@@ -26,7 +26,11 @@ OFFSETS_FULL_MAX: Final = 5_000_000
 
 @dataclass(frozen=True, slots=True)
 class Wanted:
-    """What the user asked to compare. Without a ``fraction``, :data:`OFFSETS_FULL_MAX` applies."""
+    """What the user asked to compare: a fraction of the data, specific shards, and a random seed.
+
+    If ``fraction`` is None, everything is compared up to :data:`OFFSETS_FULL_MAX` offsets, and a
+    larger collection is sampled.
+    """
 
     fraction: float | None = None
     shards: tuple[int, ...] = ()
@@ -40,10 +44,10 @@ def coverage_of(
     unreadable: Mapping[PartitionKey, str],
     wanted: Wanted,
 ) -> Coverage:
-    """Decides what to compare, as of the positions ``at``.
+    """Decides which shards and offset ranges to compare, as of the positions ``at``.
 
-    ``begins``: the first offset that each partition still has. ``unreadable``: the partitions that
-    can't be read at all, with the reasons.
+    ``begins`` has the first offset that each partition still stores. ``unreadable`` maps each
+    partition that can't be read at all to the reason.
     """
     everything = [Range(key, 0, end) for key, end in sorted(at.offsets.items()) if end]
     left, refusals = _left(everything, begins, unreadable)
@@ -82,10 +86,11 @@ def _left(
 
 
 def _without_beginning(coverage: Coverage, collection: Collection) -> Coverage:
-    """Reduces the coverage for a keyed collection whose log no longer has its oldest records.
+    """Limits the comparison for a keyed collection whose log no longer has its oldest records.
 
-    It is unknown which rows were replaced or deleted, so only documents can be compared. If the
-    collection also removes old rows, nothing can be compared.
+    Without those records, the rebuild can't tell which rows were replaced or deleted, so only the
+    content of the documents is compared. If the collection also removes old rows (it has a
+    retention or history limit), nothing is compared.
     """
     kept = collection.settings
     if kept.history_us or kept.retain_us:
@@ -112,9 +117,11 @@ def _sampled(coverage: Coverage, collection: Collection, fraction: float, rng: R
 
 
 def _some(one: Range, fraction: float, rng: Random) -> list[Range]:
-    """Picks random blocks of a range, always including the last one. Adjacent blocks are merged.
+    """Picks a random sample of about ``fraction`` of an offset range, as a list of subranges.
 
-    A file must be read from its beginning, so it is compared completely or not at all.
+    A range of the log is sampled in blocks of offsets, and the last block is always included. A
+    range of any other source is taken whole or not at all, because a file can only be read from its
+    beginning.
     """
     if one.key[0] != LOG_SOURCE:
         return [one] if rng.random() < fraction else []

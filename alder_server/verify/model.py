@@ -11,7 +11,7 @@ EXIT_NOT_PROVEN = 4
 
 
 class Kind(enum.StrEnum):
-    """The kind of a difference or damage."""
+    """The kind of a finding: how the serving shard differs from the log, or is damaged."""
 
     LOST = "lost"
     EXTRA = "extra"
@@ -46,9 +46,9 @@ class Range:
 class Finding:
     """One difference or piece of damage that verification found.
 
-    If it concerns one row, ``row`` is source/partition/offset. ``log`` and ``serving`` are then the
-    row's documents in the rebuilt copy and the serving collection, or None where the row is
-    missing.
+    If the finding concerns one row, ``row`` identifies the row as source/partition/offset. ``log``
+    is then the row's document in the copy rebuilt from the log, and ``serving`` is its document in
+    the collection that users query. Each is None if that side lacks the row.
     """
 
     kind: Kind
@@ -62,7 +62,7 @@ class Finding:
 
 @dataclass(frozen=True, slots=True)
 class Refusal:
-    """A part of the collection that can't be checked, and the reason."""
+    """A part of the collection that can't be verified, and the reason why it can't."""
 
     part: str
     why: str
@@ -70,7 +70,7 @@ class Refusal:
 
 @dataclass(frozen=True, slots=True)
 class ShardResult:
-    """The result for one replica of a shard: how much was compared, and the differences."""
+    """The result of verifying one replica of a shard: how much was compared, and what differs."""
 
     shard: int
     rows: int
@@ -93,11 +93,11 @@ class ShardResult:
 
 @dataclass(frozen=True, slots=True)
 class Coverage:
-    """Which part of a collection is compared, as of the positions ``at``.
+    """The shards and offset ranges that a verification compares, as of the positions ``at``.
 
-    ``ranges``: the records to read from the log and other sources. ``whole``: true if the ranges
-    include all records before ``at``. ``deaths``: true if replacements and deletions can be
-    compared too.
+    ``ranges`` are the records to read from the log and other sources. ``whole`` is true if the
+    ranges include all records before ``at``. ``deaths`` is true if it is also possible to compare
+    which rows were replaced or deleted.
     """
 
     at: PositionVector
@@ -120,7 +120,11 @@ class Coverage:
 
 @dataclass(frozen=True, slots=True)
 class Report:
-    """The result of a verification. The same ``seed`` chooses the same sample and conditions."""
+    """The result of verifying a collection.
+
+    Running the verification again with the same ``seed`` picks the same sample and the same filter
+    conditions.
+    """
 
     collection: str
     seed: int
@@ -140,7 +144,7 @@ class Report:
 
     @property
     def exit_code(self) -> int:
-        """0 if everything compared is equal, 3 if something differs, 4 if a part is unverified."""
+        """The exit code: 0 if all is equal, 3 if something differs, 4 if data was unverifiable."""
         if self.all_findings:
             return EXIT_DIFFERS
         return EXIT_NOT_PROVEN if self.coverage.refusals or self.absent else EXIT_EQUAL

@@ -1,7 +1,8 @@
 """Rebuilds shards from a collection's log, with a tailer and a leaf inside this process.
 
-Both use a fixed catalog, which places the shards to compare on this leaf. All other shards are on a
-stub leaf that discards its rows. Logs and topics appear to end at the positions of the comparison.
+The tailer and the leaf use a fixed catalog, in which this leaf has the shards that are being
+verified. All other shards are assigned to a stub leaf that discards its rows. The tailer's readers
+are wrapped so that the log and Kafka topics appear to end at the positions of the comparison.
 """
 
 import asyncio
@@ -91,10 +92,11 @@ async def replayed(
     size_bytes_max: int,
     progress: Progress,
 ) -> AsyncIterator[VerifyCalls]:
-    """Rebuilds the shards in ``coverage`` from the log, and yields their verification service.
+    """Rebuilds the shards in ``coverage`` from the log, for comparison with the serving shards.
 
-    Raises AlderError: LIMIT if they need more than ``size_bytes_max`` on disk, or the error that
-    stops the tailer.
+    Yields the service that computes checksums and filter results on the rebuilt shards. Raises
+    AlderError(LIMIT) if the shards need more than ``size_bytes_max`` on disk, and another
+    AlderError if the tailer can't read the records.
     """
     placed = _placed(collection, coverage)
     follower = _UnchangingCatalog(_snapshot(placed))
@@ -121,9 +123,10 @@ async def replayed(
 
 
 class LogRanges:
-    """A view of the log that has only the ranges to compare. Implements LogReader.
+    """Wraps the log so that a reader sees only the offset ranges to verify. Implements LogReader.
 
-    Offsets between two ranges appear not to exist. A read at the end waits and returns nothing.
+    A read skips the offsets between two ranges. A read after the last range waits and returns no
+    records, as at the end of a real log.
     """
 
     def __init__(self, log: LogReader, coverage: Coverage) -> None:
@@ -175,7 +178,7 @@ def _up_to(response: ReadFields, end: int) -> ReadFields:
 
 
 class _TopicUpTo:
-    """A Kafka partition that appears to end at an offset.
+    """Wraps the reader of a Kafka partition so that the partition appears to end at ``end``.
 
     Implements the tailer's PartitionSource.
     """
@@ -187,7 +190,10 @@ class _TopicUpTo:
         self._end = end
 
     async def read(self, offset: int, wait_ms: int, leader_epoch: int = -1) -> RawBatch:
-        """Reads records before the end offset. At the end it waits and returns an empty batch."""
+        """Reads records from ``offset``, but none at or after the end offset.
+
+        If ``offset`` has reached the end offset, waits ``wait_ms`` and returns an empty batch.
+        """
         if offset >= self._end:
             await asyncio.sleep(wait_ms / 1_000)
             return empty_batch(offset, source_end=self._end)
@@ -209,7 +215,10 @@ def _opened(
     partition: SourcePartition,
     *rest: Any,
 ) -> PartitionSource:
-    """Like ``open_partition``, but a topic ends where the range to compare ends."""
+    """Opens a source partition for the tailer that rebuilds the shards.
+
+    A Kafka partition is wrapped so that it appears to end at its offset in ``ends``.
+    """
     found = open_partition(log, topic, source, partition, *rest)
     if not source.is_topic:
         return found
@@ -226,7 +235,7 @@ class _DiscardingLeaf:
     async def apply(
         self, request: PushFields, timeout_s: float | None = None
     ) -> leaf_pb2.ApplyResponse:
-        """Accepts all rows."""
+        """Acknowledges the pushed rows without storing them, and remembers their end offset."""
         response = leaf_pb2.ApplyResponse()
         for part in request.shards:
             self._positions[request.source, request.partition] = part.to_offset
@@ -240,7 +249,7 @@ class _DiscardingLeaf:
     async def positions(
         self, request: leaf_pb2.PositionsRequest, timeout_s: float | None = None
     ) -> leaf_pb2.PositionsResponse:
-        """Reports the end offsets of the received rows as the positions of every shard."""
+        """Reports that every shard of this stub leaf has reached the last pushed offsets."""
         vector = PositionVector(self._positions).to_proto()
         shards = [leaf_pb2.ShardPositions(shard=n, positions=vector) for n in self._shards]
         return leaf_pb2.PositionsResponse(shards=shards)
@@ -253,14 +262,14 @@ class _DiscardingLeaf:
 
 
 class _Leaves:
-    """Resolves leaf names for the replay's tailer. Implements PushDirectory."""
+    """The directory of leaves for the tailer that rebuilds the shards. Implements PushDirectory."""
 
     def __init__(self, here: Leaf, elsewhere: list[int]) -> None:
         self._here = here
         self._elsewhere = _DiscardingLeaf(elsewhere)
 
     def leaf(self, node_id: str) -> PushClient:
-        """Returns the real leaf or the stub, depending on ``node_id``."""
+        """Returns the leaf that stores the rebuilt shards, or the stub leaf that discards rows."""
         return self._here if node_id == KEEPING_LEAF else self._elsewhere
 
 
@@ -281,10 +290,10 @@ def _snapshot(collection: Collection) -> Snapshot:
 
 
 def _placed(collection: Collection, coverage: Coverage) -> Collection:
-    """Returns the collection for the replay's catalog.
+    """Returns a copy of the collection's catalog entry, adapted for rebuilding it locally.
 
-    Its shards are placed on the real leaf or the stub, and its sources have only the partitions to
-    read.
+    The shards to compare are assigned to the local leaf, and all other shards to the stub leaf that
+    discards rows. The sources keep only the partitions that must be read.
     """
     read = {one.key for one in coverage.ranges}
     shards = tuple(
@@ -314,7 +323,10 @@ def _placed(collection: Collection, coverage: Coverage) -> Collection:
 
 
 def _without_discovery(source: Source) -> str:
-    """Returns the source's URL, changed for a file source so that no new files are discovered."""
+    """Returns a source's URL, changed so that the tailer does not look for new files.
+
+    URLs of the log and of Kafka topics are returned unchanged.
+    """
     if source.url == LOG_SOURCE or source.is_topic:
         return source.url
     return str(replace(FileUrl.parse(source.url), pattern=NO_FILES))
@@ -322,7 +334,7 @@ def _without_discovery(source: Source) -> str:
 
 @dataclass(slots=True)
 class _Replay:
-    """Waits until the leaf has stored all ranges."""
+    """Monitors the rebuild of the shards until the local leaf has stored all offset ranges."""
 
     leaf: Leaf
     tailer: Tailer
@@ -334,9 +346,9 @@ class _Replay:
     progress: Progress
 
     async def wait(self) -> None:
-        """Waits until the replay is done.
+        """Waits until all offset ranges have been rebuilt.
 
-        Raises AlderError if it fails or the shards get too large.
+        Raises AlderError if the rebuild fails or stalls, or if the shards exceed their disk limit.
         """
         best, moved_s = -1, time.monotonic()
         while True:
@@ -350,7 +362,7 @@ class _Replay:
             await asyncio.sleep(POLL_S)
 
     async def _missing(self) -> tuple[list[Range], int]:
-        """The ranges that are not complete yet, and the number of offsets that have been built."""
+        """Returns the ranges that are not fully rebuilt yet, and the number of rebuilt offsets."""
         request = leaf_pb2.PositionsRequest(
             collection=self.collection.name, collection_id=self.collection.collection_id
         )

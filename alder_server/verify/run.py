@@ -1,4 +1,4 @@
-"""Runs a verification: chooses what to compare, rebuilds it from the log, and compares it."""
+"""Runs a verification: chooses the data, rebuilds it from the log, and compares the two copies."""
 
 import asyncio
 import time
@@ -37,7 +37,10 @@ PROGRESS_S: Final = 2.0
 
 @dataclass(frozen=True, slots=True)
 class VerifySettings:
-    """The options of a verification. ``at``: the positions to compare; None for the newest."""
+    """The options of a verification.
+
+    ``at`` has the positions at which to compare, or is None for the newest positions.
+    """
 
     server: str
     collection: str
@@ -56,7 +59,10 @@ Tell = Callable[[str], None]
 
 
 async def prove(settings: VerifySettings, tell: Tell) -> Report:
-    """Rebuilds a collection and compares it with the serving one. Raises AlderError."""
+    """Rebuilds a collection from its log, and compares the copy with the collection on the server.
+
+    Returns a report of the differences. Raises AlderError if the verification can't run.
+    """
     async with credentials_for(settings.server).open_channel(settings.server) as channel:
         return await _Verification(settings, tell, channel).run()
 
@@ -121,9 +127,9 @@ class _Verification:
         return coverage_of(collection, at, begins, unreadable, self._settings.wanted)
 
     async def _reached(self, collection: Collection) -> PositionVector:
-        """Returns each partition's highest position on any shard.
+        """Returns the default positions to compare at: per partition, the highest of any shard.
 
-        The other shards soon catch up.
+        Shards that are behind these positions will reach them soon, so they can be compared too.
         """
         reached = PositionVector()
         for shard in collection.shards:
@@ -139,7 +145,11 @@ class _Verification:
     async def _sources(
         self, collection: Collection
     ) -> tuple[dict[PartitionKey, int], dict[PartitionKey, str]]:
-        """Returns the first offset of each partition, and the reason for each unreadable one."""
+        """Finds out which records the collection's sources still have.
+
+        Returns the first available offset of each partition, and the reason for each partition that
+        can't be read.
+        """
         begins: dict[PartitionKey, int] = {}
         unreadable: dict[PartitionKey, str] = {}
         for source in collection.sources:
@@ -163,7 +173,11 @@ class _Verification:
         return begins, unreadable
 
     def _reach(self, source: Source) -> list[Reach]:
-        """Returns the offsets that a source still has. If the broker is down, all count as lost."""
+        """Returns which offsets a file or Kafka source still has, for each partition.
+
+        If the source can't be reached or is a compacted topic, all its partitions are reported as
+        unreadable.
+        """
         try:
             if not source.is_topic or not self._kafka.is_compacted(TopicUrl.parse(source.url)):
                 return list(reach_of(source, self._kafka))
@@ -201,8 +215,11 @@ class _Verification:
             return results
 
     def _leaves_to_ask(self, shard: Shard) -> list[str]:
-        """Returns the live leaves that have a replica of the shard, and records the others as
-        absent. For a shard with one replica it returns [""], so the comparison waits for that leaf.
+        """Returns the live leaves whose replicas of the shard should be compared.
+
+        Replicas on leaves that are down are recorded as not verified. For a shard with only one
+        replica, the result is [""], which means any leaf. The comparison then waits for that
+        replica even if its leaf is down.
         """
         if len(shard.leaves) == 1:
             return [""]
@@ -242,7 +259,7 @@ class _Verification:
 
 
 class _Progress:
-    """Reports from time to time how much has been built."""
+    """Reports from time to time how many offsets have been rebuilt from the log."""
 
     def __init__(self, tell: Tell, offsets: int) -> None:
         self._tell = tell

@@ -40,7 +40,7 @@ _HEADERS: Final = {
 
 
 class App:
-    """The ASGI application."""
+    """The ASGI application of the HTTP gateway: checks and routes requests, and reports errors."""
 
     def __init__(self, backend: Backend) -> None:
         self._backend = backend
@@ -90,7 +90,10 @@ class App:
 
 
 class _Guarded:
-    """Authenticates the caller and runs an endpoint, cancelling it if the client disconnects."""
+    """Wraps an HTTP endpoint so that it runs only for an authenticated caller.
+
+    The endpoint is cancelled if the client disconnects.
+    """
 
     def __init__(self, backend: Backend, endpoint: Endpoint) -> None:
         self._backend = backend
@@ -102,7 +105,7 @@ class _Guarded:
         connection: Connection = request.state.connection
         identity = await self._log_in(request, connection)
         if not set(request.query_params) <= set(self._endpoint.parameters):
-            # The unknown parameter is not quoted, because it may be an access token.
+            # The error omits the unknown parameter, because it may be an access token.
             known = ", ".join(self._endpoint.parameters) or "no parameters"
             raise invalid(
                 f"unknown URL parameter: this URL takes {known}; an access token belongs in the "

@@ -52,7 +52,10 @@ class Body:
 
 @dataclass(frozen=True, slots=True)
 class Call:
-    """An authenticated request. The services of ``backend`` check its privileges."""
+    """An authenticated HTTP request, with helpers to read its body and to respond.
+
+    The caller's privileges are not checked here, but by the services in ``backend``.
+    """
 
     backend: Backend
     identity: Identity
@@ -76,7 +79,10 @@ class Call:
         return headers.get("content-type", "").partition(";")[0].strip().lower()
 
     def hold(self, size_bytes: int) -> None:
-        """Records how many bytes of the body are in memory now. Raises AlderError(OVERLOADED)."""
+        """Records how many bytes of the request body are in memory now.
+
+        Raises AlderError(OVERLOADED) if all large bodies together would exceed their memory limit.
+        """
         connection: Connection = self.request.state.connection
         connection.owner.hold(connection.task, size_bytes)
 
@@ -107,7 +113,11 @@ class Call:
         await json_response(value, status)(self.request.scope, self.request.receive, self.send)
 
     async def stream(self, pieces: AsyncIterator[bytes], media_type: str) -> None:
-        """Streams a response. The status waits for the first chunk, so early errors can set it."""
+        """Streams a response body to the client.
+
+        The HTTP status is sent only when the first chunk is ready, so that an error before that can
+        still be reported with an error status.
+        """
         first = await anext(pieces, b"")
         headers = [(b"content-type", media_type.encode())]
         await self.send({"type": "http.response.start", "status": 200, "headers": headers})

@@ -1,8 +1,8 @@
 """Accepts HTTP connections, and closes idle ones.
 
-uvicorn handles the HTTP protocol on each connection. Its own server is not used, because that never
-reloads its certificate, hides client certificates, waits forever for a request, and wakes up ten
-times a second.
+uvicorn's protocol class handles HTTP on each connection. uvicorn's server class is not used,
+because it never reloads the TLS certificate, does not expose client certificates, waits forever for
+a request, and wakes up ten times a second.
 """
 
 import asyncio
@@ -27,12 +27,18 @@ from alder_server.gateways.http.errors import raw_response
 logger = logging.getLogger(__name__)
 IDLE_S: Final = 30
 IDLE_MAX: Final = 256
-"""The most idle connections. Above it the oldest is closed, so idle clients can't block others."""
+"""The maximum number of idle connections.
+
+Above this limit the oldest idle connection is closed, so idle clients can't block other clients.
+"""
 WORKING_MAX: Final = 256
 HEAD_BYTES_MAX: Final = 32 << 10
 LARGE_BYTES: Final = 1 << 20
 HELD_BYTES_MAX: Final = 256 << 20
-"""The memory limit for all large bodies and lines together. Small ones are always accepted."""
+"""The memory limit for all buffered request bodies and lines larger than ``LARGE_BYTES``.
+
+Smaller bodies and lines are always accepted.
+"""
 GRACE_S: Final = 2.0
 _ACCEPT_RETRY_S: Final = 0.5
 _TLS_HANDSHAKE: Final = b"\x16"
@@ -81,7 +87,10 @@ class Connections:
 
     @contextmanager
     def working(self, task: asyncio.Task[None]) -> Iterator[None]:
-        """Marks a connection as busy during the ``with`` block. Raises AlderError(OVERLOADED)."""
+        """Marks a connection as busy during the ``with`` block, so it is not closed as idle.
+
+        Raises AlderError(OVERLOADED) if too many requests are already running.
+        """
         if len(self._working) >= WORKING_MAX:
             raise AlderError(
                 Reason.OVERLOADED, f"too many concurrent requests; the limit is {WORKING_MAX}", 1.0
@@ -98,7 +107,10 @@ class Connections:
                 self._begin_idle(task)
 
     def hold(self, task: asyncio.Task[None], size_bytes: int) -> None:
-        """Records how many body bytes a request holds in memory. Raises AlderError(OVERLOADED)."""
+        """Records how many bytes of its body a request holds in memory.
+
+        Raises AlderError(OVERLOADED) if all large bodies together would exceed their memory limit.
+        """
         self._held.pop(task, None)
         if size_bytes > LARGE_BYTES:
             if size_bytes + sum(self._held.values()) > HELD_BYTES_MAX:
@@ -172,9 +184,10 @@ class Connections:
 
 @dataclass(slots=True)
 class Connection:
-    """The connection of a request.
+    """The client connection on which an HTTP request arrived.
 
-    ``certificate`` is the name in the verified client certificate.
+    ``certificate`` is the common name in the verified client certificate, or empty if there is
+    none.
     """
 
     owner: Connections

@@ -92,8 +92,8 @@ def _refuse_constant(name: str) -> None:
 async def append(call: Call) -> None:
     """Appends the documents in the request body to a collection.
 
-    Each batch is a separate call to the log, so revoking an access token also ends an endless
-    upload.
+    Each batch is a separate call to the log, and each call is authenticated again. Revoking the
+    access token therefore also stops an upload that is in progress.
     """
     log, producer = call.backend.log, _producer(call)
     before = count = 0
@@ -124,7 +124,11 @@ async def append(call: Call) -> None:
 
 
 def _producer(call: Call) -> str:
-    """Maps the Idempotency-Key to a producer name, so the log deduplicates repeated requests."""
+    """Derives a producer name from the Idempotency-Key header; "" if the header is absent.
+
+    The log tracks how many documents each named producer has appended, so a retried request does
+    not store its documents twice.
+    """
     key = call.request.headers.get("idempotency-key")
     if key is None:
         return ""

@@ -38,7 +38,10 @@ class TextWriter:
         self._rows = 0
 
     def write(self, response: query_pb2.ExecuteResponse) -> bytes:
-        """Converts the next response message to text. Raises AlderError(UNSUPPORTED)."""
+        """Converts the next message of a query's response stream to JSON or CSV text.
+
+        Raises AlderError(UNSUPPORTED) if a value can't be written as text.
+        """
         table = self._pieces.add(response.arrow, response.HasField("trailer"))
         if table is None:
             return b""

@@ -11,9 +11,11 @@ _HOST: Final = re.compile(r"(?:\[([0-9a-f:.]+)\]|([a-z0-9._-]+))(?::[0-9]{1,5})?
 
 
 def check_host(host: str) -> None:
-    """Refuses host names that an attacker could point at this machine (DNS rebinding).
+    """Protects against DNS rebinding by refusing requests with an unknown Host header.
 
-    An IP address is safe: a page that has it as its origin was loaded from that address.
+    An attacker can point their own domain name at this machine, so the only accepted names are
+    localhost and this machine's host name. IP addresses are accepted too, because they involve no
+    DNS lookup.
     """
     found = _HOST.fullmatch(host.lower())
     name = (found[1] or found[2]) if found else ""
@@ -30,7 +32,7 @@ def check_host(host: str) -> None:
 
 
 def check_origin(origin: str | None, host: str) -> None:
-    """Refuses a cross-origin request: one from a page that this port did not serve."""
+    """Refuses a cross-origin request, that is, a request from a web page of another server."""
     if origin is not None and origin.lower().partition("://")[2] != (host.lower() or None):
         raise AlderError(
             Reason.FORBIDDEN,

@@ -1,4 +1,4 @@
-"""Runs a statement and streams its result."""
+"""The HTTP endpoint that runs a SQL statement and streams its result."""
 
 import asyncio
 import re
@@ -35,7 +35,7 @@ _Responses = AsyncGenerator[query_pb2.ExecuteResponse, None]
 
 
 async def answer(call: Call) -> None:
-    """Runs a query and streams its result. The body is a JSON object, or just the SQL text."""
+    """Runs a query and streams its result. The request body is a JSON object or plain SQL."""
     form = format_of(call.request.query_params.get("format"), call.request.headers.get("accept"))
     is_json, text = call.content_type() == JSON, await call.text()
 

@@ -150,7 +150,7 @@ async def quarantine(call: Call) -> None:
 
 
 async def redrive(call: Call) -> None:
-    """Retries one page of quarantined records, and responds with each outcome."""
+    """Decodes one page of quarantined records again, and responds with each record's outcome."""
     response = await call.backend.query.redrive_quarantine(_page(call), TIMEOUT_S)
     records = [
         {"position": str(RecordPosition.from_proto(one.position)), "reason": one.reason or None}
@@ -168,7 +168,10 @@ def _page(call: Call) -> quarantine_pb2.QuarantineRequest:
 
 
 def _fields(source: object, names: str, **more: object) -> dict[str, object]:
-    """Copies the listed attributes to a dict, so a new attribute is never exposed by accident."""
+    """Copies the attributes of ``source`` that ``names`` lists into a dict for a JSON response.
+
+    Listing them explicitly ensures that an attribute added later is not exposed by accident.
+    """
     values = {name: getattr(source, name) for name in names.split()}
     words = {name: one.name.lower() for name, one in values.items() if isinstance(one, enum.Enum)}
     return values | words | more

@@ -1,4 +1,4 @@
-"""All HTTP routes. ``openapi.json`` describes them, and a test checks that the two agree."""
+"""The table of all HTTP routes. A test checks that ``openapi.json`` matches this table."""
 
 from collections.abc import Callable, Coroutine
 from pathlib import Path
@@ -53,7 +53,7 @@ _MEDIA_TYPES: Final = {
 def public_routes() -> list[Route]:
     """Returns the routes for static files, which hold no user data and need no authentication.
 
-    The routes are fixed at startup, so a request path never reaches the file system.
+    Each file gets its own route at startup, so a path from a request is never used as a file name.
     """
     console = (one for one in (_HERE / "console").rglob("*") if one.suffix in _MEDIA_TYPES)
     return [

@@ -84,9 +84,7 @@ class Fatal(PgError):
 
 
 class ColumnsChanged(PgError):
-    """A prepared statement's result columns have changed since they were described to the
-    client.
-    """
+    """Raised if a prepared statement's result no longer has the columns that the client expects."""
 
     def __init__(self) -> None:
         super().__init__(State.NOT_SUPPORTED, "cached plan must not change result type")

@@ -1,7 +1,7 @@
 """The server's side of SCRAM-SHA-256 (RFC 5802, RFC 7677), without channel binding.
 
-Existing libraries support only one password per user, but an Alder user may have several access
-tokens.
+Alder implements SCRAM itself because existing libraries support only one password per user. An
+Alder user may have several access tokens, and each of them is a valid password.
 """
 
 import hashlib

@@ -26,9 +26,9 @@ if TYPE_CHECKING:
 
 SESSIONS_MAX: Final = 500
 LOGINS_MAX: Final = 256
-"""The most connections that have not logged in yet.
+"""The maximum number of connections that have not logged in yet.
 
-Above it the oldest is closed, so idle clients can't block others.
+Above this limit the oldest such connection is closed, so idle clients can't block other clients.
 """
 LOGIN_S_MAX: Final = 10.0
 _BACKLOG: Final = 1_024
@@ -37,7 +37,10 @@ logger = logging.getLogger(__name__)
 
 
 async def serve(stack: AsyncExitStack, backend: Backend, listener: socket.socket) -> None:
-    """Serves PostgreSQL clients on a socket until ``stack`` closes. Processes may share it."""
+    """Serves PostgreSQL clients on a listening socket until ``stack`` closes.
+
+    Several processes may share the socket.
+    """
     # Connections inherit TCP keepalive, which ends the sessions of clients that vanished.
     listener.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
     for name, value in _KEEPALIVE.items():
@@ -138,7 +141,11 @@ class _Gateway:
             del self._sessions[session_id]
 
     async def _cancel(self, session_id: str) -> None:
-        """Cancels a local session's statement, or its newest query in another query process."""
+        """Handles a cancel request by cancelling the running statement of a session.
+
+        The session may belong to another query process. In that case, the session's newest query is
+        found by the prefix of its query id and cancelled through the query service.
+        """
         if session_id in self._sessions:
             self._sessions[session_id].cancel()
             return
@@ -150,9 +157,8 @@ class _Gateway:
 
 
 def _session_id(key: messages.BackendKeyData | messages.CancelRequest) -> str:
-    """Returns the prefix of a session's query ids.
+    """Derives a session's id from its cancel key. All of the session's query ids start with it.
 
-    Other users can see query ids, so the prefix is a hash that does not reveal the session's secret
-    key.
+    Other users can see query ids, so the session id is a hash that does not reveal the secret key.
     """
     return "pg-" + hashlib.sha256(key.process_id.to_bytes(4) + key.secret_key).hexdigest()[:20]

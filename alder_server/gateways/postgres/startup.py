@@ -48,9 +48,9 @@ async def opening(wire: Wire, backend: Backend) -> messages.StartupMessage | mes
 
 
 async def log_in(wire: Wire, login: Login, user: str) -> str:
-    """Authenticates the client, sets ``CREDENTIALS``, and returns the user name.
+    """Authenticates the client, stores its credentials in ``CREDENTIALS``, and returns its user.
 
-    All failures give the same error.
+    An unknown user and a wrong password give the same error.
     """
     has_certificate = user and user == common_name(wire.transport)
     if has_certificate and await _user_of(login, Credentials(certificate=user)):
@@ -72,7 +72,10 @@ async def log_in(wire: Wire, login: Login, user: str) -> str:
 
 
 async def _user_of(login: Login, credentials: Credentials) -> str | None:
-    """Returns the user for the credentials, or None if they are invalid or belong to a node."""
+    """Returns the name of the user that the credentials identify.
+
+    Returns None if the credentials are invalid, or belong to a cluster node instead of a user.
+    """
     CREDENTIALS.set(credentials)
     with ignoring(Reason.UNAUTHENTICATED):
         identity = await login.authenticate("postgres login")

@@ -95,7 +95,10 @@ _BY_SQL_NAME: Final[Mapping[str, int]] = {
 
 
 def oid_of(kind: pa.DataType) -> int:
-    """Returns the OID for an Arrow type. Types that PostgreSQL lacks, such as maps, are JSON."""
+    """Returns the PostgreSQL type OID for an Arrow type.
+
+    Types that PostgreSQL lacks, such as maps, get the OID of JSON.
+    """
     if (oid := _BY_ARROW_ID.get(kind.id)) is not None:
         return oid
     if pa.types.is_timestamp(kind):
@@ -108,7 +111,7 @@ def oid_of(kind: pa.DataType) -> int:
 
 
 def oid_of_field(field: pa.Field) -> int:
-    """The OID for a column of a result."""
+    """Returns the PostgreSQL type OID for a result column, using its metadata and Arrow type."""
     metadata = field.metadata or {}
     if OID_KEY in metadata:
         return int(metadata[OID_KEY])
@@ -116,12 +119,15 @@ def oid_of_field(field: pa.Field) -> int:
 
 
 def oid_of_sql_type(name: str) -> int:
-    """Returns the OID that clients should use for a parameter of a DuckDB type; text by default."""
+    """Maps the DuckDB type name of a parameter to a PostgreSQL type OID; unknown names to text."""
     if name.endswith("[]"):
         return ARRAYS.get(oid_of_sql_type(name[:-2]), Oid.TEXT)
     return _BY_SQL_NAME.get(name.partition("(")[0], Oid.TEXT)
 
 
 def modifier_of(kind: pa.DataType) -> int:
-    """Precision and scale of a decimal, as in ``pg_attribute.atttypmod``; -1 for other types."""
+    """Returns PostgreSQL's type modifier (``pg_attribute.atttypmod``) for an Arrow type.
+
+    For a decimal, the modifier encodes precision and scale. For all other types it is -1.
+    """
     return int(kind.precision << 16 | kind.scale) + 4 if pa.types.is_decimal(kind) else -1

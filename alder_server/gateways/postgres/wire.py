@@ -22,9 +22,10 @@ Message = TypeVar("Message", bound=PGMessage)
 
 
 class Wire(asyncio.Protocol):
-    """Runs a task for a connection, and cancels the task as soon as the client disconnects.
+    """One PostgreSQL client connection: reads and writes messages, and runs the task serving it.
 
-    With asyncio's streams, a task that is waiting for a query would not notice the disconnect.
+    The task is cancelled as soon as the client disconnects. This class is used instead of asyncio's
+    streams because, with streams, a task that is waiting for a query would not notice a disconnect.
     """
 
     def __init__(self, serve: Callable[["Wire"], Coroutine[None, None, None]]) -> None:
@@ -63,11 +64,11 @@ class Wire(asyncio.Protocol):
 
     @property
     def next_kind(self) -> bytes:
-        """The type byte of the next message, or empty if none of that message has arrived."""
+        """The type byte of the next message, or empty if that byte has not arrived yet."""
         return bytes(self._received[:1])
 
     async def first_message(self) -> bytes:
-        """Reads a startup-phase message, which has no type byte and begins with a code."""
+        """Reads a startup-phase message, which has a 4-byte request code instead of a type byte."""
         return (await self._take(0, LOGIN_BYTES_MAX))[1]
 
     async def message(self, size_bytes_max: int = MESSAGE_BYTES_MAX) -> tuple[bytes, bytes]:
@@ -76,8 +77,10 @@ class Wire(asyncio.Protocol):
         return await self._take(1, size_bytes_max)
 
     async def take_turns(self) -> None:
-        """Flushes and yields regularly, so a pipelining client can't fill memory or block
-        others.
+        """Flushes the send buffer if it is full, and regularly yields to the event loop.
+
+        Without this, a client that pipelines many requests could fill the server's memory or starve
+        other connections.
         """
         self._messages += 1
         if len(self._unsent) > BUFFER_BYTES:
@@ -90,7 +93,11 @@ class Wire(asyncio.Protocol):
         self._unsent += message.to_wire()
 
     async def send_encoded(self, data: bytes | memoryview) -> None:
-        """Buffers encoded messages. If the buffer is full, waits for the client and sends them."""
+        """Buffers messages that are already encoded.
+
+        If they don't fit into the send buffer, waits until the client has read earlier data and
+        then sends everything.
+        """
         if len(self._unsent) + len(data) <= BUFFER_BYTES:
             self._unsent += data
         else:
@@ -129,7 +136,10 @@ class Wire(asyncio.Protocol):
             self.transport.write(data)
 
     async def _take(self, kind_bytes: int, size_bytes_max: int) -> tuple[bytes, bytes]:
-        """Reads one message. Consumes nothing until it is complete, so it is safe to cancel."""
+        """Reads one message, and returns its type byte and payload.
+
+        No bytes are consumed until the whole message has arrived, so cancelling the call is safe.
+        """
         received, begin = self._received, kind_bytes + 4
         await self._wait_for(begin)
         size_bytes = int.from_bytes(received[kind_bytes:begin]) - 4

@@ -25,7 +25,7 @@ def unescaped(data: bytes) -> bytes:
 
 
 def reader_of(sql: str) -> TokenReader:
-    """A reader of the statement that raises PgError for a syntax error."""
+    """Returns a token reader for SQL text. The reader raises PgError for a syntax error."""
     return TokenReader(sql, partial(PgError, State.SYNTAX))
 
 
@@ -36,7 +36,7 @@ def folded_name(reader: TokenReader) -> str:
 
 
 def value(reader: TokenReader) -> str:
-    """Consumes any token and returns it without its quotes."""
+    """Consumes the next SQL token, and returns its text without any surrounding quotes."""
     token = reader.take()
     if token.kind is Kind.TEXT and token.text[0] in "eE":
         return unescaped(token.text[2:-1].replace("''", "'").encode()).decode(errors="replace")

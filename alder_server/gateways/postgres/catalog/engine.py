@@ -37,7 +37,10 @@ _REASONS: Final[dict[type[Exception], Reason]] = {
 
 
 class Engine:
-    """Runs catalog queries. It is not thread-safe, and its methods raise AlderError."""
+    """Runs queries of PostgreSQL's system catalog in a private DuckDB instance.
+
+    The class is not thread-safe. Its methods raise AlderError.
+    """
 
     def __init__(self) -> None:
         settings = {"integer_division": "true"}
@@ -67,7 +70,10 @@ class Engine:
         return found
 
     def inputs(self, sql: str) -> set[str]:
-        """Returns the input tables that the query reads, such as ``relations`` and ``columns``."""
+        """Returns the names of the metadata tables that must be filled before the query can run.
+
+        Examples are ``relations`` and ``columns``. The system tables are built on these tables.
+        """
         return self._translate(sql).inputs
 
     def describe(self, sql: str) -> tuple[list[int], pa.Schema]:
@@ -84,7 +90,11 @@ class Engine:
         session: SessionInfo,
         relations: Sequence[Relation],
     ) -> pa.Table:
-        """Runs a query in a transaction that is rolled back, so the next caller sees no trace."""
+        """Runs a system catalog query on the metadata that one caller may see.
+
+        The metadata is inserted in a transaction that is rolled back afterwards, so the next caller
+        can't see it.
+        """
         query = self._translate(sql)
         context = Context(session, relations, self._keywords)
         inputs: dict[str, Sequence[Sequence[object]]] = {
@@ -116,9 +126,11 @@ class Engine:
         relations: Sequence[Relation],
         unknown: Sequence[str],
     ) -> str | None:
-        """Returns the first relation in ``unknown`` whose columns would affect the result.
+        """Checks whether a query's result depends on relations whose columns could not be read.
 
-        It finds out by giving those relations placeholder columns. Returns None if none matters.
+        ``unknown`` names those relations. The query is run with and without placeholder columns in
+        them, and the results are compared. Returns the first relation that changes the result, or
+        None if no relation does.
         """
 
         def rows(count: int) -> list[str]:

@@ -1,6 +1,7 @@
-"""PostgreSQL's system functions, written in Python because most need the caller's session data.
+"""PostgreSQL's system functions, such as ``current_setting``, for system catalog queries.
 
-Arguments and results are passed as text, and DuckDB casts the result.
+They are written in Python because most of them need the caller's session data. DuckDB passes the
+arguments as text, and casts the text result to the function's result type.
 """
 
 import re
@@ -26,7 +27,7 @@ _SETTINGS: Final = {
     "max_index_keys": "32",
     "search_path": "public",
 }
-"""Additional settings that drivers read, and fail without."""
+"""Settings that are offered in addition to the session's, because some drivers require them."""
 
 
 class Context:
@@ -137,9 +138,10 @@ def _is_reading(_: Context, *arguments: str) -> bool:
 
 @dataclass(frozen=True, slots=True)
 class Function:
-    """A system function.
+    """The definition of an emulated PostgreSQL system function.
 
-    ``compute`` takes the context and arguments; ``result`` is a DuckDB type.
+    ``compute`` is the implementation, which takes a :class:`Context` and the function's arguments.
+    ``result`` is the DuckDB type of the return value.
     """
 
     compute: Callable[..., object]

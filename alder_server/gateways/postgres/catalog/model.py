@@ -21,7 +21,7 @@ class SessionInfo:
 
 @dataclass(frozen=True, slots=True)
 class Column:
-    """A column with its PostgreSQL type OID and type modifier, which is -1 if there is none."""
+    """A column with its PostgreSQL type OID and type modifier (-1 if the type has no modifier)."""
 
     name: str
     type_oid: int
@@ -30,7 +30,7 @@ class Column:
 
 @dataclass(frozen=True, slots=True)
 class Relation:
-    """A collection, or a view if it has a ``definition``."""
+    """A collection or view as the system catalog lists it. Only a view has a ``definition``."""
 
     oid: int
     name: str
@@ -40,9 +40,10 @@ class Relation:
 
 
 def oids_of(names: Iterable[str]) -> dict[str, int]:
-    """Assigns each name a unique OID.
+    """Assigns a unique OID to each relation name.
 
-    Tools reuse OIDs in later queries, so they are name hashes.
+    The OID is a hash of the name, so it stays the same between queries. Tools rely on that, because
+    they use an OID from one result in later queries.
     """
     taken: dict[int, str] = {}
     for name in sorted(names):

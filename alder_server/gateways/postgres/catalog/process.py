@@ -16,7 +16,7 @@ IDLE_S_MAX: Final = 600.0
 
 
 class EngineProcess:
-    """The client of the catalog worker process. It makes one call at a time."""
+    """Sends calls to the worker process that runs system catalog queries, one call at a time."""
 
     def __init__(self) -> None:
         self._turn = asyncio.Lock()

@@ -9,7 +9,7 @@ from alder_server.gateways.postgres.catalog.functions import BARE, FUNCTIONS
 from alder_server.gateways.postgres.catalog.tables import INPUTS
 
 _TOKENS_MAX: Final = 5_000
-"""How many tokens are examined. The longest queries that tools send have a fifth as many."""
+"""The maximum number of SQL tokens examined: five times the longest query that tools send."""
 _CALLED: Final = FUNCTIONS.keys() - {"format", "user"} | {"pg_get_keywords"}
 _HINT: Final = re.compile(
     r"pg_|information_schema|current_[cdrsu]|session_user|select\s+user\b|version\s*\(|"
@@ -31,9 +31,10 @@ def is_catalog_query(sql: str) -> bool:
 
 
 def _is_system_name(before: str, word: str, after: str) -> bool:
-    """True if a word refers to a system table, type or function.
+    """True if ``word`` refers to a PostgreSQL system table, type or function.
 
-    The neighbouring words matter, because a field may also be called ``version`` or ``pg_type``.
+    The words ``before`` and ``after`` it are checked too, because a field of a collection may also
+    be called ``version`` or ``pg_type``.
     """
     if word in {"pg_catalog", "information_schema"}:
         return after == "."

@@ -1,4 +1,4 @@
-"""Runs system catalog queries over the metadata that the caller's privileges allow it to see."""
+"""Runs queries of PostgreSQL's system catalog, showing only what the caller may see."""
 
 from collections.abc import Callable, Sequence
 from dataclasses import replace
@@ -23,9 +23,10 @@ SQL_CHARACTERS_MAX: Final = 1 << 18
 _UNREADABLE: Final = frozenset(
     {Reason.FORBIDDEN, Reason.UNKNOWN_COLLECTION, Reason.UNKNOWN_COLUMN, Reason.WRONG_TYPE}
 )
-"""Error reasons for which a relation is listed without columns.
+"""Errors for which a relation is listed without columns, instead of failing the query.
 
-It was just dropped, or it is a view that has lost its privileges or no longer matches its data.
+They occur if the relation was just dropped, or if it is a view that has lost its privileges or no
+longer matches the data that it reads.
 """
 _NOT_OF_A_RELATION: Final = frozenset({Reason.UNAUTHENTICATED, Reason.OVERLOADED, Reason.CANCELLED})
 
@@ -50,10 +51,11 @@ class SystemCatalog:
         session: SessionInfo,
         warn: Callable[[str], None],
     ) -> pa.Table:
-        """Runs a catalog query and returns its result.
+        """Runs a system catalog query and returns its result.
 
-        It fails if the result would include a relation's columns that can't be read right now,
-        because a tool would conclude that they were dropped. Other queries about columns get a
+        Sometimes the columns of a collection or view can't be read. If the result would include
+        those columns, the query fails, because a tool would conclude that the missing columns were
+        dropped. If the result is not affected, the query succeeds and ``warn`` is called with a
         warning.
         """
         caller = await self._admit(sql)
@@ -98,9 +100,9 @@ class SystemCatalog:
     async def _described(
         self, relations: Sequence[Relation]
     ) -> tuple[list[Relation], dict[str, AlderError]]:
-        """Adds columns to the relations.
+        """Looks up the columns of each relation.
 
-        Also returns the error for each relation where that failed.
+        Returns the relations with their columns, and the errors of failed lookups by relation name.
         """
         described, failures = [], {}
         for one in relations:

@@ -1,4 +1,4 @@
-"""The first translation step: removes PostgreSQL syntax that DuckDB's parser does not accept."""
+"""Rewrites the text of a system catalog query without the syntax that DuckDB can't parse."""
 
 import re
 from typing import Final

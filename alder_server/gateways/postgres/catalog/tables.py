@@ -1,4 +1,8 @@
-"""The tables that `tables.sql` defines, and the inputs that each of them reads."""
+"""Loads the definitions of the emulated PostgreSQL system tables from `tables.sql`.
+
+It also finds which input tables each system table reads. Input tables hold the caller's metadata,
+such as relations and columns, and are filled for each query.
+"""
 
 import re
 from importlib.resources import files

@@ -1,6 +1,7 @@
 """Translates a system catalog query to DuckDB's dialect, and refuses any other statement.
 
-It works on the syntax tree that DuckDB serializes as JSON. Only the system tables can be read.
+The translation edits the query's syntax tree, which DuckDB serializes as JSON. A query may read
+only the system tables.
 """
 
 import json
@@ -26,18 +27,20 @@ _TYPES: Final = {"oid": "uint32", "name": "text", "char": "text", "jsonb": "json
 _OBJECT_IDS: Final = frozenset({"regclass", "regtype", "regnamespace"})
 _ENGINE_PREFIXES: Final = ("duckdb_", "pragma_", "sqlite_", "pg_")
 _ASYNCPG_TYPES: Final = "typeinfo_tree"
-"""The CTE that identifies asyncpg's type query.
+"""The name of a CTE by which asyncpg's type introspection query is recognized.
 
-That query reads pg_attribute only for row types, which collections lack, so it needs no columns.
+That query reads pg_attribute only for composite types, which Alder does not list. The columns of
+the collections therefore need not be looked up for it.
 """
 
 
 @dataclass(slots=True)
 class Translation:
-    """A translated query.
+    """A system catalog query, translated to DuckDB's dialect.
 
-    ``inputs``: the tables that it reads from the schema `input`. ``parameters``: the type OID of
-    each parameter by number, or 0 if unknown.
+    ``inputs`` names the metadata tables (in the schema `input`) that must be filled before the
+    query runs. ``parameters`` maps each parameter's number to its type OID, or to 0 if the type is
+    unknown.
     """
 
     sql: str = ""
@@ -46,10 +49,10 @@ class Translation:
 
 
 class Translator:
-    """Translates catalog queries.
+    """Translates system catalog queries from PostgreSQL's dialect to DuckDB's.
 
-    ``column_types`` has the type OIDs of system columns, which are used to infer the types of
-    parameters compared with them.
+    ``column_types`` maps the column names of system tables to type OIDs. A parameter that is
+    compared with such a column gets the column's type.
     """
 
     def __init__(self, parser: duckdb.DuckDBPyConnection, column_types: Mapping[str, int]) -> None:
@@ -60,7 +63,7 @@ class Translator:
         self._ctes: set[str] = set()
 
     def translate(self, sql: str) -> Translation:
-        """Translates one SELECT. Raises AlderError if it is invalid or any other statement."""
+        """Translates one SELECT. Raises AlderError if the SQL is invalid or is not a SELECT."""
         self._made, self._ctes = Translation(), set()
         parsed = self._parse(respelled(sql))
         statement = parsed["statements"][0]
@@ -98,7 +101,10 @@ class Translator:
         return {**call, "arguments": [{"name": "", "expression": one} for one in arguments]}
 
     def _with_output_names(self, query: Node) -> Node:
-        """Casts result columns of types like regclass to names. Inside a query they are numbers."""
+        """Makes result columns of types like regclass show the object's name instead of its OID.
+
+        Everywhere else in the query, values of these types stay numeric OIDs.
+        """
         items = query.get("select_list", [])
         for place, item in enumerate(items):
             if _object_id_type(item):
@@ -168,9 +174,10 @@ class Translator:
         return {**table, "alias": node["alias"], "column_name_alias": node["column_name_alias"]}
 
     def _table_function(self, node: Node) -> Node:
-        """Translates a function in FROM.
+        """Translates a function call in a FROM clause.
 
-        PostgreSQL allows any function there, and uses its alias as the column name too.
+        PostgreSQL allows any function in FROM, even a scalar one, and uses the alias as both the
+        table name and the column name.
         """
         call = node["function"]
         name = call["function_name"].lower()
@@ -215,7 +222,10 @@ class Translator:
         return self._inside({**node, "child": self._array(child)} if "[" in target else node)
 
     def _with_array(self, call: Node) -> Node:
-        """Casts a literal argument of ``unnest`` to text[]. ``ANY('{a}')`` also parses to this."""
+        """Casts a literal argument of ``unnest`` to text[], so that it is read as an array.
+
+        This also covers ``ANY('{a}')``, which DuckDB parses as a call of ``unnest``.
+        """
         if call["function_name"].lower() == "unnest":
             for argument in call["arguments"]:
                 if argument["expression"]["class"] == "CONSTANT":

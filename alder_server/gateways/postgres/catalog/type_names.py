@@ -6,10 +6,10 @@ from alder_server.gateways.postgres.types import ARRAYS, SIZES, Oid
 
 
 class Type(NamedTuple):
-    """A row of `pg_type`.
+    """A row of `pg_type`, which describes one PostgreSQL type.
 
-    ``size`` is -1 for variable length. Array types have an ``element``; all other types have an
-    ``array_oid``.
+    ``size`` is in bytes, or -1 for variable length. For an array type, ``element`` is the OID of
+    its element type. For any other type, ``array_oid`` is the OID of the matching array type.
     """
 
     oid: int

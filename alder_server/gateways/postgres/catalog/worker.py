@@ -1,7 +1,8 @@
-"""The worker process for catalog queries. It reads calls from stdin and responds on stdout.
+"""The worker process for system catalog queries. It reads calls from stdin and responds on stdout.
 
-DuckDB can't be interrupted while it plans, and its memory limit does not cover single large values.
-In a separate process, the operating system enforces both the time and the memory limit.
+The queries run in a separate process so that the operating system can enforce a time limit and a
+memory limit. DuckDB's own limits are not enough: it can't be interrupted while it plans a query,
+and its memory limit does not cover single large values.
 """
 
 import pickle

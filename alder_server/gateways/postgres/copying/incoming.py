@@ -34,13 +34,14 @@ _MIXED: Final = {
 
 
 class Reader:
-    """Reads the data of one COPY."""
+    """Converts the data of one COPY FROM STDIN statement to batches of documents."""
 
     def __init__(
         self, options: Options, names: Sequence[str], columns: Iterable[query_pb2.Column]
     ) -> None:
-        """``names`` is the statement's column list, and ``columns`` are the collection's
-        columns.
+        """``names`` is the column list in the COPY statement, which may be empty.
+
+        ``columns`` describes the columns that the collection already has.
         """
         self._rows = 0
         self.binary = options.format == "binary"
@@ -62,7 +63,10 @@ class Reader:
             )
 
     def batches(self, data: bytes, last: bool) -> Iterator[documents.Batch]:
-        """Adds data and yields the documents of the completed rows, after validating them all."""
+        """Takes the next chunk of COPY data, and yields the rows completed so far as documents.
+
+        All of these rows are validated before the first batch is yielded.
+        """
         columns = self._splitter.columns(data, last)
         if not columns:
             return
@@ -134,7 +138,10 @@ def _top_level(columns: Iterable[query_pb2.Column]) -> dict[str, pa.DataType | N
 
 
 def _inferred(column: pa.Array) -> pa.DataType:
-    """Infers a new field's type. Numbers are copied as JSON text, so they keep all digits."""
+    """Infers the type of a new field from its values: number, boolean or string.
+
+    Numbers get the type JSON, so that their text is copied as it is and no digits are lost.
+    """
     if not pc.match_substring_regex(column, _NUMBER).false_count:
         return _JSON
     return pa.string() if pc.match_substring_regex(column, _TRUTH).false_count else pa.bool_()

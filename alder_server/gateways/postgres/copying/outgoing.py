@@ -1,4 +1,7 @@
-"""Encodes the messages of COPY TO STDOUT: one per row, built for a whole batch at once."""
+"""Encodes the protocol messages of COPY TO STDOUT.
+
+Each row is one message. The messages for a whole batch of rows are built at once.
+"""
 
 from typing import Final
 

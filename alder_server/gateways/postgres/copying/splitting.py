@@ -21,9 +21,9 @@ _END_MARK: Final = re.compile(rb"(?:\A|(?<=\n))\\\.\r?\n\Z")
 
 
 class Splitter:
-    """Splits COPY data that arrives in arbitrary chunks.
+    """Splits the data of COPY FROM STDIN, which arrives in arbitrary chunks, into columns.
 
-    Empty ``names`` are read from the header.
+    ``names`` lists the column names. If the list is empty, the names are read from the header line.
     """
 
     def __init__(self, options: Options, names: list[str]) -> None:
@@ -33,7 +33,10 @@ class Splitter:
         self._before_header = options.header or options.format == "binary"
 
     def columns(self, data: bytes, last: bool) -> list[pa.Array]:
-        """Adds data and returns the completed rows as columns, or [] if none. Raises PgError."""
+        """Takes the next chunk of COPY data, and returns the rows completed so far as columns.
+
+        Returns [] if no row is complete yet. Raises PgError if the data is malformed.
+        """
         self._rest += data
         columns = self._binary(last) if self._options.format == "binary" else self._lines(last)
         if last and self._rest:
@@ -88,7 +91,10 @@ class Splitter:
         return [(one[0].as_py() or b"").decode(errors="replace") for one in self._split(line, 0)]
 
     def _split(self, lines: bytes, count: int) -> list[pa.Array]:
-        """Parses complete lines into columns. ``count`` is the required number, or 0 for any."""
+        """Parses complete lines of text or CSV into columns.
+
+        ``count`` is the number of columns that each line must have, or 0 to accept any number.
+        """
         options = self._options
         quoted, escaped_delimiter = options.format == "csv", b"\\" + options.delimiter.encode()
         if not quoted and escaped_delimiter in lines:

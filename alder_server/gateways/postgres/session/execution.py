@@ -37,14 +37,18 @@ from alder_server.gateways.postgres.values.rows import data_rows
 from alder_server.gateways.postgres.wire import Wire, decoded
 
 COPY_BLOCK_BYTES: Final = 8 << 20
-"""COPY data is validated in blocks of this size, each before any of its rows is stored."""
+"""Incoming COPY data is processed in blocks of this size.
+
+A whole block is validated before any of its rows is stored.
+"""
 Encode = Callable[[pa.RecordBatch], bytes | memoryview]
 
 
 class Executor:
-    """Executes statements and holds the session's state.
+    """Executes the statements of one PostgreSQL session, and holds the session's state.
 
-    A transaction only limits the lifetime of cursors and of SET LOCAL.
+    Transactions provide no isolation or rollback here. They only determine how long cursors and SET
+    LOCAL values last.
     """
 
     def __init__(self, wire: Wire, queries: Queries) -> None:
@@ -62,7 +66,10 @@ class Executor:
         self._has_changed = False
 
     async def start(self, portal: Portal) -> pa.Schema | None:
-        """Starts a portal's query if needed. Returns its columns, or None if it returns no rows."""
+        """Starts the query of a portal (a bound statement), unless it has already started.
+
+        Returns the result's columns, or None for a statement that returns no rows.
+        """
         statement = portal.prepared.statement
         if portal.result is None and isinstance(statement, Query):
             portal.result = await self._queries.run(statement, portal.values)
@@ -81,7 +88,10 @@ class Executor:
         return None
 
     async def execute(self, portal: Portal, rows_max: int | None = None) -> None:
-        """Sends the response of a started portal, with at most ``rows_max`` rows if that is set."""
+        """Sends the rows or the command tag of a portal, after :meth:`start` was called for it.
+
+        If ``rows_max`` is set, at most that many rows are sent.
+        """
         statement = portal.prepared.statement
         end: messages.PGMessage
         if portal.result is not None:
@@ -97,14 +107,17 @@ class Executor:
         self._wire.send(end)
 
     async def close_portals(self, names: Iterable[str] | None = None) -> None:
-        """Closes the named portals that are open, or all portals if ``names`` is None."""
+        """Closes the portals listed in ``names``, or all portals if ``names`` is None."""
         for name in list(self.portals.items if names is None else names):
             portal = self.portals.remove(name)
             if portal is not None and portal.result is not None:
                 await portal.result.close()
 
     async def end_transaction(self) -> None:
-        """Ends the transaction, including the implicit one of statements outside BEGIN."""
+        """Ends the current transaction: discards SET LOCAL values and closes cursors without HOLD.
+
+        It is also called for the implicit transaction of statements outside BEGIN.
+        """
         self.in_transaction, self._rows_stored, self._has_changed = False, 0, False
         self._settings.end_transaction()
         await self.close_portals(name for name, one in self.portals.items.items() if not one.hold)
@@ -186,7 +199,10 @@ class Executor:
         return result
 
     async def _send(self, result: Result, rows_max: int | None, encode: Encode | None) -> int:
-        """Sends rows, or skips them without ``encode``; returns their number."""
+        """Sends up to ``rows_max`` rows of a result to the client, and returns the row count.
+
+        If ``encode`` is None, the rows are skipped instead of sent, as MOVE requires.
+        """
         count = 0
         try:
             while count != rows_max:

@@ -31,9 +31,9 @@ _CASTS: Final[Mapping[int, str]] = {
 }
 """Casts for the types whose values reach the aggregator as text or as a time without a zone."""
 _AT_ZONE: Final = re.compile(r"\s+AT\s+TIME\b", re.IGNORECASE)
-"""A timestamptz parameter is cast only before AT TIME ZONE.
+"""Matches AT TIME ZONE, the only place where a timestamptz parameter gets a cast.
 
-In a condition, the cast would prevent the use of indexes.
+In a filter condition, the cast would prevent the use of indexes.
 """
 _EXAMPLES: Final[Mapping[int, Value]] = {
     **dict.fromkeys((Oid.INT2, Oid.INT4), 1),
@@ -62,8 +62,10 @@ def types_of(count: int, declared: Sequence[int]) -> list[int]:
 
 
 def with_casts(sql: str, oids: Sequence[int]) -> str:
-    """Adds a cast to each parameter whose type would otherwise be lost on the way to the
-    aggregator.
+    """Adds casts to the SQL text for parameters of types such as UUID, JSON and INTERVAL.
+
+    Values of these types reach the aggregator as plain text or without their time zone, so the
+    declared type would otherwise be lost.
     """
     casts = {number: _CASTS[oid] for number, oid in enumerate(oids, 1) if oid in _CASTS}
     parts, done = [], 0
@@ -75,7 +77,10 @@ def with_casts(sql: str, oids: Sequence[int]) -> str:
 
 
 def examples(oids: Sequence[int]) -> dict[str, Value]:
-    """Returns placeholder values of the declared types, to describe a statement before Bind."""
+    """Returns a placeholder value for each parameter whose type the client has declared.
+
+    The placeholders are used to describe a statement before the client has sent real values.
+    """
     found: dict[str, Value] = {}
     for number, oid in enumerate(oids, 1):
         if (value := _EXAMPLES.get(ELEMENTS.get(oid, oid))) is not None:
@@ -84,7 +89,11 @@ def examples(oids: Sequence[int]) -> dict[str, Value]:
 
 
 def needs_types(bind: messages.Bind, oids: Sequence[int]) -> bool:
-    """True if an untyped parameter can't be passed as text, so that its type must be inferred."""
+    """True if parameter types must be inferred before a Bind message can be decoded.
+
+    A parameter without a declared type is normally passed on as text. That is not possible if its
+    value is binary, or looks like an array or like a date or time with a time zone.
+    """
     formats = each_format(bind.param_formats, len(bind.param_values))
     return any(
         oid == UNTYPED and data is not None and (code or _UNLIKE_SQL.match(data))

@@ -14,16 +14,18 @@ from alder_server.gateways.postgres.session.statements import Statement
 STATEMENTS_MAX: Final = 1_000
 PORTALS_MAX: Final = 16
 HELD_BYTES_MAX: Final = 8 << 20
-"""A session's size limit for the text of all statements, and separately for all portal
-parameters.
+"""The limit on the total size of a session's prepared statements.
+
+The same limit applies separately to the parameter values of all its portals.
 """
 
 
 @dataclass(slots=True)
 class Prepared:
-    """A prepared statement; ``statement`` is None if it is empty.
+    """A prepared statement. ``statement`` is None if the SQL text was empty.
 
-    ``described`` has the result columns that were described to the client.
+    ``described`` holds the result columns that the server last reported to the client in response
+    to a Describe message.
     """
 
     statement: Statement | None
@@ -48,7 +50,7 @@ Item = TypeVar("Item", Prepared, Portal)
 
 
 class Named(Generic[Item]):
-    """A session's statements or portals by name, limited in number and total size."""
+    """A registry of a session's prepared statements or portals, with limits on count and size."""
 
     def __init__(self, what: str, count_max: int, unknown: State, duplicate: State) -> None:
         self.items: dict[str, Item] = {}

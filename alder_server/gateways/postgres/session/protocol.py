@@ -34,7 +34,10 @@ REQUEST_BYTES_MAX: Final = 2 << 20
 _SHORT_BYTES: Final = 4 << 10
 """Longer statements and parameters are parsed on a worker thread."""
 _COPY_KINDS: Final = (b"d", b"c", b"f")
-"""COPY message types. A client keeps sending them until it learns that its COPY has failed."""
+"""The COPY message types, which are ignored outside a COPY.
+
+A client keeps sending them until it learns that its COPY has failed.
+"""
 logger = logging.getLogger(__name__)
 
 
@@ -49,7 +52,10 @@ class Session:
         self._running: asyncio.Timeout | None = None
 
     async def run(self) -> None:
-        """Handles messages until the client sends Terminate. Raises Fatal."""
+        """Handles the client's messages until it sends Terminate.
+
+        Raises Fatal for an error that must close the connection.
+        """
         skipping = False
         try:
             await self._ready()
@@ -77,7 +83,7 @@ class Session:
             self._running.reschedule(0)
 
     async def _answer(self, kind: bytes, payload: bytes) -> bool:
-        """Handles one request message. Returns false if it sent an error."""
+        """Handles one request message. Returns false if it failed and the client got an error."""
         name, handle = REQUESTS[kind]
         QUERY_ID.set("")
         try:

@@ -29,7 +29,10 @@ _FIELDS_S_MAX: Final = 30.0
 
 
 class Queries:
-    """Calls the backend for one session. ``warnings`` holds warnings not yet sent to the client."""
+    """Runs queries and appends on behalf of one PostgreSQL session.
+
+    ``warnings`` collects the warnings that have not been sent to the client yet.
+    """
 
     def __init__(
         self,
@@ -48,9 +51,7 @@ class Queries:
         self._who = parameters["user"], parameters.get("database") or "alder", pid
         self._query_ids = (f"{session_id}-{number}" for number in itertools.count(1))
         self._unread: dict[str, PositionVector] = {}
-        """The positions of the session's appends that no result has included yet
-        (read-your-writes).
-        """
+        """For read-your-writes: the positions of appends that no query result has included yet."""
         self._topic_ids: dict[str, str] = {}
 
     async def run(self, query: Query, values: Sequence[Value]) -> Result:
@@ -81,7 +82,10 @@ class Queries:
         return types, from_bytes(answer.arrow).schema
 
     async def columns_to_append(self, collection: str) -> Sequence[query_pb2.Column]:
-        """Returns a collection's columns. Raises AlderError if the user may not append to it."""
+        """Returns the columns of the collection that a COPY FROM STDIN will append to.
+
+        Raises AlderError if the user may not append to the collection.
+        """
         if not self.identity.may(Right.APPEND, collection):
             # Let the log refuse an empty append, so that the refusal is in the audit log.
             await self._backend.log.append(as_stream(log_pb2.AppendRequest(topic=collection)))
@@ -92,16 +96,21 @@ class Queries:
         return described.columns
 
     async def append(self, target: documents.Target, batch: documents.Batch) -> documents.Target:
-        """Appends documents. Returns the target partition that keeps the next batch in order."""
+        """Appends a batch of documents to a collection's log.
+
+        Returns the target for the next batch. That target names the partition that received this
+        batch, so that the batches stay in order.
+        """
         answer = await self._backend.log.append(as_stream(documents.message(target, batch)))
         name, token = target.collection, PositionVector.from_proto(answer.token)
         self._unread[name] = self._unread.get(name, token).merged(token)
         return documents.Target(name, answer.token.positions[0].partition)
 
     async def _own_writes(self) -> Token:
-        """Returns a position token for the session's appends that no result has included yet.
+        """Returns a position token that makes the next query wait for this session's appends.
 
-        Dropped collections are removed, because their positions would never be reached.
+        The token covers only appends that no query result has included yet. It omits collections
+        that were dropped, because a query would wait forever for their positions.
         """
         for name in list(self._unread):
             try:
@@ -117,9 +126,10 @@ class Queries:
         return (await self._backend.log.offsets(request, _LOG_S_MAX)).topic_id
 
     async def _await_own_fields(self) -> None:
-        """Waits a limited time until the session's appends, and their new fields, are visible.
+        """Waits, with a timeout, until this session's appends and any new fields are visible.
 
-        Describe requests can't wait for positions, so this runs an empty query that does.
+        It is called before requests for metadata, which can't wait for a position token themselves.
+        It waits by running a ``LIMIT 0`` query with the token.
         """
         for written in (await self._own_writes()).to_proto():
             sql = f"SELECT 1 FROM {quote(written.collection)} LIMIT 0"

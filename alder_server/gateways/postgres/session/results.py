@@ -10,7 +10,7 @@ from alder_server.gateways.postgres.types import Oid, oid_of_field
 
 
 class Result:
-    """A streamed query result. ``schema`` has the columns as described to the client."""
+    """A streamed query result. ``schema`` has the columns that the client is told to expect."""
 
     def __init__(self, first: pa.Table, rest: AsyncGenerator[pa.Table, None] | None = None) -> None:
         self.schema = first.schema
@@ -19,10 +19,11 @@ class Result:
         self._cast = False
 
     def conform(self, described: pa.Schema, may_cast: bool) -> None:
-        """Adapts the result to the columns that were described to the client earlier.
+        """Adapts the result to the columns that an earlier Describe response promised the client.
 
-        Raises ColumnsChanged if it can't. ``may_cast`` is true if the statement has parameters,
-        whose values may affect column names and types.
+        The column names and types must match, unless ``may_cast`` allows renaming and casting. That
+        flag is set for statements with parameters, because the parameter values can affect the
+        names and types. Raises ColumnsChanged if the result can't be adapted.
         """
         if described.equals(self.schema, check_metadata=True):
             return

@@ -48,14 +48,15 @@ _CUSTOM: Final = re.compile(r"\w+(\.\w+)+")
 
 
 def _is_setting(name: str) -> bool:
-    """True if a lowercase name is a known setting, or a custom one, which contains a dot."""
+    """True if a lowercase name is a known setting, or a custom setting such as ``app.user``."""
     return name in _FIXED or name in _FREE or name in _OWN or bool(_CUSTOM.fullmatch(name))
 
 
 class Settings:
-    """A session's settings.
+    """The settings of one PostgreSQL session, which SET changes and SHOW reads.
 
-    ``values`` is what SHOW returns. ``request`` and ``timeout_s`` apply the settings to queries.
+    ``values`` maps each setting's name to its value. ``request`` is a template for query requests
+    that carries the settings, and ``timeout_s`` is the timeout for each query.
     """
 
     def __init__(self, parameters: Mapping[str, str]) -> None:
@@ -75,7 +76,10 @@ class Settings:
         return self.values[name]
 
     def change(self, name: str, value: str | None, local: bool = False) -> bool:
-        """Sets a value, or the default for None. Returns false if it is fixed at another value."""
+        """Changes a setting. A ``value`` of None resets the setting to its default.
+
+        Returns false if the setting is read-only and ``value`` differs from its fixed value.
+        """
         if name == "all" and value is None:
             self._apply({}, {})
         elif not _is_setting(name):
@@ -95,7 +99,10 @@ class Settings:
             self._apply(self._session, {})
 
     def unreported(self) -> list[tuple[str, str]]:
-        """Returns the settings to send as ParameterStatus: those changed since the last call."""
+        """Returns the settings to report to the client in ParameterStatus messages.
+
+        A setting is included only if its value has changed since the previous call.
+        """
         before, self._reported = self._reported, self.values
         if before is self.values:
             return []
@@ -103,7 +110,10 @@ class Settings:
         return [(name, value) for name, value in pairs if before.get(name.lower()) != value]
 
     def _apply(self, session: dict[str, str | None], local: dict[str, str | None]) -> None:
-        """Validates and applies the session and local values. Changes nothing if one is invalid."""
+        """Applies the values set by SET (``session``) and by SET LOCAL (``local``).
+
+        If any value is invalid, this raises an error and changes nothing.
+        """
         changed = session | local
         if len(changed) > SETTINGS_MAX or any(
             len(name) + len(value or "") > SETTING_CHARACTERS_MAX for name, value in changed.items()

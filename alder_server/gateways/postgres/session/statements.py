@@ -1,4 +1,7 @@
-"""Parses the statements that the gateway handles itself, and recognises queries to pass on."""
+"""Parses the statements that the gateway handles itself, such as SET, BEGIN, FETCH and COPY.
+
+Any other statement becomes a :class:`Query`, whose SQL text is passed on unparsed.
+"""
 
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
@@ -16,7 +19,11 @@ from alder_server.gateways.postgres.words import folded_name, reader_of, value
 
 @dataclass(frozen=True, slots=True)
 class Query:
-    """A statement for the aggregator or, if ``of_catalog``, for the emulated PostgreSQL catalog."""
+    """A statement that the gateway passes on as SQL text.
+
+    It runs on the emulated PostgreSQL catalog if ``of_catalog`` is true, and otherwise on the
+    aggregator.
+    """
 
     sql: str
     of_catalog: bool
@@ -29,9 +36,11 @@ class Query:
 
 @dataclass(frozen=True, slots=True)
 class Control:
-    """A statement such as BEGIN or CLOSE. ``tag``: the command tag of its response.
+    """A transaction or session control statement, such as BEGIN, CLOSE or DEALLOCATE.
 
-    ``name``: the savepoint, cursor or prepared statement that it applies to; None for all.
+    ``tag`` is the command tag to send in the response. ``name`` is the savepoint, cursor or
+    prepared statement that the statement names. It is None if the statement names none, as in CLOSE
+    ALL.
     """
 
     tag: str
@@ -40,7 +49,11 @@ class Control:
 
 @dataclass(frozen=True, slots=True)
 class Set:
-    """SET or RESET. A ``value`` of None means the default; ``local`` lasts for the transaction."""
+    """A SET or RESET statement.
+
+    A ``value`` of None resets the setting to its default. ``local`` is true for SET LOCAL, whose
+    value lasts until the transaction ends.
+    """
 
     name: str
     value: str | None
@@ -50,7 +63,7 @@ class Set:
 
 @dataclass(frozen=True, slots=True)
 class Show:
-    """SHOW with the name of a setting, or ``all``."""
+    """A SHOW statement. ``name`` is the name of a setting, or ``all`` for SHOW ALL."""
 
     name: str
 
@@ -66,7 +79,7 @@ class Declare:
 
 @dataclass(frozen=True, slots=True)
 class Fetch:
-    """FETCH or MOVE; the count None means all rows."""
+    """A FETCH or MOVE statement on the cursor ``name``. A ``count`` of None means all rows."""
 
     tag: str
     name: str
@@ -75,7 +88,7 @@ class Fetch:
 
 @dataclass(frozen=True, slots=True)
 class CopyOut:
-    """COPY TO STDOUT."""
+    """A COPY TO STDOUT statement, which sends the result of ``query`` to the client."""
 
     query: Query
     options: Options
@@ -83,7 +96,7 @@ class CopyOut:
 
 @dataclass(frozen=True, slots=True)
 class CopyIn:
-    """COPY FROM STDIN."""
+    """A COPY FROM STDIN statement, which appends the client's rows to ``collection``."""
 
     collection: str
     columns: tuple[str, ...]
@@ -105,7 +118,10 @@ _MODES: Final = (
 
 
 def parse(sql: str) -> tuple[Statement, ...]:
-    """Splits and parses SQL text. Raises PgError if a session statement is malformed."""
+    """Splits SQL text into statements, and parses those that the gateway handles itself.
+
+    Raises PgError if such a statement is malformed.
+    """
     found = []
     for text in statements(sql) if ";" in sql else [sql]:
         reader = reader_of(text)
@@ -142,7 +158,11 @@ def _rollback(reader: TokenReader) -> Control:
 
 
 def _release(reader: TokenReader) -> Control | None:
-    """Parses RELEASE of a savepoint. Returns None for Alder's own ``RELEASE 'id'``."""
+    """Parses RELEASE of a savepoint.
+
+    Returns None for ``RELEASE 'id'``, which is Alder's command to release a quarantined statement
+    and must go to the aggregator.
+    """
     if reader.next is not None and reader.next.kind is Kind.TEXT:
         return None
     return _named("RELEASE", reader, "SAVEPOINT")

@@ -1,4 +1,7 @@
-"""Arrow and numpy helpers for both value formats. The data at null positions is arbitrary."""
+"""Arrow and numpy helpers for encoding columns in PostgreSQL's text and binary formats.
+
+Helpers that return a column's raw data return arbitrary values where the column is null.
+"""
 
 from typing import Any, Final
 
@@ -38,7 +41,7 @@ def cut(data: bytes | NDArray[Any], bounds: NDArray[Any]) -> pa.Array:
 
 
 def packed(values: NDArray[Any]) -> pa.Array:
-    """Builds a binary array that has the raw bytes of each row of a numpy array."""
+    """Converts a numpy array to an Arrow binary array with one value per row: the row's bytes."""
     return cut(
         values, np.arange(0, values.nbytes + 1, values.nbytes // len(values), dtype=np.int32)
     )
@@ -64,9 +67,9 @@ def with_nulls(values: pa.Array, column: pa.Array) -> pa.Array:
 
 
 def regrouped(elements: pa.Array, lists: pa.Array) -> pa.Array:
-    """Groups flat ``elements`` into lists with the lengths of ``lists``.
+    """Groups the flat array ``elements`` into lists that have the same lengths as ``lists``.
 
-    Null lists become empty.
+    Where ``lists`` has a null, the result has an empty list.
     """
     counts = pc.list_value_length(lists).fill_null(0).to_numpy()
     return pa.ListArray.from_arrays(np.r_[0, np.cumsum(counts)].astype(np.int32), elements)
@@ -82,7 +85,11 @@ def microseconds(column: pa.Array) -> NDArray[np.int64]:
 
 
 def decimal_digits(column: pa.Array) -> tuple[pa.Array, pa.Array, int]:
-    """Splits decimals into a negative flag, their digits without the point, and the scale."""
+    """Splits a decimal column into its signs, its digits and its scale.
+
+    Returns a boolean array that is true for negative values, each value's digits as a string
+    without the decimal point, and the column's scale.
+    """
     scale = getattr(column.type, "scale", 0)
     texts = column.cast(pa.decimal128(38, scale)).view(pa.decimal128(38, 0)).cast(pa.string())
     texts = texts.fill_null("0")

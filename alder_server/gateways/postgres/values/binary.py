@@ -63,13 +63,16 @@ def _uuids(column: pa.Array) -> pa.Array:
 
 
 def _decimals(column: pa.Array) -> pa.Array:
-    """Encodes numerics: digit count, weight, sign and scale, then the base-10,000 digits."""
+    """Encodes a decimal column in the binary format of PostgreSQL's ``numeric`` type.
+
+    Each value has a header (digit count, weight, sign, scale), followed by base-10,000 digits.
+    """
     negative, digits, scale = arrays.decimal_digits(column)
     padded = pc.ascii_lpad(concatenated(digits, "0" * (-scale % 4)), _GROUPS * 4, "0")
     figures = np.frombuffer(arrays.content(padded), np.uint8).reshape(-1, _GROUPS, 4) - ord("0")
     groups = figures @ np.array([1000, 100, 10, 1], np.int16)
     filled = groups != 0
-    # Zeros at both ends are left out.
+    # Leading and trailing zero digits are omitted.
     kept = (
         np.logical_or.accumulate(filled, 1) & np.logical_or.accumulate(filled[:, ::-1], 1)[:, ::-1]
     )
@@ -84,7 +87,11 @@ def _decimals(column: pa.Array) -> pa.Array:
 
 
 def _arrays(lists: pa.Array, oid: int) -> pa.Array:
-    """Encodes arrays: dimension count, null flag, element OID, length, lower bound, elements."""
+    """Encodes a list column in PostgreSQL's binary array format.
+
+    Each value has a header (number of dimensions, null flag, element OID, length, lower bound),
+    followed by the elements.
+    """
     flat = lists.flatten()
     elements = binaries(flat, oid)
     if len(elements):

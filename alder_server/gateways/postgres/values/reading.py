@@ -1,7 +1,7 @@
-"""Decodes single values that clients send, in the text or the binary format.
+"""Decodes single values that clients send, in PostgreSQL's text or binary format.
 
-Intervals, UUIDs, JSON, and times that Python can't represent are passed on as text, which DuckDB
-parses.
+Some values are returned as text, for DuckDB to parse later: intervals, UUIDs, JSON, and any date or
+timestamp that Python can't represent.
 """
 
 import datetime
@@ -102,9 +102,10 @@ def _from_binary(data: bytes, oid: int) -> Value:
 
 
 def sized_values(data: bytes, place: int, count: int) -> tuple[list[bytes | None], int]:
-    """Reads ``count`` length-prefixed values, and returns them with their end offset.
+    """Reads ``count`` length-prefixed values from ``data``, starting at the offset ``place``.
 
-    Raises struct.error if the data is incomplete.
+    Returns the values and the offset after the last value. Raises struct.error if the data is
+    incomplete.
     """
     values: list[bytes | None] = []
     for _ in range(count):

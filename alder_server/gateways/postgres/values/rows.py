@@ -1,4 +1,7 @@
-"""Encodes the RowDescription and DataRow messages, the latter for a whole batch at once."""
+"""Encodes query results as PostgreSQL's RowDescription and DataRow messages.
+
+The DataRow messages for a whole batch of rows are built at once.
+"""
 
 from collections.abc import Sequence
 from typing import Final
@@ -19,7 +22,10 @@ _GAP: Final = pa.scalar(bytes(4))
 
 
 def each_format(formats: Sequence[int], count: int) -> Sequence[int]:
-    """Expands a client's format codes to one per value. None means text; one applies to all."""
+    """Expands the format codes (text or binary) that a client sent to one code per value.
+
+    An empty list means text for all values. A single code applies to all values.
+    """
     if len(formats) not in (0, 1, count) or not {TEXT, BINARY}.issuperset(formats):
         raise PgError(
             State.PROTOCOL_VIOLATION,

@@ -20,7 +20,10 @@ from alder_server.gateways.postgres.values import arrays
 
 _FIRST_DAY: Final = -719_162
 _DAY_AFTER_LAST: Final = 2_932_897
-"""The days of the years 1 to 9999, which Arrow formats the same way as PostgreSQL."""
+"""The bounds of the years 1 to 9999, in days since 1970.
+
+Within these bounds, Arrow formats dates the same way as PostgreSQL.
+"""
 _DAY_US: Final = 86_400_000_000
 _PLAIN_SCALE_MAX: Final = 6
 """Arrow formats decimals with a larger scale in exponent notation."""
@@ -89,7 +92,11 @@ def _timestamps(column: pa.Array) -> pa.Array:
 def _with_outliers(
     written: pa.Array, values: NDArray[Any], far: NDArray[Any], zone: str
 ) -> pa.Array:
-    """Reformats the rare dates or timestamps outside the years 1 to 9999, once per value."""
+    """Replaces the text of dates or timestamps that are outside the years 1 to 9999.
+
+    Arrow formats these rare values differently from PostgreSQL, so each distinct one is formatted
+    in Python. ``far`` marks their positions.
+    """
     if not far.any():
         return written
     distinct, places = np.unique(values[far], return_inverse=True)
