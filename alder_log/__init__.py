@@ -1,4 +1,4 @@
-"""The log: partitioned, immutable records, fsynced on RocksDB or kept by Kafka (``kafka/``).
+"""The log: a partitioned, append-only store of records, on RocksDB or in Kafka (``kafka/``).
 
 Records are on disk before they are acknowledged. They are never rewritten, and their checksums are
 verified before they are served.

@@ -1,4 +1,7 @@
-"""One append call: splits its messages into payloads, and tracks them until they are durable."""
+"""Splits the messages of an append call into payloads, and tracks them until they are durable.
+
+A payload is a batch of records for one partition.
+"""
 
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
@@ -21,11 +24,11 @@ ANY_PARTITION: Final = -1
 
 @dataclass(frozen=True, slots=True)
 class Payload:
-    """Records of one partition that go into the same block.
+    """A batch of appended records for one partition. All of them are stored in the same block.
 
-    ``table`` is as ``alder.contract.log_records.decode`` returns it. ``size_bytes`` is what the
-    payload takes from the byte budgets. It is never 0, so an unused budget means that no payload is
-    waiting.
+    ``table`` holds the records, in the form that ``alder.contract.log_records.decode`` returns.
+    ``size_bytes`` is how much the payload counts against the limits on unwritten bytes
+    (``ByteBudget``). The size is never 0, so a budget with no bytes in use has no waiting payload.
     """
 
     table: pa.Table = field(repr=False)
@@ -39,12 +42,12 @@ class Payload:
 
     @property
     def has_types(self) -> bool:
-        """True if the table has the column of types."""
+        """True if the table has the optional column for value types that JSON can't express."""
         return log_records.TYPES.name in self.table.column_names
 
 
 class AppendCall:
-    """Tracks the payloads of one append call until they are durable."""
+    """Tracks the payloads (batches of records) of one append call until they are durable."""
 
     def __init__(self, call_bytes_max: int) -> None:
         self.budget = ByteBudget(call_bytes_max)
@@ -53,21 +56,24 @@ class AppendCall:
         self._next_offsets: dict[int, int] = {}
 
     def committed(self, ends: Mapping[int, int], records: int) -> None:
-        """Records that a payload is durable. ``ends`` has the next offset of each partition."""
+        """Notes that a batch of records is durable.
+
+        ``ends`` has the next offset of each partition, for the position token of the response.
+        """
         self._records += records
         self._next_offsets.update(ends)
 
     def failed(self, error: AlderError) -> None:
-        """Records that a payload may not have been written. Only the first error is reported."""
+        """Notes that a batch of records may not have been written. Keeps only the first error."""
         self.error = self.error or error
 
     def check(self) -> None:
-        """Raises the error of a payload that failed."""
+        """Raises the first error with which a payload of this call failed, if there is one."""
         if self.error is not None:
             raise self.error.with_traceback(None)
 
     def response(self) -> log_pb2.AppendResponse:
-        """The response to the call, once all of its payloads are durable."""
+        """Builds the response to the append call. Call it once all records are durable."""
         return log_pb2.AppendResponse(token=token_of(self._next_offsets), records=self._records)
 
 
@@ -82,18 +88,18 @@ def token_of(ends: Mapping[int, int]) -> common_pb2.PositionVector:
 
 @dataclass(slots=True)
 class Submission:
-    """A payload that waits to be written, with its partition and the call that sent it."""
+    """A batch of records that waits to be written, with its partition and its append call."""
 
     call: AppendCall = field(repr=False)
     partition: Partition = field(repr=False)
     payload: Payload = field(repr=False)
     producer: bytes = b""
     sequence: int = 0
-    """The producer's sequence number of the first record."""
+    """The sequence number that the producer gave to the first record of the payload."""
 
 
 def payloads(request: log_pb2.AppendRequest, settings: LogSettings) -> list[Payload]:
-    """Splits the records of a message into payloads of about ``block_bytes_max``.
+    """Splits the records of an append message into batches of about ``block_bytes_max`` bytes.
 
     Raises AlderError: LIMIT for a message or a record that is too large, INVALID_ARGUMENT for bytes
     that are not an Arrow stream of records.

@@ -1,11 +1,13 @@
-"""Blocks: the format of records on disk.
+"""Blocks: the format in which the log stores records.
 
 A block holds consecutive records of one partition. Its key is (topic id, partition, first offset),
-so a partition is one ascending range of keys. Its value is a header and the records as one
-compressed Arrow IPC stream, so blocks are joined, sliced and read without a loop over records. The
-stream has the schema ``alder.contract.log_records.SCHEMA``. If a record declares types, the stream
-also has the column ``TYPES``, and the block uses the newest format version. Other blocks stay
-readable for older releases.
+so a partition is one ascending range of keys. Its value is a header, followed by the records as one
+compressed Arrow IPC stream. With Arrow, blocks are concatenated, sliced and read without a Python
+loop over records.
+
+The stream has the schema ``alder.contract.log_records.SCHEMA``. If a record declares value types
+that JSON can't express, the stream also has the column ``TYPES``, and the block uses the newest
+format version. All other blocks use the previous version, so older releases can read them.
 
 The checksum covers key, header and records, so a block that is damaged or stored under the wrong
 key is never served.
@@ -30,16 +32,20 @@ distinguished from a damaged one.
 """
 _WITHOUT_TYPES: Final = 2
 COMPRESSION: Final = "lz4"
-"""Blocks are compressed here and not by the store, because the store would decompress them while
-it holds the interpreter's lock. This also halves the write-ahead log."""
+"""The codec with which the log compresses blocks before it passes them to RocksDB.
+
+RocksDB's own compression is not used, because RocksDB would decompress blocks while it holds
+Python's global interpreter lock. Compressing first also halves the size of the write-ahead log.
+"""
 PAYLOAD_BEGIN: Final = _HEADER.size + _CHECKSUM.size
 
 
 @dataclass(frozen=True, slots=True)
 class Block:
-    """Records ``[first_offset, end_offset)``; each has a timestamp 1 µs after the one before.
+    """The consecutive records ``[first_offset, end_offset)`` of a partition, stored as one unit.
 
-    ``has_types``: the payload has the column of types.
+    The timestamp of each record is 1 µs after that of the previous record. ``has_types`` is True if
+    ``payload`` has the optional column for value types that JSON can't express.
     """
 
     first_offset: int
@@ -65,7 +71,7 @@ def partition_prefix(topic_id: bytes, partition: int) -> bytes:
 
 
 def block_key(topic_id: bytes, partition: int, first_offset: int) -> bytes:
-    """The key of a block."""
+    """Builds the key under which a block is stored: topic id, partition and first offset."""
     return _KEY.pack(topic_id, partition, first_offset)
 
 
@@ -80,8 +86,8 @@ def encode(key: bytes, block: Block) -> bytes:
 def decode(topic: str, key: bytes, value: bytes) -> Block:
     """Decodes and verifies the block that is stored under ``key``.
 
-    Raises AlderError, naming topic, partition and offset: CORRUPT for a damaged block, UNSUPPORTED
-    for one in another version of the format.
+    Raises AlderError: CORRUPT for a damaged block, UNSUPPORTED for an unknown format version. The
+    error names the topic, the partition and the offset.
     """
     _, partition, first_offset = _KEY.unpack(key)
     if len(value) < PAYLOAD_BEGIN:
@@ -103,7 +109,7 @@ def decode(topic: str, key: bytes, value: bytes) -> Block:
 
 
 def corrupt(topic: str, partition: int, offset: int, why: str) -> AlderError:
-    """The error for damage at an offset."""
+    """Builds the CORRUPT error for a damaged or missing block at this offset."""
     return AlderError(
         Reason.CORRUPT,
         f"the block of topic {topic}, partition {partition} at offset {offset} is damaged: {why}",

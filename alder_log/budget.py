@@ -1,10 +1,13 @@
-"""A limit on the bytes that wait for the disk. Writers above it have to wait (backpressure)."""
+"""Backpressure for appends: limits the bytes that are waiting to be written to disk."""
 
 import asyncio
 
 
 class ByteBudget:
-    """Counts bytes in use up to a limit. An oversized request is admitted if nothing is in use."""
+    """A semaphore that counts bytes.
+
+    A request that is larger than the limit is admitted once no bytes are in use.
+    """
 
     def __init__(self, limit_bytes: int) -> None:
         self._limit_bytes = limit_bytes
@@ -18,12 +21,12 @@ class ByteBudget:
         self._used_bytes += size_bytes
 
     def give_back(self, size_bytes: int) -> None:
-        """Frees bytes that were taken."""
+        """Releases bytes that :meth:`take` reserved."""
         self._used_bytes -= size_bytes
         self._freed.set()
 
     async def emptied(self) -> None:
-        """Waits until nothing is in use."""
+        """Waits until all reserved bytes have been released."""
         while self._used_bytes:
             await self._wait()
 

@@ -1,8 +1,9 @@
-"""Group commit: one fsync for all payloads that arrived during the fsync before it.
+"""Group commit: all appends that arrive during one fsync share the next fsync.
 
-Payloads wait in one queue. A group takes payloads from its head, gives them offsets and timestamps
-in this order, and writes them in one batch with one fsync. Groups grow with load. Records become
-visible to readers, and are acknowledged, only after the fsync, so a crash can't lose them.
+Payloads (batches of appended records) wait in one queue. The committer takes a group of payloads
+from the head of the queue, assigns offsets and timestamps in queue order, and writes the group in
+one batch with one fsync. Groups grow with load. Records become visible to readers, and are
+acknowledged, only after the fsync, so a crash can't lose them.
 """
 
 import asyncio
@@ -17,7 +18,7 @@ from alder_log.group import Group
 
 
 class Timestamps:
-    """Strictly increasing timestamps, in microseconds, also if the clock stops or goes back."""
+    """Issues strictly increasing timestamps in µs, even if the clock stops or goes back."""
 
     def __init__(self, clock_us: Callable[[], int], next_us: int) -> None:
         self._clock_us = clock_us
@@ -30,9 +31,10 @@ class Timestamps:
         return first
 
     def advance_past(self, moment_us: int) -> int:
-        """Ensures that all future timestamps are after ``moment_us``, and returns 0.
+        """Tries to ensure that all timestamps issued from now on are later than ``moment_us``.
 
-        If that time is in the future, it only returns the microseconds until it has passed.
+        Returns 0 on success. If ``moment_us`` is still in the future, changes nothing and returns
+        how many microseconds the caller has to wait.
         """
         ahead_us = moment_us + 1 - max(self._clock_us(), self.next_us)
         if ahead_us <= 0:
@@ -42,7 +44,11 @@ class Timestamps:
 
 @dataclass(eq=False)
 class GroupCommitter:
-    """The only writer of blocks. The lock ``exclusive`` serializes it with other store writes."""
+    """Writes queued appends to the log in groups, with one fsync per group.
+
+    No other code writes blocks. The committer holds the lock ``exclusive`` during a commit, so that
+    no other write to the store runs at the same time.
+    """
 
     new_group: Callable[[], Group]
     write: Callable[[Group], Awaitable[None]]
@@ -54,7 +60,7 @@ class GroupCommitter:
     _closing: bool = False
 
     def submit(self, submission: Submission) -> None:
-        """Queues a payload. Its call is notified when the payload is on disk, or has failed."""
+        """Queues a batch of records, and notifies its append call of the outcome of the write."""
         if self._closing:
             self._fail(submission, unavailable("the log is closing; try again later"))
             return
@@ -62,7 +68,7 @@ class GroupCommitter:
         self._arrived.set()
 
     async def run(self) -> None:
-        """Commits payloads until :meth:`close`, and then those that are still in the queue."""
+        """Commits queued records in a loop. After :meth:`close`, drains the queue and returns."""
         while self._queue or not self._closing:
             if not self._queue:
                 self._arrived.clear()
@@ -72,7 +78,7 @@ class GroupCommitter:
                 await self._commit(self._take_group())
 
     def close(self) -> None:
-        """Lets :meth:`run` end once the queue is empty."""
+        """Rejects new records, and makes :meth:`run` return once the queue is empty."""
         self._closing = True
         self._arrived.set()
 

@@ -1,4 +1,4 @@
-"""Runs the log's store on worker threads for the event loop, and reopens it after a failure.
+"""Runs the blocking calls of the log's store on worker threads, and reopens a failed store.
 
 After a failed write the state on disk is unknown, so no offset can be assigned safely. Writes are
 rejected until the store has been reopened and its state has been read.
@@ -60,7 +60,7 @@ class LogDisk:
         return recovered
 
     async def close(self) -> None:
-        """Closes the store. All that was acknowledged is on disk even if this fails."""
+        """Closes the store. Acknowledged records are on disk even if closing fails."""
         try:
             await self._close_store()
         except AlderError as error:
@@ -91,7 +91,11 @@ class LogDisk:
             raise self._fail(AlderError(Reason.INTERNAL, repr(error))) from error
 
     async def check_free_space(self) -> None:
-        """Checks the free disk space, so that a reserve stays for the catalog and compactions."""
+        """Updates :attr:`shortage` from the free disk space.
+
+        The log rejects appends during a shortage, to leave space for the catalog and for
+        compactions.
+        """
         free_bytes_min = self._settings.disk_free_bytes_min
         try:
             shortage = await self._on_writer(lambda: self._place.shortage(free_bytes_min))

@@ -1,4 +1,4 @@
-"""One group commit of the log: assigns offsets to its payloads. Does no I/O."""
+"""One group commit of the log: assigns offsets to the records in the group. Does no I/O."""
 
 from collections.abc import Callable, Iterator, Mapping
 from typing import Final
@@ -13,11 +13,15 @@ _JOINED_BYTES_MAX: Final = 1 << 20
 
 
 class Group:
-    """The payloads of one commit, in arrival order. No shared state changes until published."""
+    """The payloads (batches of records) that one group commit writes, in arrival order.
+
+    The group changes no shared state, such as the end offsets of partitions, before
+    :meth:`publish`.
+    """
 
     def __init__(self, producers: Producers, generation: int, now_us: int) -> None:
         self.histories: dict[Partition, History] = {}
-        """The new history of each partition that this generation writes to for the first time."""
+        """The new history of each partition that the current log generation first writes to."""
         self.producers: dict[bytes, bytes] = {}
         self._known = producers
         self._generation = generation
@@ -26,10 +30,11 @@ class Group:
         self.ends: dict[Partition, int] = {}
 
     def add(self, entry: Submission) -> Mapping[int, int]:
-        """Adds the records of a payload that the log does not have yet.
+        """Adds a payload's records to the group, except duplicates that the log already has.
 
-        Returns, by partition, an offset that all of its records are before. Raises
-        AlderError(CONFLICT) if earlier records of the producer are missing.
+        Returns end offsets by partition for the position token: every record of the payload, new or
+        duplicate, is before these offsets. Raises AlderError(CONFLICT) if the log lacks earlier
+        records of the same producer.
         """
         partition, payload, key = entry.partition, entry.payload, entry.producer
         if not key:
@@ -45,7 +50,10 @@ class Group:
         return producer.ends_since(entry.sequence)
 
     def blocks(self, timestamps: Callable[[int], int]) -> list[PlacedBlock]:
-        """The blocks to write. ``timestamps(n)`` reserves n timestamps and returns the first."""
+        """Returns the blocks to write for this group.
+
+        ``timestamps(n)`` must reserve n consecutive timestamps and return the first.
+        """
         blocks = []
         for partition, payloads in self._payloads.items():
             spec, offset = partition.topic.spec, partition.bounds.end
@@ -75,7 +83,7 @@ class Group:
 
 
 def _joined(payloads: list[Payload]) -> Iterator[tuple[Payload, ...]]:
-    """Groups payloads into blocks; small payloads share a block."""
+    """Groups batches of records into blocks, so that small batches share a block."""
     parts: list[Payload] = []
     size_bytes = 0
     for payload in payloads:

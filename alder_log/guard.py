@@ -1,9 +1,13 @@
-"""Detects a rolled-back log by comparing it with the shards after a start, and can resume it.
+"""Detects whether the log was rolled back, by comparing it with the positions of the shards.
 
-A log can be replaced by an older copy only while it is closed, so each collection is compared once.
-A collection whose log was found to be rolled back is compared repeatedly, because its shards may be
-replaced meanwhile. If the log's files are a copy, a topic accepts no records until all its shards
-have responded. Otherwise it accepts them at once: a leaf that is down must not stop producers.
+The log can be replaced by an older copy only while it is closed, so one comparison per collection
+after each start is enough. If a rollback is found, the comparison is repeated for that collection,
+because its shards may be replaced later. :meth:`LogGuard.new_generation` makes a rolled-back log
+accept appends again.
+
+If the log's files are a copy, such as a restored backup, a topic rejects appends until all its
+shards have responded. If they are the original files, topics accept appends at once, because a leaf
+that is down must not stop producers.
 """
 
 import asyncio
@@ -27,7 +31,10 @@ from alder_log.topics import Topic, TopicSpec
 ASK_TIMEOUT_S: Final = 10.0
 RETRY_S: Final = 0.5
 START_WAIT_S: Final = 2.0
-"""How long startup waits for the first comparison, so that an intact log rejects no appends."""
+"""How long startup waits for the first comparison of the log with the shards.
+
+The wait lets an intact log pass the comparison before the first append arrives.
+"""
 
 
 class _Position(NamedTuple):
@@ -37,7 +44,7 @@ class _Position(NamedTuple):
 
 
 class LogGuard:
-    """Validates the log against the shards.
+    """Detects a rollback of the log, by checking that no shard has records that the log lacks.
 
     Use it on the log's event loop, between :meth:`start` and :meth:`close`.
     """
@@ -53,19 +60,25 @@ class LogGuard:
         self._tried = asyncio.Event()
 
     async def start(self) -> None:
-        """Starts the comparison in the background. Call it before the log is served."""
+        """Starts comparing the log with the shards in the background.
+
+        Call it before the log serves requests.
+        """
         self._waiting = {one.log_topic for one in self._snapshot().collections.values()}
         self._task = asyncio.create_task(self._compare_all())
         with suppress(TimeoutError):
             await asyncio.wait_for(self._tried.wait(), START_WAIT_S)
 
     async def close(self) -> None:
-        """Stops comparing."""
+        """Stops the background comparison of the log with the shards."""
         self._task.cancel()
         await asyncio.gather(self._task, return_exceptions=True)
 
     async def new_generation(self, collection: Collection) -> None:
-        """Resumes each partition after the last record that any shard has; the gap is lost.
+        """Makes the rolled-back log of a collection accept appends again.
+
+        Each partition resumes after the last record that any shard has. The offsets between the
+        log's old end and that point are marked as lost.
 
         Raises AlderError: UNAVAILABLE if a shard can't be reached, IDENTITY_CHANGED if the log has
         already reused offsets that the shards hold.
@@ -77,10 +90,11 @@ class LogGuard:
         self._waiting.discard(collection.name)
 
     def _new_ends(self, collection: Collection, positions: list[_Position]) -> dict[int, int]:
-        """The offset at which each partition resumes: the furthest position of any replica.
+        """Returns the offset at which each rolled-back partition resumes.
 
-        If a replica is behind, one more offset is skipped, so that the quarantine entry that
-        reports its loss is new to whichever shard receives it.
+        That offset is the furthest position of any replica, plus one if another replica is behind.
+        A replica that is behind misses records, and a quarantine entry reports that loss. Any shard
+        may receive the entry, so the entry needs an offset that no shard has passed yet.
         """
         topic = self._topic(collection)
         ends = {one.number: one.bounds.end for one in topic.partitions} if topic else {}
@@ -134,9 +148,10 @@ class LogGuard:
     async def _positions(
         self, collection: Collection, silent: dict[str, AlderError]
     ) -> list[_Position]:
-        """The log positions of all replicas.
+        """Fetches how far each replica of the collection has read the log.
 
-        ``silent`` collects unresponsive leaves, so that each causes only one timeout.
+        Leaves that don't respond are added to ``silent`` and not called again, so that each causes
+        only one timeout.
         """
         found: list[_Position] = []
         for shard in _replicas(collection):
@@ -171,21 +186,25 @@ class LogGuard:
 
 
 def hold_copy(log: EmbeddedLog, snapshot: Snapshot) -> None:
-    """Blocks appends to a log whose files are a copy, until a guard has validated it."""
+    """Blocks all appends if the log's files are a copy, such as a restored backup.
+
+    :class:`LogGuard` unblocks each topic once it has compared the topic with its shards.
+    """
     for collection in snapshot.collections.values() if log.is_copy else ():
         log.topics.hold(collection.log_topic)
 
 
 def topic_of(collection: Collection) -> TopicSpec:
-    """The topic that the catalog expects in the log."""
+    """Returns the log topic that a collection should have, according to the catalog."""
     source = collection.source(LOG_SOURCE)
     return TopicSpec(collection.log_topic, uuid.UUID(source.topic_id), len(source.partitions))
 
 
 def _replicas(collection: Collection) -> list[Replica]:
-    """The replicas to compare with the log.
+    """Returns the replicas whose positions are compared with the log.
 
-    Joining ones are excluded: they may not be open yet, and serve only once they match the others.
+    Replicas that are still being built (``JOINING``) are excluded: they may not be open yet, and
+    they serve queries only once they match the other replicas.
     """
     return [one for one in collection.fed_replicas() if one.state is not ReplicaState.JOINING]
 

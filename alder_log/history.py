@@ -1,9 +1,9 @@
 """The history of a partition: which generation wrote which offsets, and which offsets are lost.
 
-Each start of the log begins a new generation. A reader remembers the generation of its last record.
-If the log is rolled back to an older copy and written again, the same offset has another
-generation, so the log can reject a reader whose history has diverged. Kafka's leader epochs work
-the same way.
+Each start of the log begins a new generation. A reader remembers the generation of the last record
+that it read. If the log is rolled back to an older copy and written again, the record at that
+offset belongs to a different generation. The log detects the mismatch and rejects the reader.
+Kafka's leader epochs work the same way.
 """
 
 import json
@@ -14,15 +14,22 @@ from typing import Final, NamedTuple
 from alder.errors import AlderError, Reason
 
 META_FORMAT: Final = 1
-"""The format version of stored histories and producers. A log without them has empty ones."""
+"""The format version of the stored partition histories and producer entries.
+
+If a log has no such entries, its histories and its list of producers count as empty.
+"""
 UNKNOWN: Final = -1
 GENERATIONS_MAX: Final = 1_000
-"""How many generations a partition keeps. The generation of older records is unknown."""
+"""The maximum number of log generations in a partition's history.
+
+Older generations are dropped, and the generation of their records becomes unknown.
+"""
 _YEAR_2020_S: Final = 1_577_836_800
 _CLOCK_MAX: Final = (1 << 31) - (1 << 24)
-"""The cap on generations derived from the clock.
+"""The highest log generation number that is derived from the clock.
 
-Generations have 31 bits, and the cap leaves numbers to use after a clock that was far ahead.
+Generation numbers have 31 bits. The cap is below that limit, so that higher numbers remain
+available even if the clock was once set far into the future.
 """
 
 
@@ -34,15 +41,20 @@ class Bounds(NamedTuple):
 
 
 def next_generation(last: int, now_us: int) -> int:
-    """Derives a new generation from the clock; a counter would repeat in an older copy."""
+    """Returns a log generation number that is greater than ``last``.
+
+    The number is derived from the clock. A plain counter would not do: after a rollback to an older
+    copy of the log, it would issue the same numbers again.
+    """
     return max(last + 1, min(now_us // 1_000_000 - _YEAR_2020_S, _CLOCK_MAX), 1)
 
 
 @dataclass(frozen=True, slots=True)
 class History:
-    """The generations and lost ranges of a partition, both in ascending order.
+    """Records which log generation wrote which offsets of a partition, and which offsets are lost.
 
-    Each entry of ``generations`` is a first offset and a generation number.
+    Each entry of ``generations`` is the first offset of a generation and the generation's number.
+    ``generations`` and ``lost`` are both in ascending order.
     """
 
     generations: tuple[tuple[int, int], ...] = ()
@@ -54,7 +66,10 @@ class History:
         return self.generations[-1][1] if self.generations else UNKNOWN
 
     def generation_at(self, offset: int, end: int) -> tuple[int, int]:
-        """Returns a record's generation, and the offset where that ends, capped at ``end``."""
+        """Returns the log generation of the record at ``offset``, and where that generation ends.
+
+        The returned end offset is at most ``end``.
+        """
         after = bisect_right(self.generations, offset, key=lambda one: one[0])
         if after < len(self.generations):
             end = min(end, self.generations[after][0])
@@ -65,7 +80,10 @@ class History:
         return next((one for one in self.lost if one.begin <= offset < one.end), None)
 
     def stretches(self, bounds: Bounds) -> list[Bounds]:
-        """Splits a range into the parts that are not lost. Parts may be empty."""
+        """Splits an offset range at the lost ranges, and returns the subranges between them.
+
+        A subrange may be empty.
+        """
         begin, found = bounds.begin, []
         for one in self.lost:
             if one.end > begin:
@@ -74,7 +92,11 @@ class History:
         return [*found, Bounds(begin, bounds.end)]
 
     def contradicts(self, position: int, generation: int) -> bool:
-        """True if a reader at ``position`` has read other records than the log now has there."""
+        """True if a reader's last record is not the record that the log now has at that offset.
+
+        The reader's last record has the offset ``position - 1``, and was written in the log
+        generation ``generation``.
+        """
         own, _ = self.generation_at(position - 1, position)
         if UNKNOWN in (own, generation) or own == generation:
             return False
@@ -82,16 +104,16 @@ class History:
         return own > generation or not self.lost_at(position - 1)
 
     def written(self, offset: int, generation: int) -> "History":
-        """A copy in which a new generation begins at this offset."""
+        """Returns a copy of the history in which ``generation`` begins at ``offset``."""
         generations = (*self.generations, (offset, generation))
         return replace(self, generations=generations[-GENERATIONS_MAX:])
 
     def with_lost(self, lost: Bounds) -> "History":
-        """A copy with a lost range appended."""
+        """Returns a copy of the history with one more range of lost offsets."""
         return replace(self, lost=(*self.lost, lost))
 
     def before(self, end: int) -> "History":
-        """The history of only the records before ``end``."""
+        """Returns a copy of the history that covers only the offsets before ``end``."""
         return History(
             tuple(one for one in self.generations if one[0] < end),
             tuple(Bounds(one.begin, min(one.end, end)) for one in self.lost if one.begin < end),
@@ -104,14 +126,17 @@ class History:
 
     @classmethod
     def decode(cls, data: bytes) -> "History":
-        """The inverse of :meth:`encode`. Raises AlderError(UNSUPPORTED) for another format."""
+        """Parses the output of :meth:`encode`.
+
+        Raises AlderError(UNSUPPORTED) for an unknown format version.
+        """
         check_format(data)
         generations, lost = json.loads(data[1:])
         return cls(tuple(map(tuple, generations)), tuple(map(Bounds._make, lost)))
 
 
 def check_format(data: bytes) -> None:
-    """Raises AlderError(UNSUPPORTED) for an entry of another version."""
+    """Raises AlderError(UNSUPPORTED) if a stored history or producer has an unknown format."""
     if data[0] != META_FORMAT:
         raise AlderError(
             Reason.UNSUPPORTED,

@@ -1,7 +1,8 @@
-"""An in-memory cache of the most recently written small blocks, for readers that keep up.
+"""An in-memory cache of the most recently written small blocks.
 
-Such a reader requests records just after they were written. Finding, verifying and decompressing
-them on another thread would cost more than writing them did.
+A reader that has caught up requests records just after they were written. Without the cache, a
+worker thread would have to find, verify and decompress those records, which costs more than writing
+them did.
 """
 
 from typing import Final, NamedTuple
@@ -15,7 +16,10 @@ from alder_log.records import as_response, with_timestamps
 
 KEPT_BYTES_MAX: Final = 8 << 20
 RESPONSE_BYTES_MAX: Final = 1 << 20
-"""The largest read served from memory. Copying more would stall the event loop."""
+"""The size of the largest read that the cache serves.
+
+Cached reads run on the event loop, and copying more data would stall the loop.
+"""
 _BLOCK_BYTES: Final = 4 << 10
 """The estimated memory overhead of a block, in addition to its records."""
 
@@ -27,7 +31,10 @@ class _Kept(NamedTuple):
 
 
 class NewestBlocks:
-    """A cache of recent blocks of all partitions that evicts the oldest. For one event loop."""
+    """Caches recently written blocks of all partitions, and evicts the oldest block first.
+
+    Use it on one event loop.
+    """
 
     def __init__(self) -> None:
         self._blocks: LruCache[tuple[bytes, int, int], _Kept] = LruCache(KEPT_BYTES_MAX)
@@ -43,10 +50,11 @@ class NewestBlocks:
         self._blocks.put(key, _Kept(block.table, block.first_timestamp_us, size_bytes), size_bytes)
 
     def read(self, wanted: ReadRange) -> memoryview | None:
-        """Like ``LogStorage.read``, but None unless cached whole blocks cover the range and fit.
+        """Serves a read from the cache, in the format of ``LogStorage.read``; None on a cache miss.
 
-        A read of only the first record of a block is also served, because lag is computed from its
-        time.
+        A read is a hit if it starts at a block boundary, and all blocks up to its end are cached
+        and together fit its size limit. A read of only the first record of a cached block is also a
+        hit; such reads fetch the timestamp from which lag is computed.
         """
         topic, partition, offset, end, size_bytes_max, types = wanted
         first = self._blocks.peek((topic.key, partition, offset))

@@ -1,4 +1,4 @@
-"""The interfaces of the log's storage backends, a directory or Kafka. All calls block."""
+"""The interfaces of the log's storage backends (a directory or Kafka). All methods are blocking."""
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
@@ -30,7 +30,7 @@ class PlacedBlock:
 
     @cached_property
     def table(self) -> pa.Table:
-        """The records of all payloads."""
+        """The records of the block as one Arrow table."""
         return joined([payload.table for payload in self.payloads])
 
     def block(self) -> Block:
@@ -41,9 +41,10 @@ class PlacedBlock:
 
 
 class ReadRange(NamedTuple):
-    """A read of the records from ``offset`` on and before ``end``, up to ``size_bytes_max``.
+    """A request to read the records ``[offset, end)`` of a partition, up to ``size_bytes_max``.
 
-    ``types``: whether to include the column with the types that the records declare.
+    If ``types`` is set, the result includes the optional column for value types that JSON can't
+    express.
     """
 
     topic: TopicSpec
@@ -55,7 +56,7 @@ class ReadRange(NamedTuple):
 
 
 class StoredTopic(NamedTuple):
-    """A topic, with the bounds and the history of each partition."""
+    """A topic as read from storage, with the offset range and the history of each partition."""
 
     spec: TopicSpec
     bounds: Sequence[Bounds]
@@ -66,8 +67,9 @@ class StoredTopic(NamedTuple):
 class Recovered:
     """The state of a log that was just opened.
 
-    ``next_timestamp_us`` is the lowest unused timestamp. ``is_copy`` is True if the files are not
-    those on which :meth:`Storage.confirm` was last called.
+    ``next_timestamp_us`` is the lowest unused timestamp. ``is_copy`` is True if the log's files may
+    be a copy, such as a restored backup: they are not the files that :meth:`Storage.confirm` last
+    marked as validated.
     """
 
     topics: Sequence[StoredTopic]
@@ -77,9 +79,10 @@ class Recovered:
 
 
 class Storage(Protocol):
-    """An open store; :class:`alder_log.storage.LogStorage` documents each call.
+    """The interface of an open log store.
 
-    Only one thread writes; any thread may read. Writes are atomic.
+    :class:`alder_log.storage.LogStorage` documents the methods. Only one thread writes; any thread
+    may read. Writes are atomic.
     """
 
     def recover(self) -> Recovered: ...
@@ -117,7 +120,10 @@ class Place(Protocol):
     readers: int
     """The number of reader threads to use."""
     is_shared: bool
-    """True if other nodes read records directly, and the backend may expire old ones itself."""
+    """True if other nodes read records directly from the backend, as they do with Kafka.
+
+    Such a backend may also expire old records by itself.
+    """
 
     def open(self) -> Storage:
         """Opens the store. Raises AlderError(UNAVAILABLE, CORRUPT)."""

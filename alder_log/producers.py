@@ -1,7 +1,7 @@
-"""Tracks each producer's progress, so that records that it resends are stored only once.
+"""Deduplicates retried appends, by tracking how many records each producer has appended.
 
-A producer numbers its records from 0 in each topic. Its entry is written in the same batch as its
-records, so the two agree after any crash.
+A producer numbers its records from 0 in each topic. The producer's progress is written in the same
+atomic batch as its records, so progress and records agree after any crash.
 """
 
 import struct
@@ -18,7 +18,11 @@ PRODUCERS_MAX: Final = 100_000
 IDLE_US_MAX: Final = 7 * 24 * 3_600 * 1_000_000
 NAME_CHARACTERS_MAX: Final = 128
 _HEADER: Final = struct.Struct(">BQqqI")
-"""The time comes right after the version, so that stored entries sort by it."""
+"""The header of a stored producer entry.
+
+The time of the last append follows the format version, so sorting the encoded entries sorts them by
+that time.
+"""
 _END: Final = struct.Struct(">Iq")
 
 
@@ -26,8 +30,10 @@ _END: Final = struct.Struct(">Iq")
 class Producer:
     """The progress of one producer in one topic.
 
-    ``ends`` has the offset after its last record in each partition. Its last payload began with
-    ``last_sequence``, and went to ``last_partition`` at ``used_us``.
+    ``ends`` maps each partition to the offset after the producer's last record there. The other
+    fields describe the producer's last batch of records: it began with the sequence number
+    ``last_sequence``, ended before ``next_sequence``, and was written to ``last_partition`` at the
+    time ``used_us``.
     """
 
     used_us: int = 0
@@ -37,7 +43,11 @@ class Producer:
     ends: Mapping[int, int] = field(default_factory=dict)
 
     def stored(self, sequence: int, records: int) -> int:
-        """How many of these records the log already has. Raises AlderError(CONFLICT) on a gap."""
+        """Returns how many records at the start of a batch are duplicates that the log already has.
+
+        The batch has ``records`` records, numbered from ``sequence``. Raises AlderError(CONFLICT)
+        if the log lacks records of this producer before ``sequence``.
+        """
         if sequence > self.next_sequence:
             raise AlderError(
                 Reason.CONFLICT,
@@ -49,13 +59,19 @@ class Producer:
         return min(self.next_sequence - sequence, records)
 
     def ends_since(self, sequence: int) -> Mapping[int, int]:
-        """By partition, an offset that the producer's records from ``sequence`` on are before."""
+        """Returns end offsets that cover all of the producer's records from ``sequence`` on.
+
+        The result maps each partition to an offset; those records are all before that offset.
+        """
         if sequence < self.last_sequence:
             return self.ends
         return {self.last_partition: self.ends[self.last_partition]}
 
     def advanced(self, records: int, partition: int, end: int, now_us: int) -> "Producer":
-        """A copy with more records added, which end at offset ``end`` of ``partition``."""
+        """Returns the producer's progress after it has appended ``records`` more records.
+
+        The new records end at the offset ``end`` of ``partition``.
+        """
         ends = {**self.ends, partition: end}
         return Producer(now_us, self.next_sequence + records, self.next_sequence, partition, ends)
 
@@ -68,7 +84,10 @@ class Producer:
 
     @classmethod
     def decode(cls, data: bytes) -> "Producer":
-        """The inverse of :meth:`encode`. Raises AlderError(UNSUPPORTED)."""
+        """Parses the output of :meth:`encode`.
+
+        Raises AlderError(UNSUPPORTED) for an unknown format version.
+        """
         check_format(data)
         _, used_us, following, last, partition = _HEADER.unpack_from(data)
         ends = dict(_END.iter_unpack(data[_HEADER.size :]))
@@ -91,23 +110,30 @@ class Producers:
         self._entries: OrderedDict[bytes, bytes] = OrderedDict()
 
     def load(self, entries: Mapping[bytes, bytes]) -> None:
-        """Replaces all entries."""
+        """Replaces all producer entries with those that were read from the store."""
         self._entries = OrderedDict(sorted(entries.items(), key=lambda entry: entry[1]))
 
     def get(self, key: bytes) -> Producer:
-        """Looks up a producer. An unknown one counts as having sent nothing."""
+        """Looks up a producer's progress. An unknown producer counts as having sent no records."""
         entry = self._entries.get(key)
         return Producer() if entry is None else Producer.decode(entry)
 
     def update(self, entries: Mapping[bytes, bytes | None]) -> None:
-        """Applies entries that were written. None removes an entry."""
+        """Applies producer entries that were written to the store.
+
+        A value of None removes the entry.
+        """
         for key, entry in entries.items():
             self._entries.pop(key, None)
             if entry is not None:
                 self._entries[key] = entry
 
     def expired(self, now_us: int) -> list[bytes]:
-        """The keys of the producers that were idle for too long, or exceed the limit."""
+        """Returns the keys of the producers to forget.
+
+        These are the producers that were idle for too long, and the least recently used producers
+        beyond ``PRODUCERS_MAX``.
+        """
         found: list[bytes] = []
         for key in self._entries:
             is_surplus = len(self._entries) - len(found) > PRODUCERS_MAX

@@ -20,7 +20,7 @@ READ_BYTES_MAX: Final = 32 << 20
 WAIT_S_MAX: Final = 60.0
 """Longest time that a read waits for a new record."""
 _ANSWER_MARGIN_S: Final = 0.05
-"""A wait ends this long before the deadline, so that the empty response arrives in time."""
+"""How long before its deadline a read stops waiting, so that the empty response arrives in time."""
 
 
 class Reads:
@@ -31,7 +31,10 @@ class Reads:
         self._disk = disk
         self._newest = newest
         self.found_expired = False
-        """Set when the store no longer has an offset that is within the partition's bounds."""
+        """Set when a read finds that the store has expired records by itself, as Kafka does.
+
+        The log then updates the begin offsets of its partitions.
+        """
 
     async def read(self, request: log_pb2.ReadRequest, timeout_s: float | None = None) -> Read:
         """Reads consecutive records from an offset; waits if there are none yet.

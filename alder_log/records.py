@@ -19,12 +19,14 @@ def read_blocks(
     size_bytes_max: int,
     types: bool,
 ) -> memoryview:
-    """The records of blocks from ``offset`` on, as the Arrow stream of a ``ReadResponse``.
+    """Decodes stored blocks, and returns their records from ``offset`` on for a ``ReadResponse``.
 
-    With ``types``, the stream has a column of types if any of the blocks has one.
+    The result is an Arrow stream. If ``types`` is set and any block has the optional column of
+    value types, the stream includes that column.
 
-    The records take at most ``size_bytes_max`` bytes, but at least one is returned. If a block is
-    damaged or missing, returns the records before it; raises AlderError(CORRUPT) if there are none.
+    The records take at most ``size_bytes_max`` bytes, but at least one record is returned. The read
+    stops before a damaged or missing block. Raises AlderError(CORRUPT) if the first block is
+    damaged or missing.
     """
     found: list[pa.Table] = []
     next_offset = offset
@@ -56,7 +58,10 @@ def read_blocks(
 def _records(
     topic: str, partition: int, key: bytes, value: bytes, offset: int, types: bool
 ) -> pa.Table:
-    """The records of a stored block from ``offset`` on, with their timestamps, then ``types``."""
+    """Decodes a stored block, and returns its records from ``offset`` on, with their timestamps.
+
+    If ``types`` is set, the block's column of value types is kept.
+    """
     block = blocks.decode(topic, key, value)
     if not block.first_offset <= offset < block.end_offset:
         raise corrupt(topic, partition, offset, "it is missing")
@@ -72,20 +77,23 @@ def _records(
 
 
 def with_timestamps(table: pa.Table, first_us: int, types: bool) -> pa.Table:
-    """Adds the timestamp column to a block's records, and keeps their types only if ``types``."""
+    """Adds the timestamp column to a block's records.
+
+    Drops the optional column of value types unless ``types`` is set.
+    """
     times = pa.array(np.arange(first_us, first_us + table.num_rows, dtype=np.int64))
     wanted = table if types else table.select(log_records.SCHEMA.names)
     return wanted.add_column(len(log_records.SCHEMA), log_records.TIMESTAMP, times)
 
 
 def as_response(tables: Sequence[pa.Table]) -> memoryview:
-    """Consecutive records with timestamps as the Arrow stream of a ``ReadResponse``."""
+    """Serializes tables of consecutive records as the Arrow stream of a ``ReadResponse``."""
     return arrow_ipc.to_memory(joined(tables))
 
 
 def joined(tables: Sequence[pa.Table]) -> pa.Table:
-    """Consecutive records as one table."""
+    """Concatenates tables of consecutive records into one table."""
     if len(tables) == 1:
         return tables[0]
-    # Records without types lack their column.
+    # Some tables may lack the optional column of value types.
     return pa.concat_tables(tables, promote_options="default").combine_chunks()

@@ -1,8 +1,9 @@
-"""The topics of a log by name, and which of them reject appends. For one event loop.
+"""Tracks the topics of a log by name, and which topics reject appends. Use it on one event loop.
 
-A log that was rolled back to an older copy would assign offsets that shards already have, and the
-new records would never be read. So a topic rejects appends once a reader is known to be ahead of
-it. That state is not stored: it is detected again after each start (:mod:`alder_log.guard`).
+A log that was rolled back to an older copy would give new records offsets that the shards have
+already passed, so the new records would never be read. A topic therefore rejects appends once a
+reader is known to be ahead of the topic's end. This state is not stored: :mod:`alder_log.guard`
+detects it again after each start.
 """
 
 import logging
@@ -29,7 +30,10 @@ class Topics:
         """Topics that reject appends until it is known whether they were rolled back."""
 
     def load(self, stored: Iterable[StoredTopic]) -> None:
-        """Loads the topics of a store that was just opened. Waiting readers keep waiting."""
+        """Loads the topics of a store that was just opened or reopened.
+
+        Readers that are waiting for records keep waiting if their topic still exists.
+        """
         before = {topic.spec: topic for topic in self.by_name.values()}
         self.by_name = {}
         for spec, bounds, histories in stored:
@@ -43,7 +47,7 @@ class Topics:
             topic.wake_readers()
 
     def close(self) -> None:
-        """Refuses further calls, and wakes the readers that wait."""
+        """Marks the log as closed, so that further calls fail, and wakes all waiting readers."""
         self.is_open = False
         for topic in self.by_name.values():
             topic.wake_readers()
@@ -56,8 +60,8 @@ class Topics:
     def get(self, name: str) -> Topic:
         """Looks up a topic.
 
-        Raises AlderError: UNKNOWN_COLLECTION, IDENTITY_CHANGED if it was lost in a rollback,
-        UNAVAILABLE.
+        Raises AlderError: UNKNOWN_COLLECTION if there is no such topic, IDENTITY_CHANGED if the
+        topic was lost in a rollback of the log, UNAVAILABLE if the log is closed.
         """
         self.check_open()
         topic = self.by_name.get(name)
@@ -92,10 +96,12 @@ class Topics:
             raise self.rolled_back[name].with_traceback(None)
 
     def compare(self, partition: Partition, position: int, generation: int) -> None:
-        """Raises AlderError(IDENTITY_CHANGED) if a reader has records that the partition lacks.
+        """Checks that a partition still has the records that a reader has read from it.
 
-        ``generation`` is that of the reader's record before ``position``. Raises
-        AlderError(UNAVAILABLE) if a pending write makes it impossible to decide yet.
+        The reader has read up to ``position``, and ``generation`` is the log generation of its last
+        record. If the partition lacks that record, marks the topic as rolled back and raises
+        AlderError(IDENTITY_CHANGED). Raises AlderError(UNAVAILABLE) if the record belongs to a
+        write that is still in progress.
         """
         name, number, end = partition.topic.spec.name, partition.number, partition.bounds.end
         if end < position <= partition.sent_end:

@@ -1,7 +1,7 @@
 """The log as a service: implements ``alder.contract.interfaces.LogClient`` with its own store.
 
-Topics, their bounds and waiting readers are used on the event loop only. The store is used on
-worker threads only: one writes, some read.
+The in-memory state (topics, their offsets and waiting readers) is accessed only on the event loop.
+The store is accessed only on worker threads: one writer thread and several reader threads.
 """
 
 import asyncio
@@ -44,7 +44,10 @@ _Result = TypeVar("_Result")
 
 
 class EmbeddedLog:
-    """A controller's log. Use between :meth:`start` and :meth:`close`, on one event loop."""
+    """The log that a controller hosts.
+
+    Use it on one event loop, between :meth:`start` and :meth:`close`.
+    """
 
     def __init__(
         self,
@@ -53,10 +56,16 @@ class EmbeddedLog:
         settings: LogSettings | None = None,
         new_id: Callable[[], uuid.UUID] = uuid.uuid4,
     ) -> None:
-        """``clock_us`` returns microseconds since 1970 UTC. ``place`` may be a local directory."""
+        """Creates a log in ``place``, which is a local directory or another storage backend.
+
+        ``clock_us`` returns the current time in microseconds since 1970 UTC.
+        """
         self.topics = Topics()
         self.is_copy = False
-        """True if the files are not those that were last compared with the shards."""
+        """True if the log's files may be a copy, such as a restored backup.
+
+        It stays True until the log has been compared with the shards.
+        """
         self._settings = settings or LogSettings()
         self._new_id = new_id
         self._place = LogDirectory(place) if isinstance(place, Path) else place
@@ -87,7 +96,7 @@ class EmbeddedLog:
         self._maintaining = asyncio.create_task(self._maintain())
 
     async def close(self) -> None:
-        """Refuses new calls, commits what is queued, and closes the store."""
+        """Rejects new calls, commits the queued records, and closes the store."""
         if not self.topics.is_open:
             return
         self.topics.close()
@@ -103,7 +112,7 @@ class EmbeddedLog:
         return bool(self.topics.by_name)
 
     def problems(self) -> list[common_pb2.Problem]:
-        """The current problem of each topic that has one."""
+        """Returns the current problem (such as a full disk) of each topic that has a problem."""
         names = sorted({*self.topics.by_name, *self.topics.rolled_back})
         return [problem for name in names if (problem := self._problem(name))]
 
@@ -181,13 +190,16 @@ class EmbeddedLog:
     async def read(
         self, request: log_pb2.ReadRequest, timeout_s: float | None = None
     ) -> log_pb2.ReadResponse:
-        """Consecutive records from an offset, as a message for another process."""
+        """Reads consecutive records from an offset, and returns them as a protobuf message."""
         return message_of(await self.reads.read(request, timeout_s))
 
     async def offsets(
         self, request: log_pb2.OffsetsRequest, timeout_s: float | None = None
     ) -> log_pb2.OffsetsResponse:
-        """The bounds of each partition and, if the request names a time, its end at that time.
+        """Returns the begin and end offset of each partition.
+
+        If the request has a timestamp, the response also has the offset that each partition had
+        reached at that time.
 
         Raises AlderError: UNKNOWN_COLLECTION, OUT_OF_RANGE (records of that time were truncated),
         CORRUPT, UNAVAILABLE.
@@ -234,7 +246,7 @@ class EmbeddedLog:
         )
 
     async def checkpoint(self, target: Path) -> dict[str, list[Bounds]]:
-        """Copies the log to a new directory, and returns the bounds of its topics."""
+        """Copies the log to a new directory. Returns each topic's offset ranges by partition."""
         return await self._change(self._writes.checkpoint, target)
 
     async def skip_to(self, spec: TopicSpec, ends: Mapping[int, int]) -> None:
@@ -242,13 +254,13 @@ class EmbeddedLog:
         await self._change(self._writes.skip_to, spec, ends)
 
     async def confirm(self) -> None:
-        """Records that the log's files were validated: no shard is ahead of them."""
+        """Marks the log's files as validated. Call it once no shard was found ahead of the log."""
         if self.is_copy:
             await self._change(lambda: self._disk.write(lambda store: store.confirm()))
             self.is_copy = False
 
     async def truncate_expired(self) -> None:
-        """Removes records that are older than the retention of their topic, and idle producers."""
+        """Removes records that are past their topic's retention, and forgets idle producers."""
         await self._change(self._writes.forget_idle)
         for topic in list(self.topics.by_name.values()):
             may_expire = topic.spec.retention_ms or self._place.is_shared
@@ -305,7 +317,11 @@ class EmbeddedLog:
     async def _change(
         self, work: Callable[[*_Arguments], Awaitable[_Result]], *given: *_Arguments
     ) -> _Result:
-        """Runs ``work`` exclusively, even if the caller is cancelled, so memory and disk agree."""
+        """Runs ``work`` under the write lock.
+
+        ``work`` runs to completion even if the caller is cancelled, so that the state in memory
+        always matches the store.
+        """
 
         async def alone() -> _Result:
             async with self._exclusive:
@@ -336,7 +352,10 @@ class EmbeddedLog:
 
 
 class InProcessLogReader:
-    """Implements :class:`alder.contract.interfaces.LogReader` without copying records."""
+    """A :class:`alder.contract.interfaces.LogReader` for readers in the log's own process.
+
+    It returns records without copying them into a protobuf message.
+    """
 
     def __init__(self, log: EmbeddedLog) -> None:
         self.read = log.reads.read

@@ -5,20 +5,31 @@ from dataclasses import dataclass
 
 @dataclass(frozen=True, slots=True)
 class LogSettings:
-    """The log's settings. A record's size is its value plus key; a message's, its Arrow stream."""
+    """The log's settings.
+
+    The size of a record is the size of its key plus its value. The size of an append message is the
+    size of its Arrow stream.
+    """
 
     record_bytes_max: int = 16 << 20
     message_bytes_max: int = 40 << 20
     block_bytes_max: int = 4 << 20
-    """A longer message is stored as several blocks, so that a read decodes few unneeded records."""
+    """The target size of a block.
+
+    A larger append message is split into several blocks, so that a read decodes few records that it
+    does not need.
+    """
     group_bytes_max: int = 8 << 20
-    """How much one fsync may cover. This limits how long later records wait for it."""
+    """The maximum size of one group commit. It bounds how long later appends wait for an fsync."""
     call_bytes_max: int = 8 << 20
-    """How much of one append call may wait for the disk before its next message is read."""
+    """The maximum number of unwritten bytes of one append call.
+
+    At the limit, the log pauses reading that call's messages.
+    """
     pending_bytes_max: int = 64 << 20
-    """How much of all append calls together may wait for the disk."""
+    """The maximum number of unwritten bytes of all append calls together."""
     partitions_max: int = 1024
     disk_free_bytes_min: int = 64 << 20
     """The log rejects appends while its disk has less free space than this."""
     retry_s: float = 1.0
-    """The interval between checks of free disk space, and between reopens after a failed write."""
+    """The interval between checks of free disk space, and between tries to reopen the store."""

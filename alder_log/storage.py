@@ -40,12 +40,14 @@ _INT64: Final = struct.Struct(">q")
 
 
 class LogStorage:
-    """The store of one log."""
+    """An open log on a local disk, stored in RocksDB."""
 
     def __init__(self, path: Path) -> None:
-        """Opens the store. Raises AlderError: UNAVAILABLE if it is in use, CORRUPT if damaged.
+        """Opens the store.
 
-        A damaged write-ahead log is an error, because it may hold acknowledged records.
+        Raises AlderError: UNAVAILABLE if the store is in use, CORRUPT if it is damaged. Damage to
+        the write-ahead log also counts as CORRUPT, because the damaged part may hold acknowledged
+        records.
         """
         self._store = Store(path, FAMILIES, strict_wal=True)
         self.check_in_place = self._store.check_in_place
@@ -55,10 +57,10 @@ class LogStorage:
         self._store.checkpoint(target)
 
     def recover(self) -> Recovered:
-        """Reads the topics, and the bounds of each partition from its last block.
+        """Reads the state of the log at startup: its topics, their offsets and the producers.
 
-        Raises AlderError(CORRUPT) if such a block is damaged, because the next offset of its
-        partition is not known then.
+        The end offset of a partition comes from its last block. Raises AlderError(CORRUPT) if that
+        block is damaged, because the next offset to assign is then unknown.
         """
         stored = self._store.get(_META, _TIMESTAMP)
         next_timestamp_us = _INT64.unpack(stored)[0] if stored is not None else 0
@@ -82,7 +84,10 @@ class LogStorage:
         return Recovered(topics, producers_in(self._store), next_timestamp_us, is_copy)
 
     def confirm(self) -> None:
-        """Marks these files as the validated, newest copy of the log."""
+        """Marks the log's files as validated, by storing their fingerprint.
+
+        :meth:`recover` uses the fingerprint to detect that the files were replaced by a copy.
+        """
         batch = self._store.batch()
         batch.put(_META, _CONFIRMED, self._store.fingerprint())
         self._store.write(batch, sync=True)
@@ -93,9 +98,9 @@ class LogStorage:
         histories: Mapping[bytes, History],
         producers: Mapping[bytes, bytes | None],
     ) -> None:
-        """Writes blocks, histories and producers atomically and durably.
+        """Writes blocks, partition histories and producer entries atomically and durably.
 
-        None removes a producer.
+        A value of None in ``producers`` removes that producer's entry.
         """
         batch = self._store.batch()
         for key, history in histories.items():
@@ -111,13 +116,13 @@ class LogStorage:
         self._store.write(batch, sync=True)
 
     def read(self, wanted: ReadRange) -> memoryview:
-        """The records of the range, as :func:`read_blocks` gives them."""
+        """Reads a range of records as an Arrow stream; see :func:`read_blocks`."""
         topic, partition, offset, end, size_bytes_max, types = wanted
         with closing(self._blocks(topic, partition, offset, end)) as following:
             return read_blocks(topic.name, partition, following, offset, size_bytes_max, types)
 
     def first_after(self, topic: TopicSpec, partition: int, bounds: Bounds, moment_us: int) -> int:
-        """The first offset of a record later than a moment; ``bounds.end`` if there is none.
+        """Returns the offset of the first record after ``moment_us``, or else ``bounds.end``.
 
         Raises AlderError(CORRUPT) if a block that the search reads is damaged or missing.
         """
@@ -176,7 +181,7 @@ class LogStorage:
         self._store.write(batch, sync=True)
 
     def put_block(self, key: bytes, value: bytes) -> None:
-        """Copies a block of another store. It is on disk after the next write."""
+        """Stores an encoded block without an fsync. The next :meth:`write` makes it durable."""
         batch = self._store.batch()
         batch.put(BLOCKS, key, value)
         self._store.write(batch)
@@ -192,7 +197,7 @@ class LogStorage:
         batch = self._store.batch()
         batch.put(_META, _TIMESTAMP, _INT64.pack(next_timestamp_us))
         batch.delete(_META, _TOPIC + topic.key)
-        # Names are UTF-8, which never has this byte.
+        # Producer names are UTF-8, which never contains the byte 0xff.
         batch.delete_range(_META, _PRODUCER + topic.key, _PRODUCER + topic.key + b"\xff")
         for partition in range(topic.partitions):
             prefix = partition_prefix(topic.key, partition)
@@ -202,7 +207,7 @@ class LogStorage:
         self._store.write(batch, sync=True)
 
     def close(self) -> None:
-        """Closes the store. Nothing may be running on it."""
+        """Closes the store. Call it only when no other call is running."""
         self._store.close()
 
     def _begin(self, topic: TopicSpec, partition: int) -> int:
@@ -213,7 +218,7 @@ class LogStorage:
     def _blocks(
         self, topic: TopicSpec, partition: int, offset: int, end: int
     ) -> Generator[tuple[bytes, bytes], None, None]:
-        """The blocks that hold ``[offset, end)``, as stored."""
+        """Yields the stored key and value of each block that has records in ``[offset, end)``."""
         prefix = partition_prefix(topic.key, partition)
         begin = block_key(topic.key, partition, offset)
         first = self._store.floor(BLOCKS, begin, prefix)
@@ -224,7 +229,7 @@ class LogStorage:
 
 
 class LogDirectory:
-    """The :class:`alder_log.place.Place` of a log on this machine."""
+    """The storage backend (:class:`alder_log.place.Place`) for a log in a local directory."""
 
     readers = 2
     is_shared = False
@@ -238,14 +243,20 @@ class LogDirectory:
         return self._open_storage(self._path)
 
     def check_reopening(self, failed: Storage | None) -> None:
-        """Raises AlderError(UNAVAILABLE) if reopening would yield another log, or an empty one."""
+        """Raises AlderError(UNAVAILABLE) if the log's directory was removed or replaced.
+
+        Reopening would then open a different log, or create an empty one.
+        """
         if isinstance(failed, LogStorage):
             failed.check_in_place()
         if not os.path.exists(self._path / FIRST_FILE):
             raise gone(self._path)
 
     def shortage(self, free_bytes_min: int) -> str:
-        """Describes the shortage if less than ``free_bytes_min`` is free. Raises OSError."""
+        """Returns an error message if the disk has less than ``free_bytes_min`` free.
+
+        Returns "" if there is enough space. Raises OSError.
+        """
         if shutil.disk_usage(self._path).free >= free_bytes_min:
             return ""
         return (

@@ -1,6 +1,7 @@
 """The state of topics in memory: which records can be read, and which readers wait for more.
 
-The bounds of a partition change on the event loop only; the end moves after records are on disk.
+The begin and end offsets of a partition change only on the event loop. The end offset advances only
+after the new records are on disk.
 """
 
 import json
@@ -15,7 +16,7 @@ from alder_log.block import partition_prefix
 from alder_log.history import Bounds, History
 
 TURN_BYTES: Final = 256 << 10
-"""How many bytes go to one partition before the round robin moves to the next."""
+"""How many appended bytes go to one partition before round robin moves to the next partition."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -29,16 +30,16 @@ class TopicSpec:
 
     @property
     def key(self) -> bytes:
-        """The id as it is in the keys of the store: 16 bytes."""
+        """The topic id as the 16 bytes that are used in the keys of the store."""
         return self.topic_id.bytes
 
     def to_json(self) -> bytes:
-        """The definition as it is stored."""
+        """Serializes the topic's definition as JSON, for the store."""
         return json.dumps(asdict(self), default=str).encode()
 
     @classmethod
     def from_json(cls, data: bytes) -> "TopicSpec":
-        """The inverse of :meth:`to_json`. Raises AlderError(CORRUPT) for anything else."""
+        """Parses the output of :meth:`to_json`. Raises AlderError(CORRUPT) for invalid data."""
         try:
             fields = json.loads(data)
             topic_id = uuid.UUID(fields["topic_id"])
@@ -49,7 +50,10 @@ class TopicSpec:
 
 
 class Partition:
-    """A partition's bounds. It wakes waiting readers when the bounds or the topic change."""
+    """The in-memory state of a partition: its begin and end offsets, and its history.
+
+    It wakes waiting readers when the offsets or the topic change.
+    """
 
     def __init__(self, topic: "Topic", number: int) -> None:
         self.topic = topic
@@ -57,7 +61,7 @@ class Partition:
         self.bounds = Bounds()
         self.history = History()
         self.sent_end = 0
-        """The end offset of the last write, even while it is unknown whether that was stored."""
+        """The end offset of the last write sent to the store, even if its outcome is unknown."""
         self._changed = Signal()
 
     @property
@@ -66,7 +70,7 @@ class Partition:
         return partition_prefix(self.topic.spec.key, self.number)
 
     def move(self, bounds: Bounds) -> None:
-        """Sets the bounds and wakes the waiting readers."""
+        """Sets the begin and end offsets, and wakes the waiting readers."""
         self.bounds = bounds
         self.wake_readers()
 
@@ -75,7 +79,7 @@ class Partition:
         self._changed.notify()
 
     async def changed(self) -> None:
-        """Waits for the next change."""
+        """Waits until the partition's offsets change, its topic is deleted or the log closes."""
         await self._changed.wait()
 
 
@@ -101,11 +105,11 @@ class Topic:
         return self.partitions[number]
 
     def partition_for(self, size_bytes: int) -> Partition:
-        """Chooses the partition for a message that names none.
+        """Chooses the partition for an append message that does not specify one.
 
-        Consecutive small messages go to the same partition. Each partition with new records is
-        read, decoded and pushed separately, so spreading a few records over many partitions is
-        expensive.
+        Partitions take turns, but consecutive small messages go to the same partition. Tailers
+        read, decode and push each partition separately, so spreading a few records over many
+        partitions would be expensive.
         """
         if self._turn_bytes >= TURN_BYTES:
             self._turn = (self._turn + 1) % len(self.partitions)

@@ -1,6 +1,6 @@
-"""Applies changes to the log on disk and in memory. The caller must run them one at a time.
+"""Applies changes to the log, both in the store and in memory.
 
-A change must not be cancelled midway.
+The caller must run one change at a time, and must not cancel a change midway.
 """
 
 import logging
@@ -29,7 +29,10 @@ TOPICS_MAX: Final = 10_000
 
 
 class Writes:
-    """The log's write path, for one event loop. Disk failures raise UNAVAILABLE or CORRUPT."""
+    """The log's write path. Use it on one event loop.
+
+    Disk failures raise AlderError(UNAVAILABLE, CORRUPT).
+    """
 
     def __init__(
         self, topics: Topics, disk: LogDisk, newest: NewestBlocks, clock_us: Callable[[], int]
@@ -43,7 +46,7 @@ class Writes:
         self._generation = 0
 
     def load(self, recovered: Recovered) -> None:
-        """Loads the state of a store that was just opened, and begins a new generation."""
+        """Loads the state of a store that was just opened, and begins a new log generation."""
         self._topics.load(recovered.topics)
         self.producers.load(recovered.producers)
         self._timestamps.next_us = max(self._timestamps.next_us, recovered.next_timestamp_us)
@@ -51,17 +54,24 @@ class Writes:
         self._generation = next_generation(max([self._generation, *written]), self._clock_us())
 
     async def recover(self) -> None:
-        """Tries to resume after a failed write, whose records may turn out to be on disk."""
+        """Tries to reopen the store after a failed write, and reloads the log's state from it.
+
+        The reload is needed because the records of the failed write may have reached the disk.
+        """
         if recovered := await self._disk.reopen():
             self.load(recovered)
 
     def advance_past(self, moment_us: int) -> int:
-        """See :meth:`Timestamps.advance_past`."""
+        """Tries to make all future timestamps later than ``moment_us``.
+
+        See :meth:`Timestamps.advance_past` for the result.
+        """
         return self._timestamps.advance_past(moment_us)
 
     def clock_problem(self) -> AlderError | None:
-        """Returns an error if the log's timestamps, which never decrease, are ahead of
-        the clock.
+        """Returns an error if the log's timestamps are at least a minute ahead of the clock.
+
+        That happens after the clock is set back, because the log's timestamps never decrease.
         """
         ahead_minutes = (self._timestamps.next_us - self._clock_us()) // 60_000_000
         if ahead_minutes < 1:
@@ -74,11 +84,11 @@ class Writes:
         )
 
     def new_group(self) -> Group:
-        """Creates an empty commit group."""
+        """Creates an empty group for the next group commit."""
         return Group(self.producers, self._generation, self._clock_us())
 
     async def write_group(self, group: Group) -> None:
-        """Writes a commit group durably."""
+        """Writes the records of one group commit durably."""
         blocks = group.blocks(self._timestamps.take)
         if not blocks:
             return
@@ -93,7 +103,7 @@ class Writes:
             APPENDED_BYTES.add(sum([payload.size_bytes for payload in block.payloads]))
 
     async def create(self, spec: TopicSpec) -> Topic:
-        """The topic of this name, which is created unless it exists. Raises AlderError(LIMIT)."""
+        """Returns the topic with this name, creating it if necessary. Raises AlderError(LIMIT)."""
         topics = self._topics.by_name
         if spec.name not in topics:
             if len(topics) >= TOPICS_MAX:
@@ -120,7 +130,10 @@ class Writes:
         self._topics.release(name)
 
     async def skip_to(self, spec: TopicSpec, ends: Mapping[int, int]) -> None:
-        """Marks the offsets up to ``ends`` as lost. Recreates the topic if it is missing."""
+        """Advances partitions to the offsets in ``ends``, and marks the skipped offsets as lost.
+
+        Recreates the topic if it is missing.
+        """
         other = self._topics.by_name.get(spec.name)
         if other is not None and other.spec.topic_id != spec.topic_id:
             await self._set_aside(other)
@@ -145,7 +158,7 @@ class Writes:
             partition.move(Bounds(partition.bounds.begin, end))
 
     async def checkpoint(self, target: Path) -> dict[str, list[Bounds]]:
-        """Copies the log to a new directory, and returns the bounds of its topics."""
+        """Copies the log to a new directory. Returns each topic's offset ranges by partition."""
         if self._disk.failure is not None:
             raise self._disk.failure.with_traceback(None)
         # Run it as a read, so that a failed copy does not stop appends.
@@ -154,18 +167,21 @@ class Writes:
         return {name: [one.bounds for one in topic.partitions] for name, topic in topics}
 
     async def forget(self, producers: Sequence[bytes]) -> None:
-        """Removes the entries of producers."""
+        """Deletes the stored progress of these producers."""
         removed = dict.fromkeys(producers)
         await self._disk.write(lambda store: store.write((), {}, removed))
         self.producers.update(removed)
 
     async def forget_idle(self) -> None:
-        """Removes the entries of producers that have expired."""
+        """Deletes the stored progress of producers that have expired."""
         if expired := self.producers.expired(self._clock_us()):
             await self.forget(expired)
 
     async def expired_until(self, partition: Partition) -> int:
-        """The offset before which all records have expired. May run concurrently with changes."""
+        """Returns the offset before which all records are past the topic's retention.
+
+        This method only reads, so it may run concurrently with writes.
+        """
         spec = partition.topic.spec
         horizon_us = self._clock_us() - spec.retention_ms * 1_000
         asked = spec, partition.number, partition.bounds, horizon_us
@@ -179,7 +195,10 @@ class Writes:
             await self._disk.write(lambda store: store.truncate(*asked))
 
     async def _set_aside(self, topic: Topic) -> None:
-        """Renames the topic of another collection with the same name, to keep its records."""
+        """Renames a topic to ``aside_<id>``, which frees its name and keeps its records.
+
+        This is needed when the topic belongs to another collection that had the same name.
+        """
         spec = replace(topic.spec, name=f"aside_{topic.spec.topic_id.hex}")
         await self._disk.write(lambda store: store.put_topic(spec))
         logger.warning(

@@ -1,8 +1,9 @@
-"""The catalog in memory: its newest state, which is immutable and is replaced after each commit.
+"""The catalog in memory. Its state is immutable, and each commit replaces it with a new state.
 
-A function decides from the newest state what to change. The changes are committed only if the store
-still has the revision of that state; otherwise the function is called again with the newer state.
-So no change is lost, and none is based on an outdated state.
+Changes use optimistic concurrency control. The caller passes a function that computes the changes
+from the newest state. The changes are committed only if the store still has the revision of that
+state; otherwise the function is called again with the newer state. So no change is lost, and no
+change is based on an outdated state.
 """
 
 import asyncio
@@ -36,7 +37,11 @@ class Store(Protocol):
         ...
 
     async def commit(self, expected: CatalogState, changes: Sequence[Change]) -> CatalogState:
-        """Commits the changes durably and returns the new state. On CONFLICT, load and retry."""
+        """Commits the changes durably and returns the new state.
+
+        Raises AlderError(CONFLICT) if the stored state is no longer ``expected``; the caller must
+        then load the state again and retry.
+        """
         ...
 
     async def checkpoint(self, target: Path) -> CatalogState:
@@ -73,12 +78,18 @@ class _FileStore:
 
 
 class Catalog:
-    """The live catalog. Use it on one event loop, between :meth:`begin` and :meth:`close`."""
+    """The controller's in-memory catalog, which commits changes and streams them to watchers.
+
+    Use it on one event loop, between :meth:`begin` and :meth:`close`.
+    """
 
     def __init__(
         self, store: Path | Store, snapshot_bytes_max: int, live: Callable[[str], bool]
     ) -> None:
-        """``store`` may be the path of a SQLite file. ``live`` checks if a node id is live."""
+        """Creates a catalog on ``store``, which is a :class:`Store` or the path of a SQLite file.
+
+        ``live(node_id)`` returns whether a node is live.
+        """
         self._store = _FileStore(store) if isinstance(store, Path) else store
         self._committing = asyncio.Lock()
         self._snapshot_bytes_max = snapshot_bytes_max
@@ -98,10 +109,12 @@ class Catalog:
         return await self._store.load()
 
     async def begin(self, loaded: CatalogState) -> None:
-        """Makes the loaded state the newest one, with a new revision and a new origin of ids.
+        """Starts serving the loaded state, after committing a new revision and a new origin.
 
-        The revision is new because followers may have outdated knowledge of which nodes are live.
-        The origin is new because the store may have been restored from an older copy.
+        The new revision makes other nodes fetch the catalog again; their copies may be wrong about
+        which nodes are live. The origin is a random number that marks the collection ids assigned
+        from now on (see :mod:`alder.catalog.origins`). It is needed because a catalog that was
+        restored from an older copy reuses ids.
         """
         state = loaded.with_liveness(self._live)
         begun = (NewOrigin(1 + secrets.randbits(62)),)
@@ -114,7 +127,7 @@ class Catalog:
         return (await self._store.checkpoint(target)).snapshot
 
     def drain(self) -> None:
-        """Ends every watch, and rejects further user requests."""
+        """Begins the shutdown: ends all :meth:`watch` streams, and rejects new user requests."""
         self._takes_requests = False
         self._changed.notify()
 
@@ -130,18 +143,17 @@ class Catalog:
             raise unavailable("the controller is stopping; try again later")
 
     async def changed(self) -> None:
-        """Returns at the next change, or when the catalog is drained."""
+        """Waits until the catalog changes, or until :meth:`drain` is called."""
         await self._changed.wait()
 
     async def watch(
         self, revision: int, timeout_s: float | None
     ) -> AsyncIterator[catalog_pb2.CatalogSnapshot]:
-        """Yields the newest snapshot if it is newer than ``revision``, then newer ones as they
-        come.
+        """Yields the newest catalog snapshot whenever there is one newer than ``revision``.
 
-        A slow watcher misses snapshots in between, never the newest. All watchers share the
-        messages, so don't modify them. Ends with :meth:`drain`. Raises AlderError(DEADLINE) after
-        ``timeout_s``.
+        A slow watcher may skip intermediate snapshots, but always gets the newest. All watchers
+        share the yielded messages, so don't modify them. The stream ends when :meth:`drain` is
+        called. Raises AlderError(DEADLINE) after ``timeout_s``.
         """
         deadline_s = None if timeout_s is None else asyncio.get_running_loop().time() + timeout_s
         while self._takes_requests:
@@ -159,9 +171,10 @@ class Catalog:
                 ) from error
 
     async def change(self, decide: Decision) -> CatalogState:
-        """Commits the changes that ``decide`` returns for the newest state; returns the new state.
+        """Calls ``decide`` with the newest state, and commits the changes that it returns.
 
-        Raises AlderError(CONFLICT, LIMIT), and what ``decide`` raises.
+        Returns the new state. Raises AlderError(CONFLICT, LIMIT), and any error that ``decide``
+        raises.
         """
 
         async def in_turn() -> CatalogState:
@@ -171,7 +184,10 @@ class Catalog:
         return await self.uninterrupted(in_turn())
 
     async def uninterrupted(self, work: Coroutine[None, None, _Result]) -> _Result:
-        """Runs ``work`` to completion even if the caller is cancelled, so memory and disk agree."""
+        """Runs ``work`` to completion, even if the caller is cancelled.
+
+        A cancelled commit could leave the catalog in memory different from the stored catalog.
+        """
         task = asyncio.create_task(work)
         self._changes.add(task)
         task.add_done_callback(self._changes.discard)

@@ -75,7 +75,10 @@ class RemoveDefinition:
 
 @dataclass(frozen=True, slots=True)
 class NewOrigin:
-    """Sets the origin for the ids of later collections (see :mod:`alder.catalog.origins`)."""
+    """Sets the origin: the random number that marks which catalog assigned new collection ids.
+
+    See :mod:`alder.catalog.origins`.
+    """
 
     origin: int
 
@@ -112,7 +115,7 @@ class CatalogState:
     auto_balance: cluster_pb2.AutoBalance = field(default_factory=cluster_pb2.AutoBalance)
 
     def applied(self, changes: Sequence[Change]) -> "CatalogState":
-        """The state after one commit of these changes; its revision is one higher."""
+        """Returns the state after a commit of these changes. The revision increases by one."""
         collections = dict(self.snapshot.collections)
         nodes = dict(self.snapshot.nodes)
         definitions = dict(self.snapshot.definitions)
@@ -159,10 +162,11 @@ class CatalogState:
         return CatalogState(snapshot, next_collection_id, jobs, auto_balance)
 
     def with_liveness(self, live: Callable[[str], bool]) -> "CatalogState":
-        """Returns a copy of a loaded state in which ``live`` decides which nodes are live.
+        """Returns a copy of a freshly loaded state in which ``live`` decides which nodes are live.
 
-        The number of the last assignment of partitions to tailers is not stored. It was never
-        higher than the stored revision, so the revision plus one is newer than every assignment.
+        Also sets ``assignment``, the version number of the assignment of partitions to tailers,
+        which is not stored. No earlier version number was higher than the stored revision, so the
+        revision plus one is newer than all of them.
         """
         nodes = {
             node_id: replace(node, live=live(node_id))

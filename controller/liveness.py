@@ -19,10 +19,10 @@ SWEEPS_PER_LEASE: Final = 10
 
 
 class Liveness:
-    """The leases of all nodes. For use on one event loop."""
+    """Tracks the lease of each node, which heartbeats renew. Use it on one event loop."""
 
     def __init__(self, lease_s: float, monotonic_s: Callable[[], float]) -> None:
-        """``monotonic_s`` is the clock of the leases."""
+        """Each lease lasts ``lease_s`` seconds, measured by the clock ``monotonic_s``."""
         self._lease_s = lease_s
         self._monotonic_s = monotonic_s
         self._ends_s: dict[str, float] = {}
@@ -42,7 +42,7 @@ class Liveness:
         self._ends_s.pop(node_id, None)
 
     def extend_all(self, by_s: float) -> None:
-        """Extends all leases, after a pause in which no heartbeats could be received."""
+        """Extends all leases, after a stall in which no heartbeats could be received."""
         self._ends_s = {name: end_s + by_s for name, end_s in self._ends_s.items()}
 
     async def expire(self, catalog: Catalog) -> None:
@@ -65,10 +65,10 @@ class Liveness:
             await catalog.change(decide)
 
     async def run_forever(self, catalog: Catalog) -> None:
-        """Expires leases regularly.
+        """Expires leases periodically, until cancelled.
 
-        While the event loop is blocked it receives no heartbeats, so all leases are then extended
-        by that time.
+        A blocked event loop can't receive heartbeats. After such a stall, all leases are extended
+        by the length of the stall, so that healthy nodes are not marked as down.
         """
         pause_s = self._lease_s / SWEEPS_PER_LEASE
         before_s = self._monotonic_s()

@@ -12,7 +12,7 @@ from controller.collections.requests import TEXT_CHARACTERS_MAX
 
 
 def announced(snapshot: Snapshot, node: Node, nodes_max: int) -> Sequence[Change]:
-    """The catalog changes for a heartbeat.
+    """Returns the catalog change that registers or updates the node that sent a heartbeat, if any.
 
     Raises AlderError(INVALID_ARGUMENT, LIMIT, UNSUPPORTED).
     """
@@ -100,7 +100,10 @@ def found_leaf(snapshot: Snapshot, name: str) -> Node:
 
 
 def check_takes_replicas(snapshot: Snapshot, name: str) -> None:
-    """Raises AlderError(INVALID_ARGUMENT, CONFLICT) unless this is a live leaf, and not drained."""
+    """Checks that a node can take new replicas: it must be a leaf, live and not drained.
+
+    Raises AlderError(INVALID_ARGUMENT, CONFLICT).
+    """
     node = found_leaf(snapshot, name)
     if node.drained or not node.live:
         raise conflict(

@@ -10,7 +10,8 @@ from controller.changes import CatalogState
 def catalog_samples(state: CatalogState) -> Iterator[metrics.Sample]:
     """Yields the catalog's metrics.
 
-    Drained leaves without replicas may be stopped, so are omitted.
+    Drained leaves without replicas get no liveness metric, because an operator may have stopped
+    them on purpose.
     """
     snapshot = state.snapshot
     yield metrics.REVISION.of(snapshot.revision)

@@ -1,7 +1,7 @@
 """The controller: implements ``alder.contract.interfaces.CatalogClient``.
 
-Requests change the catalog and the topics of the log, in such an order that the two still agree
-after a crash.
+Some requests change both the catalog and the topics of the log. The two changes are ordered so that
+a crash between them leaves a consistent state.
 """
 
 import asyncio
@@ -41,7 +41,7 @@ from controller.settings import ControllerSettings
 
 _ANSWER_MARGIN_S: Final = 0.1
 _LEAF_WAIT_S: Final = 10.0
-"""How long the creation of a collection waits for a leaf, where the caller sets no deadline."""
+"""How long creating a collection waits for a live leaf, if the request has no deadline."""
 
 
 class Controller:
@@ -54,7 +54,10 @@ class Controller:
         monotonic_s: Callable[[], float],
         settings: ControllerSettings | None = None,
     ) -> None:
-        """``store`` keeps the catalog; ``monotonic_s`` is the clock of the leases."""
+        """Creates a controller that keeps its catalog in ``store``.
+
+        ``monotonic_s`` is the clock by which the leases of nodes expire.
+        """
         self._log = log
         self._settings = settings or ControllerSettings()
         self._liveness = Liveness(self._settings.lease_s, monotonic_s)
@@ -68,19 +71,25 @@ class Controller:
         self.access = Access(self._catalog)
 
     async def guard_log(self, guard: LogValidator) -> None:
-        """Starts the guard, which closes with the controller. Call it before the log is served."""
+        """Starts ``guard``, which compares the log with the shards to detect a log rollback.
+
+        Call this before the log serves requests. :meth:`close` also closes ``guard``.
+        """
         self._guard = guard
         await guard.start()
 
     def ask_about_sources(self, reach: SourceReach) -> None:
-        """Sets the service that checks whether topics and files still have all their records.
+        """Sets the service that checks whether Kafka topics and files still have all their records.
 
-        Without it, a rebuild assumes that they do.
+        If no such service is set, a rebuild assumes that no records are missing.
         """
         self._reach = reach
 
     def cluster(self, directory: NodeDirectory, reach: SourceReach) -> Cluster:
-        """Creates the placement service. Start it after the controller, and close it before."""
+        """Creates the service that plans and runs jobs to move, split and merge shards.
+
+        Start that service after the controller, and close it before the controller.
+        """
         history = SourceHistory(self._log, reach)
         survey = Survey(directory, history, self._revisions_in_use, self._monotonic_s)
         return Cluster(self._catalog, survey, self._settings.placement)
@@ -98,8 +107,8 @@ class Controller:
     async def start(self) -> None:
         """Opens the catalog. Raises AlderError(UNAVAILABLE, CORRUPT).
 
-        Known nodes with an address get a lease at once, so that they stay live if only the
-        controller restarts.
+        Each known node that runs in another process gets a lease at once, so that a restart of only
+        the controller does not mark those nodes as down.
         """
         loaded = await self._catalog.load()
         nodes = loaded.snapshot.nodes.values()
@@ -108,22 +117,23 @@ class Controller:
         self._sweeping = asyncio.create_task(self._liveness.run_forever(self._catalog))
 
     def renew_leases(self) -> None:
-        """Renews all live leases.
+        """Renews the leases of all live nodes.
 
-        Call it once nodes can reach the controller to send heartbeats.
+        Call it as soon as the controller accepts connections, because nodes can't send heartbeats
+        before then.
         """
         self._liveness.renew(node.node_id for node in self.snapshot.nodes.values() if node.live)
 
     async def drain(self) -> None:
-        """Ends every watch and refuses further requests; nodes can still renew and end leases.
+        """Begins the shutdown: ends all catalog watches, and rejects requests except heartbeats.
 
-        Call it before the server stops: watches never end by themselves, so the server would wait
-        for them until its grace period is over.
+        Call it before the gRPC server stops. Watches never end by themselves, so the server would
+        otherwise wait for them until its grace period is over.
         """
         self._catalog.drain()
 
     async def close(self) -> None:
-        """Drains, waits for the changes that are under way, and closes the catalog."""
+        """Rejects new requests, waits for the changes in progress, and closes the catalog."""
         if not self._catalog.is_open:
             return
         self._catalog.drain()
@@ -136,10 +146,11 @@ class Controller:
     async def create_collection(
         self, request: catalog_pb2.CreateCollectionRequest, timeout_s: float | None = None
     ) -> catalog_pb2.CreateCollectionResponse:
-        """Creates a topic and places the shards on live leaves; waits if no leaf is live.
+        """Creates a collection and its log topic, and places its shards. Waits if no leaf is live.
 
-        If only the topic exists, an earlier creation failed half-way. The topic is then used as it
-        is, because records may have been appended to it.
+        If the topic exists but the collection does not, an earlier attempt failed halfway. The
+        existing topic is then reused, because records may have been appended to it.
+
         Raises AlderError(INVALID_ARGUMENT, LIMIT, ALREADY_EXISTS, UNAVAILABLE), and the errors of
         :class:`alder.sql.transformation.Transformation`.
         """
@@ -160,9 +171,11 @@ class Controller:
     async def drop_collection(
         self, request: catalog_pb2.DropCollectionRequest, timeout_s: float | None = None
     ) -> catalog_pb2.DropCollectionResponse:
-        """Removes the topic, then the collection; leaves then drop its shards.
+        """Drops a collection and its log topic. The leaves then delete its shards.
 
-        In this order no crash leaves a topic whose records a later collection would take over.
+        The topic is deleted first. In the opposite order, a crash could leave the topic behind, and
+        a later collection with the same name would inherit its records.
+
         Raises AlderError(UNKNOWN_COLLECTION, CONFLICT, UNAVAILABLE).
         """
         self._catalog.check_open()
@@ -172,9 +185,10 @@ class Controller:
     async def define(
         self, request: catalog_pb2.DefineRequest, timeout_s: float | None = None
     ) -> catalog_pb2.DefineResponse:
-        """Adds a version of a view or saved query. Raises the same as :func:`definitions.defined`.
+        """Creates a view or saved query, or adds a version to it.
 
-        No collection can be dropped meanwhile, so the definition never reads one that is gone.
+        A lock prevents collections from being dropped during this call, so the new version never
+        refers to a dropped collection. Raises the errors of :func:`definitions.defined`.
         """
         self._catalog.check_open()
         state = await self._redefine(
@@ -188,7 +202,7 @@ class Controller:
     async def undefine(
         self, request: catalog_pb2.UndefineRequest, timeout_s: float | None = None
     ) -> catalog_pb2.UndefineResponse:
-        """Drops a view or saved query, unless a view reads it."""
+        """Drops a view or saved query. Fails if another view depends on it."""
         self._catalog.check_open()
         state = await self._redefine(lambda state: definitions.undefined(state.snapshot, request))
         return catalog_pb2.UndefineResponse(revision=state.snapshot.revision)
@@ -204,7 +218,7 @@ class Controller:
     async def rebuild(
         self, request: catalog_pb2.RebuildRequest, timeout_s: float | None = None
     ) -> catalog_pb2.RebuildResponse:
-        """Does one step of a rebuild; a repeated request changes nothing.
+        """Begins, finishes or aborts the rebuild of a collection. The call is idempotent.
 
         Raises AlderError(UNKNOWN_COLLECTION, OUT_OF_RANGE, CONFLICT, UNAVAILABLE), and the errors
         of :class:`alder.sql.transformation.Transformation`.
@@ -237,7 +251,10 @@ class Controller:
     async def new_generation(
         self, request: catalog_pb2.NewGenerationRequest, timeout_s: float | None = None
     ) -> catalog_pb2.NewGenerationResponse:
-        """Resumes a log that was rolled back. Raises like :meth:`LogValidator.new_generation`."""
+        """Makes a log that was rolled back accept appends again.
+
+        Raises the errors of :meth:`LogValidator.new_generation`.
+        """
         self._catalog.check_open()
         if self._guard is None:
             raise AlderError(
@@ -253,9 +270,10 @@ class Controller:
     async def register_partitions(
         self, request: catalog_pb2.RegisterPartitionsRequest, timeout_s: float | None = None
     ) -> catalog_pb2.RegisterPartitionsResponse:
-        """Adds the partitions that a tailer found to a source; a repeated request changes nothing.
+        """Registers the files or Kafka partitions that a tailer found in a source. Idempotent.
 
-        Files get new numbers here; partitions of a topic keep their own.
+        The controller assigns a partition number to each new file. Kafka partitions keep their
+        Kafka numbers.
 
         Raises AlderError(UNKNOWN_COLLECTION, INVALID_ARGUMENT, IDENTITY_CHANGED, LIMIT).
         """
@@ -278,7 +296,7 @@ class Controller:
     async def change_sources(
         self, request: catalog_pb2.ChangeSourcesRequest, timeout_s: float | None = None
     ) -> catalog_pb2.ChangeSourcesResponse:
-        """Adds, pauses, resumes or seeks sources. Raises the same as :func:`sources.changed`."""
+        """Adds, pauses, resumes or seeks sources. Raises the errors of :func:`sources.changed`."""
         self._catalog.check_open()
         state = await self._redefine(
             lambda state: sources.changed(
@@ -319,9 +337,10 @@ class Controller:
     def watch(
         self, request: catalog_pb2.WatchRequest, timeout_s: float | None = None
     ) -> AsyncIterator[catalog_pb2.CatalogSnapshot]:
-        """Yields the newest snapshot, then newer ones as they come, until the controller drains.
+        """Yields the newest catalog snapshot and then each new one, until the shutdown.
 
-        A slow watcher misses snapshots in between, never the newest. Raises AlderError(DEADLINE).
+        A slow watcher may skip intermediate snapshots, but always gets the newest. Raises
+        AlderError(DEADLINE).
         """
         return self._catalog.watch(request.revision, timeout_s)
 

@@ -5,7 +5,7 @@ from dataclasses import dataclass
 
 @dataclass(frozen=True, slots=True)
 class PlacementSettings:
-    """When and where replicas are moved; ``docs/settings.md`` explains each."""
+    """The settings for when and where replicas are moved; see ``docs/settings.md``."""
 
     grace_s: float = 300.0
     retry_s: float = 60.0
@@ -20,7 +20,10 @@ class PlacementSettings:
 
 @dataclass(frozen=True, slots=True)
 class ControllerSettings:
-    """The controller's settings. The limits keep a snapshot well within one gRPC message."""
+    """The controller's settings.
+
+    The default limits keep a catalog snapshot well below the maximum size of a gRPC message.
+    """
 
     lease_s: float = 3.0
     leader_lease_s: float = 3.0

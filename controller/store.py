@@ -1,12 +1,13 @@
-"""The catalog on disk: a SQLite file with one row per collection, definition, node and job.
+"""The catalog on disk: a SQLite file with one row per collection, view, saved query, node and job.
 
-A commit is one transaction. It succeeds only if the store still has the revision that the changes
-were made for, so if two writers begin with the same revision, the second one has to retry. The
+A commit is one transaction. It succeeds only if the store still has the revision on which the
+changes are based. If two writers start from the same revision, the second writer has to retry. The
 revision never decreases, even across restarts. Liveness is not stored: after a start, the
 controller waits for each node's heartbeat.
 
 SQLite has no checksums, so each commit stores a checksum of all rows. The file uses a rollback
-journal, because a damaged write-ahead log would silently undo commits.
+journal instead of a write-ahead log, because damage to a write-ahead log would silently undo
+commits.
 """
 
 import sqlite3
@@ -45,13 +46,16 @@ from controller.changes import (
 )
 
 CATALOG_FORMAT: Final = 4
-"""The format version, stored as SQLite's ``user_version``.
+"""The format version of the catalog file, stored as SQLite's ``user_version``.
 
-Opening an older file adds what it lacks: the checksum (version 0), the job tables (up to version
-2), and the table of users, roles and tokens (up to version 3).
+Opening an older file upgrades it. Version 0 lacks the checksum, versions up to 2 lack the job
+tables, and versions up to 3 lack the table of users, roles and tokens.
 """
 FIRST_REVISION: Final = 1
-"""Not 0, because a new watcher asks for snapshots newer than revision 0."""
+"""The revision of a new catalog.
+
+It must be above 0, because a new watcher requests the snapshots that are newer than revision 0.
+"""
 _HEADER_BYTES: Final = 100
 _WRITE_VERSION_AT: Final = 18
 _BUSY_TIMEOUT_S: Final = 5.0
@@ -91,7 +95,7 @@ _KEYS: Final = {
     "access": "one",
     "origins": "first_collection_id",
 }
-"""The tables that the checksum covers, with their first column."""
+"""The tables that the checksum covers, each with the name of its primary key column."""
 _TRANSIENT: Final = (
     sqlite3.SQLITE_BUSY,
     sqlite3.SQLITE_CANTOPEN,
@@ -107,7 +111,7 @@ _Values = tuple[bytes | str | int, ...]
 
 
 class CatalogStore:
-    """One SQLite file. Its calls block; use it on one worker thread at a time."""
+    """The catalog in a SQLite file. Its methods are blocking; call them on one thread at a time."""
 
     def __init__(self, path: Path) -> None:
         """Opens or creates the file. Raises AlderError(UNAVAILABLE, CORRUPT)."""
@@ -126,7 +130,7 @@ class CatalogStore:
             self._inode = path.stat().st_ino
 
     def load(self) -> CatalogState:
-        """The newest state; every node counts as not live."""
+        """Reads the stored catalog. All nodes are marked as not live: liveness is not stored."""
         with self._translated(), self._transaction("DEFERRED"):
             self._check_intact()
             revision, next_collection_id = self._numbers()
@@ -162,7 +166,7 @@ class CatalogStore:
         return following
 
     def fill(self, state: CatalogState) -> None:
-        """Writes a whole state to a new file."""
+        """Writes a complete catalog state into this store, which must be new."""
         everything: list[Change] = [
             *map(PutCollection, state.snapshot.collections.values()),
             *map(PutNode, state.snapshot.nodes.values()),
@@ -234,7 +238,10 @@ class CatalogStore:
             raise sqlite3.DatabaseError("its checksum does not match")
 
     def _checksum(self) -> int:
-        """Computes the XOR of all row checksums, which a commit can update incrementally."""
+        """Computes the checksum of the whole catalog as the XOR of the checksums of all rows.
+
+        With XOR, a commit can update the checksum from only the rows that it changes.
+        """
         checksum = 0
         for table, key in _KEYS.items():
             for row in self._connection.execute(f"SELECT * FROM {table} ORDER BY {key}"):
@@ -307,7 +314,10 @@ def _check_header(path: Path) -> None:
 
 
 def _rows(change: Change, following: CatalogState) -> list[tuple[str, str | int, _Values | None]]:
-    """Table, key and further values of the rows that a change writes; None removes a row."""
+    """Returns the rows that a change writes, as (table, key, other column values).
+
+    The values are None for a row to delete.
+    """
     match change:
         case PutCollection(one):
             return [("collections", one.name, (one.to_proto().SerializeToString(),))]

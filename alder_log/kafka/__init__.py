@@ -1,8 +1,10 @@
 """The log stored in Kafka, where it survives the loss of a controller.
 
-A Kafka message holds one block of records, so the log's offsets are not Kafka's: they count records
-and have no gaps. The leading controller writes each group of blocks in one transaction, together
-with the changed entries of the state topic: the ends of partitions and the progress of producers.
-All controllers share one transactional id, so Kafka fences all but the one that opened the log
-last.
+One Kafka message holds a whole block of records. The log's offsets therefore differ from Kafka's
+offsets: the log's offsets count records and have no gaps.
+
+The leading controller writes each group of blocks in one Kafka transaction. The same transaction
+updates the state topic, a compacted topic with the end offsets of partitions and the progress of
+producers. All controllers share one transactional id, so Kafka fences every controller except the
+one that opened the log last.
 """

@@ -1,8 +1,11 @@
-"""The client that tailers and aggregators use for a log in Kafka. It works without a leader.
+"""The client with which tailers and aggregators access a log that is stored in Kafka.
 
-Records are read directly from Kafka. The controller, which tracks lost ranges, is consulted only if
-the records do not continue what the reader has. The controller also has end offsets and recent
-timestamps in memory, so these are looked up in Kafka only while it does not respond.
+The client reads records directly from Kafka, so reads work while no controller is the leader. It
+sends a read to the controller only if the records in Kafka do not follow the reader's last record,
+because the controller knows which offsets are lost.
+
+For end offsets and recent timestamps, the client prefers the controller, which has them in memory.
+It looks them up in Kafka only while the controller does not respond.
 """
 
 import asyncio
@@ -31,14 +34,17 @@ CONTROLLER_WAIT_S: Final = 1.0
 CONTROLLER_PAUSE_S: Final = 3.0
 """How long to bypass a controller after it failed to respond."""
 SETTLED_US: Final = 300_000_000
-"""Records older than this can't belong to a write that is still in progress."""
+"""The age after which a record's write has certainly either been committed or failed."""
 _READS_MAX: Final = 16_384
-"""The limit of reader threads. Each partition that is being followed blocks one."""
+"""The maximum number of reader threads. Each partition that is being tailed occupies a thread."""
 _Result = TypeVar("_Result")
 
 
 class KafkaLogClient:
-    """Implements :class:`alder.contract.interfaces.LogClient`. For one event loop."""
+    """Implements :class:`alder.contract.interfaces.LogClient` for a log in Kafka.
+
+    Use it on one event loop.
+    """
 
     def __init__(
         self, url: LogUrl, controller: LogClient, snapshot: Callable[[], Snapshot]
@@ -79,9 +85,9 @@ class KafkaLogClient:
     async def offsets(
         self, request: log_pb2.OffsetsRequest, timeout_s: float | None = None
     ) -> log_pb2.OffsetsResponse:
-        """The bounds of each partition.
+        """Returns the begin and end offset of each partition.
 
-        Lost ranges are included only if the controller responds.
+        The response lists the ranges of lost offsets only if the controller is reachable.
         """
         if not (partitions := self._partitions(request.topic)):
             return await self._controller.offsets(request, timeout_s)
@@ -141,7 +147,11 @@ class KafkaLogClient:
             ) from None
 
     def _read(self, partition: KafkaPartition, request: log_pb2.ReadRequest) -> Read | None:
-        """Reads from Kafka. Returns None if the reader's last record is not in the log (I12)."""
+        """Reads records directly from Kafka.
+
+        Returns None if the log does not have the last record that the reader read. The reader must
+        then get no records, because the log may have been rolled back (invariant I12).
+        """
         offset = request.offset
         with self._cursors.at(partition, offset) as cursor:
             if request.generation > 0 and cursor.generation_at(offset - 1) != request.generation:
@@ -154,7 +164,7 @@ class KafkaLogClient:
             return Read(offset, records, cursor.end_offset(), generation=generation or 0)
 
     def _bounds(self, partitions: list[KafkaPartition]) -> tuple[log_pb2.OffsetsResponse, int]:
-        """The bounds of each partition, and the timestamp just after the newest record."""
+        """Returns the partitions' begin and end offsets, and the newest timestamp plus 1 µs."""
         search = self._cursors.search
         response = log_pb2.OffsetsResponse(topic_id=str(partitions[0].topic.topic_id))
         newest = [search.newest(partition) for partition in partitions]
@@ -169,10 +179,10 @@ class KafkaLogClient:
     def _bounds_at(
         self, partitions: list[KafkaPartition], moment_us: int
     ) -> log_pb2.OffsetsResponse | None:
-        """The bounds, with the offsets at a point in time.
+        """Returns each partition's begin and end offset, and its offset at the time ``moment_us``.
 
-        Returns None if records with that time may still be written, which only the writer can rule
-        out.
+        Returns None if ``moment_us`` is so recent that records up to that time may still be
+        written. Only the controller, which writes the log, can answer such a request.
         """
         response, next_us = self._bounds(partitions)
         if moment_us >= max(next_us, time.time_ns() // 1_000 - SETTLED_US):

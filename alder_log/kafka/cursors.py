@@ -1,4 +1,8 @@
-"""Reads a partition block by block. A reader that resumes where it stopped needs no search."""
+"""Cursors that read a partition of the log from Kafka, block by block.
+
+Cursors are pooled, so a read that continues an earlier read does not have to search for its Kafka
+offset.
+"""
 
 import threading
 import time
@@ -21,9 +25,10 @@ _IDLE_PER_PARTITION_MAX: Final = 4
 
 
 class Cursor:
-    """A Kafka consumer and its fetched blocks, starting with the record before ``offset``.
+    """A read position in one partition: a Kafka consumer and the blocks that it has fetched.
 
-    Calls block, and raise AlderError(UNAVAILABLE, CORRUPT).
+    The cursor also keeps the record before ``offset``, so that a reader's last record can be
+    checked. Methods are blocking, and raise AlderError(UNAVAILABLE, CORRUPT).
     """
 
     def __init__(
@@ -35,9 +40,12 @@ class Cursor:
         self._search = search
         self._partition = partition
         self._has_new_block = False
-        """True if a block has been fetched since the last move."""
+        """True if a block has been fetched since the last call of :meth:`move`."""
         self._searched = -1, 0
-        """Kafka's stable offset at the last search for the end, and the end that was found."""
+        """The cached result of the last search for the partition's end.
+
+        It holds Kafka's last stable offset at that time, and the end offset that was found.
+        """
         # A consumer would wait for a missing topic without any error.
         brokers.topic(partition.url)
         before = search.last(partition, lambda one: one.first_offset < offset) if offset else None
@@ -70,7 +78,7 @@ class Cursor:
         return None
 
     def wait(self, wait_s: float) -> bool:
-        """Waits for a record at or after the cursor's offset. False if the partition has none."""
+        """Waits for a record at or after the cursor's offset. Returns False if none arrives."""
         if self._fetch_past(self.offset, wait_s):
             return True
         # A consumer also returns nothing while it connects, and while the brokers are down.
@@ -81,7 +89,10 @@ class Cursor:
         raise self._brokers.failure(self._partition.url, KafkaError(KafkaError._TIMED_OUT))
 
     def records(self, end: int, size_bytes_max: int, types: bool) -> memoryview:
-        """The available records of one generation before ``end``, encoded like ``read_blocks``."""
+        """Returns the records from the cursor's offset up to ``end``, encoded by ``read_blocks``.
+
+        Stops early where the log generation changes, or where the next block has not arrived yet.
+        """
         place = self._partition.topic.name, self._partition.number
         return read_blocks(*place, self._blocks(end), self.offset, size_bytes_max, types)
 
@@ -140,7 +151,7 @@ class Cursors:
         self._sweeper.start()
 
     def close(self) -> None:
-        """Closes all cursors. None of them may be in use."""
+        """Closes all cursors. Call it only when no cursor is in use."""
         self._closed.set()
         self._sweeper.join()
         self._close_unused_since(time.monotonic())

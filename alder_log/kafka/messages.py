@@ -1,4 +1,8 @@
-"""Encodes blocks as Kafka messages: key and value as on disk, with the generation after the key."""
+"""Encodes the log's blocks as Kafka messages, and decodes them.
+
+A message has the same key and value as the block would have on disk, except that the log generation
+is appended to the key.
+"""
 
 import struct
 from dataclasses import dataclass, field
@@ -14,7 +18,7 @@ _KEY_BYTES: Final = len(block_key(b"", 0, 0))
 
 
 class Outgoing(NamedTuple):
-    """A Kafka message to write. Without a value, it removes an entry of the state topic."""
+    """A Kafka message to write. A ``value`` of None deletes the key from the log's state topic."""
 
     topic: str
     partition: int
@@ -24,7 +28,7 @@ class Outgoing(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class Fetched:
-    """A block that was read, and its key and value."""
+    """A block that was read from Kafka. ``stored`` has its key and value in the on-disk format."""
 
     kafka_offset: int
     generation: int
@@ -34,7 +38,7 @@ class Fetched:
 
 @dataclass(frozen=True, slots=True)
 class KafkaPartition:
-    """A partition of the log, which has the same number in the topic at ``url``."""
+    """A partition of the log, stored in the Kafka topic ``url`` under the same partition number."""
 
     url: TopicUrl
     topic: TopicSpec
@@ -47,7 +51,7 @@ class KafkaPartition:
         return Outgoing(self.url.topic, self.number, key + _GENERATION.pack(generation), value)
 
     def decode(self, kafka_offset: int, key: bytes, value: bytes) -> Fetched | None:
-        """Decodes a message; None if another program wrote it.
+        """Decodes a Kafka message into a block. Returns None if Alder did not write the message.
 
         Raises AlderError(CORRUPT, UNSUPPORTED).
         """

@@ -14,27 +14,38 @@ from alder_log.block import Block
 from alder_log.kafka.messages import Fetched, KafkaPartition
 
 FETCH_WAIT_MS: Final = 5
-"""Short, because a consumer can neither seek nor detect the end while brokers hold its fetch."""
+"""How long brokers may hold back the response to a fetch request that finds no data.
+
+The wait is short, because a consumer can neither seek nor detect the end of a partition while its
+fetch is pending.
+"""
 _SETTLE_PAUSE_S: Final = 0.005
 _IDLE_CONSUMERS_MAX: Final = 4
 
 
 class Search:
-    """Searches for blocks. Thread-safe. Calls block, and raise AlderError(UNAVAILABLE, CORRUPT)."""
+    """Finds the log's blocks in Kafka partitions by binary search. Thread-safe.
+
+    Methods are blocking, and raise AlderError(UNAVAILABLE, CORRUPT).
+    """
 
     def __init__(self, brokers: Brokers) -> None:
         self._brokers = brokers
         self._idle: list[Consumer] = []
 
     def close(self) -> None:
-        """Closes the connections. No search may be running."""
+        """Closes the connections. Call it only when no search is running."""
         while self._idle:
             self._idle.pop().close()
 
     def last(
         self, partition: KafkaPartition, fits: Callable[[Block], bool] = lambda _: True
     ) -> Fetched | None:
-        """The last block for which ``fits`` is true. It must be true for all earlier blocks too."""
+        """Finds the last block for which ``fits`` returns True; None if there is no such block.
+
+        This is a binary search: if ``fits`` is true for a block, it must be true for all earlier
+        blocks.
+        """
         # Offset requests can't distinguish a missing topic from one without leaders.
         self._brokers.topic(partition.url)
         low, high = self._begin(partition), self.stable_offset(partition)
@@ -61,7 +72,10 @@ class Search:
         return end if first is None else min(first.block.first_offset, end)
 
     def newest(self, partition: KafkaPartition) -> Block:
-        """The last block, or an empty one. Raises AlderError(OUT_OF_RANGE) if all were removed."""
+        """Returns the last block of the partition, or an empty block if nothing was ever written.
+
+        Raises AlderError(OUT_OF_RANGE) if Kafka's retention has removed all blocks.
+        """
         last = self.last(partition)
         if last is None and self._begin(partition):
             message = f"the retention of the topic {partition.url.topic} has removed all records"
@@ -69,9 +83,10 @@ class Search:
         return Block(0, 0, 0, b"") if last is None else last.block
 
     def first_after(self, partition: KafkaPartition, moment_us: int) -> int:
-        """The offset after the last record with a timestamp of at most ``moment_us``.
+        """Returns the offset of the first record that is newer than ``moment_us``.
 
-        Raises AlderError(OUT_OF_RANGE) if that record, or the next one, may be gone.
+        Returns the end offset if no record is newer. Raises AlderError(OUT_OF_RANGE) if the offset
+        can't be determined, because the records around that time were removed or lost.
         """
         settle(self._brokers, partition.url, partition.number)
         last = self.last(partition, lambda block: block.first_timestamp_us <= moment_us)
@@ -89,7 +104,7 @@ class Search:
         return end
 
     def stable_offset(self, partition: KafkaPartition) -> int:
-        """Kafka's offset before which no transaction is open."""
+        """Returns Kafka's last stable offset: all transactions before this offset have ended."""
         return self._brokers.stable_offsets(partition.url, (partition.number,))[partition.number]
 
     def _begin(self, partition: KafkaPartition) -> int:
@@ -120,7 +135,10 @@ class Search:
 
 
 def settle(brokers: Brokers, url: TopicUrl, number: int) -> None:
-    """Waits until all committed data is readable; Kafka acknowledges a commit slightly earlier."""
+    """Waits until consumers can read all transactions that were committed to a partition.
+
+    Kafka acknowledges a commit slightly before it makes the messages readable.
+    """
     end = brokers.end_offsets(url, (number,))[number]
     deadline_s, pause_s = time.monotonic() + brokers.timeout_s, _SETTLE_PAUSE_S
     while brokers.stable_offsets(url, (number,))[number] < end:
@@ -146,7 +164,8 @@ def next_message(
 ) -> Message | None:
     """Returns the next message, or None on timeout. Raises AlderError(UNAVAILABLE).
 
-    A message that has an error marks the current end of the partition.
+    At the current end of the partition, returns a message whose ``error()`` is Kafka's
+    end-of-partition event.
     """
     while messages := consumer.consume(1, wait_s):
         error = messages[0].error()
@@ -159,5 +178,5 @@ def next_message(
 
 
 def fetched(partition: KafkaPartition, message: Message) -> Fetched | None:
-    """The block of a message, if it has one."""
+    """Decodes the block in a Kafka message. Returns None if Alder did not write the message."""
     return partition.decode(message.offset() or 0, message.key() or b"", message.value() or b"")

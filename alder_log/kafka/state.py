@@ -1,6 +1,7 @@
-"""The state topic, which has all that a new leader needs to resume writing. Does no I/O.
+"""The contents of the state topic, which holds the metadata of a log in Kafka. Does no I/O.
 
-The topic is compacted, so it keeps the newest value of each key.
+The topic has everything that a newly elected controller needs to resume writing. It is compacted,
+so it keeps the newest value of each key.
 """
 
 import struct
@@ -14,7 +15,7 @@ from alder_log.place import Recovered, StoredTopic
 from alder_log.topics import TopicSpec
 
 STATE_FORMAT: Final = 1
-"""The format version of state entries and of block keys."""
+"""The format version of the entries in the state topic, and of the Kafka keys of blocks."""
 FORMAT: Final = b"format"
 TIMESTAMP: Final = b"timestamp"
 TOPIC: Final = b"topic/"
@@ -24,17 +25,17 @@ HISTORY: Final = b"history/"
 PRODUCER: Final = b"producer/"
 INT64: Final = struct.Struct(">q")
 Changes = dict[bytes, bytes | None]
-"""Changes to state entries, by key. None removes an entry."""
+"""Changes to the entries of the state topic, by key. A value of None removes the entry."""
 
 
 class State:
-    """The newest value of each key."""
+    """An in-memory copy of the log's state topic: the newest value of each key."""
 
     def __init__(self) -> None:
         self._entries: dict[bytes, bytes] = {}
 
     def update(self, changes: Mapping[bytes, bytes | None]) -> None:
-        """Applies entries that were read or committed."""
+        """Applies changes that were read from the state topic or committed to it."""
         for key, value in changes.items():
             if value is None:
                 self._entries.pop(key, None)
@@ -42,7 +43,7 @@ class State:
                 self._entries[key] = value
 
     def number(self, key: bytes) -> int:
-        """The value of an entry that is a number; 0 if there is none."""
+        """Returns the integer that is stored under ``key``; 0 if the key does not exist."""
         return int.from_bytes(self._entries.get(key, b""), signed=True)
 
     def topics(self) -> list[TopicSpec]:
@@ -50,12 +51,15 @@ class State:
         return list(map(TopicSpec.from_json, self._under(TOPIC).values()))
 
     def without(self, topic: TopicSpec) -> Changes:
-        """The changes that remove all entries of a topic."""
+        """Returns the changes that remove all state entries about one topic of the log."""
         prefixes = tuple(kind + topic.key for kind in (TOPIC, BEGIN, END, HISTORY, PRODUCER))
         return {key: None for key in self._entries if key.startswith(prefixes)}
 
     def recovered(self, exists: Callable[[TopicSpec], bool]) -> Recovered:
-        """The state of the topics that exist in Kafka. Raises AlderError(UNSUPPORTED, CORRUPT)."""
+        """Builds the log's startup state, skipping topics that don't exist in Kafka.
+
+        Raises AlderError(UNSUPPORTED, CORRUPT).
+        """
         if self._entries and self.number(FORMAT) != STATE_FORMAT:
             raise AlderError(
                 Reason.UNSUPPORTED,

@@ -24,12 +24,18 @@ from alder_log.settings import LogSettings
 from alder_log.topics import TopicSpec
 
 _SLACK_BYTES: Final = 2 << 20
-"""A message's allowance beyond the largest record or block, for types, headers, joined appends."""
+"""How much larger a Kafka message may be than the largest record or block.
+
+The margin covers headers, the column of value types, and blocks that combine several small appends.
+"""
 _STATE_QUEUE_BYTES: Final = 8 << 20
 
 
 class KafkaPlace:
-    """The :class:`Place` of a log in Kafka. ``leads`` checks that this controller is the leader."""
+    """The storage backend (:class:`Place`) for a log in Kafka.
+
+    ``leads()`` returns whether this controller is still the leader.
+    """
 
     readers = 8
     is_shared = True
@@ -44,7 +50,11 @@ class KafkaPlace:
         return KafkaStorage(self._url, self._largest_bytes + _SLACK_BYTES)
 
     def check_reopening(self, failed: Storage | None) -> None:
-        """Keeps a former leader from fencing its successor. Safety does not depend on this."""
+        """Raises AlderError(UNAVAILABLE) if this controller is no longer the leader.
+
+        Reopening the log would fence the Kafka producer of the new leader. The check only avoids
+        that interruption; correctness does not depend on it.
+        """
         if not self._leads():
             raise unavailable("this controller does not lead any more, so it can't write the log")
 
@@ -58,7 +68,7 @@ class KafkaPlace:
 
 
 class KafkaStorage:
-    """The store of one log. It becomes the only writer with :meth:`recover`."""
+    """An open log in Kafka. :meth:`recover` makes this instance the log's only writer."""
 
     def __init__(self, url: LogUrl, message_bytes_max: int) -> None:
         self._url = url
@@ -68,14 +78,15 @@ class KafkaStorage:
         self._state = State()
 
     def recover(self) -> Recovered:
-        """Fences earlier writers, then reads what they have committed."""
+        """Fences earlier writers of the log, then reads the state that they committed."""
         names, url = self._writer.take_over(), self._url.state
         settle(self._brokers, url, 0)
         with closing(self._brokers.consumer(url, _STATE_QUEUE_BYTES, FETCH_WAIT_MS)) as consumer:
             consumer.assign([TopicPartition(url.topic, 0, OFFSET_BEGINNING)])
             messages = until_end(self._brokers, url, consumer)
             self._state.update({one.key() or b"": one.value() for one in messages})
-        # A write to a deleted topic would fail its whole transaction, with all other topics.
+        # Skip topics that were deleted in Kafka. A write to such a topic would fail the whole
+        # transaction, including the writes to other topics.
         recovered = self._state.recovered(lambda topic: self._url.topic(topic).topic in names)
         self._check_is_writer()
         return recovered
@@ -92,7 +103,10 @@ class KafkaStorage:
         histories: Mapping[bytes, History],
         producers: Mapping[bytes, bytes | None],
     ) -> None:
-        """Commits blocks, histories and producers in one transaction. None removes a producer."""
+        """Commits blocks, partition histories and producer entries in one Kafka transaction.
+
+        A value of None in ``producers`` removes that producer's entry.
+        """
         changes: Changes = {state.PRODUCER + key: entry for key, entry in producers.items()}
         changes |= {state.HISTORY + key: history.encode() for key, history in histories.items()}
         blocks = [
@@ -118,7 +132,7 @@ class KafkaStorage:
             return cursor.records(end, size_bytes_max, types)
 
     def first_after(self, topic: TopicSpec, partition: int, bounds: Bounds, moment_us: int) -> int:
-        """The first offset of a record later than a moment; ``bounds.end`` if there is none."""
+        """Returns the offset of the first record after ``moment_us``, or else ``bounds.end``."""
         if bounds.begin == bounds.end:
             return bounds.end
         found = self._cursors.search.first_after(self._partition(topic, partition), moment_us)
@@ -127,17 +141,24 @@ class KafkaStorage:
     def expired_until(
         self, topic: TopicSpec, partition: int, bounds: Bounds, horizon_us: int
     ) -> int:
-        """The offset before which the brokers have removed all records, by their own clocks."""
+        """Returns the first offset that Kafka's retention has not removed.
+
+        ``horizon_us`` is ignored, because the brokers expire records by their own clocks.
+        """
         return self._cursors.search.begin_offset(self._partition(topic, partition), bounds.end)
 
     def truncate(
         self, topic: TopicSpec, partition: int, begin: int, next_timestamp_us: int
     ) -> None:
-        """Records that the brokers have removed the records before ``begin``."""
+        """Stores ``begin`` as a partition's first offset, after Kafka has expired older records."""
         self._commit({state.BEGIN + partition_prefix(topic.key, partition): INT64.pack(begin)})
 
     def put_topic(self, topic: TopicSpec) -> None:
-        """Creates a topic. Its state entry is written first, so a crash leaves no unknown topic."""
+        """Creates a topic.
+
+        The topic is registered in the state topic before it is created in Kafka, so a crash can't
+        leave a Kafka topic that the log does not know about.
+        """
         for known in self._state.topics():
             if known.key == topic.key and known.name != topic.name:
                 raise conflict(
@@ -160,7 +181,7 @@ class KafkaStorage:
         self._commit(self._state.without(topic))
 
     def close(self) -> None:
-        """Closes the connections. Nothing may be running."""
+        """Closes the connections. Call it only when no other call is running."""
         self._cursors.close()
         self._writer.close()
 
@@ -178,7 +199,10 @@ class KafkaStorage:
     def _ends_of_losses(
         self, histories: Mapping[bytes, History]
     ) -> Iterator[tuple[KafkaPartition, Block, int]]:
-        """Yields an empty block after each newly skipped range, so that readers see the gap."""
+        """Yields an empty block to write after each new range of lost offsets.
+
+        Readers that read directly from Kafka detect the gap from that block's offset.
+        """
         for topic in self._state.topics() if histories else ():
             for number in range(topic.partitions):
                 if history := histories.get(partition_prefix(topic.key, number)):

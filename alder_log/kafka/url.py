@@ -15,7 +15,10 @@ _PREFIX: Final = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,99}")
 _NUMBER: Final = re.compile(r"[1-9][0-9]?")
 _OPTIONS: Final = ("config_file", "replicas", "timeout_s")
 _ID_VERSION: Final = 8
-"""The UUID version of topics in Kafka, which is for custom use. Topics on disk have version 4."""
+"""The UUID version that marks the id of a topic as stored in Kafka.
+
+Version 8 is reserved for custom use. The ids of topics on disk have version 4.
+"""
 
 
 @dataclass(frozen=True, slots=True)
@@ -30,9 +33,9 @@ class LogUrl:
 
     @classmethod
     def parse(cls, url: str) -> "LogUrl":
-        """Parses a URL.
+        """Parses the URL of a log in Kafka.
 
-        Raises AlderError(INVALID_ARGUMENT) with the mistake and a valid example.
+        Raises AlderError(INVALID_ARGUMENT); the message names the mistake and shows a valid URL.
         """
         place, _, query = url.partition("?")
         try:
@@ -66,9 +69,10 @@ class LogUrl:
         return TopicUrl(self.brokers, f"{self.prefix}.state")
 
     def topic(self, spec: TopicSpec) -> TopicUrl:
-        """The Kafka topic of a collection.
+        """Returns the Kafka topic that stores a collection's log.
 
-        Names are unique, so a late call can't hit a new topic.
+        The Kafka topic's name includes part of the topic id. If a collection is dropped and created
+        again, a delayed request for the old topic therefore can't affect the new topic.
         """
         return TopicUrl(self.brokers, f"{self.prefix}.{spec.name}.{spec.topic_id.hex[:12]}")
 

@@ -19,7 +19,7 @@ REPLICAS_DEFAULT: Final = 3
 _PAUSE_S: Final = 0.05
 _STATE_CONFIG: Final = {
     "cleanup.policy": "compact",
-    # What is not compacted yet has to be read by a controller that takes over.
+    # Compact often, because a new leader has to read all entries that are not compacted yet.
     "segment.ms": "600000",
     "delete.retention.ms": "600000",
     "min.compaction.lag.ms": "0",
@@ -36,7 +36,10 @@ _ADVICE: Final = {
 
 
 class Writer:
-    """The log's Kafka producer, for one thread. Calls block. Replace it after an AlderError."""
+    """The Kafka producer that writes the log. Use it on one thread; its methods are blocking.
+
+    After an AlderError, discard the writer and create a new one.
+    """
 
     def __init__(self, brokers: Brokers, url: LogUrl, message_bytes_max: int) -> None:
         self._brokers = brokers
@@ -106,7 +109,10 @@ class Writer:
             admin.delete_topics([name], request_timeout=self._url.timeout_s)[name].result()
 
     def close(self) -> None:
-        """Discards the producer, because its ``close`` would wait for brokers that are down."""
+        """Discards the Kafka producer.
+
+        The producer's own ``close`` is not called, because it would wait for brokers that are down.
+        """
         self._producer.purge(blocking=False)
         del self._producer
 

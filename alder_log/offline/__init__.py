@@ -1,1 +1,1 @@
-"""Offline tools for a log that no server has open."""
+"""Offline tools for the log. They run only while no server has the log open."""

@@ -1,4 +1,4 @@
-"""Truncates the end of a log, for a restore to a position."""
+"""Removes the newest records of a log, so that a backup can be restored to an earlier position."""
 
 import shutil
 from collections.abc import Mapping
@@ -13,7 +13,7 @@ from alder_log.storage import FAMILIES, LogStorage
 
 
 def cut(log_directory: Path, topic: str, ends: Mapping[int, int]) -> None:
-    """Removes the records of a topic from these offsets on, which are given by partition.
+    """Truncates a topic. ``ends`` maps partition numbers to the first offset to remove.
 
     Raises AlderError(OUT_OF_RANGE) for an offset that the log does not have.
     """
@@ -36,7 +36,10 @@ def cut(log_directory: Path, topic: str, ends: Mapping[int, int]) -> None:
 
 
 def _rewrite(path: Path) -> None:
-    """Copies the store, or a later repair would find the deleted blocks in its blob files."""
+    """Replaces the store with a fresh copy that has only the live entries.
+
+    Deleted blocks stay in RocksDB's blob files, where a later repair would find and restore them.
+    """
     new = path.with_name(f"{path.name}.new")
     with closing(Store(path, FAMILIES)) as source, closing(Store(new, FAMILIES)) as target:
         for family in FAMILIES:
@@ -49,7 +52,10 @@ def _rewrite(path: Path) -> None:
 
 
 def forget_producers_ahead(storage: LogStorage) -> None:
-    """Forgets producers whose last records are gone, so that a resend is not deduplicated."""
+    """Deletes the entries of producers whose last records are no longer in the log.
+
+    Otherwise, if such a producer sent those records again, the log would drop them as duplicates.
+    """
     recovered = storage.recover()
     bounds = {one.spec.key: one.bounds for one in recovered.topics}
 

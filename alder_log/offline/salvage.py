@@ -1,4 +1,4 @@
-"""Builds an intact log from the readable parts of a damaged one, which stays unchanged.
+"""Builds a new, intact log from the readable blocks of a damaged log, which is not modified.
 
 Each block has a checksum over its topic, partition, offset and records. So every block that RocksDB
 returns can be verified on its own, and large blocks can be found in blob files even without
@@ -25,11 +25,14 @@ from alder_log.topics import TopicSpec
 _OFFSET_MAX: Final = 1 << 48
 _KEY_BYTES: Final = len(block_key(b"", 0, 0))
 _BLOB_HEADER: Final = struct.Struct("<QQ16x")
-"""What RocksDB writes before each key of a blob file: the sizes of key and value, and more."""
+"""The header that RocksDB writes before each entry of a blob file.
+
+Only its first two fields are used: the size of the key and the size of the value.
+"""
 
 
 class Salvaged(NamedTuple):
-    """The result for one partition: its new end offset and its lost ranges."""
+    """The result of salvaging one partition: its new end offset and its ranges of lost offsets."""
 
     topic: str
     partition: int
@@ -52,16 +55,16 @@ class _Blob(NamedTuple):
 def salvage(
     damaged: Path, target: Path, topics: Sequence[TopicSpec], tell: Callable[[Salvaged], None]
 ) -> None:
-    """Writes the salvaged log to ``target``, and calls ``tell`` for each partition.
+    """Copies the readable blocks of the log in ``damaged`` to a new log in ``target``.
 
-    Raises AlderError(UNAVAILABLE) and OSError.
+    Calls ``tell`` with the result for each partition. Raises AlderError(UNAVAILABLE) and OSError.
     """
     blobs = _blobs(damaged)
     with readable_copies(damaged, FAMILIES) as stores, closing(LogStorage(target)) as log:
         by_name = {spec.name: spec for spec in topics}
         for store in stores:
             with unless_damaged():
-                # The catalog may be an older one.
+                # The catalog may be outdated, so add the topics that only the log lists.
                 by_name = {spec.name: spec for spec in topics_in(store)} | by_name
         for spec in by_name.values():
             log.put_topic(spec)
@@ -75,7 +78,7 @@ def salvage(
 
 
 class _Remains(NamedTuple):
-    """The stores and blob entries in which blocks of one partition may be found."""
+    """The RocksDB stores and blob entries to search for the blocks of one partition."""
 
     spec: TopicSpec
     number: int
@@ -110,7 +113,10 @@ class _Remains(NamedTuple):
         return None
 
     def _in_store(self, store: Store, offset: int, before: int) -> Block | None:
-        """Finds a store's first intact block. After damage, the scan restarts in growing steps."""
+        """Finds the first intact block in the offset range ``[offset, before)`` of one store.
+
+        When the scan hits damaged data, it restarts at a later offset, and skips further each time.
+        """
         begin = offset
         while begin < before:
             scan = store.scan(BLOCKS, self._key(begin), self._key(before))

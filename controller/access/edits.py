@@ -1,4 +1,8 @@
-"""Applies requests to users, roles and tokens. Each function edits a copy in place, or raises."""
+"""Applies requests that change users, roles and access tokens.
+
+Each function modifies the given access list in place, and raises AlderError for an invalid request.
+The caller must pass a copy of the catalog's list.
+"""
 
 import re
 import secrets
@@ -14,9 +18,12 @@ from alder.v1 import access_pb2
 from alder.v1.access_pb2 import AccessList
 
 ENTRIES_MAX: Final = 10_000
-"""The limit for users, for roles and for tokens, because every snapshot contains them all."""
+"""The maximum number of users, of roles and of tokens. Every catalog snapshot contains them all."""
 EACH_MAX: Final = 100
-"""The limit for a user's roles and tokens and a role's grants, which logins and calls scan."""
+"""The maximum number of roles per user, of tokens per user and of grants per role.
+
+The limit is low because logins and requests scan these lists.
+"""
 _PATTERN: Final = re.compile(r"[A-Za-z0-9_*]{1,63}")
 
 
@@ -52,7 +59,8 @@ def revoke_token(access: AccessList, request: access_pb2.RevokeTokenRequest) -> 
 def change_role(access: AccessList, request: access_pb2.ChangeRoleRequest) -> None:
     """Creates, changes or drops a role.
 
-    Revoking a grant that does not exist is an error, since a wider pattern may still allow access.
+    Revoking a grant that the role does not have is an error. Silent success would be misleading,
+    because a grant with a wider pattern may still allow the access.
     """
     name = _checked_name(request.role, "role")
     if name == ADMIN:

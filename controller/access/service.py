@@ -1,6 +1,7 @@
 """The gRPC service that manages users, roles and tokens.
 
-It also works while authentication is off, so that users can be set up before it is turned on.
+The service also works while authentication is off, so that users can be set up before
+authentication is turned on.
 """
 
 import time
@@ -19,7 +20,7 @@ from controller.changes import CatalogState, Change, PutAccess
 
 
 class Access:
-    """Implements the Access service.
+    """Implements the gRPC service ``Access``, which manages users, roles and access tokens.
 
     Methods raise AlderError(INVALID_ARGUMENT, LIMIT, UNAVAILABLE).
     """
@@ -67,7 +68,7 @@ class Access:
     async def describe_access(
         self, request: access_pb2.DescribeAccessRequest, timeout_s: float | None = None
     ) -> access_pb2.AccessList:
-        """Lists all users, roles and tokens, including the built-in role, but without hashes."""
+        """Lists all users, roles (including the built-in role) and tokens, without token hashes."""
         self._catalog.check_open()
         shown = deepcopy(self._catalog.state.snapshot.access.message)
         shown.ClearField("salt_seed")

@@ -30,10 +30,12 @@ def with_urls(sources: Sources, urls: Sequence[str]) -> Sources:
 
 
 def with_topics(sources: Sources, listed: Source, topics: Sequence[str]) -> Sources:
-    """Marks a source as listed, and adds a source for each new topic that matches its pattern.
+    """Adds a source for each new Kafka topic that matches a topic pattern.
 
-    A topic that another source reads from the same brokers is not read twice. Raises
-    AlderError(INVALID_ARGUMENT) if ``listed`` does not read from Kafka.
+    ``listed`` is the source with the pattern, and ``topics`` is the brokers' list of topics.
+    ``listed`` is marked as having been matched against that list. Topics that another source
+    already reads from the same brokers are skipped. Raises AlderError(INVALID_ARGUMENT) if
+    ``listed`` is not a Kafka source.
     """
     url = TopicUrl.parse(listed.url)
     read = (TopicUrl.parse(one.url) for one in sources if one.is_topic)

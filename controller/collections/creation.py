@@ -13,9 +13,9 @@ from controller.placement.new_shards import open_leaves, place_shards
 from controller.settings import ControllerSettings
 
 _SPREAD_MAX: Final = 16
-"""The largest default number of shards.
+"""The upper limit on the default number of shards, which is one shard per leaf.
 
-Each additional leaf adds a call to every query, which pays off only for large collections.
+Each leaf with a shard adds an RPC to every query, which pays off only for large collections.
 """
 
 
@@ -25,7 +25,10 @@ def created(
     topic: log_pb2.CreateTopicResponse,
     settings: ControllerSettings,
 ) -> Sequence[Change]:
-    """Adds a collection. Raises AlderError(ALREADY_EXISTS, LIMIT, UNAVAILABLE)."""
+    """Returns the catalog change that adds a collection.
+
+    Raises AlderError(ALREADY_EXISTS, LIMIT, UNAVAILABLE).
+    """
     collections = state.snapshot.collections
     if request.name in collections:
         raise requests.already_exists(request.name)

@@ -1,8 +1,8 @@
 """Validates views and saved queries, and computes their catalog changes. Does no I/O.
 
-Views can read other views, so they form a graph. It never has a cycle, whichever versions the views
-read: a definition adds only edges that begin at its own new version, so a new cycle would pass
-through that version, and a search that begins there finds it.
+Views can read other views, so their versions form a dependency graph, which must have no cycle. A
+new version adds only edges that start at that version. Any new cycle must therefore pass through
+the new version, and a search that starts there finds the cycle.
 """
 
 from collections.abc import Sequence
@@ -28,7 +28,9 @@ _BINDING_BYTES_MAX: Final = 256 << 10
 def defined(
     snapshot: Snapshot, request: catalog_pb2.DefineRequest, settings: ControllerSettings
 ) -> Sequence[Change]:
-    """The change that adds a version; none if the name exists and ``if_not_exists`` is set.
+    """Returns the catalog change that creates a view or saved query, or adds a version to it.
+
+    Returns no change if the name exists and ``if_not_exists`` is set.
 
     Raises AlderError: INVALID_ARGUMENT, LIMIT, ALREADY_EXISTS, UNKNOWN_COLLECTION, CONFLICT.
     """
@@ -70,7 +72,10 @@ def defined(
 
 
 def undefined(snapshot: Snapshot, request: catalog_pb2.UndefineRequest) -> Sequence[Change]:
-    """The change that drops a definition. Raises AlderError: UNKNOWN_COLLECTION, CONFLICT."""
+    """Returns the catalog change that drops a view or saved query.
+
+    Raises AlderError(UNKNOWN_COLLECTION, CONFLICT).
+    """
     known = snapshot.definitions.get(request.name)
     if known is None or known.kind != request.kind:
         if request.if_exists and known is None:
@@ -82,7 +87,10 @@ def undefined(snapshot: Snapshot, request: catalog_pb2.UndefineRequest) -> Seque
 
 
 def accelerated(snapshot: Snapshot, request: catalog_pb2.AccelerateRequest) -> Sequence[Change]:
-    """The change that turns acceleration on or off. Raises AlderError(UNKNOWN_COLLECTION)."""
+    """Returns the catalog change that sets whether leaves keep the results of a view.
+
+    Raises AlderError(UNKNOWN_COLLECTION).
+    """
     known = snapshot.definitions.get(request.name)
     if known is None or not known.is_view:
         raise AlderError(Reason.UNKNOWN_COLLECTION, f"there is no view {request.name!r}")
@@ -103,14 +111,17 @@ def already_exists(known: Definition) -> AlderError:
 
 
 def check_unused(snapshot: Snapshot, name: str) -> None:
-    """Raises AlderError(ALREADY_EXISTS) if a definition has this name; case is ignored."""
+    """Raises AlderError(ALREADY_EXISTS) if a view or saved query has this name, ignoring case."""
     for known in snapshot.definitions.values():
         if known.name.lower() == name.lower():
             raise already_exists(known)
 
 
 def check_unread(snapshot: Snapshot, name: str) -> None:
-    """Raises AlderError(CONFLICT) if the newest version of another view reads this name."""
+    """Raises AlderError(CONFLICT) if another view depends on the collection or view ``name``.
+
+    Only the newest version of each view counts.
+    """
     for other in snapshot.definitions.values():
         reads = {unpinned(entry)[0] for entry in other.newest.reads}
         if other.is_view and other.name != name and name in reads:
@@ -119,10 +130,15 @@ def check_unread(snapshot: Snapshot, name: str) -> None:
 
 
 def _bound(snapshot: Snapshot, request: catalog_pb2.DefineRequest) -> Sequence[Change]:
-    """The change that stores a binding in an existing version; none unless it binds more tables."""
+    """Returns the catalog change that stores a binding in an existing version of a definition.
+
+    A binding records which fields the names in the SQL refer to, for each table that the view or
+    saved query reads. Returns no change unless the request binds more tables than the stored
+    version does.
+    """
     sent = Version.from_proto(request.definition)
-    # The guard sets the publisher in every request of a user. A forged binding could change which
-    # rows another user's view shows.
+    # Authorization sets the publisher in every request from a user, so only nodes can omit it.
+    # Users are rejected because a forged binding could change which rows another user's view shows.
     if sent.publisher is not None:
         raise AlderError(
             Reason.FORBIDDEN,
@@ -179,9 +195,10 @@ def _check_graph(snapshot: Snapshot, added: Definition, settings: ControllerSett
 
 
 def _depth(snapshot: Snapshot, name: str, above: tuple[str, ...], depths: dict[str, int]) -> int:
-    """How deeply views are nested in a view, itself included; 0 for a collection.
+    """Returns the nesting depth of a view: 1 if it reads only collections; 0 for a collection.
 
-    ``above`` has the versions that lead to this one, to find cycles; ``depths`` keeps the results.
+    ``above`` is the chain of view versions that led to this view, and is used to detect cycles.
+    ``depths`` caches the results.
     """
     base, number = unpinned(name)
     known = snapshot.definitions.get(base)

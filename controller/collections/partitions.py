@@ -19,7 +19,9 @@ def registered(
     request: catalog_pb2.RegisterPartitionsRequest,
     settings: ControllerSettings,
 ) -> Source:
-    """The source with the partitions that a tailer found; unchanged if all of them are known.
+    """Returns the source with the partitions that a tailer found added to it.
+
+    Returns the source unchanged if it already has all of them.
 
     Raises AlderError(INVALID_ARGUMENT, IDENTITY_CHANGED, LIMIT).
     """
@@ -37,12 +39,14 @@ def registered(
 def registered_files(
     source: Source, found: Iterable[SourcePartition], *, reread: bool = False
 ) -> Source:
-    """Returns the source with newly found files added; unchanged if all are known.
+    """Returns the source with the newly found files added as partitions; unchanged if none is new.
 
-    New files get the numbers after the largest, in the order found. With ``reread``, a known file
-    that changed gets a new number, too. An identity that the file had earlier is ignored: it is a
-    late report of a slow tailer. Raises AlderError(IDENTITY_CHANGED) if a known file has another
-    identity and ``reread`` is not set.
+    New files get the next partition numbers, in the order in which they were found.
+
+    A file's identity changes when the file is rewritten. With ``reread``, a rewritten file is added
+    again under a new partition number, unless that identity was registered before, which means that
+    a slow tailer is reporting an old version. Without ``reread``, a rewritten file raises
+    AlderError(IDENTITY_CHANGED).
     """
     known = {entry.name: entry for entry in source.partitions}
     generations = {(entry.name, entry.identity) for entry in source.partitions}
@@ -71,14 +75,14 @@ def registered_files(
 def registered_topic(
     source: Source, topic_id: str, found: Iterable[SourcePartition], partitions_max: int
 ) -> Source:
-    """Returns the source with newly found topic partitions added; unchanged if all are known.
+    """Returns the source with the newly found Kafka partitions added; unchanged if none is new.
 
     The first registration sets the start offsets. A partition that is found later is read from its
     first record, so that records written before its discovery are not lost. Partitions are never
-    removed: a topic does not shrink, but brokers may list too few.
+    removed: a topic can't shrink, so a shorter list from the brokers is only incomplete.
 
-    Raises AlderError: IDENTITY_CHANGED for another topic of the same name, INVALID_ARGUMENT for
-    partitions that are not numbered from 0 without a gap, LIMIT for too many.
+    Raises AlderError: IDENTITY_CHANGED if the topic was deleted and created again, INVALID_ARGUMENT
+    if the partitions are not numbered from 0 without a gap, LIMIT if there are too many partitions.
     """
     if source.topic_id and topic_id != source.topic_id:
         raise AlderError(

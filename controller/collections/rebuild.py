@@ -1,8 +1,9 @@
 """Computes the catalog changes of a rebuild. Does no I/O.
 
-A rebuild creates a second collection beside the one that answers queries. The new one has its own
-id, shards and positions, and reads the same sources from their beginning. One commit then replaces
-the old collection by the new one, so every snapshot has the one or the other, never a mixture.
+A rebuild creates a second collection beside the collection that serves queries. The new collection
+has its own id, shards and positions, and reads the same sources from their beginning. One commit
+then replaces the old collection with the new one, so queries see either the old or the new
+collection, never a mixture.
 """
 
 from collections.abc import Sequence
@@ -19,9 +20,10 @@ from controller.placement.new_shards import place_shards
 
 
 def without_lost(collection: Collection, offsets: log_pb2.OffsetsResponse) -> Collection:
-    """Returns the collection with the log's lost ranges marked as skipped.
+    """Returns the collection with the offsets that the log has lost marked as skipped.
 
-    That keeps its content a function of the log (invariant I1).
+    All replicas then skip the same offsets, so the collection's content stays deterministic
+    (invariant I1).
     """
     lost = {one.partition: one.lost for one in offsets.partitions}
 
@@ -43,9 +45,9 @@ def without_lost(collection: Collection, offsets: log_pb2.OffsetsResponse) -> Co
 
 
 def check_sources(name: str, missing: str) -> None:
-    """Raises AlderError(OUT_OF_RANGE) if sources lack records that were read from them.
+    """Rejects a rebuild if the sources no longer have all records that the collection has read.
 
-    ``missing`` describes those records, and is empty if there are none.
+    ``missing`` describes the missing records. Raises AlderError(OUT_OF_RANGE) unless it is empty.
     """
     if missing:
         raise AlderError(
@@ -54,7 +56,7 @@ def check_sources(name: str, missing: str) -> None:
 
 
 def check_serves(collection: Collection) -> None:
-    """Raises AlderError(INVALID_ARGUMENT) for the unfinished copy that a rebuild is building."""
+    """Raises AlderError(INVALID_ARGUMENT) if the collection is the unfinished copy of a rebuild."""
     if collection.topic:
         raise invalid(
             f"{collection.name} is the unfinished copy of a rebuild; use the name "
@@ -65,10 +67,11 @@ def check_serves(collection: Collection) -> None:
 def begun(
     state: CatalogState, serving: Collection, settings: CollectionSettings
 ) -> Sequence[Change]:
-    """Adds the collection to build, unless it exists already.
+    """Returns the catalog change that starts a rebuild by adding a new copy of the collection.
 
-    Raises AlderError: CONFLICT if it exists with another transformation, UNSUPPORTED for a
-    transformation that this collection can't have.
+    Returns no change if the same rebuild is already running. Raises AlderError: CONFLICT if a
+    rebuild with another transformation is running, UNSUPPORTED if the transformation conflicts with
+    the collection's settings.
     """
     known = state.snapshot.collections.get(next_name(serving.name))
     if known is not None:
@@ -100,9 +103,10 @@ def begun(
 
 
 def finished(state: CatalogState, serving: Collection, collection_id: int) -> Sequence[Change]:
-    """Replaces the serving collection by the one that was built; no change if that is done already.
+    """Returns the catalog changes that replace the serving collection with its rebuilt copy.
 
-    Raises AlderError(CONFLICT) if the collection with this id is not being built.
+    Returns no changes if the replacement has already happened. Raises AlderError(CONFLICT) if no
+    copy with ``collection_id`` is being built.
     """
     if serving.collection_id == collection_id:
         return ()
@@ -114,6 +118,6 @@ def finished(state: CatalogState, serving: Collection, collection_id: int) -> Se
 
 
 def aborted(state: CatalogState, serving: Collection) -> Sequence[Change]:
-    """Removes the collection that is being built, if there is one."""
+    """Returns the catalog change that aborts a rebuild by removing the unfinished copy, if any."""
     name = next_name(serving.name)
     return (RemoveCollection(name),) if name in state.snapshot.collections else ()

@@ -184,19 +184,20 @@ def check_source_count(count: int, settings: ControllerSettings) -> None:
 def log_partitions(
     request: catalog_pb2.CreateCollectionRequest, settings: ControllerSettings
 ) -> int:
-    """The number of partitions of the topic.
+    """Returns the number of log partitions for a new collection.
 
-    The default for a collection with a key is 1, because the order of the documents in the log
-    decides which one of a key is the newest.
+    For a collection with a key, the default is 1. The order in the log decides which document of a
+    key is the newest, and the log keeps the order only within a partition.
     """
     default = 1 if request.key_path else settings.log_partitions_default
     return request.log_partitions or default
 
 
 def sources(urls: Iterable[str], topic_id: str, log_partitions: int) -> tuple[Source, ...]:
-    """The sources of a collection, named in the order given.
+    """Builds the sources of a new collection, and names them.
 
-    They are the log, then files as ``file1``, ``file2``, ..., then topics as ``kafka1``, ...
+    The log comes first, then the file sources (``file1``, ``file2``, ...), then the Kafka sources
+    (``kafka1``, ...). Each kind is numbered in the order of ``urls``.
     """
     log = Source(
         LOG_SOURCE,
@@ -211,7 +212,10 @@ def sources(urls: Iterable[str], topic_id: str, log_partitions: int) -> tuple[So
 
 
 def new_source(url: str, others: Sequence[Source]) -> Source:
-    """Creates a source with the next free name of its kind. A Kafka source records the time."""
+    """Creates a source for a URL, with the next free name such as ``file2`` or ``kafka1``.
+
+    A Kafka source also stores when it was added, which determines where ``start=latest`` begins.
+    """
     kind = "kafka" if url.startswith(KAFKA_SCHEME) else "file"
     number = 1 + sum(one.name.startswith(kind) and not one.found_by for one in others)
     added_us = time.time_ns() // 1_000 if kind == "kafka" else 0
@@ -226,14 +230,17 @@ def already_exists(name: str) -> AlderError:
 
 
 def unknown_collection(name: str, collections: Iterable[str]) -> AlderError:
-    """The error for an unknown collection. It suggests a similar name that the caller may see."""
+    """Builds the error for an unknown collection.
+
+    The error suggests a similar name, chosen among the collections that the user is allowed to see.
+    """
     near = difflib.get_close_matches(name, sorted(filter(IDENTITY.get().sees, collections)), n=1)
     hint = f"; did you mean {near[0]}?" if near else ""
     return AlderError(Reason.UNKNOWN_COLLECTION, f"there is no collection {name!r}{hint}")
 
 
 def found_source(collection: Collection, name: str) -> Source:
-    """The source of files, or the Kafka topic, with this name.
+    """Looks up a collection's file source or Kafka source by name.
 
     Raises AlderError(INVALID_ARGUMENT) for the embedded log, and for an unknown name.
     """

@@ -1,12 +1,12 @@
 """Computes the catalog changes that add, pause, resume and seek sources. Does no I/O.
 
-Pause, resume and seek start a new epoch of the collection. A leaf that has the new epoch rejects
-rows from a tailer that has an older one. So the positions that a leaf reports in the epoch of a
-pause are final.
+Pause, resume and seek start a new epoch of the collection. A leaf that knows the new epoch rejects
+rows from tailers that still use an older epoch. Once a leaf knows the epoch of a pause, its
+positions in the paused source therefore no longer change.
 
-A seek marks a range of offsets as skipped. No shard has read any record of that range, so the
-collection's content stays a function of the log and the catalog (I1), and has every record outside
-the range exactly once (I2).
+A seek marks a range of offsets as skipped. No shard has read any record of that range, so all
+shards skip the same records. The collection's content is therefore still determined by the log and
+the catalog (invariant I1), and includes every record outside the range exactly once (I2).
 """
 
 from collections.abc import Iterable, Sequence
@@ -24,7 +24,10 @@ from controller.collections.requests import check_source_count, found_source
 from controller.settings import ControllerSettings
 
 SKIPPED_RANGES_MAX: Final = 1_000
-"""The limit for skipped ranges per partition, since every catalog snapshot has them all."""
+"""The maximum number of offset ranges per partition that seeks may skip.
+
+The number is limited because every catalog snapshot contains all ranges.
+"""
 
 
 def changed(
@@ -34,11 +37,14 @@ def changed(
     settings: ControllerSettings,
     ranges_max: int = SKIPPED_RANGES_MAX,
 ) -> Sequence[Change]:
-    """Returns the catalog change for a request; none if the sources are already in that state.
+    """Returns the catalog change that adds, pauses, resumes or seeks sources, as requested.
 
-    Raises AlderError: INVALID_ARGUMENT for an unknown source or partition, and for an offset that
-    was read already; CONFLICT during a rebuild of the collection, for a seek in a source that is
-    not paused, and for positions of another epoch; ALREADY_EXISTS for a duplicate URL; LIMIT.
+    Returns no change if the sources are already in the requested state.
+
+    Raises AlderError: INVALID_ARGUMENT for an unknown source or partition, or a seek to an offset
+    that was already read; CONFLICT during a rebuild of the collection, for a seek in a source that
+    is not paused, or for a seek that is based on an outdated epoch; ALREADY_EXISTS for a duplicate
+    URL; LIMIT.
     """
     if next_name(collection.name) in state.snapshot.collections or collection.topic:
         raise conflict(

@@ -16,7 +16,10 @@ from controller.election.term import Term, read_record, succeeding
 logger = logging.getLogger(__name__)
 READS_PER_LEASE: Final = 10
 Lead = Callable[[Term], AbstractAsyncContextManager[object]]
-"""A context manager that starts the leader's services on entry and stops them on exit."""
+"""A function that returns a context manager for a term of leadership.
+
+The context manager starts the leader's services on entry, and stops them on exit.
+"""
 
 
 class Candidate:
@@ -35,7 +38,10 @@ class Candidate:
         self._own_token = ""
 
     async def run_forever(self, lead: Lead) -> None:
-        """Leads whenever no other controller does. Resigns when it is cancelled."""
+        """Runs for leader whenever there is no leader, and serves while elected.
+
+        When the task is cancelled, this controller resigns.
+        """
         while True:
             term = await self._elected()
             try:

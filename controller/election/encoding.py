@@ -1,4 +1,7 @@
-"""The format of values in the shared store: checksum, format version, compressed message."""
+"""The format of the values that controllers keep in S3 or etcd.
+
+A value consists of a checksum, a format version and a compressed protobuf message.
+"""
 
 from typing import Final, TypeVar
 
@@ -14,9 +17,15 @@ from alder.v1.election_pb2 import StoredCatalog
 from controller.changes import CatalogState
 
 SHARED_FORMAT: Final = 2
-"""The format of a catalog with users or roles, which older releases would silently drop."""
+"""The format version of a catalog that has users or roles.
+
+Older releases reject this version. Otherwise they would silently drop the users and roles.
+"""
 _FIRST: Final = 1
-"""The format of all other values, so that controllers can be upgraded one by one."""
+"""The format version of all values except a catalog with users or roles.
+
+Older releases can read this version, so controllers can be upgraded one by one.
+"""
 _CHECKSUM_BYTES: Final = 8
 _Message = TypeVar("_Message", bound=Message)
 

@@ -1,4 +1,7 @@
-"""A shared store in etcd: a version is the revision of a key, and a swap is a transaction."""
+"""Implements ``SharedStore``, the key-value store that controllers share, on etcd.
+
+The version of a value is its etcd revision, and compare-and-swap is an etcd transaction.
+"""
 
 import os
 from collections.abc import Sequence
@@ -21,7 +24,7 @@ _WITH_LEADER: Final = (("hasleader", "true"),)
 
 
 class EtcdSharedStore:
-    """Implements ``SharedStore`` with etcd. After a failure it switches to the next member."""
+    """Implements ``SharedStore`` on etcd. After a failed call, it uses the next etcd member."""
 
     def __init__(self, members: Sequence[str], prefix: str, timeout_s: float) -> None:
         self.url = f"etcd://{','.join(members)}/{prefix}"

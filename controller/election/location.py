@@ -20,7 +20,7 @@ def store_at(url: str, timeout_s: float) -> SharedStore:
             return S3SharedStore(place, prefix, timeout_s)
         if scheme == "etcd" and all(map(is_address, place.split(","))):
             return EtcdSharedStore(place.split(","), prefix, timeout_s)
-    # The URL is not repeated: it may have a password.
+    # The error does not include the URL, because the URL may contain a password.
     raise invalid(
         "catalog must be s3://BUCKET/PREFIX or etcd://HOST:PORT,HOST:PORT/PREFIX, with a prefix of "
         "letters, digits and / . _ = -"

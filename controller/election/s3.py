@@ -1,4 +1,7 @@
-"""A shared store in S3: versions are ETags, and a swap is a PUT with If-Match or If-None-Match."""
+"""Implements ``SharedStore``, the key-value store that controllers share, on S3.
+
+The version of a value is its ETag, and compare-and-swap is a PUT with If-Match or If-None-Match.
+"""
 
 import asyncio
 from collections.abc import Awaitable

@@ -1,8 +1,9 @@
-"""The catalog in the shared store.
+"""Stores the catalog in S3 or etcd, where all controllers can read it.
 
-A commit writes the whole catalog under new keys, and takes effect when the leader's record names
-them. Keys sort in the order of their commits, so those before the newest can always be deleted,
-even by a leader that does not know yet that it has been replaced.
+A commit writes the whole catalog under new keys. It takes effect when the leader record is updated
+to point to those keys. Keys sort in commit order, so a leader deletes only the keys that sort
+before its own newest commit. This is safe even for a leader that has been replaced without
+noticing, because the keys of its successor sort later.
 """
 
 import asyncio
@@ -30,12 +31,18 @@ from controller.store import FIRST_REVISION, CatalogStore
 logger = logging.getLogger(__name__)
 PARTS: Final = "catalog"
 _PART: Final = re.compile(PARTS + r"/\d{12}-\d{12}-\d{4}")
-"""The key of a catalog part: term, commit and part number. Other keys are never deleted."""
+"""Matches the key of one chunk of a stored catalog: term, commit number and chunk number.
+
+The cleanup of old catalog versions deletes only keys that match.
+"""
 _SWEEP_PAUSE_S: Final = 1.0
 
 
 class SharedCatalog:
-    """Implements :class:`controller.catalog.Store` for one term, with one commit at a time."""
+    """Implements :class:`controller.catalog.Store` on S3 or etcd, for one term of leadership.
+
+    The caller must run one commit at a time.
+    """
 
     def __init__(self, term: Term) -> None:
         self._term = term
@@ -52,7 +59,8 @@ class SharedCatalog:
         for key in self._term.record.parts:
             found = await retried(partial(self._store.get, key))
             if found is None:
-                await self._term.renew()  # Raises if a successor may have deleted it.
+                # A newer leader may have deleted the key. In that case, renewing raises an error.
+                await self._term.renew()
                 raise damaged(self._store.url, f"{key} is missing")
             parts.append(found.value)
         if parts:
@@ -60,7 +68,7 @@ class SharedCatalog:
         return self._state
 
     async def commit(self, expected: CatalogState, changes: Sequence[Change]) -> CatalogState:
-        """Returns the new state once it is stored. Raises AlderError(UNAVAILABLE)."""
+        """Stores the changed catalog, and returns its new state. Raises AlderError(UNAVAILABLE)."""
         self._term.check_holds()
         following = expected.applied(changes)
         data = await asyncio.to_thread(encode_state, following, self._snapshots)
@@ -72,13 +80,16 @@ class SharedCatalog:
         return following
 
     async def checkpoint(self, target: Path) -> CatalogState:
-        """Writes the catalog to a SQLite file as a single controller would, and returns it."""
+        """Writes the catalog to a SQLite file, and returns the state that was written.
+
+        The file has the format that a controller without a shared store uses.
+        """
         state = self._state
         await asyncio.to_thread(_write_file, target, state)
         return state
 
     async def close(self) -> None:
-        """Stops deleting old catalog versions; the next leader deletes the rest."""
+        """Stops the cleanup of old catalog versions. The next leader deletes those that remain."""
         if self._sweeping is not None:
             self._sweeping.cancel()
             await asyncio.wait([self._sweeping])
@@ -96,9 +107,10 @@ class SharedCatalog:
 
 
 async def import_file(path: Path, store: SharedStore, check: Callable[[Snapshot], None]) -> None:
-    """Imports a catalog file into an empty shared store, and renames the file.
+    """Imports a SQLite catalog into an empty shared store, and renames the file to ``*.imported``.
 
-    ``check`` may reject the catalog. Raises AlderError(CONFLICT) if the store already has one.
+    ``check`` is called with the catalog first, and may raise to reject it. Raises
+    AlderError(CONFLICT) if the shared store already has a catalog.
     """
     state = await asyncio.to_thread(_read_file, path)
     check(state.snapshot)

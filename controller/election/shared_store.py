@@ -1,4 +1,7 @@
-"""The interface of the store that controllers share, and a check of its conditional writes."""
+"""The interface of the key-value store that controllers share (S3 or etcd).
+
+Also has a check that a store really enforces conditional writes.
+"""
 
 import asyncio
 import secrets
@@ -10,7 +13,7 @@ from alder.common_errors import ignoring
 from alder.errors import AlderError, Reason
 
 VALUE_BYTES_MAX: Final = 512 << 10
-"""Well below the 1.5 MiB that etcd takes in one request."""
+"""The maximum size of one stored value. It is well below etcd's request limit of 1.5 MiB."""
 RETRY_S: Final = 0.1
 _RETRIES: Final = 5
 _RACERS: Final = 4
@@ -26,21 +29,23 @@ class Versioned:
 
 
 class SharedStore(Protocol):
-    """A key-value store. Each call ends within a time limit, or raises AlderError(UNAVAILABLE).
+    """A key-value store with compare-and-swap, which all controllers share.
 
-    A write that raised may have taken effect, or may still do so later.
+    Each call ends within a time limit, or raises AlderError(UNAVAILABLE). A write that raised an
+    error may have taken effect, or may still take effect later.
     """
 
     url: str
 
     async def get(self, key: str) -> Versioned | None:
-        """The newest value; None if there is none."""
+        """Returns the current value of a key with its version; None if the key does not exist."""
         ...
 
     async def swap(self, key: str, version: str | None, value: bytes) -> str | None:
-        """Compare-and-swap: writes if the key has ``version`` (None: if it does not exist).
+        """Compare-and-swap: writes the value only if the key's current version is ``version``.
 
-        Returns the new version, or None if the condition is not met.
+        A ``version`` of None requires that the key does not exist. Returns the new version, or None
+        if the condition is not met.
         """
         ...
 

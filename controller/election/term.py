@@ -1,7 +1,9 @@
-"""A term: one controller's time as leader, which lasts while it keeps renewing the leader record.
+"""A term: one controller's time as leader, which lasts while the controller renews its lease.
 
-The leader counts its lease from before it sends a write, the others from after they have read it.
-So the lease always ends first for the leader, and no clocks need to be compared.
+The leader renews the lease by rewriting the leader record in the shared store. The leader measures
+the lease from just before it sends that write. The other controllers measure it from when they read
+the new record, which is later. So the lease always expires first for the leader, and the clocks of
+the controllers need not be synchronized.
 """
 
 import asyncio
@@ -20,13 +22,17 @@ from controller.election.shared_store import RETRY_S, SharedStore
 LEADER_KEY: Final = "leader"
 RENEWALS_PER_LEASE: Final = 3
 _LEASE_SHARE_USED: Final = 0.9
-"""The fraction of the lease that the leader uses. The rest allows for clock drift."""
+"""The fraction of its lease during which a controller acts as leader.
+
+The rest of the lease is a safety margin for clock drift.
+"""
 
 
 async def read_record(store: SharedStore) -> tuple[LeaderRecord, str | None]:
-    """Reads the leader record and its version. A new store gives an empty record and None.
+    """Reads the leader record, which names the leader and the current catalog, and its version.
 
-    Raises AlderError(UNAVAILABLE, CORRUPT, UNSUPPORTED).
+    Returns an empty record and None if the store has no leader record yet. Raises
+    AlderError(UNAVAILABLE, CORRUPT, UNSUPPORTED).
     """
     found = await store.get(LEADER_KEY)
     if found is None:
@@ -35,7 +41,7 @@ async def read_record(store: SharedStore) -> tuple[LeaderRecord, str | None]:
 
 
 def succeeding(before: LeaderRecord, holder: str, lease_s: float) -> LeaderRecord:
-    """Builds the leader record for the next term. It points to the same catalog."""
+    """Builds the leader record for the next term. It points to the same catalog as ``before``."""
     return LeaderRecord(
         holder=holder,
         term=before.term + 1,
@@ -47,7 +53,11 @@ def succeeding(before: LeaderRecord, holder: str, lease_s: float) -> LeaderRecor
 
 
 class Term:
-    """One term of leadership. It begins with the first :meth:`renew`; a failed write ends it."""
+    """One controller's term as leader.
+
+    The term begins with the first :meth:`renew`. It ends when the leader record can't be written
+    before the lease expires, or when the controller resigns.
+    """
 
     def __init__(
         self,
@@ -56,7 +66,11 @@ class Term:
         version: str | None,
         monotonic_s: Callable[[], float],
     ) -> None:
-        """``record`` is to replace that ``version`` in the store."""
+        """Prepares a term.
+
+        The first :meth:`renew` writes ``record`` as the leader record, provided that the stored
+        leader record still has ``version``.
+        """
         self.store = store
         self.record = record
         self._version = version
@@ -67,11 +81,11 @@ class Term:
         self._writing = asyncio.Lock()
 
     def holds(self) -> bool:
-        """True while no other controller can have taken over."""
+        """True while this controller's lease is valid, so that no other controller can lead."""
         return not self.why_ended and self._age_s() < _LEASE_SHARE_USED * self._lease_s
 
     def check_holds(self) -> None:
-        """Raises AlderError(UNAVAILABLE) unless the term :meth:`holds`."""
+        """Raises AlderError(UNAVAILABLE) if the term has ended or its lease has expired."""
         if not self.holds():
             raise unavailable(f"controller {self.record.holder} does not lead any more; try again")
 
@@ -81,21 +95,24 @@ class Term:
             await self._write(copy(self.record))
 
     async def keep(self) -> None:
-        """Renews the lease until that fails."""
+        """Renews the lease periodically, and returns when a renewal fails."""
         with suppress(AlderError):
             while True:
                 await asyncio.sleep(self._lease_s / RENEWALS_PER_LEASE - self._age_s())
                 await self.renew()
 
     async def publish(self, parts: Sequence[str]) -> None:
-        """Makes the catalog under these keys the current one. Raises like :meth:`renew`."""
+        """Commits a catalog version, by pointing the leader record to its keys, ``parts``.
+
+        Raises AlderError(UNAVAILABLE) if the term has ended.
+        """
         async with self._writing:
             record = copy(self.record)
             record.parts[:] = parts
             await self._write(record)
 
     async def resign(self) -> None:
-        """Ends the term, and tries to release the lease so that others need not wait for it."""
+        """Ends the term, and tries to release the lease so that a standby can take over at once."""
         async with self._writing:
             if self.holds():
                 self.why_ended = "it has resigned"

@@ -1,4 +1,7 @@
-"""Reports under-replicated shards, and periodically compares the digests of replicas (I1)."""
+"""Reports under-replicated shards, and periodically checks that replicas have the same rows.
+
+The check compares the digests of the replicas (invariant I1).
+"""
 
 import asyncio
 import logging
@@ -20,20 +23,27 @@ from controller.placement.reports import Reports
 
 logger = logging.getLogger(__name__)
 _REREAD_S: Final = 86_400.0
-"""The minimum time between comparisons of stored rows, which read both replicas in full."""
+"""The minimum time between two comparisons of the stored rows of the same pair of replicas.
+
+Such a comparison is expensive, because it scans both replicas in full.
+"""
 
 
 class Audit:
-    """Reports diverged replicas but never repairs them: digests don't show which is right (I9)."""
+    """Finds under-replicated shards, and replicas of one shard that have different rows.
+
+    It reports diverged replicas but never repairs them, because digests don't show which replica is
+    correct (invariant I9).
+    """
 
     def __init__(self, catalog: Catalog, survey: Survey, interval_s: float) -> None:
         self._catalog = catalog
         self._survey = survey
         self._interval_s = interval_s
         self._differing: set[tuple[int, int, str, str]] = set()
-        """The diverged pairs of replicas, each as collection id, shard and two leaves."""
+        """The pairs of replicas that have diverged, as (collection id, shard, leaf, other leaf)."""
         self._read_s: dict[tuple[int, int, str, str], float] = {}
-        """When the stored rows of a pair were compared."""
+        """When the stored rows of each pair of replicas were last compared."""
 
     async def run_forever(self) -> None:
         """Compares replicas periodically until cancelled."""

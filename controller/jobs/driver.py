@@ -1,4 +1,8 @@
-"""Drives one operation: observes, lets :mod:`controller.jobs.steps` decide, and commits."""
+"""Drives one operation (a move, split or merge) through its steps.
+
+The driver polls the leaves, lets :mod:`controller.jobs.steps` decide the next step, and commits
+that step to the catalog.
+"""
 
 import asyncio
 import logging
@@ -24,17 +28,17 @@ from controller.placement.reports import Reports
 logger = logging.getLogger(__name__)
 PAUSE_S_MIN: Final = 0.02
 PAUSE_S_MAX: Final = 1.0
-"""The longest pause between polls.
+"""The longest pause between two polls of the leaves.
 
-A new replica has caught up when it reaches the positions that the old ones had at the previous
-poll.
+The pause also bounds the lag of a new replica that counts as caught up: the replica must reach the
+positions that the old replicas had at the previous poll.
 """
 _BUILD_WAIT_MS: Final = 1_000
 _WATCHING_BOTH: Final = Step.CATCHING_UP, Step.VERIFYING, Step.DRAINING
 
 
 class StepDriver:
-    """Takes an operation from one step to the next."""
+    """Advances one operation (a move, split or merge) from its current step to the next."""
 
     def __init__(
         self, catalog: Catalog, survey: Survey, grace_s: float, job_id: int, index: int
@@ -111,7 +115,10 @@ class StepDriver:
         return target.merged(await self._ends_of(read))
 
     async def _ends_of(self, collection: Collection) -> PositionVector:
-        """The end offsets of the sources, fetched only once so that the target does not move."""
+        """Returns the end offsets of the sources, as the target that new replicas must reach.
+
+        The offsets are fetched once and cached, so that the target does not keep moving.
+        """
         if self._ends is None or self._ends[0] != collection.sources:
             self._ends = collection.sources, await self._survey.ends(collection)
         return self._ends[1]
@@ -129,10 +136,10 @@ class StepDriver:
         return await self._survey.reports(running.snapshot, request, (one.leaf for one in asked))
 
     def _is_orphaned(self, running: Running, reports: Reports) -> bool:
-        """True if no serving replica responds and none is worth waiting for.
+        """True if the operation should stop waiting for its shard's serving replicas to respond.
 
-        That is the case after the grace period, or if all their leaves were down when the job was
-        submitted.
+        That is the case once no serving replica has responded for the grace period. There is no
+        wait if the leaves of all serving replicas were already down when the job was submitted.
         """
         now_s, operation = self._survey.monotonic_s(), running.operation
         if running.served_cut(reports) is not None:
@@ -146,7 +153,11 @@ class StepDriver:
         )
 
     async def _compare_rows(self, running: Running, reports: Reports) -> str | None:
-        """Compares one replica of each old shard with the first of each new one."""
+        """Compares the stored rows of the old and the new shards, using one replica of each shard.
+
+        Returns a description of the difference, "" if the rows are equal, or None if the replicas
+        can't be compared yet.
+        """
         old = [*{one.shard: one for one in running.answering(reports)}.values()]
         new = [*{one.shard: one for one in reversed(running.operation.added)}.values()]
         collection = running.collection

@@ -24,13 +24,16 @@ from controller.placement.new_shards import open_leaves
 from controller.settings import PlacementSettings
 
 REPLAN_S: Final = 5.0
-"""How often to plan again while replicas are missing and nothing else changes."""
+"""How often the reconciler plans again while replicas are missing and nothing else changes."""
 _OPERATIONS_MAX: Final = 1_000
-"""The limit of operations per automatic job. The rest goes into the next job."""
+"""The maximum number of operations in an automatic job. Further operations go into a later job."""
 
 
 class Reconciler:
-    """Reconciles the placement with the desired state. It calls no leaf while the two match."""
+    """Starts jobs that bring the placement of replicas to the desired state.
+
+    While the placement already matches the desired state, the reconciler makes no calls to leaves.
+    """
 
     def __init__(self, catalog: Catalog, survey: Survey, settings: PlacementSettings) -> None:
         self._catalog = catalog
@@ -50,9 +53,10 @@ class Reconciler:
         await self._balance(self._catalog.state)
 
     def _without_departed(self, state: CatalogState) -> Sequence[Change]:
-        """Removes tailers and aggregators that have been down for the grace period.
+        """Returns the catalog changes that remove tailers and aggregators that stay down.
 
-        They store nothing, and under Kubernetes they come back with other names.
+        They are removed after the grace period, because they store no data, and under Kubernetes
+        they restart with new names.
         """
         return [
             RemoveNode(name)
@@ -76,7 +80,10 @@ class Reconciler:
         await self._submit(forecast(layout, JobKind.REPLICATE))
 
     async def _balance(self, state: CatalogState) -> None:
-        """Rebalances after a quiet period, since a replica that just moved has no known load."""
+        """Starts an automatic rebalance, but only after no job has run for a while.
+
+        The wait is needed because the load of a replica that has just moved is not known yet.
+        """
         auto, now_s = state.auto_balance, self._survey.monotonic_s()
         if any(job.state is JobState.RUNNING for job in state.jobs.values()):
             self._quiet_since_s = now_s
@@ -107,7 +114,10 @@ class Reconciler:
         }
 
     async def _forget_deleted(self, state: CatalogState) -> None:
-        """Removes dropped replicas from the catalog once a leaf that was down has deleted them."""
+        """Removes dropped replicas from the catalog once their leaves report them as deleted.
+
+        Such replicas remain in the catalog if their leaf was down when the job ended.
+        """
         snapshot = state.snapshot
         dropped = {
             name: [one for one in collection.in_transit if one.state is ReplicaState.DROPPED]
@@ -133,8 +143,9 @@ class Reconciler:
 
 
 def _with_wrong_count(snapshot: Snapshot) -> dict[str, int]:
-    """The collections with a shard that has the wrong number of replicas, and the
-    desired number.
+    """Finds the collections in which a shard has too few or too many replicas.
+
+    Returns the desired number of replicas by collection name.
     """
     return {
         name: one.replicas

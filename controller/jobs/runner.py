@@ -52,7 +52,10 @@ class JobRunner:
             await after_each_change(self._catalog, lambda: self._follow(tasks))
 
     def described(self, job: Job) -> Job:
-        """Returns the job with the reason why each operation is waiting, which is not stored."""
+        """Returns the job with each operation's reason for waiting filled in.
+
+        These reasons are kept only in memory, not in the catalog.
+        """
         operations = list(job.operations)
         for (job_id, index, step), (driver, _) in self._drivers.items():
             if job_id == job.job_id and (one := operations[index]).step is step:

@@ -1,4 +1,4 @@
-"""Decides from the catalog when to start or abort operations and end jobs. Does no I/O."""
+"""Decides when to start or undo operations, and when a job has ended. Does no I/O."""
 
 from collections.abc import Container, Iterator, Sequence
 from dataclasses import replace
@@ -12,16 +12,17 @@ from controller.jobs.shard_map import at_step, collection_of, without
 
 ENDED_JOBS_MAX: Final = 100
 _ORPHANS_MAX: Final = 32
-"""The concurrency limit for automatic repairs of shards without a serving replica.
+"""How many shards without any serving replica an automatic job may repair at the same time.
 
-They are urgent, and rebuilding them puts no load on another replica.
+These repairs have their own limit because they are urgent, and because they read from the sources
+and so put no load on another replica.
 """
 
 
 def scheduled(state: CatalogState, lost: Container[str], now_us: int) -> Sequence[Change]:
-    """Returns the next catalog changes for one job; none if there is nothing to do.
+    """Returns the catalog changes that advance the first job that can advance, if there is one.
 
-    ``lost``: leaves that have been down for longer than the grace period.
+    ``lost`` has the leaves that have been down for longer than the grace period.
     """
     for job in state.jobs.values():
         if job.has_ended:
@@ -73,10 +74,11 @@ def _advanced(snapshot: Snapshot, job: Job, lost: Container[str]) -> Sequence[Ch
 
 
 def _free_capacity(job: Job) -> dict[bool, int]:
-    """How many more operations may start, counted separately for orphaned and other ones.
+    """Returns how many more operations of a job may start, keyed by ``Operation.orphaned``.
 
-    Operations that may wait forever must not block the rest: those for a shard with no replica
-    left, and those that wait for a leaf whose failing disk can't delete.
+    Two kinds of operation may wait forever, and must not block the others. Orphaned operations,
+    whose shard has no serving replica, are therefore counted separately. Operations that only wait
+    for a leaf to delete a replica, which a failing disk can prevent, are not counted at all.
     """
     free = {False: job.max_concurrent, True: _ORPHANS_MAX if job.automatic else job.max_concurrent}
     for one in job.operations:
@@ -85,7 +87,7 @@ def _free_capacity(job: Job) -> dict[bool, int]:
 
 
 def _can_begin(collection: Collection, operation: Operation) -> bool:
-    """True if the operation is waiting and its leaves have deleted any earlier replica."""
+    """True if the operation has not started, and no target leaf has an old copy of the shard."""
     return operation.step is Step.WAITING and without(collection, operation.added) == collection
 
 
@@ -95,7 +97,8 @@ def _undo_reason(snapshot: Snapshot, job: Job, operation: Operation, lost: Conta
         return ""
     if job.state is JobState.CANCELLING:
         return "it was cancelled"
-    # Such operations would block the job that replaces a lost replica.
+    # A paused manual operation, a split or a merge would block the job that replaces a lost
+    # replica. These operations are therefore undone if any of their leaves is lost.
     blocks_repair = (job.state is JobState.PAUSED and not job.automatic) or operation.reshards
     for replica in operation.replicas if blocks_repair else operation.added:
         if replica.leaf in lost:

@@ -30,7 +30,10 @@ from controller.settings import PlacementSettings
 
 
 class Cluster:
-    """The placement service. Use it between start and close, while the catalog is open."""
+    """The service that plans and runs jobs to move, split and merge shards.
+
+    Use it between :meth:`start` and :meth:`close`, while the catalog is open.
+    """
 
     def __init__(self, catalog: Catalog, survey: Survey, settings: PlacementSettings) -> None:
         self._catalog = catalog
@@ -75,7 +78,7 @@ class Cluster:
     async def plan_job(
         self, request: cluster_pb2.PlanJobRequest, timeout_s: float | None = None
     ) -> cluster_pb2.Job:
-        """Plans a job. Raises AlderError with the reason if the request is impossible."""
+        """Plans a job without starting it. Raises AlderError if the request is impossible."""
         self._catalog.check_open()
         state = self._catalog.state
         _check_options(request)
@@ -95,7 +98,10 @@ class Cluster:
     async def submit_job(
         self, request: cluster_pb2.Job, timeout_s: float | None = None
     ) -> cluster_pb2.Job:
-        """Starts a planned job. Raises like :func:`controller.jobs.submission.submitted`."""
+        """Starts a planned job.
+
+        Raises the errors of :func:`controller.jobs.submission.submitted`.
+        """
         try:
             planned = replace(Job.from_proto(request), automatic=False)
         except ValueError as error:
@@ -108,7 +114,11 @@ class Cluster:
     async def list_jobs(
         self, request: cluster_pb2.ListJobsRequest, timeout_s: float | None = None
     ) -> cluster_pb2.ListJobsResponse:
-        """Lists jobs, or waits for one. Raises AlderError(INVALID_ARGUMENT) for an unknown id."""
+        """Lists all jobs, or the job with the requested id.
+
+        For a single job, waits up to ``wait_ms`` for the job to end. Raises
+        AlderError(INVALID_ARGUMENT) for an unknown id.
+        """
         self._catalog.check_open()
         with suppress(TimeoutError):
             async with asyncio.timeout(request.wait_ms / 1_000):
@@ -132,7 +142,10 @@ class Cluster:
     async def set_replicas(
         self, request: cluster_pb2.SetReplicasRequest, timeout_s: float | None = None
     ) -> cluster_pb2.ClusterChanged:
-        """Sets the replica count of a collection and of its rebuild, if any. Raises AlderError."""
+        """Sets the number of replicas of a collection. Raises AlderError.
+
+        During a rebuild, the number also applies to the copy that is being built.
+        """
         requests.check_replicas(request.replicas)
 
         def decide(state: CatalogState) -> Sequence[Change]:

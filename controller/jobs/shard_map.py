@@ -1,7 +1,7 @@
 """Computes a collection's shard map for each step of an operation. Does no I/O.
 
-A step and its shard map are written in one commit. So after any crash, either all old replicas
-serve or all new ones.
+An operation's step and the matching shard map are written in one commit. So after any crash,
+queries use either all the old replicas or all the new replicas, never a mixture.
 """
 
 from collections.abc import Iterable
@@ -13,7 +13,10 @@ from alder.cluster.jobs import Operation, Step
 
 
 def collection_of(snapshot: Snapshot, operation: Operation) -> Collection | None:
-    """Finds an operation's collection by id, since a rebuild renames it. None if it was dropped."""
+    """Returns the collection that an operation works on; None if the collection was dropped.
+
+    The lookup is by id, because the end of a rebuild renames the rebuilt collection.
+    """
     named = snapshot.collections.get(operation.collection)
     if named and named.collection_id == operation.collection_id:
         return named
@@ -22,7 +25,7 @@ def collection_of(snapshot: Snapshot, operation: Operation) -> Collection | None
 
 
 def at_step(collection: Collection, operation: Operation, step: Step) -> Collection:
-    """Returns the collection as it is when the operation enters ``step``."""
+    """Returns the collection with its shard map updated for an operation that enters ``step``."""
     match step:
         case Step.COPYING:
             return _marked(collection, operation.added, ReplicaState.JOINING)
@@ -41,7 +44,7 @@ def at_step(collection: Collection, operation: Operation, step: Step) -> Collect
 
 
 def switched(collection: Collection, operation: Operation) -> Collection:
-    """The collection in which the new replicas serve, and the old ones don't."""
+    """Returns the collection with the operation's new replicas serving in place of the old ones."""
     numbers = {one.shard for one in operation.replicas}
     shards = [one for one in collection.shards if one.shard not in numbers]
     staying = [one for one in serving(collection, operation) if one not in operation.removed]
@@ -57,13 +60,16 @@ def switched(collection: Collection, operation: Operation) -> Collection:
 
 
 def serving(collection: Collection, operation: Operation) -> list[Replica]:
-    """All replicas that serve the slots of an operation."""
+    """Returns all replicas that currently serve the shards that an operation works on."""
     numbers = {one.shard for one in operation.replicas}
     return [one for shard in collection.shards if shard.shard in numbers for one in shard.replicas]
 
 
 def without(collection: Collection, replicas: Iterable[Replica]) -> Collection:
-    """Returns the collection with these replicas removed from ``in_transit``."""
+    """Returns the collection with these replicas removed from ``in_transit``.
+
+    ``in_transit`` lists the replicas that are not serving yet, or no longer.
+    """
     gone = {(one.shard, one.leaf) for one in replicas}
     others = (one for one in collection.in_transit if (one.shard, one.leaf) not in gone)
     return replace(collection, in_transit=tuple(others))

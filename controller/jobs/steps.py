@@ -1,9 +1,10 @@
-"""The state machine of an operation that has started. Does no I/O.
+"""The state machine of a move, split or merge operation that has started. Does no I/O.
 
     COPYING -> CATCHING_UP -> VERIFYING -> DRAINING -> DROPPING -> DONE
        '-------------'------------'-----------'----> UNDOING -> UNDONE
 
-The step is all that is stored. The rest is observed again, so any controller can resume.
+The catalog stores only the current step of an operation. All other progress is fetched from the
+leaves again, so any controller can resume the operation.
 """
 
 from collections import Counter
@@ -26,10 +27,10 @@ Outcome = tuple[Step, str]
 
 @dataclass(frozen=True, slots=True)
 class Observed:
-    """The observations on which one decision is based.
+    """What the controller has observed about an operation, to decide its next step.
 
     - ``target``: the positions that new replicas must reach; None while unknown.
-    - ``orphaned``: no serving replica responds, and the wait for them is over.
+    - ``orphaned``: no serving replica responds, and the operation has stopped waiting for one.
     - ``difference``: the result of comparing the stored rows of old and new replicas; empty if they
       are equal, None before the comparison.
     - ``readers``: the aggregators that may still use the old shard map.
@@ -44,7 +45,11 @@ class Observed:
 
 @dataclass(frozen=True, slots=True)
 class Running:
-    """A running operation, together with the catalog state in which it is evaluated."""
+    """An operation in progress (a move, split or merge), with the logic that decides its next step.
+
+    The operation is number ``index`` of ``job``. ``snapshot`` and ``collection`` are the catalog
+    state on which the decision is based.
+    """
 
     snapshot: Snapshot
     collection: Collection
@@ -56,7 +61,12 @@ class Running:
         return self.job.operations[self.index]
 
     def compares_rows(self, reports: Reports) -> bool:
-        """True if stored rows have to be read, because running digests can't decide."""
+        """True if verifying the new replicas needs a scan of their stored rows.
+
+        Usually it is enough to compare the running digests, which replicas update as they ingest. A
+        scan is needed for a split or merge, and if the running digests differ in a collection where
+        they are not comparable (see ``totals_compare``).
+        """
         if self.operation.reshards:
             return True
         verdicts = (
@@ -74,8 +84,9 @@ class Running:
         return reports.positions(self.collection.collection_id, replica)
 
     def served_cut(self, reports: Reports) -> PositionVector | None:
-        """The newest cut that queries can read in the operation's slots; None if a
-        shard is down.
+        """Returns the newest cut that queries can read from the shards that the operation works on.
+
+        Returns None if one of these shards has no replica that can answer queries.
         """
         told: dict[int, list[PositionVector]] = {
             one.shard: [] for one in serving(self.collection, self.operation)
@@ -101,7 +112,7 @@ class Running:
         return Step.DONE if step is Step.DROPPING else Step.UNDONE, self.operation.detail
 
     def changes(self, seen: Observed) -> Sequence[Change]:
-        """The catalog changes for :meth:`next_step`; none while the operation waits."""
+        """Returns the catalog changes that advance the operation; none if it has to wait."""
         step, detail = self.next_step(seen)
         if step is self.operation.step:
             return ()
@@ -134,7 +145,11 @@ class Running:
         return self._verified(seen) or self._switch(seen.reports, seen.target)
 
     def _draining(self, seen: Observed) -> Outcome:
-        """Decides when to drop the old replicas. They are the last copy if the new ones fail."""
+        """Decides when to drop the old replicas, after queries have switched to the new replicas.
+
+        The old replicas are kept while no other replica responds, because they may be the last copy
+        of the data.
+        """
         if self.served_cut(seen.reports) is None:
             owner, old = self.collection.collection_id, self.operation.removed
             answering = {one.shard for one in old if seen.reports.answers(owner, one)}
@@ -147,7 +162,11 @@ class Running:
         return Step.DROPPING, ""
 
     def _verified(self, seen: Observed) -> Outcome | None:
-        """Checks the digests. Returns None if the new replicas may serve, or else the outcome."""
+        """Checks that the digests of the new replicas match those of the other replicas.
+
+        Returns None if the new replicas may serve. Otherwise returns the next step (keep verifying,
+        or undo) and the reason.
+        """
         if seen.orphaned:
             return None
         if seen.difference:
@@ -171,11 +190,15 @@ class Running:
         return None
 
     def _verdicts(self, new: Replica, reports: Reports) -> dict[str, bool | None]:
-        """Whether the running digest of a new replica agrees with those of others, by leaf."""
+        """Compares the digest of a new replica with the digests of other replicas of its shard.
+
+        Returns, for the leaf of each other replica, whether the digests match, or None if the two
+        replicas have no positions in common yet.
+        """
         if self.operation.reshards:
             others = [one for one in self.operation.added if one.shard == new.shard][:1]
         else:
-            # Prefer replicas that stay: one may be leaving because its rows are wrong.
+            # Prefer replicas that stay: a replica may be leaving because its rows are wrong.
             old = self.answering(reports)
             others = [one for one in old if one not in self.operation.removed] or old
         owner = self.collection.collection_id

@@ -1,8 +1,8 @@
-"""Compares the stored data of two sets of replicas, before one replaces the other.
+"""Compares the stored data of two sets of replicas, before one set replaces the other.
 
-Digests are sums over rows, so the digests of two halves add up to that of the whole. Replicas
-remove expired rows at different times, so the comparison excludes all rows that any of them may
-have removed.
+A digest is a sum of row hashes, so the digests of the two halves of a split shard add up to the
+digest of the whole shard. Replicas remove expired rows at different times, so the comparison
+excludes all rows that any replica may have removed.
 """
 
 import asyncio
@@ -19,9 +19,9 @@ from alder.v1.proof_pb2 import DigestRequest, DigestResponse, OffsetRange, Range
 ASK_S_MAX: Final = 10.0
 SCAN_S_MIN: Final = 120.0
 ROWS_PER_S_MIN: Final = 2_000
-"""The scan rate assumed for timeouts.
+"""The scan rate from which the timeout of a digest scan is computed.
 
-It is low because a scan yields to queries and other scans.
+The rate is low because queries and other scans take priority over this scan.
 """
 _EXPIRED: Final = "rows expired before the replicas could be compared"
 _MODULUS: Final = 1 << 128
@@ -34,10 +34,11 @@ async def difference(
     new: Sequence[Replica],
     at: PositionVector,
 ) -> str:
-    """Describes a difference in rows, tombstones or quarantine at ``at``; empty if there is none.
+    """Compares the rows, tombstones and quarantined records of two sets of replicas.
 
-    ``old`` and ``new`` each cover the same slots once, and have reached ``at``. Raises AlderError
-    if they can't be compared now.
+    Returns a description of the first difference at the cut ``at``, or "" if there is none. ``old``
+    and ``new`` must cover the same slots, with one replica per shard, and all replicas must have
+    reached ``at``. Raises AlderError if the replicas can't be compared now.
     """
     replicas = [*old, *new]
     request = DigestRequest(collection=collection.name, collection_id=collection.collection_id)
@@ -86,7 +87,11 @@ async def _ask(
 
 
 def _latest_floor(answers: Sequence[DigestResponse]) -> tuple[PositionVector, int | None]:
-    """The positions and the event time after which no replica has removed anything."""
+    """Returns the point from which all replicas still have their complete history.
+
+    The result is a position for each partition, and the event time below which rows had expired at
+    those positions (None if rows don't expire).
+    """
     floor = PositionVector()
     for answer in answers:
         floor = floor.merged(PositionVector.from_proto(answer.floor))
@@ -108,7 +113,7 @@ def _differences(
 
 
 def _sums(parts: Sequence[RangeDigest]) -> dict[str, tuple[int, int]]:
-    """The total count and digest of rows, tombstones and quarantined records."""
+    """Adds up the counts and digests, separately for rows, tombstones and quarantined records."""
     kinds = {
         "rows": [(one.rows, one.rows_digest) for one in parts],
         "tombstones": [(one.deaths, one.deaths_digest) for one in parts],

@@ -1,8 +1,9 @@
 """Validates a plan and turns it into a job. Does no I/O.
 
-A plan comes from a client, and may be outdated or edited. It is accepted unchanged or rejected. A
-replica belongs to one operation at a time, and so does a shard that is split or merged. So what is
-checked here still holds when the operation starts.
+A plan comes from a client, and may be outdated or edited. It is either accepted unchanged or
+rejected. Only one operation at a time may work on a replica, or on a shard that is being split or
+merged. No other operation can therefore invalidate these checks before an accepted operation
+starts.
 """
 
 from collections import Counter, defaultdict
@@ -21,17 +22,23 @@ from controller.jobs.shard_map import collection_of, serving
 from controller.nodes import check_takes_replicas, check_upgraded, found_leaf
 
 OPERATIONS_MAX: Final = 10_000
-"""The limit for the unfinished operations of all jobs, because each step rewrites its whole job."""
+"""The maximum number of unfinished operations in all jobs together.
+
+The number is limited because each step of an operation rewrites its whole job in the catalog.
+"""
 _PLAN_ID_CHARACTERS_MAX: Final = 64
 
 
 def job_of_plan(state: CatalogState, plan: Job) -> Job | None:
-    """The job that a plan became, if it was submitted."""
+    """Returns the job that was created from this plan; None if the plan has not been submitted."""
     return next((job for job in state.jobs.values() if job.plan_id == plan.plan_id), None)
 
 
 def submitted(state: CatalogState, plan: Job, now_us: int) -> Sequence[Change]:
-    """Adds the job. Raises AlderError(INVALID_ARGUMENT, CONFLICT, LIMIT, UNSUPPORTED)."""
+    """Validates a plan, and returns the catalog changes that start it as a job.
+
+    Raises AlderError(INVALID_ARGUMENT, CONFLICT, LIMIT, UNSUPPORTED).
+    """
     if job_of_plan(state, plan):
         return ()
     snapshot = state.snapshot

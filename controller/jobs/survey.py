@@ -20,7 +20,11 @@ ASK_TIMEOUT_S: Final = 5.0
 
 @dataclass(slots=True)
 class Survey:
-    """Collects cluster state. ``revisions_in_use`` is from each aggregator's last heartbeat."""
+    """Collects the state of the cluster that jobs and plans depend on.
+
+    ``revisions_in_use`` has the catalog revision that each aggregator reported as in use in its
+    last heartbeat.
+    """
 
     directory: NodeDirectory
     history: History
@@ -34,7 +38,10 @@ class Survey:
         request: leaf_pb2.ReplicasRequest | None = None,
         leaves: Iterable[str] | None = None,
     ) -> Reports:
-        """Fetches reports from the live ``leaves`` (default: all), once they have the snapshot."""
+        """Fetches the replica reports of ``leaves`` (default: all), skipping leaves that are down.
+
+        Each leaf responds once it has received the catalog revision of ``snapshot``.
+        """
         asked = request or leaf_pb2.ReplicasRequest()
         asked.revision = snapshot.revision
         answers: dict[str, leaf_pb2.ReplicasResponse] = {}
@@ -49,9 +56,10 @@ class Survey:
         return Reports(answers)
 
     def down_s(self, snapshot: Snapshot) -> dict[str, float]:
-        """How long each node has been down, as seen by this controller.
+        """Returns how many seconds each node has been down, as seen by this controller.
 
-        Pass the newest snapshot.
+        ``snapshot`` must be the newest snapshot, because each call also updates the record of when
+        nodes went down.
         """
         now_s = self.monotonic_s()
         self._down_since_s = {
@@ -62,12 +70,15 @@ class Survey:
         return {name: now_s - since_s for name, since_s in self._down_since_s.items()}
 
     def readers_before(self, snapshot: Snapshot, revision: int) -> list[str]:
-        """The aggregators whose queries may still use an older revision of the catalog."""
+        """Returns the aggregators whose queries may still use a catalog older than ``revision``."""
         live = snapshot.live_nodes(catalog_pb2.NODE_ROLE_AGGREGATOR)
         return [one.node_id for one in live if self.revisions_in_use.get(one.node_id, 0) < revision]
 
     async def ends(self, collection: Collection) -> PositionVector:
-        """The current end offsets of all sources. Raises AlderError if one is unknown."""
+        """Returns the current end offsets of all sources of a collection.
+
+        Raises AlderError if an end offset is not known yet.
+        """
         ends, unknown = target_of(collection, await self.history.ends(collection))
         if unknown:
             raise unavailable(f"the end offset of {unknown} is not known yet")

@@ -1,6 +1,7 @@
 """Plans the controller's automatic jobs: re-replication, rebalancing and splits.
 
-``resting`` has the shards, by collection id and number, to skip after a recent failed attempt.
+The argument ``resting`` of these functions names the shards to skip because an automatic job
+recently failed on them. Each shard is given as (collection id, shard number).
 """
 
 from collections.abc import Container, Mapping
@@ -21,17 +22,18 @@ _GAPS_MIN: Final = {
     cluster_pb2.MEASURE_ROWS: 100_000,
     cluster_pb2.MEASURE_LOAD: 0.1,
 }
-"""The smallest imbalance worth a move, by measure.
+"""The smallest difference between two leaves that justifies an automatic move, by measure.
 
-In a nearly empty or idle cluster, a dead band relative to the mean would be within the noise.
+Normally, differences up to a fraction of the mean (``dead_band``) are tolerated. In a nearly empty
+or idle cluster that fraction is so small that noise would trigger moves.
 """
 
 
 def lost_leaves(snapshot: Snapshot, down_s: Mapping[str, float], grace_s: float) -> set[str]:
     """Returns the leaves that have been down for so long that their replicas must be recreated.
 
-    Returns no leaves while most leaves are down: then the network is the more likely cause, and the
-    remaining leaves could not hold everything.
+    Returns an empty set while most leaves are down. A network failure is then the more likely
+    cause, and the remaining leaves could not hold all replicas.
     """
     if not down_s:
         return set()
@@ -43,7 +45,10 @@ def lost_leaves(snapshot: Snapshot, down_s: Mapping[str, float], grace_s: float)
 
 
 def replicate(layout: Layout, lost: set[str], resting: ShardKeys) -> None:
-    """Plans to bring each shard to its replica count, starting with those that have fewest."""
+    """Plans the operations that give each shard its desired number of replicas.
+
+    Shards with the fewest remaining replicas come first.
+    """
     shards = [one for key, one in layout.shards.items() if not (one.resharded or key in resting)]
     for placed in sorted(shards, key=lambda one: len(set(one.leaves) - lost)):
         wanted = placed.collection.replicas
@@ -57,7 +62,10 @@ def replicate(layout: Layout, lost: set[str], resting: ShardKeys) -> None:
 
 
 def balance(layout: Layout, resting: ShardKeys) -> JobKind:
-    """Plans moves, or else the split of one shard that is too large or too busy."""
+    """Plans the moves that balance the leaves, and returns the kind of the planned job.
+
+    If no move is needed, plans to split one shard that is too large or too busy.
+    """
     rebalance(layout, _GAPS_MIN.get(layout.by, 0))
     if layout.operations:
         return JobKind.REBALANCE
@@ -70,7 +78,7 @@ def balance(layout: Layout, resting: ShardKeys) -> JobKind:
 
 
 def _needs_split(layout: Layout, placed: Placed) -> bool:
-    """True if a shard should be split: it is too large, or it is hot and can be spread out."""
+    """True if a shard is too large, or is hot and there are enough leaves to spread its load."""
     collection, settings = placed.collection, layout.settings
     can_spread = len(collection.shards) * collection.replicas < 2 * len(layout.usable_bytes) > 2
     is_hot = layout.by == cluster_pb2.MEASURE_LOAD and placed.load > settings.split_load

@@ -11,15 +11,17 @@ from alder.common_errors import conflict
 from controller.placement.layout import Layout
 
 OPERATION_S: Final = 1.0
-"""The estimated time of an operation, not counting the copy."""
+"""The estimated fixed duration of an operation, without the time for copying data."""
 RESHARD_FACTOR: Final = 10
-"""How many times longer reindexing rows takes than copying them."""
+"""How many times longer a split or merge, which reindexes rows, takes than a plain copy."""
 _LEAVES_PER_OPERATION: Final = 4
 _CONCURRENT_MIN: Final = 2
 
 
 def forecast(layout: Layout, kind: JobKind, min_serving: int = 0, max_concurrent: int = 0) -> Job:
-    """Turns a layout's operations into a job with estimates. Arguments of 0 select defaults.
+    """Turns the operations planned in ``layout`` into a job, with estimates of their duration.
+
+    A value of 0 for ``min_serving`` or ``max_concurrent`` selects the default.
 
     Raises AlderError(CONFLICT) if ``min_serving`` would block an operation forever.
     """
@@ -48,7 +50,7 @@ def _estimated_s(layout: Layout, operation: Operation) -> float:
 
 
 def _serving(layout: Layout, min_serving: int) -> Iterator[int]:
-    """For each operation, the smallest number of serving replicas of any shard while it runs."""
+    """Yields, for each operation, the fewest serving replicas that any shard has during it."""
     answers = layout.reports.answers
     serving = {
         key: sum(answers(key[0], one) for one in placed.shard.replicas)

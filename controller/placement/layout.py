@@ -1,4 +1,7 @@
-"""The cluster as it will be once all jobs have ended, and the operations that a plan adds."""
+"""The model on which plans are made: the placement of replicas once all jobs have ended.
+
+A planner adds its operations to the model, which updates the expected placement.
+"""
 
 from collections import Counter, defaultdict
 from collections.abc import Iterator
@@ -15,10 +18,11 @@ from controller.settings import PlacementSettings
 
 @dataclass(slots=True, eq=False)
 class Placed:
-    """A shard in a layout. Size, load and ``weight`` refer to a single replica.
+    """A shard and its expected placement, as the planner sees it.
 
-    ``leaves`` will serve the shard. ``busy`` are the leaves on which a job or the plan adds or
-    removes one of its replicas.
+    ``size_bytes``, ``load`` and ``weight`` (the quantity being balanced) refer to a single replica.
+    ``leaves`` are the leaves that will serve the shard once all operations have ended. ``busy`` are
+    the leaves on which a running job or the current plan adds or removes a replica of the shard.
     """
 
     collection: Collection
@@ -60,8 +64,9 @@ class Layout:
             for node in open_leaves(state.snapshot)
             if (answer := reports.by_leaf.get(node.node_id))
         }
-        """The usable disk space of each leaf that can take replicas, ignoring space a
-        plan frees.
+        """The usable disk space of each leaf that can take replicas.
+
+        Space that planned operations will free is not counted.
         """
         self.shards = {(one.collection.collection_id, one.shard.shard): one for one in self._all()}
         self.weights: dict[str, float] = defaultdict(float)
@@ -80,9 +85,9 @@ class Layout:
         self._foresee(operation)
 
     def move(self, placed: Placed, source: str, target: str) -> None:
-        """Plans a move.
+        """Plans to move a replica from the leaf ``source`` to the leaf ``target``.
 
-        Without a source it only adds a replica; without a target it removes one.
+        If ``source`` is empty, only adds a replica. If ``target`` is empty, only removes a replica.
         """
         self.add(
             Operation(
@@ -112,7 +117,10 @@ class Layout:
         return not has_one and self.usable_bytes.get(leaf, -1) >= placed.size_bytes
 
     def best_target(self, placed: Placed, source: str) -> str:
-        """The least loaded leaf with enough space, preferring another zone; empty if none fits."""
+        """Chooses the leaf for a new replica of a shard; returns "" if no leaf can take it.
+
+        Prefers the zone with the fewest other replicas of the shard, then the least loaded leaf.
+        """
         zones = Counter(self.zone(leaf) for leaf in placed.leaves if leaf != source)
         ranked = [
             (zones[self.zone(leaf)], self.weights[leaf], self.of_collection(placed, leaf), leaf)

@@ -14,7 +14,7 @@ from alder.common_errors import unavailable
 from alder.v1 import catalog_pb2
 
 _Rank = tuple[int, int, str]
-"""The sort key of a leaf: its replicas of the new collection, all its replicas, and its id."""
+"""The sort key of a leaf: (replicas of the new collection, replicas in total, leaf id)."""
 
 
 def open_leaves(snapshot: Snapshot) -> list[Node]:
@@ -31,7 +31,9 @@ def check_open_leaf(snapshot: Snapshot) -> None:
 
 
 def place_shards(snapshot: Snapshot, shards: int, replicas: int) -> tuple[Shard, ...]:
-    """Divides all slots into shards and places them, with fewer replicas if leaves are too few.
+    """Divides the slots of a new collection into shards, and assigns their replicas to leaves.
+
+    If there are fewer leaves than ``replicas``, each shard gets fewer replicas.
 
     Raises AlderError(UNAVAILABLE) if no leaf is available.
     """

@@ -1,8 +1,8 @@
 """Balances the leaves with few moves: a replica moves only if that reduces an imbalance.
 
-Replicas that share a zone unnecessarily move first. Then replicas move from the fullest leaf to the
-emptiest, until these differ by one replica or by no more than the dead band. No replica moves
-twice.
+First, replicas of one shard that share a zone are spread over the zones where possible. Then
+replicas move from the fullest leaf to the emptiest leaf, until the two differ by at most one
+replica or by at most the tolerated imbalance (``dead_band``). No replica moves twice.
 """
 
 from functools import cache
@@ -12,7 +12,10 @@ from controller.placement.layout import Layout, Placed
 
 
 def rebalance(layout: Layout, gap_min: float = 0.0) -> None:
-    """Plans the moves. Leaves that differ by ``gap_min`` or less always count as balanced."""
+    """Adds the moves that balance the leaves to ``layout``.
+
+    Two leaves whose weights differ by at most ``gap_min`` always count as balanced.
+    """
     _spread_over_zones(layout)
     leaves = list(layout.usable_bytes)
     band = 0.0
@@ -44,7 +47,7 @@ def _spread_over_zones(layout: Layout) -> None:
 
 
 def _move_one(layout: Layout, source: str, emptiest_first: list[str], band: float) -> bool:
-    """Plans the best move from a leaf; False if none is worth it."""
+    """Plans the best move away from the leaf ``source``; False if no move improves balance."""
 
     @cache
     def free_to_go(zone: str) -> list[Placed]:

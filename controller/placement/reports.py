@@ -1,4 +1,4 @@
-"""The reports of leaves about their replicas."""
+"""The status reports that leaves send about their replicas."""
 
 from collections.abc import Mapping
 
@@ -19,7 +19,11 @@ class Reports:
         }
 
     def of(self, collection_id: int, replica: Replica) -> leaf_pb2.ReplicaReport:
-        """The report of a replica. Without one, the replica is reported as empty and closed."""
+        """Returns the report about a replica.
+
+        If its leaf sent no such report, returns a placeholder that shows the replica as empty and
+        not open.
+        """
         found = self._by_replica.get((collection_id, replica.shard, replica.leaf))
         return found or leaf_pb2.ReplicaReport(incomplete="has sent no report")
 
@@ -33,6 +37,6 @@ class Reports:
         return report.open and not report.incomplete
 
     def is_deleted(self, collection_id: int, replica: Replica) -> bool:
-        """True if the leaf of a dropped replica responded and no longer lists it."""
+        """True if the replica's leaf has responded, and no longer lists the replica."""
         key = collection_id, replica.shard, replica.leaf
         return replica.leaf in self.by_leaf and key not in self._by_replica

@@ -1,4 +1,4 @@
-"""Plans the jobs that users request. Raises AlderError with the reason if one is impossible."""
+"""Plans the jobs that users request. A request that can't be carried out raises AlderError."""
 
 from collections.abc import Sequence
 from itertools import pairwise
@@ -15,7 +15,7 @@ from controller.placement.rebalance import rebalance
 
 
 def plan(layout: Layout, request: cluster_pb2.PlanJobRequest) -> None:
-    """Adds the operations for a request to a layout."""
+    """Plans the operations for a user's request, and adds them to ``layout``."""
     for leaf in filter(None, (*request.from_leaves, request.to_leaf)):
         found_leaf(layout.snapshot, leaf)
     match int(request.kind), [_found(layout, request.collection, one) for one in request.shards]:
@@ -38,7 +38,10 @@ def plan(layout: Layout, request: cluster_pb2.PlanJobRequest) -> None:
 
 
 def split(layout: Layout, placed: Placed) -> None:
-    """Plans to split a shard in half. The halves stay on its leaves, so no data is transferred."""
+    """Plans to split a shard in half.
+
+    Both halves stay on the shard's current leaves, so no data is transferred between leaves.
+    """
     begin, end = placed.shard.slot_begin, placed.shard.slot_end
     if end - begin < 2:
         raise over_limit(f"{placed.name} has only one slot, and can't be split")
@@ -72,7 +75,11 @@ def _reshard(layout: Layout, old: Sequence[Placed], bounds: Sequence[int]) -> No
 
 
 def _move(layout: Layout, placed: Placed, source: str, target: str) -> None:
-    """Plans a move. One that is already done is not an error, so that scripts can be rerun."""
+    """Plans to move a replica to the leaf ``target``.
+
+    If the replica has already been moved there, plans nothing and raises no error, so that scripts
+    can be rerun.
+    """
     leaves = placed.shard.leaves
     if not placed.can_leave(target):
         raise _busy(placed)
