@@ -1,7 +1,7 @@
 """Reads settings from TOML files into dataclasses, with an error for every wrong name or value.
 
-Leaves, tailers, aggregators and the controller each have a dataclass with their settings. Its
-fields are the names in a table of the file.
+Leaves, tailers, aggregators and the controller each have a dataclass with their settings. The field
+names of that dataclass are the keys of a TOML table.
 """
 
 import dataclasses
@@ -69,8 +69,8 @@ def is_address(text: str, port_min: int = 1) -> bool:
 def check_listen(address: str) -> None:
     """Raises AlderError(INVALID_ARGUMENT) if a server can't listen on this address.
 
-    gRPC itself would accept wrong ports: it takes a too large one modulo 65536, and chooses any
-    port if there is none.
+    gRPC itself would accept wrong ports: it reduces a port that is too large modulo 65536, and
+    picks an arbitrary port if the address has none.
     """
     if not is_address(address, port_min=0):
         raise invalid(
@@ -84,7 +84,7 @@ class TlsSettings:
     """The table ``[tls]`` of a settings file. Files are in PEM format.
 
     - ``cert``, ``key``: the certificate that this process presents, as server and as client.
-    - ``ca``: the CAs that it trusts; by default the public ones.
+    - ``ca``: the CAs that this process trusts; by default the public CAs.
     - ``mutual``: every client must present a certificate signed by ``ca``.
     - ``peer_name``: the name in the certificates of other nodes, if that is not their host name.
     """
@@ -114,8 +114,9 @@ class NodeConfig:
     - ``metrics_port``: the port for Prometheus; 0 for none.
     - ``settings``: the settings of this kind of node.
     - ``zone``: the failure domain; replicas are spread over zones.
-    - ``catalog``: the store that several controllers share; a single controller uses ``data``.
-    - ``log``: the Kafka brokers that store appended records; by default the controller does.
+    - ``catalog``: the store that several controllers share; a single controller keeps the catalog
+      in ``data``.
+    - ``log``: the Kafka brokers that store appended records; by default the controller stores them.
     - ``checkpoints``: where leaves store checkpoints, from which new replicas start.
     - ``pg_port``, ``http_port``: the ports of an aggregator's gateways, or ``"off"``.
     - ``auth``, ``tls``: authentication and encryption.
@@ -144,7 +145,8 @@ class NodeConfig:
 def load_node(path: Path | None, **options: object) -> NodeConfig:
     """Reads a node's settings file, if there is one. ``options`` override its values.
 
-    Raises AlderError(INVALID_ARGUMENT) with the mistake and its location.
+    Raises AlderError(INVALID_ARGUMENT) for an invalid setting; the message says what is wrong and
+    where.
     """
     return settings_from(NodeConfig, load_with_options(path, options), str(path or "options"))
 

@@ -1,8 +1,9 @@
 """The error type of the whole product, and how it is sent over gRPC.
 
-An :class:`AlderError` says in one sentence what is wrong and what to do. It is sent as a
+An :class:`AlderError` says in one sentence what is wrong and what to do. The error is sent as a
 ``google.rpc.Status`` with an ``ErrorInfo``, and with a ``RetryInfo`` if it is known when to try
-again. So the client gets the same error, no matter how many servers passed it on.
+again. Each receiver rebuilds the error from these messages, so the client gets the original error
+however many servers forwarded it.
 """
 
 import enum
@@ -25,7 +26,7 @@ _SECRET: Final = re.compile(
 
 
 class Reason(enum.StrEnum):
-    """Why a call failed. Programs can use it to decide what to do; messages may change."""
+    """Why a call failed. Programs should check this code, because error messages may change."""
 
     SYNTAX = "SYNTAX"
     UNSUPPORTED = "UNSUPPORTED"
@@ -85,7 +86,7 @@ _REASONS_OF_CODES: Final[Mapping[grpc.StatusCode, Reason]] = {
 }
 _REASONS: Final[Mapping[str, Reason]] = {reason.value: reason for reason in Reason}
 DROPPED_RETRY_S: Final = 0.1
-"""The retry delay for a call that the server dropped unread, and so without suggesting a delay."""
+"""The retry delay after the server dropped a call unread, in which case it suggests no delay."""
 MESSAGE_BYTES_MAX: Final = 1_500
 METADATA_BYTES_MAX: Final = 200
 """The maximum size of a value in an error's metadata.
@@ -122,7 +123,7 @@ class AlderError(Exception):
 
     @property
     def code(self) -> grpc.StatusCode:
-        """The gRPC status code of the reason."""
+        """The gRPC status code that corresponds to this error's reason."""
         return _CODES[self.reason]
 
     def to_status(self) -> Status:
@@ -141,16 +142,23 @@ class AlderError(Exception):
 class Unreachable(AlderError):
     """The connection failed, so it is unknown whether the server has carried out the call.
 
-    This is not used for a call that the server refused unread, which has certainly changed nothing.
+    A call that the server rejected before reading it gets a different error, because such a call
+    has certainly changed nothing.
     """
 
 
 class Silent(Unreachable):
-    """The server hangs or the network is partitioned. A crash would have closed the connection."""
+    """The error for a server that does not respond at all, so that the connection timed out.
+
+    The server hangs or the network is partitioned. A crash would have closed the connection.
+    """
 
 
 def _unfilled(kind: type[AlderError], args: tuple[object, ...]) -> AlderError:
-    """Creates an error for pickle to fill, without calling ``__init__``, whose arguments vary."""
+    """Creates an empty error object for unpickling.
+
+    ``__init__`` is not called, because its arguments differ between error classes.
+    """
     return kind.__new__(kind, *args)
 
 
@@ -167,7 +175,10 @@ def _clipped(text: str, size_bytes_max: int) -> str:
 
 
 def from_rpc_error(error: grpc.RpcError) -> AlderError:
-    """The AlderError that the server sent, or a new one if the call itself failed."""
+    """Converts a gRPC error to an AlderError.
+
+    Returns the error that the server sent, or builds one if the failure was in gRPC itself.
+    """
     if not isinstance(error, grpc.Call | grpc.aio.AioRpcError):
         return AlderError(Reason.INTERNAL, str(error) or "the call failed without a message")
     for key, value in error.trailing_metadata() or ():

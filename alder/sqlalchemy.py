@@ -69,7 +69,10 @@ class _Version1Compiler(PGCompiler):
     bindtemplate = property(lambda _: "$%(name)s", lambda *_: None)
 
     def bindparam_string(self, name: str, *arguments: Any, **options: Any) -> str:
-        """Parameters are named after columns, whose names may not be valid after a ``$``."""
+        """Escapes a parameter's name so that the name is valid after ``$``.
+
+        SQLAlchemy names parameters after columns, and column names may contain any character.
+        """
         valid = re.sub(r"[^a-z0-9_]|^[0-9]", lambda found: f"x{ord(found[0]):x}_", name)
         if valid != name:
             options["escaped_from"] = name
@@ -141,7 +144,11 @@ class AlderDialect(DefaultDialect):
         return alder
 
     def create_connect_args(self, url: URL) -> tuple[list[Any], dict[str, Any]]:
-        """Refuses credentials in the URL and never quotes it, because URLs end up in logs."""
+        """Converts an ``alder://`` URL to the arguments of ``connect``.
+
+        A URL with credentials is rejected, because URLs end up in logs. For the same reason, the
+        error message does not include the URL.
+        """
         if url.username or url.password or url.query.keys() - _OPTIONS.keys():
             raise exc.ArgumentError(
                 f"an alder:// URL takes a host, a port and the options {', '.join(_OPTIONS)}; "
@@ -153,7 +160,7 @@ class AlderDialect(DefaultDialect):
         return [], options
 
     def do_rollback(self, dbapi_connection: Any) -> None:
-        """Does nothing. SQLAlchemy calls it after each use, but Alder has no transactions."""
+        """Does nothing, because Alder has no transactions. SQLAlchemy calls this routinely."""
 
     def _get_default_schema_name(self, connection: Connection) -> str:
         return _SCHEMA
@@ -217,7 +224,10 @@ class AlderDialect(DefaultDialect):
 def _shown(
     connection: Connection, what: str, schema: str | None, options: dict[str, Any]
 ) -> dict[str, Any]:
-    """The rows of SHOW TABLES or SHOW VIEWS by name, cached for the duration of a reflection."""
+    """Returns the rows of SHOW TABLES or SHOW VIEWS, keyed by name.
+
+    The rows are cached for as long as SQLAlchemy's current schema reflection lasts.
+    """
     if schema not in {None, _SCHEMA}:
         return {}
     cache = options.get("info_cache")

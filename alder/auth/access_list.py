@@ -37,7 +37,7 @@ class AccessList:
     """The users, roles and access tokens of one catalog snapshot.
 
     The data stays in its protobuf message, so that loading a snapshot costs no work per token.
-    Don't modify the message.
+    Callers must not modify that message.
     """
 
     message: access_pb2.AccessList = field(default_factory=access_pb2.AccessList, repr=False)
@@ -47,7 +47,11 @@ class AccessList:
 
     @classmethod
     def copy_of(cls, message: access_pb2.AccessList) -> "AccessList":
-        """Copies the message, because a reference to it would keep the whole snapshot in memory."""
+        """Creates an access list from a copy of ``message``.
+
+        The message is nested in a catalog snapshot. A reference to it would keep the whole snapshot
+        in memory.
+        """
         copy = access_pb2.AccessList()
         copy.CopyFrom(message)
         return cls(copy)
@@ -64,8 +68,9 @@ class AccessList:
         return self.principal_of_id(token_id)
 
     def principal_of_id(self, token_id: str) -> Principal:
-        """Returns the principal of an access token that the caller has already proved to know.
+        """Returns the user that an access token belongs to, given only the token's id.
 
+        The client must already have proved that it has the token, for example in a SCRAM login.
         Raises AlderError(UNAUTHENTICATED) if no token has this id.
         """
         known = self.message.tokens.get(token_id)
@@ -76,7 +81,7 @@ class AccessList:
     def identity_of(self, principal: Principal, now_s: float) -> Identity:
         """Returns the current identity of an authenticated principal.
 
-        Raises AlderError(UNAUTHENTICATED) if its credentials are no longer valid.
+        Raises AlderError(UNAUTHENTICATED) if the principal's credentials are no longer valid.
         """
         if principal.proof == NODE:
             return UNRESTRICTED
@@ -94,7 +99,11 @@ class AccessList:
         return self.privileges_of(principal)
 
     def privileges_of(self, who: Publisher | Principal) -> Identity:
-        """Returns a user's current privileges. A dropped user has only the roles a JWT claims."""
+        """Returns a user's current privileges.
+
+        They come from the roles that the catalog assigns to the user, and from the roles that the
+        user's JWT lists. For a user who is not in the catalog, only the JWT's roles count.
+        """
         key = who.user, who.claimed_roles
         identity = self._identities.get(key)
         if identity is None:
@@ -110,7 +119,7 @@ class AccessList:
         return role == ADMIN or role in self.message.roles
 
     def scram_verifier(self, user: str) -> ScramVerifier:
-        """Returns a user's SCRAM verifier. An unknown user gets a verifier without keys."""
+        """Returns the salt and keys to check a user's SCRAM login. An unknown user has no keys."""
         salt = tokens.salt_of(user, self.message.salt_seed)
         return ScramVerifier(salt, tokens.SCRAM_ITERATIONS, tuple(self._keys.get(user, ())))
 
@@ -140,7 +149,10 @@ def is_name(text: object) -> bool:
 
 
 def expired() -> AlderError:
-    """The error for an expired token. Use it only after the token is verified as genuine."""
+    """Returns the error for an expired token.
+
+    Verify that the token is genuine first, so that a forged token never gets this message.
+    """
     return AlderError(Reason.UNAUTHENTICATED, "the token has expired; get a new one")
 
 

@@ -36,9 +36,10 @@ class IssuerKeys:
     """A cache of one issuer's public keys. Use it from a single event loop."""
 
     def __init__(self, place: str, monotonic_s: Callable[[], float] = time.monotonic) -> None:
-        """Reads a key file at once, and raises AlderError if the file is invalid.
+        """Sets up the cache for the keys at ``place``, which is a file path or a URL.
 
-        A URL is fetched later, so that the server can start while the issuer is down.
+        A file is read at once, and AlderError is raised if the file is invalid. A URL is fetched
+        later, so that the server can start while the issuer is down.
         """
         self._place = place
         self._monotonic_s = monotonic_s
@@ -58,7 +59,7 @@ class IssuerKeys:
         return self._keys if age_s < STALE_S else ()
 
     async def newest(self) -> tuple[Key, ...]:
-        """Refreshes the keys unless that was just tried, and returns them.
+        """Reloads the issuer's keys, unless a reload was attempted very recently, and returns them.
 
         Raises AlderError(UNAVAILABLE) if there are no usable keys.
         """
@@ -87,7 +88,7 @@ class IssuerKeys:
 
 
 class _NoRedirects(urllib.request.HTTPRedirectHandler):
-    """Refuses HTTP redirects, because one could lead to a URL without TLS."""
+    """Refuses HTTP redirects, because a redirect could lead to a URL without TLS."""
 
     def redirect_request(self, *_: Any, **__: Any) -> None:
         return None

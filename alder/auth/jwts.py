@@ -1,4 +1,7 @@
-"""Verifies the JWTs of one issuer. Import it lazily: its cryptography library loads slowly."""
+"""Verifies the JWTs of one issuer.
+
+Import this module only when it is needed, because its cryptography library loads slowly.
+"""
 
 import logging
 from collections.abc import Mapping, Sequence
@@ -102,6 +105,6 @@ def _claim(claims: object, name: str) -> Any:
 
 
 def _refused(why: str) -> AlderError:
-    """Logs the reason for the operator, and returns an error that hides it from the caller."""
+    """Logs why a JWT was rejected, and returns an error that hides the reason from the client."""
     logger.info("a JWT was refused: %s", why)
     return not_accepted()

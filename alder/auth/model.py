@@ -73,7 +73,7 @@ UNRESTRICTED: Final = Identity("", node=True)
 
 @dataclass(frozen=True, slots=True)
 class Credentials:
-    """The credentials of a call. They are checked on every call, so revocation is immediate.
+    """The credentials of a call. Each call is checked, so revocation is immediate.
 
     - ``token``: an Alder access token or a JWT.
     - ``certificate``: the common name of a client certificate that TLS has verified.
@@ -92,7 +92,7 @@ NO_CREDENTIALS: Final = Credentials()
 
 @dataclass(frozen=True, slots=True)
 class Publisher:
-    """The user with whose privileges a view or saved query runs.
+    """The user who published a view or saved query, and with whose privileges it runs.
 
     ``claimed_roles`` are the roles that the user's JWT listed.
     """
@@ -103,9 +103,10 @@ class Publisher:
 
 @dataclass(frozen=True, slots=True)
 class Principal:
-    """An authenticated user. Privileges are looked up in the catalog, because they may change.
+    """An authenticated user, without privileges.
 
-    ``proof`` says how the user was authenticated: the id of an access token, or one of :data:`JWT`,
+    Privileges can change at any time, so they are looked up in the catalog when needed. ``proof``
+    says how the user was authenticated: the id of an access token, or one of :data:`JWT`,
     :data:`CERTIFICATE` and :data:`NODE`.
     """
 

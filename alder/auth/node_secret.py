@@ -1,4 +1,7 @@
-"""The shared secret that nodes authenticate with. Anyone who can read it has full access."""
+"""The shared secret with which nodes authenticate to each other.
+
+Anyone who can read the secret has full access to the cluster.
+"""
 
 import logging
 import os
@@ -19,9 +22,11 @@ _FILE_BYTES_MAX: Final = 4_096
 
 
 def node_secrets(settings: AuthSettings, data: Path | None) -> tuple[str, ...]:
-    """Returns the secrets that a process accepts; it sends the first one. Raises AlderError.
+    """Returns the shared secrets that this process accepts from other nodes.
 
-    ``data`` is the data directory of a standalone server, which can generate its own secret.
+    The process sends the first secret in its own calls. ``data`` is the data directory of a
+    standalone server, which generates a secret there if none is configured. Raises AlderError if a
+    required secret is missing or invalid.
     """
     if settings.secret_file:
         return read_secrets(Path(settings.secret_file))
@@ -39,7 +44,11 @@ def node_secrets(settings: AuthSettings, data: Path | None) -> tuple[str, ...]:
 
 
 def read_secrets(path: Path) -> tuple[str, ...]:
-    """Reads one secret per line; the file has two during a rotation. Raises AlderError."""
+    """Reads the nodes' shared secrets from a file with one secret per line.
+
+    During a rotation the file has both the old and the new secret. Raises AlderError if the file is
+    unreadable or invalid.
+    """
     try:
         with path.open("rb") as file:
             lines = file.read(_FILE_BYTES_MAX).split()

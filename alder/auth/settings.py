@@ -29,10 +29,11 @@ class AuthSettings:
     """How a process authenticates callers.
 
     - ``secret_file``: the file with the secret that nodes use to authenticate to each other.
-    - ``node_certificate``: a client certificate whose common name matches this pattern is a node's.
-    - ``audit_file``: the file for the audit log. By default it is part of the process's log.
-    - ``metrics_token_file``: the file with the token that Prometheus sends. It is valid for metrics
-      only.
+    - ``node_certificate``: a pattern for the common name of client certificates. A caller whose
+      certificate matches is treated as a node.
+    - ``audit_file``: the file for the audit log. By default, audit entries go to the server log.
+    - ``metrics_token_file``: the file with the token that Prometheus sends. That token gives access
+      only to metrics.
     """
 
     mode: str = "off"

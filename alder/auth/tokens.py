@@ -22,7 +22,7 @@ def new_token() -> str:
 
 
 def id_of(token: str) -> str:
-    """Returns the token's id, which is not secret, or "" if this is not an Alder access token."""
+    """Returns the id inside an Alder access token, or "" for any other text. The id is public."""
     match = _TOKEN.fullmatch(token)
     return match[1] if match else ""
 

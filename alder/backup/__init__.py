@@ -1,9 +1,13 @@
 """Checkpoints of running nodes, and backups made from them.
 
-A node takes a checkpoint and serves it in chunks that are named by their SHA-256 (`checkpoints`).
-The backup command copies the chunks that the backup store lacks and then writes a manifest
-(`create`). `plan` chooses what to restore, and `transfer` reassembles files from chunks.
+A checkpoint is a point-in-time copy of a node's files. The modules are:
 
-Leaves upload regular checkpoints of shards to the same kind of store (`shard_checkpoints`), and
-remove old ones (`pruning`, `claims`). Between leaves, checkpoints are streamed (`pieces`).
+- `checkpoints`: a node takes a checkpoint and serves it in chunks, named by their SHA-256.
+- `create`: the backup command copies the chunks that the backup store lacks, and then writes a
+  manifest that lists all files.
+- `plan`, `transfer`: a restore chooses what to restore, and reassembles files from chunks.
+- `shard_checkpoints`: leaves periodically upload checkpoints of their shards to the same kind of
+  store. These are called regular checkpoints.
+- `pruning`, `claims`: leaves remove old regular checkpoints.
+- `pieces`: a leaf streams a checkpoint directly to another leaf.
 """

@@ -1,7 +1,7 @@
 """Takes checkpoints on one node, hashes their files, and serves the files in chunks.
 
-A checkpoint is a directory of hard links to a store's files. It keeps their disk space in use, so
-it is removed when the call that requested it ends.
+A checkpoint is a directory of hard links to a store's files. The links prevent the files' disk
+space from being freed, so the checkpoint is removed as soon as the RPC that requested it ends.
 """
 
 import asyncio
@@ -32,7 +32,7 @@ from alder.v1.backup_pb2 import (
 CHECKPOINTS: Final = "checkpoints"
 """The name of the folder for checkpoints in a node's directory."""
 CHUNK_BYTES: Final = 4 << 20
-"""A chunk fits in one gRPC message and one S3 request, so it is never split."""
+"""The maximum size of a chunk: small enough for one gRPC message and one S3 request."""
 HELD_MAX: Final = 8
 HASHED_PARTS_MAX: Final = 4_096
 READ_S_MAX: Final = 300.0
@@ -46,7 +46,7 @@ It returns the value for ``sound_in`` (see ``backup.proto``), or "" if it can't 
 data is intact.
 """
 _Hashes = dict[tuple[str, int, int, int], list[FileChunk]]
-"""The chunks of each file, keyed by name, inode, size and mtime, which hard links share."""
+"""The chunks of each file, keyed by name, inode, size and mtime (equal for all hard links)."""
 
 
 @dataclass(slots=True)
@@ -61,7 +61,7 @@ class Checkpoints:
     """Implements :class:`alder.contract.checkpoints.CheckpointClient` for a node."""
 
     def __init__(self, directory: Path, take: Take, scrub: Scrub | None = None) -> None:
-        """``directory`` is the node's data directory."""
+        """Sets up checkpoints for the node whose data directory is ``directory``."""
         self._directory = directory / CHECKPOINTS
         self._take = take
         self._scrub = scrub
@@ -71,23 +71,24 @@ class Checkpoints:
         self._removals: set[asyncio.Task[None]] = set()
 
     async def start(self) -> None:
-        """Removes checkpoints left by a killed process.
+        """Removes the checkpoints that a killed process left in the checkpoint folder.
 
-        Other files stay, because the folder may also be used as a backup store.
+        Other files in that folder are kept, because the folder may also be used as a backup store.
         """
         for path in await asyncio.to_thread(list, self._directory.glob("[0-9a-f]" * 16)):
             await asyncio.to_thread(shutil.rmtree, path, ignore_errors=True)
 
     async def close(self) -> None:
-        """Waits until the checkpoints of finished calls are removed."""
+        """Waits until the checkpoints of all finished RPCs have been removed from disk."""
         await asyncio.gather(*self._removals)
 
     async def hold(
         self, request: HoldCheckpointRequest, timeout_s: float | None = None
     ) -> AsyncGenerator[HoldCheckpointResponse, None]:
-        """Takes a checkpoint, describes it, and keeps it until the call ends.
+        """Takes a checkpoint, streams its description, and keeps the checkpoint until the RPC ends.
 
-        Raises AlderError: OVERLOADED, UNAVAILABLE, or the error that prevents copying a store.
+        Raises AlderError: OVERLOADED if too many checkpoints are in use, UNAVAILABLE for a disk
+        error, or the error of a store that can't be copied.
         """
         if len(self._held) >= HELD_MAX:
             raise AlderError(
@@ -125,7 +126,10 @@ class Checkpoints:
     async def read_chunk(
         self, request: ReadChunkRequest, timeout_s: float | None = None
     ) -> ReadChunkResponse:
-        """Reads a chunk of a held checkpoint. Raises AlderError(UNAVAILABLE) if it is gone."""
+        """Reads one chunk of a checkpoint that :meth:`hold` is keeping.
+
+        Raises AlderError(UNAVAILABLE) if the checkpoint no longer exists.
+        """
         held = self._held.get(request.checkpoint_id)
         if held is None or request.sha256 not in held.places:
             raise unavailable(

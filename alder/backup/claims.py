@@ -1,10 +1,15 @@
 """Keeps chunks from being deleted while a backup or checkpoint that needs them is being written.
 
-A writer first stores a claim that lists its chunks. It then looks for deletion notices, and waits
-while any of them lists one of its chunks. A pruner first stores a deletion notice, then looks for
-claims, and keeps the claimed chunks. Whichever of the two comes second sees the other. This needs
-no conditional writes, only listings that include all completed writes. Claims and notices left by a
-killed process expire by the store's clock.
+Writers and pruners coordinate through small objects in the backup store:
+
+- A writer first stores a claim, which lists the chunks that the writer needs. It then reads the
+  deletion notices, and waits while any notice lists one of those chunks.
+- A pruner first stores a deletion notice, which lists the chunks that it plans to delete. It then
+  reads the claims, and keeps every claimed chunk.
+
+Both write before they read, so whichever comes second sees the other's object. The store needs no
+conditional writes, only listings that include all completed writes. Claims and notices that a
+killed process left behind expire by the store's clock.
 """
 
 import asyncio
@@ -26,9 +31,10 @@ POLL_S: Final = 0.5
 
 
 class Notice:
-    """A claim or a deletion notice: a stored list of chunks.
+    """An object in the backup store that lists chunks, to coordinate writers and pruners.
 
-    Methods block, and raise the same errors as ``Objects``.
+    It is either a claim (a writer needs the chunks) or a deletion notice (a pruner plans to delete
+    them). Methods block, and raise the same errors as ``Objects``.
     """
 
     def __init__(self, objects: Objects, folder: str, chunks: Iterable[str]) -> None:
@@ -47,7 +53,10 @@ class Notice:
             self._objects.delete(f"{self._folder}/{self._name}")
 
     def posted_s(self) -> float:
-        """Returns when the notice was stored. Raises AlderError(CONFLICT) if it is gone."""
+        """Returns the Unix time at which this notice was last stored.
+
+        Raises AlderError(CONFLICT) if the notice has expired and was deleted.
+        """
         if listed := self._objects.listing(self._folder).get(self._name):
             return listed.written_s
         raise conflict(
@@ -56,9 +65,9 @@ class Notice:
         )
 
     def contested(self, folder: str) -> frozenset[str]:
-        """Returns the chunks of this notice that a notice in ``folder`` also lists.
+        """Returns the chunks that both this notice and another notice in ``folder`` list.
 
-        Expired notices are counted one last time and then deleted.
+        Also deletes the expired notices in ``folder``, after including their chunks in this result.
         """
         named: set[str] = set()
         others = self._objects.listing(folder)

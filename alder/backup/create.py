@@ -1,9 +1,11 @@
-"""Takes a backup of a running server, without pausing it.
+"""Takes a backup of a running server, without pausing the server.
 
-Shards are copied first, then the catalog and the log, so the log contains every record that a shard
-has. Restored shards read the rest from the log, as they do after a crash.
+Shards are copied first, then the catalog and the log. The copied log therefore contains every
+record that a copied shard has. After a restore, the shards read the newer records from the log, as
+they do after a crash.
 
-One replica of each shard is copied. The manifest lists it for every leaf that serves the shard.
+Only one replica of each shard is copied. The manifest lists that copy for every leaf that serves
+the shard.
 """
 
 import asyncio
@@ -98,9 +100,10 @@ class Backup:
         return held
 
     async def _hold_shards(self, stack: AsyncExitStack, snapshot: Snapshot) -> list[_Held]:
-        """Takes a checkpoint of a complete replica of each shard, trying its leaves in turn.
+        """Takes a checkpoint of one replica of each shard.
 
-        The last leaf that is tried may supply an incomplete replica.
+        The leaves that serve a shard are tried in turn, until one has a complete replica. An
+        incomplete replica is accepted only from the last leaf.
         """
         down = {name for name, node in snapshot.nodes.items() if not node.live}
         left = {
@@ -134,7 +137,7 @@ class Backup:
             return _Held(request.node_id, shards, (await anext(responses)).checkpoint, responses)
 
     async def _copy(self, held: Sequence[_Held], manifest: BackupManifest) -> None:
-        """Stores the chunks that the store lacks, and then the manifest."""
+        """Uploads the chunks that the backup store lacks, and then the backup's manifest."""
         control = held[-1].checkpoint
         manifest.MergeFrom(BackupManifest(run=control.run, topics=control.topics))
         catalog, done = Snapshot.from_proto(control.catalog), 0
@@ -175,7 +178,10 @@ class Backup:
 
 
 def _on(leaf: str, shard: CheckpointPart, copied_from: str, catalog: Snapshot) -> CheckpointPart:
-    """Returns the manifest entry for ``leaf``'s replica of a shard that was copied."""
+    """Returns the manifest entry that restores a copied shard to ``leaf``.
+
+    ``copied_from`` is the leaf that supplied the copy, which may be a different leaf.
+    """
     part = copy(shard)
     part.directory = f"{leaf_folder(leaf)}/{shard.directory}"
     if leaf != copied_from:
@@ -190,7 +196,10 @@ def _placement(snapshot: Snapshot) -> dict[tuple[int, int], tuple[str, ...]]:
 
 
 def _layout(snapshot: Snapshot) -> object:
-    """The collections and shards, which must not change during a backup. Replicas may move."""
+    """Returns a value that changes if the set of collections or shards changes.
+
+    Such a change must not happen during a backup. Moving a replica does not change the value.
+    """
     names = {name: one.collection_id for name, one in snapshot.collections.items()}
     return names, set(_placement(snapshot))
 

@@ -59,17 +59,20 @@ def leaf_folder(node_id: str) -> str:
 
 
 def owner(part: CheckpointPart) -> str:
-    """Returns what a part of a manifest belongs to: the log, the catalog or a leaf's folder."""
+    """Returns which component a manifest entry belongs to: the log, the catalog or a leaf.
+
+    A leaf is identified by its folder name.
+    """
     return part.directory.partition("/")[0] or CATALOG
 
 
 def chunks_of(parts: Iterable[CheckpointPart]) -> Iterator[FileChunk]:
-    """Yields the chunks of all files in the parts."""
+    """Yields the chunks of all files in the given manifest entries."""
     return (chunk for part in parts for file in part.files for chunk in file.chunks)
 
 
 def size_bytes(parts: Iterable[CheckpointPart]) -> int:
-    """The total size of all files in the parts."""
+    """The total size of all files in the given manifest entries."""
     return sum(chunk.size_bytes for chunk in chunks_of(parts))
 
 

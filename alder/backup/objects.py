@@ -51,9 +51,9 @@ class Objects(Protocol):
 
 
 def objects_at(location: str, retries: int) -> Objects:
-    """Opens a directory or ``s3://bucket/prefix``.
+    """Opens the object store at a location, which is a directory or ``s3://bucket/prefix``.
 
-    Raises AlderError(INVALID_ARGUMENT) otherwise.
+    Raises AlderError(INVALID_ARGUMENT) for any other location.
     """
     scheme, is_url, rest = location.partition("://")
     if location and not is_url:

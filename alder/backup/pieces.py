@@ -1,7 +1,7 @@
-"""Streams the files of a checkpoint from leaf to leaf.
+"""Streams the files of a checkpoint from one leaf to another, in small pieces.
 
-The receiver needs every byte, so nothing is hashed in advance. Reading, sending and writing
-overlap.
+A backup hashes files first, to skip the chunks that are already stored. A receiving leaf needs
+every byte, so that step is left out here. Reading, sending and writing run concurrently.
 """
 
 import asyncio
@@ -22,13 +22,16 @@ from alder.contract.piece import piece_response
 from alder.v1.backup_pb2 import FilePiece, HoldCheckpointResponse
 
 PIECE_BYTES: Final = 1 << 20
-"""Small enough that copying a message blocks the event loop for less than a millisecond."""
+"""The size of a piece. Copying this much blocks the event loop for less than a millisecond."""
 UNWRITTEN_MAX: Final = 8
 """How many pieces may be queued for the disk, so that a slow write does not stall the network."""
 
 
 def pieces_of(directory: Path) -> Generator[HoldCheckpointResponse, None, None]:
-    """Yields all files of a directory in pieces. Each step blocks, and may raise OSError."""
+    """Yields the content of all files in a directory, in pieces that fit in one message.
+
+    Each iteration blocks on the disk, and may raise OSError.
+    """
     for path in sorted(filter(Path.is_file, directory.iterdir())):
         with path.open("rb") as file:
             while data := file.read(PIECE_BYTES):
@@ -54,10 +57,10 @@ async def read_ahead(directory: Path) -> AsyncGenerator[HoldCheckpointResponse, 
 
 
 async def receive(next_piece: Callable[[], Awaitable[FilePiece]], target: Path, tell: Tell) -> None:
-    """Writes received pieces to the new directory ``target``, and syncs it.
+    """Writes the file pieces that another leaf sends to the new directory ``target``, and syncs.
 
-    Raises the errors of ``next_piece``, AlderError(UNAVAILABLE) and OSError. No thread is still
-    writing when an error is raised.
+    Raises the errors of ``next_piece``, AlderError(UNAVAILABLE) for a corrupt piece, and OSError.
+    All background writes have ended before an error is raised.
     """
     writer, syncer = ThreadPoolExecutor(1, "copy-write"), ThreadPoolExecutor(1, "copy-sync")
     writes, syncs, size_bytes = deque([writer.submit(make_directory, target)]), [], 0

@@ -1,4 +1,4 @@
-"""Plans a restore: which parts of which backups to use, and where the log ends. Does no I/O."""
+"""Plans a restore: which data to take from which backup, and where the log ends. Does no I/O."""
 
 from collections.abc import Iterable, Mapping, Sequence
 from copy import copy
@@ -18,10 +18,10 @@ Cut = Mapping[str, Mapping[int, int]]
 class Plan:
     """What to restore from a backup.
 
-    - ``owners``: which of the log, the catalog and the leaves are restored.
-    - ``whole``: True if all of them are restored.
+    - ``owners``: the components to restore: any of the log, the catalog and the leaves.
+    - ``whole``: True if all components of the backup are restored.
     - ``ends``: where the log of each topic ends after the restore.
-    - ``cut``: the ends that are earlier than in the backup, by topic and partition.
+    - ``cut``: the offsets at which the restore truncates the log, by topic and partition.
     - ``left_out``: shards that are not restored and must be refilled from the log.
     """
 
@@ -40,11 +40,14 @@ def plan_of(
     to: Mapping[str, PositionVector],
     earlier: Iterable[BackupManifest],
 ) -> Plan:
-    """Plans a restore of the owners in ``only`` (all if it is empty).
+    """Plans the restore of a backup.
 
-    The logs in ``to`` are truncated at the given positions. ``earlier`` are the older backups,
-    newest first; they are read only as far as needed. Raises AlderError(INVALID_ARGUMENT,
-    OUT_OF_RANGE).
+    ``only`` names the components to restore (the log, the catalog or leaves); empty means all.
+    ``to`` maps collections to the positions at which their logs are truncated. ``earlier`` yields
+    the older backups, newest first. An older backup is read only if a shard in ``backup`` is ahead
+    of its truncated log.
+
+    Raises AlderError(INVALID_ARGUMENT, OUT_OF_RANGE).
     """
     known = sorted({owner(part) for part in backup.parts})
     if unknown := sorted({*only} - {*known}):
@@ -92,7 +95,10 @@ def _is_past(shard: CheckpointPart, cut: Cut) -> bool:
 
 
 def _end_at(backup: BackupManifest, name: str, at: PositionVector) -> tuple[str, PositionVector]:
-    """Resolves one ``--to`` argument to a topic and its new end. Other partitions stay whole."""
+    """Resolves one ``--to`` argument to a log topic and the positions at which the topic will end.
+
+    Partitions that the argument does not name are not truncated.
+    """
     names = sorted(backup.topics)
     if name == EVERY_COLLECTION and len(names) == 1:
         name = names[0]
@@ -120,10 +126,11 @@ def _end_at(backup: BackupManifest, name: str, at: PositionVector) -> tuple[str,
 def _earlier_copies(
     backup: BackupManifest, topics: Iterable[str], cut: Cut, earlier: Iterable[BackupManifest]
 ) -> dict[str, CheckpointPart]:
-    """Finds the newest older copies of shards that can catch up from the restored log.
+    """Finds replacements, in older backups, for shards that are ahead of the truncated log.
 
-    The result is keyed by directory. All shards of a topic come from one backup, because a redrive
-    moves records between shards.
+    For each topic, takes the newest copies that can catch up from the restored log. The result is
+    keyed by the directory to restore to. All shards of a topic come from the same backup, because a
+    redrive between two backups can move a record from one shard to another.
     """
     missing, others = set(topics), iter(earlier)
     found: dict[str, CheckpointPart] = {}

@@ -1,4 +1,7 @@
-"""Removes obsolete regular checkpoints and unreferenced chunks. Never removes backups."""
+"""Removes obsolete periodic checkpoints of shards, and unreferenced chunks, from a backup store.
+
+Backups are never removed.
+"""
 
 import threading
 import time
@@ -16,7 +19,10 @@ from alder.errors import AlderError, Reason
 KEPT: Final = 2
 """Checkpoints kept per shard. The second newest is the fallback if the newest is damaged."""
 DELETING_S_MAX: Final = VALID_S[DELETIONS] / 5
-"""Time limit for deletions, well below the lifetime of their notice. The next round continues."""
+"""The time limit for deleting chunks in one round; the next round deletes the rest.
+
+It is well below the lifetime of the deletion notice, so the notice can't expire meanwhile.
+"""
 
 
 class _Summary(NamedTuple):

@@ -1,7 +1,7 @@
-"""Regular checkpoints of shards in a backup store.
+"""Stores regular checkpoints: the copies of its shards that a leaf uploads periodically.
 
-Each shard has a folder of manifests with one part each. Checkpoints share chunks with each other
-and with the backups in the same store.
+In the backup store, each shard has a folder with one manifest per checkpoint. Checkpoints share
+chunks with each other and with the backups in the same store.
 """
 
 import asyncio
@@ -29,7 +29,12 @@ T = TypeVar("T")
 
 
 class ShardName(NamedTuple):
-    """Identifies a shard uniquely, even if a lost or restored catalog has reused its number."""
+    """The globally unique name of a shard in a backup store.
+
+    A catalog that was lost or restored may reuse collection ids and shard numbers. The name
+    therefore also has ``origin`` and ``restore_id``, two random numbers that tell such shards
+    apart.
+    """
 
     origin: int
     collection_id: int
@@ -46,7 +51,7 @@ class ShardName(NamedTuple):
 
     @classmethod
     def parse(cls, folder: str) -> "ShardName | None":
-        """The inverse of :attr:`folder`; None for any other text."""
+        """Parses a folder name that :attr:`folder` produced; None for any other text."""
         try:
             name = cls(*map(int, folder.removeprefix(f"{SHARDS}/").split("_")))
         except (ValueError, TypeError):
@@ -60,9 +65,9 @@ class ShardName(NamedTuple):
 
 
 class ShardCheckpoints:
-    """A leaf's client for the store of regular checkpoints. Methods raise AlderError.
+    """Uploads and downloads a leaf's periodic shard checkpoints. Methods raise AlderError.
 
-    It has its own threads, so that an unresponsive store blocks nothing else.
+    The client has its own threads, so that an unresponsive backup store blocks no other work.
     """
 
     def __init__(self, location: str) -> None:
@@ -81,7 +86,10 @@ class ShardCheckpoints:
             raise self._unusable(error) from error
 
     async def newest(self, name: ShardName, passed_over: int = 0) -> BackupManifest | None:
-        """Returns the newest checkpoint with an intact manifest, skipping ``passed_over`` ones."""
+        """Returns a shard's newest checkpoint that has an intact manifest, or None.
+
+        ``passed_over`` is the number of newest checkpoints to skip first.
+        """
         for one in (await self.run(partial(self.store.ids, name.folder)))[::-1][passed_over:]:
             with ignoring(Reason.CORRUPT):
                 return await self.run(partial(self.store.manifest, one, name.folder))
@@ -109,7 +117,10 @@ class ShardCheckpoints:
     async def upload(
         self, node: CheckpointClient, name: ShardName, revision: int, content: str
     ) -> None:
-        """Takes a checkpoint of a leaf's complete replica, and uploads the chunks that are new."""
+        """Takes a checkpoint of a shard on a leaf, and uploads the chunks that the store lacks.
+
+        The leaf's replica of the shard must be complete.
+        """
         manifest = BackupManifest(
             backup_id=await self.run(partial(self.store.next_id, name.folder)),
             created_us=time.time_ns() // 1_000,

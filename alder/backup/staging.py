@@ -1,7 +1,8 @@
 """Moves restored data into place: all or nothing, and never over existing data.
 
-The data is built in a staging folder inside the target, so on the same disk, and renamed when it is
-complete. If a restore does not finish, that folder remains and keeps servers from starting.
+The data is first written to a staging folder. That folder is inside the target directory, and so on
+the same disk, which lets the complete data be moved into place by renaming. If a restore does not
+finish, that folder remains and keeps servers from starting.
 """
 
 import fcntl
@@ -34,7 +35,7 @@ def staged(data: Path, plan: Plan) -> Iterator[Path]:
         try:
             yield built
             _check_vacant(data, plan)
-            # The catalog comes last, because a controller refuses a log without one.
+            # Move the catalog last: a controller refuses to start on a log without a catalog.
             for path in sorted(built.iterdir(), key=lambda path: path.name == CATALOG_FILE):
                 path.rename(data / path.name)
             sync(data)

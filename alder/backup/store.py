@@ -1,7 +1,8 @@
 """The backup store: ``chunks/SHA256`` for content, ``manifests/ID.json`` for each backup.
 
-Backups share chunks. The manifest is written last, and a backup exists once its manifest does. This
-module never deletes a backup, and several commands may use a store concurrently. All calls block.
+Backups share chunks. A backup's manifest is written after its chunks, and the backup counts as
+existing only from then on. This module never deletes a backup, and several commands may use a store
+concurrently. All calls block.
 """
 
 import re
@@ -62,7 +63,7 @@ class BackupStore:
         return manifest.decode(self.objects.get(key), f"{self.location}/{key}")
 
     def put_manifest(self, backup: BackupManifest, folder: str = MANIFESTS) -> None:
-        """Completes a backup whose chunks are all stored."""
+        """Stores a backup's manifest, which completes the backup. Store all its chunks first."""
         self.objects.put(f"{folder}/{backup.backup_id}.json", manifest.encode(backup))
 
     def chunk_sizes(self) -> dict[str, int]:
@@ -70,7 +71,7 @@ class BackupStore:
         return {name: one.size_bytes for name, one in self.objects.listing(CHUNKS).items()}
 
     def delete_manifest(self, backup_id: str, folder: str) -> None:
-        """Removes a regular checkpoint, but not its chunks."""
+        """Deletes the manifest of a periodic shard checkpoint. The checkpoint's chunks are kept."""
         self.objects.delete(f"{folder}/{backup_id}.json")
 
     def has(self, chunk: FileChunk) -> bool:

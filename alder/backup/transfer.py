@@ -18,7 +18,11 @@ Move = tuple[FileChunk, Callable[[], Awaitable[None]]]
 
 
 async def move_all(moves: Sequence[Move], tell: Tell) -> None:
-    """Runs all transfers. The first error is raised after the running transfers have ended."""
+    """Runs chunk transfers concurrently, and reports their progress.
+
+    If a transfer fails, no more are started, and the error is raised once the running transfers
+    have ended.
+    """
     waiting = list(reversed(moves))
     done, total = 0, sum(chunk.size_bytes for chunk, _ in moves)
 
@@ -44,7 +48,7 @@ async def download(
     root: Path,
     tell: Tell,
 ) -> None:
-    """Writes the files of the parts below ``root``, and syncs them.
+    """Reassembles the files of the given manifest entries below ``root``, and syncs the files.
 
     ``read`` returns the verified bytes of a chunk. Raises the errors of ``read``, and OSError.
     """

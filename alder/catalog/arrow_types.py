@@ -13,7 +13,10 @@ _DIGITS: Final = np.frombuffer(b"0123456789abcdef", np.uint8)
 
 
 def plain(column: pa.Array) -> pa.Array:
-    """The column without dictionary or run-end encoding or extension type; UUIDs become text."""
+    """Removes dictionary encoding, run-end encoding and extension types from an Arrow column.
+
+    UUIDs are converted to strings.
+    """
     if getattr(column.type, "extension_name", None) == "arrow.uuid":  # UuidType needs pyarrow 18.
         return _uuid_texts(column.storage)
     if isinstance(column, pa.ExtensionArray):

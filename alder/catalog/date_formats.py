@@ -23,7 +23,7 @@ DIRECTIVES: Final = {
 
 
 def date_pattern(date_format: str) -> str:
-    """A pattern with one named group for each directive of the format.
+    """Translates a strptime format to a regular expression with a named group per directive.
 
     Raises ValueError if a directive is not supported, or the day, month or year is missing.
     """

@@ -1,7 +1,7 @@
 """Views and saved queries: statements that the catalog stores under a name, with all versions.
 
-The text of a version never changes, so its parsed form can be cached for ever. The name alone means
-the newest version; ``name@2`` means version 2.
+The text of a version never changes, so its parsed form can be cached for ever. A plain ``name``
+refers to the newest version; ``name@2`` means version 2.
 """
 
 import re
@@ -18,7 +18,10 @@ _PINNED: Final = re.compile(r"(.+)@([1-9][0-9]{0,8})\Z", re.DOTALL)
 
 @dataclass(frozen=True, slots=True)
 class Parameter:
-    """A parameter of a saved query; ``default_sql``: a literal, None if a value must be given."""
+    """A parameter of a saved query.
+
+    ``default_sql`` is its default value as an SQL literal, or None if the parameter is required.
+    """
 
     name: str
     default_sql: str | None = None
@@ -26,11 +29,14 @@ class Parameter:
 
 @dataclass(frozen=True, slots=True)
 class BoundTable:
-    """What the names in a version mean for one collection or view that it reads.
+    """How one version of a view or saved query resolves column names in a table that it reads.
 
-    ``paths``: the existing paths that the version uses. ``reserved``: paths in lower case under
-    which new fields are hidden from the version. ``by_position``: the version refers to columns by
-    position.
+    The catalog stores this so that fields added to the table later can't change what the statement
+    means. The table is a collection or another view.
+
+    - ``paths``: the existing fields that the statement uses.
+    - ``reserved``: lower-case paths under which the statement does not see newly added fields.
+    - ``by_position``: True if the statement refers to columns by position.
     """
 
     name: str
@@ -43,10 +49,12 @@ class BoundTable:
 class Version:
     """One version of a view or a saved query.
 
-    ``columns``: new names for the first columns of a view. ``parameters``: those of a saved query.
-    ``reads``: the collections and views that the statement reads, such as ``v`` or ``v@2``.
-    ``publisher``: None if it was published without authentication; it then lends no privileges.
-    ``tables``: the binding for each entry of ``reads`` that has been bound.
+    - ``columns``: new names for the first columns of a view.
+    - ``parameters``: the parameters of a saved query.
+    - ``reads``: the collections and views that the statement reads, such as ``v`` or ``v@2``.
+    - ``publisher``: the user with whose privileges the statement runs. None if the version was
+      published without authentication; readers then gain no privileges through it.
+    - ``tables``: how column names were resolved, for each entry of ``reads`` resolved so far.
     """
 
     number: int
@@ -59,7 +67,7 @@ class Version:
 
     @classmethod
     def from_proto(cls, message: catalog_pb2.DefinitionVersion) -> "Version":
-        """The version in a snapshot or a request."""
+        """Converts a protobuf message to a version of a view or saved query."""
         by = message.publisher
         return cls(
             message.version,
@@ -94,11 +102,14 @@ class Version:
 
     @property
     def is_bound(self) -> bool:
-        """True if the version has a binding for every table that it reads."""
+        """True if column names have been resolved for every table that this version reads."""
         return {one.name for one in self.tables}.issuperset(self.reads)
 
     def spelled(self, name: str) -> str:
-        """A table name from the version's text, as the catalog spelled it at publication."""
+        """Returns a table name with the capitalization it had when this version was published.
+
+        ``name`` is the table name as it is written in the version's SQL.
+        """
         known = [unpinned(entry)[0] for entry in self.reads]
         alike = [entry for entry in known if entry.lower() == name.lower()]
         return alike[0] if alike and name not in known else name
@@ -106,7 +117,7 @@ class Version:
 
 @dataclass(frozen=True, slots=True)
 class Definition:
-    """A view or a saved query; versions ascend from 1."""
+    """A view or a saved query with all its versions, which are numbered from 1."""
 
     name: str
     kind: catalog_pb2.DefinitionKind
@@ -115,7 +126,7 @@ class Definition:
 
     @classmethod
     def from_proto(cls, message: catalog_pb2.Definition) -> "Definition":
-        """The definition in a snapshot."""
+        """Converts a protobuf message to a view or saved query."""
         return from_message(
             cls, message, versions=tuple(Version.from_proto(entry) for entry in message.versions)
         )
@@ -133,11 +144,14 @@ class Definition:
 
     @property
     def newest(self) -> Version:
-        """The newest version, which the name without a number means."""
+        """The newest version, which a name without ``@number`` refers to."""
         return self.versions[-1]
 
     def version(self, number: int | None) -> Version | None:
-        """The version with this number, or the newest for None. None if it does not exist."""
+        """Returns the version with this number, or None if there is no such version.
+
+        If ``number`` is None, returns the newest version.
+        """
         if number is None:
             return self.newest
         return self.versions[number - 1] if 1 <= number <= len(self.versions) else None
@@ -150,7 +164,7 @@ def unpinned(name: str) -> tuple[str, int | None]:
 
 
 def no_version(known: Definition, number: int | None) -> AlderError:
-    """The error for a version that a definition does not have."""
+    """The error for a version number that a view or saved query does not have."""
     return AlderError(
         Reason.UNKNOWN_COLLECTION,
         f"{known.name} has no version {number}; its newest is {known.newest.number}",

@@ -1,8 +1,9 @@
 """Types of fields: how the values of a path are stored, and which type they have in SQL.
 
 A path has one stored column for each type of its values, named ``tag:path`` (``int:size``,
-``string:actor.login``, ``list<string>:tags``). The tag of a value depends on the value alone, never
-on its neighbours, so that batch boundaries cannot change a query's result (invariant I1).
+``string:actor.login``, ``list<string>:tags``). The tag is the name of the type. It depends only on
+the value itself, never on other values in the batch, so that batch boundaries cannot change a
+query's result (invariant I1).
 
 Tags from JSON: ``bool``, ``int`` (fits 64 bits signed), ``decimal(38,0)`` (a longer integer of up
 to 38 digits), ``float``, ``string``, ``json`` (text of an empty object, of a list of objects or
@@ -40,7 +41,7 @@ ROW_COLUMN: Final = "__row"
 
 
 def column_name(tag: str, path: str) -> str:
-    """The physical column of values of type ``tag`` at ``path``."""
+    """Returns the name of the stored column for values of type ``tag`` at ``path``."""
     return f"{tag}:{path}"
 
 
@@ -64,7 +65,7 @@ def arrow_type(tag: str) -> pa.DataType:
 
 
 def single_sql_type(tag: str) -> str:
-    """The DuckDB type of a path that holds values of one tag only."""
+    """The DuckDB type of a field whose values all have the stored type ``tag``."""
     if tag in _SCALARS:
         return _SCALARS[tag][1]
     if tag == EMPTY_LIST:
@@ -77,10 +78,13 @@ def single_sql_type(tag: str) -> str:
 
 
 def sql_type(tags: Iterable[str]) -> str:
-    """The DuckDB type of a path that holds values of all these tags.
+    """The DuckDB type of a field whose values have the given stored types (tags).
 
-    A single type is unchanged; integers with floats become DOUBLE; an empty list takes the type of
-    the others; lists of scalars beside lists of objects are JSON; every other mix is VARIANT.
+    - A single stored type maps to its own DuckDB type.
+    - Integers mixed with floats become DOUBLE.
+    - Empty lists take the type of the other lists.
+    - Lists of scalars mixed with lists of objects become JSON.
+    - Every other mix becomes VARIANT.
     """
     kinds = set(tags)
     if not kinds:
@@ -107,10 +111,11 @@ def quote(identifier: str) -> str:
 
 
 def value_expression(columns: Mapping[str, str], target: str) -> str:
-    """The SQL that combines a path's stored columns into one value of type ``target``.
+    """Builds the SQL that combines a field's stored columns into one value of type ``target``.
 
-    ``columns`` has the SQL of the column for each tag that the input has; ``target`` comes from
-    :func:`sql_type` over the tags of the whole collection, so that every shard gives the same type.
+    A field has one stored column per type of value. ``columns`` maps each type tag in the input to
+    the SQL of its column. ``target`` must be the :func:`sql_type` of all tags that the field has in
+    the whole collection, so that every shard returns the same type.
     """
     terms = [_one_value(tag, columns[tag], target) for tag in sorted(columns)]
     if not terms:

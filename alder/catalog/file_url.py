@@ -1,6 +1,7 @@
 """Parses the URL of a file source, local or in S3, such as ``file:///dir/*.csv?delimiter=;``.
 
-``?`` is also a wildcard in the pattern, so it starts the options only if an option follows it.
+``?`` is also a wildcard in the pattern, so a ``?`` counts as the start of the options only if an
+option follows it.
 """
 
 import difflib

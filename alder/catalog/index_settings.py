@@ -4,11 +4,11 @@ A setting is written ``PATH=KIND``, with one of these kinds:
 
 - ``auto``, the default, chooses an index by the values of each segment.
 - ``none`` builds no index; only zone maps remain.
-- ``terms`` stores the rows of each distinct value, even if values hardly repeat.
-- ``hashes`` finds equal strings.
+- ``terms`` builds an inverted index of the values, even if they are almost all distinct.
+- ``hashes`` builds a hash index, for equality conditions on strings.
 - ``sorted`` stores numbers and times in order, even if they are already nearly in order.
-- ``text`` adds the rows of each word to the default index, for `match`.
-- ``geo`` adds the rows of each cell of a map grid to the default index, for points that are lists.
+- ``text`` adds a full-text index, which `match` uses, to the default index.
+- ``geo`` adds a grid index to the default index, for ``[longitude, latitude]`` points.
 """
 
 from collections.abc import Iterable

@@ -55,12 +55,15 @@ class CsvColumn:
 
 @dataclass(frozen=True, slots=True)
 class TopicUrl:
-    """The parts of a topic's URL.
+    """The components of a Kafka source's URL.
 
-    ``brokers``: ``host:port,...``. ``topic``: a name, or a pattern with ``*``. ``registry``: the
-    URL of the schema registry, if there is one. ``start``: where reading begins when the topic is
-    first registered; as a string, ``earliest`` or ``latest``. ``keys``: ``plain`` if the keys of
-    records are text, ``schema`` if they have the format of the values.
+    - ``brokers``: ``host:port,...``.
+    - ``topic``: a name, or a pattern with ``*``.
+    - ``registry``: the URL of the schema registry, if there is one.
+    - ``start``: where reading begins when the topic is first registered: a time, offsets,
+      ``earliest`` or ``latest``.
+    - ``keys``: ``plain`` if record keys are text, ``schema`` if keys are encoded in the same format
+      as record values.
     """
 
     brokers: str
@@ -74,9 +77,10 @@ class TopicUrl:
 
     @classmethod
     def parse(cls, url: str) -> "TopicUrl":
-        """Parses a URL.
+        """Parses a Kafka URL.
 
-        Raises AlderError(INVALID_ARGUMENT) with the mistake and a valid example.
+        Raises AlderError(INVALID_ARGUMENT), whose message names the mistake and gives a valid
+        example.
         """
         brokers, topic, options = _parts(url)
         if unknown := options.keys() - OPTIONS:
@@ -120,12 +124,12 @@ def with_topic(url: str, topic: str) -> str:
 
 
 def without_login(url: str) -> str:
-    """The URL of a topic or a schema registry, with the registry's user and password hidden."""
+    """Redacts the schema registry's user name and password in a topic URL or registry URL."""
     return _LOGIN.sub(r"\1***@", url)
 
 
 def check_new(url: str) -> None:
-    """Raises AlderError(INVALID_ARGUMENT) unless a new source may have this URL."""
+    """Validates the URL of a source that is being added. Raises AlderError(INVALID_ARGUMENT)."""
     if "@" in TopicUrl.parse(url).registry:
         raise invalid(
             "the URL of the schema registry contains credentials, which anyone who lists "

@@ -35,31 +35,35 @@ _NAME = re.compile(r"[A-Za-z_][A-Za-z0-9_]{0,62}\Z")
 
 
 def next_name(name: str) -> str:
-    """The name of the new copy of a collection during a rebuild. No user can choose this name."""
+    """Returns the temporary name of the copy that a rebuild of the collection ``name`` creates.
+
+    It is not a valid name for users' collections, so it can't collide with one.
+    """
     return name + _NEXT
 
 
 @dataclass(frozen=True, slots=True)
 class CollectionSettings:
-    """How a collection stores its documents. The settings can't be changed after its creation.
+    """How a collection stores its documents. These settings are fixed when it is created.
 
-    ``cluster_by_paths``: the fields by which rows are sorted on disk; empty for the order of the
-    log. ``indexes``: the indexes of fields for which the default is not the best.
+    - ``cluster_by_paths``: the fields by which rows are sorted on disk; empty for log order.
+    - ``indexes``: index settings for fields that should not get the default index.
+    - ``retain_us``: documents whose event time is older than this are removed; 0 keeps all.
+    - ``history_us``: how far back in time queries with ``AS OF`` can read. 0 means an eighth of
+      ``retain_us`` if that is set, and otherwise no limit.
+    - ``transform_sql``: a SELECT that turns records into documents, or empty; see
+      :mod:`alder.sql.transformation`.
+    - ``ordinal_bits``: the number of bits reserved for numbering the documents made from one
+      record; 0 if a record yields at most one document. The server sets it.
 
-    ``retain_us``: documents whose event time is older than this are removed; 0 keeps all.
-    ``history_us``: how far back in time queries with ``AS OF`` can read. 0 means without limit, or,
-    with ``retain_us``, an eighth of that. Both are in microseconds, counted back from the newest
-    time in the log.
+    ``retain_us`` and ``history_us`` are in microseconds, counted back from the newest time in the
+    log. The following settings need a collection with a key:
 
-    The next four need a collection with a key. ``version_path``: the field with the version of a
-    document; the highest version of a key wins, instead of the last one in the log.
-    ``deleted_path``: a document that has true in this field deletes its key. ``merge``: each
-    document is a JSON merge patch (RFC 7396) for the present document of its key. ``envelope``:
-    :data:`DEBEZIUM` if records are change events of Debezium, else empty.
-
-    ``transform_sql``: a SELECT that turns records into documents, empty for none; see
-    :mod:`alder.sql.transformation`. ``ordinal_bits``: set by the server: how many bits number the
-    documents made from one record; 0 if that is at most one document.
+    - ``version_path``: the field with a document's version. The highest version of a key wins,
+      instead of the last document in the log.
+    - ``deleted_path``: a document that has true in this field deletes its key.
+    - ``merge``: each document is a JSON merge patch (RFC 7396) for the current document of its key.
+    - ``envelope``: :data:`DEBEZIUM` if records are Debezium change events, else empty.
     """
 
     cluster_by_paths: tuple[str, ...] = ()
@@ -75,7 +79,7 @@ class CollectionSettings:
 
     @classmethod
     def from_proto(cls, message: catalog_pb2.CollectionSettings) -> "CollectionSettings":
-        """The settings in a snapshot or a request."""
+        """Converts a protobuf message to collection settings."""
         return from_message(
             cls,
             message,
@@ -98,15 +102,13 @@ class CollectionSettings:
 class Collection:
     """A collection with its sources and its shard map. Shards are sorted by slot.
 
-    ``topic`` is set only for the new copy of a collection during a rebuild: it is the topic of the
-    embedded log that the copy reads. Every other collection reads the topic with its own name.
-
-    ``rules`` is the version of the rules for extracting a document's key, event time and other
-    attributes that decide where it is stored. A collection keeps its version, because a later
-    document must get the same key as the one it replaces. Only a rebuild upgrades the version.
-
+    - ``topic``: set only on the new copy that a rebuild creates: the topic of the embedded log that
+      the copy reads. Every other collection reads the topic that has the collection's name.
+    - ``rules``: the version of the rules for extracting a document's key, event time and other
+      attributes that decide where the document is stored. Only a rebuild upgrades this version,
+      because a new document must get the same key as the document that it replaces.
     - ``replicas``: the desired number of replicas of each shard.
-    - ``in_transit``: replicas that are not serving yet, or no longer.
+    - ``in_transit``: replicas that are being added or removed.
     - ``next_shard``: the lowest shard number that a split or merge may assign.
     - ``restore_id``: a random number that identifies the last restore from a backup.
     """
@@ -129,7 +131,7 @@ class Collection:
 
     @classmethod
     def from_proto(cls, message: catalog_pb2.Collection) -> "Collection":
-        """The collection in a snapshot."""
+        """Converts a protobuf message to a collection."""
         return from_message(
             cls,
             message,
@@ -158,10 +160,11 @@ class Collection:
 
     @property
     def builds_on_earlier(self) -> bool:
-        """True if the previous document of a key is needed to compute the next one.
+        """True if a key's new document is computed from its previous document and the new record.
 
-        This applies to merge patches, and to database change events, which omit large unchanged
-        values. Under rules version 0, change events are stored as they are.
+        This applies to merge patches. It also applies to database change events, because they omit
+        large unchanged values. The exception is a collection whose ``rules`` is 0, which stores
+        change events as they arrive.
         """
         settings = self.settings
         of_database = bool(settings.envelope) or settings.deleted_path == _DEBEZIUM_DELETED
@@ -178,7 +181,7 @@ class Collection:
         return max(self.next_shard, *(one.shard + 1 for one in self.shards))
 
     def source(self, name: str) -> Source:
-        """The source of that name. Raises KeyError if there is none."""
+        """Returns the collection's source with this name. Raises KeyError if there is none."""
         for source in self.sources:
             if source.name == name:
                 return source
@@ -203,11 +206,13 @@ class Collection:
 
 @dataclass(frozen=True, slots=True)
 class Node:
-    """A node of the cluster. The address is empty if it runs in the controller's own process.
+    """A node of the cluster.
 
-    ``generation`` increases each time a leaf starts; 0 if it is unknown. Nodes of one ``zone`` may
-    fail together. A ``drained`` leaf receives no new replicas. An ``unprotected`` node listens
-    beyond loopback without authentication.
+    - ``address``: empty if the node runs in the controller's own process.
+    - ``generation``: for a leaf, a number that increases at each start; 0 if it is unknown.
+    - ``zone``: the failure domain. Nodes of one zone may fail together.
+    - ``drained``: True for a leaf that receives no new replicas.
+    - ``unprotected``: True if the node listens beyond loopback without authentication.
     """
 
     node_id: str
@@ -222,7 +227,7 @@ class Node:
 
     @classmethod
     def from_proto(cls, message: catalog_pb2.Node) -> "Node":
-        """The node in a snapshot or a heartbeat."""
+        """Converts a protobuf message to a node."""
         return from_message(cls, message)
 
     def to_proto(self) -> catalog_pb2.Node:
@@ -234,8 +239,9 @@ class Node:
 class Snapshot:
     """The whole catalog at one revision.
 
-    The live tailers divide the partitions among themselves. ``assignment`` increases whenever a
-    tailer joins or leaves. Leaves reject rows from a tailer that uses an older number.
+    The live tailers divide the partitions among themselves. ``assignment`` is the version number of
+    that division, and increases whenever a tailer starts or stops. A leaf rejects rows from a
+    tailer that uses an older version.
     """
 
     revision: int = 0
@@ -252,7 +258,7 @@ class Snapshot:
         message: catalog_pb2.CatalogSnapshot,
         collection_of: Callable[[catalog_pb2.Collection], Collection] = Collection.from_proto,
     ) -> "Snapshot":
-        """The snapshot that the controller sent."""
+        """Converts a protobuf message to a catalog snapshot."""
         return cls(
             message.revision,
             {one.name: one for one in map(collection_of, message.collections)},
@@ -264,7 +270,10 @@ class Snapshot:
         )
 
     def to_proto(self) -> catalog_pb2.CatalogSnapshot:
-        """The snapshot as a protobuf message, without ``access``, which clients must not see."""
+        """Converts the snapshot to a protobuf message, without users, roles and tokens.
+
+        Those are left out because clients must not see them.
+        """
         return catalog_pb2.CatalogSnapshot(
             revision=self.revision,
             collections=[entry.to_proto() for entry in self.collections.values()],

@@ -1,10 +1,12 @@
 """Origins: random numbers that say which catalog assigned the id of a collection.
 
-A catalog that was lost, or restored from an old backup, reuses ids that shards on the leaves
-already have. So the controller picks a random number at each start: the origin of all ids that it
-assigns until its next start. Leaves store the origin with their shards. When a shard is missing
-from the catalog, its origin shows whether the collection was dropped, so that the shard may be
-deleted, or whether this catalog never contained it.
+A catalog that was lost, or restored from an old backup, assigns ids again that shards on the leaves
+already have. To tell the ids apart, the controller picks a random number at each start. That number
+is the origin of all ids that the controller assigns until its next start.
+
+Leaves store the origin with their shards. When a shard is missing from the catalog, the origin
+shows why. Either the collection was dropped, and the shard may be deleted, or this catalog never
+contained the collection.
 """
 
 from collections.abc import Mapping
@@ -13,27 +15,32 @@ from dataclasses import dataclass, field
 
 @dataclass(frozen=True, slots=True)
 class Origins:
-    """The origins of a catalog, keyed by the first collection id that each applies to.
+    """Maps collection ids to origins: random numbers that identify who assigned each id.
 
-    Empty for the catalog of an early release, which had no origins.
+    The controller picks a new origin at each start, for all ids that it assigns from then on.
+    ``by_first_id`` has each origin under the first id that it applies to. The map is empty for a
+    catalog from an early release, which had no origins.
     """
 
     by_first_id: Mapping[int, int] = field(default_factory=dict)
 
     def of(self, collection_id: int) -> int:
-        """The origin of a collection's id; 0 if it is unknown."""
+        """Returns the random number that identifies who assigned a collection id; 0 if unknown."""
         first = max((first for first in self.by_first_id if first <= collection_id), default=0)
         return self.by_first_id.get(first, 0)
 
     def contradict(self, other: "Origins", collection_id: int) -> bool:
-        """True if the id has different origins in the two catalogs, so it means two collections."""
+        """True if the same collection id refers to different collections in the two catalogs.
+
+        That is the case if both catalogs know an origin for the id, and the origins differ.
+        """
         mine, theirs = self.of(collection_id), other.of(collection_id)
         return 0 != mine != theirs != 0
 
     def with_next(self, next_id: int, origin: int) -> "Origins":
-        """A copy with a new origin for the ids from ``next_id`` on.
+        """Returns a copy in which collection ids from ``next_id`` on have the given origin.
 
-        The first origin of a catalog also applies to all smaller ids: an early release assigned
-        them without an origin.
+        If this is the catalog's first origin, it also applies to all smaller ids, because an early
+        release assigned those ids without an origin.
         """
         return Origins({**self.by_first_id, next_id if self.by_first_id else 1: origin})

@@ -3,7 +3,7 @@
 - ``ALL``, the default: every shard must respond, or the query fails.
 - ``COVERAGE >= x``: shards may be missing, but the others must hold at least this fraction of the
   hash slots of each collection that the query reads.
-- ``STALENESS <= t``: a shard counts as missing if it lacks a record that is older than this.
+- ``STALENESS <= t``: a shard counts as missing if its lag is greater than ``t``.
 
 The last two can be joined by AND. Without COVERAGE, no shard may be missing.
 """
@@ -36,7 +36,7 @@ class Policy:
 
     @property
     def tolerant(self) -> bool:
-        """True if shards may be missing."""
+        """True if this policy allows a query to succeed although some shards are missing."""
         return self.coverage_min < 1.0
 
     @classmethod
@@ -59,7 +59,10 @@ class Policy:
 
     @classmethod
     def from_proto(cls, message: query_pb2.Policy) -> "Policy":
-        """The policy of a request. Raises AlderError(INVALID_ARGUMENT) for impossible bounds."""
+        """Converts a protobuf message to a policy.
+
+        Raises AlderError(INVALID_ARGUMENT) if the coverage or staleness is out of range.
+        """
         coverage = message.coverage_min if message.HasField("coverage_min") else 1.0
         stale = message.staleness_us_max if message.HasField("staleness_us_max") else None
         return _checked(cls(coverage, stale))

@@ -31,7 +31,7 @@ class PositionVector:
 
     @classmethod
     def from_proto(cls, message: common_pb2.PositionVector) -> "PositionVector":
-        """The vector in a message. If a partition is there twice, the last entry counts."""
+        """Converts a protobuf message to a vector. If a partition repeats, its last entry wins."""
         return cls({(p.source, p.partition): p.next_offset for p in message.positions})
 
     def to_proto(self) -> common_pb2.PositionVector:
@@ -45,7 +45,10 @@ class PositionVector:
 
     @classmethod
     def from_text(cls, text: str) -> "PositionVector":
-        """The inverse of ``str``. Raises AlderError(INVALID_ARGUMENT) for any other text."""
+        """Parses positions such as ``log/0:12, log/1:7``.
+
+        Raises AlderError(INVALID_ARGUMENT) if the text is malformed.
+        """
         offsets: dict[PartitionKey, int] = {}
         for part in text.split(",") if text.strip() else []:
             found = _POSITION.fullmatch(part)
@@ -70,23 +73,24 @@ class PositionVector:
         return iter(self.offsets)
 
     def advanced(self, key: PartitionKey, next_offset: int) -> "PositionVector":
-        """A copy with another offset for one partition."""
+        """Returns a copy of the vector in which one partition has the given offset."""
         return PositionVector({**self.offsets, key: next_offset})
 
     def reaches(self, other: "PositionVector") -> bool:
-        """True if no partition is behind ``other``."""
+        """True if this vector is at or beyond ``other`` in every partition."""
         return all(self[key] >= offset for key, offset in other.offsets.items())
 
     def merged(self, other: "PositionVector") -> "PositionVector":
-        """The later position of each partition."""
+        """Returns a vector with the larger of the two vectors' offsets for each partition."""
         keys = {*self.offsets, *other.offsets}
         return PositionVector({key: max(self[key], other[key]) for key in keys})
 
 
 def cut(vectors: Iterable[PositionVector]) -> PositionVector:
-    """The smallest offset of each partition: the records that are in all shards (invariant I4).
+    """Computes the cut of the shards' positions: the smallest offset of each partition.
 
-    Queries read all shards as of this vector, the cut, so that the result is consistent.
+    Every shard has applied all records before the cut. A query reads all shards as of the cut, so
+    that its result is consistent (invariant I4).
     """
     known = list(vectors)
     keys = {key for vector in known for key in vector}
@@ -94,17 +98,20 @@ def cut(vectors: Iterable[PositionVector]) -> PositionVector:
 
 
 def vectors_text(vectors: Mapping[str, PositionVector]) -> str:
-    """Formats the vectors of several collections. EVERY_COLLECTION is written without a name."""
+    """Formats the positions of several collections, as in ``ev=log/0:12; users=log/0:3``.
+
+    Positions under the key EVERY_COLLECTION are written without a collection name.
+    """
     if EVERY_COLLECTION in vectors:
         return str(vectors[EVERY_COLLECTION])
     return "; ".join(f"{name}={vector}" for name, vector in sorted(vectors.items()))
 
 
 def vectors_of_text(text: str) -> dict[str, PositionVector]:
-    """The inverse of :func:`vectors_text`: the vectors in a text, by collection.
+    """Parses text such as ``ev=log/0:12; users=log/0:3`` to a position vector per collection.
 
-    Positions without a name are under EVERY_COLLECTION. Raises AlderError(INVALID_ARGUMENT) for any
-    other text.
+    Positions without a collection name are returned under the key EVERY_COLLECTION. Raises
+    AlderError(INVALID_ARGUMENT) if the text is malformed.
     """
     found: dict[str, PositionVector] = {}
     for part in text.split(";"):

@@ -13,7 +13,11 @@ M = TypeVar("M", bound=Message)
 
 
 def from_message(kind: type[T], message: Message, /, **converted: object) -> T:
-    """Makes an instance of the dataclass ``kind``. Repeated fields must be among ``converted``."""
+    """Creates an instance of the dataclass ``kind`` from the same-named fields of a message.
+
+    ``converted`` gives the values of fields that can't simply be copied. It must include all
+    repeated fields.
+    """
     return kind(**_copied(kind, message, converted), **converted)
 
 

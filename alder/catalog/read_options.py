@@ -32,7 +32,7 @@ _THOUSANDS: Final = {
 
 @dataclass(frozen=True, slots=True)
 class ReadOptions:
-    """The options that were given for a file. None means that the value is detected.
+    """The options that were given for a file. An option that is None is auto-detected.
 
     ``skip`` is the number of lines above the header. ``decimal`` and ``thousands`` are the
     separators in numbers (``thousands`` is empty for no separator). ``dates`` is ``day-first``,
@@ -55,7 +55,8 @@ class ReadOptions:
     def parse(cls, texts: Mapping[str, str]) -> "ReadOptions":
         """Parses options such as ``{"delimiter": ";", "types": "zip:text,price:number"}``.
 
-        Raises AlderError(INVALID_ARGUMENT) with the name of the option and its valid forms.
+        Raises AlderError(INVALID_ARGUMENT) for an invalid option; the message names the option and
+        its valid values.
         """
         unknown = sorted(texts.keys() - set(cls.__dataclass_fields__))
         if unknown:

@@ -2,8 +2,8 @@
 
 A schema only grows, so merging schemas is a union, and a higher version means more fields.
 
-Fields are ordered by the first document that has them. The order depends only on the log (the
-smallest :class:`FirstSeen` of each field), not on which shard, partition or tailer came first.
+Fields are sorted by where they first occur in the log (:class:`FirstSeen`). So the order does not
+depend on which shard, partition or tailer happened to process a field first.
 """
 
 from collections.abc import Iterable, Mapping
@@ -17,7 +17,7 @@ from alder.v1 import common_pb2
 class FirstSeen(NamedTuple):
     """The first occurrence of a field in the log. Fields are sorted by this tuple.
 
-    ``place`` is the field's index among the fields of that document.
+    ``place`` is the field's index among the fields of the document in which it first occurs.
     """
 
     log_time_us: int
@@ -29,10 +29,12 @@ class FirstSeen(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class Schema:
-    """Paths with the sets of their type tags; a set is empty if all values so far are null.
+    """The fields of a shard or collection, each with the types of its values.
 
-    ``first_seen`` lacks the fields that an older release stored. Those keep their order, and come
-    before all others.
+    ``fields`` maps each path to a set of type tags, which is empty if all values so far are null.
+    ``first_seen`` has the first occurrence of each field in the log, which determines the order of
+    fields. Fields that an older release stored have no such entry. They keep their existing order,
+    and come before all other fields.
     """
 
     version: int = 0
@@ -42,7 +44,7 @@ class Schema:
 
     @classmethod
     def from_proto(cls, message: common_pb2.Schema) -> "Schema":
-        """The schema that a leaf sent."""
+        """Converts a protobuf message to a schema."""
         fields = {entry.path: frozenset(entry.types) for entry in message.fields}
         return cls(message.version, fields, message.overflow, first_seen_of(message.fields))
 
@@ -70,7 +72,7 @@ class Schema:
         return tag in self.fields.get(path, ())
 
     def with_columns(self, columns: Iterable[str], overflow: bool = False) -> "Schema":
-        """The schema with these stored columns added; the same object if none is new."""
+        """Returns the schema with these stored columns added, or ``self`` if no column is new."""
         fields = dict(self.fields)
         for column in columns:
             tag, path = split_column_name(column)
@@ -82,9 +84,10 @@ class Schema:
         return Schema(self.version + 1, fields, self.overflow or overflow, self.first_seen)
 
     def with_first_seen(self, found: Mapping[str, FirstSeen]) -> "Schema":
-        """The schema with these fields added, possibly without types; the same object if unchanged.
+        """Returns the schema updated with where the given fields first occur in the log.
 
-        If a field is already known, its earlier occurrence wins.
+        An unknown field is added without types. For a known field, the earlier of the two
+        occurrences is kept. Returns ``self`` if nothing changes.
         """
         new = {
             path: place
@@ -97,7 +100,10 @@ class Schema:
         return Schema(self.version + 1, fields, self.overflow, {**self.first_seen, **new})
 
     def merged(self, other: "Schema") -> "Schema":
-        """The union of two schemas. Its version is their sum, so it grows when either grows."""
+        """Returns the union of two schemas.
+
+        The union's version is the sum of the two versions, so it increases whenever either does.
+        """
         fields = dict(self.fields)
         for path, types in other.fields.items():
             fields[path] = fields.get(path, frozenset()) | types
@@ -114,7 +120,10 @@ class Schema:
 
 
 def first_seen_of(fields: Iterable[common_pb2.SchemaField]) -> dict[str, FirstSeen]:
-    """The first occurrence of each field by path, for the messages that have one."""
+    """Extracts from protobuf schema fields where each field first occurred in the log.
+
+    The result is keyed by path. Fields without that information are left out.
+    """
     return {
         entry.path: FirstSeen(
             entry.first_seen.log_time_us,
@@ -129,7 +138,7 @@ def first_seen_of(fields: Iterable[common_pb2.SchemaField]) -> dict[str, FirstSe
 
 
 def first_seen_fields(found: Mapping[str, FirstSeen]) -> list[common_pb2.SchemaField]:
-    """The inverse of :func:`first_seen_of`."""
+    """Converts the first occurrence of each path in the log to protobuf schema fields."""
     return [
         common_pb2.SchemaField(path=path, first_seen=_message(place))
         for path, place in found.items()

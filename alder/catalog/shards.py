@@ -35,7 +35,7 @@ class Replica:
 
     @classmethod
     def from_proto(cls, message: catalog_pb2.Replica) -> "Replica":
-        """The replica in a collection or a job."""
+        """Converts a protobuf message to a replica."""
         state = ReplicaState(message.state)
         return cls(message.shard, message.slot_begin, message.slot_end, message.leaf, state)
 
@@ -50,16 +50,16 @@ class Replica:
         )
 
     def overlaps(self, other: "Replica | Shard") -> bool:
-        """True if the two have a slot in common."""
+        """True if the two slot ranges overlap."""
         return self.slot_begin < other.slot_end and other.slot_begin < self.slot_end
 
 
 @dataclass(frozen=True, slots=True)
 class Shard:
-    """Slots ``[slot_begin, slot_end)`` of a collection, and the leaves that serve them.
+    """A range of slots of a collection, ``[slot_begin, slot_end)``, and the leaves that serve it.
 
-    All leaves are equal; there is no primary. ``leaf`` is a separate field because versions without
-    replicas read only that one.
+    The leaves are ``leaf`` and ``other_leaves``. There is no primary. ``leaf`` is a separate field
+    only for older Alder releases, which have no replication and ignore ``other_leaves``.
     """
 
     shard: int
@@ -70,7 +70,7 @@ class Shard:
 
     @classmethod
     def from_proto(cls, message: catalog_pb2.Shard) -> "Shard":
-        """The shard in a collection."""
+        """Converts a protobuf message to a shard."""
         others = tuple(message.other_leaves)
         return cls(message.shard, message.slot_begin, message.slot_end, message.leaf, others)
 

@@ -31,7 +31,7 @@ def slots_of_keys(keys: Iterable[bytes]) -> NDArray[np.int32]:
 
 
 def slots_of_offsets(source: str, partition: int, offsets: NDArray[np.int64]) -> NDArray[np.int32]:
-    """The slots of rows of an append-only collection: int32, one per offset."""
+    """Computes the hash slots (int32) of rows in a collection without a key, from their offsets."""
     if not len(offsets):
         return np.zeros(0, np.int32)
     runs, inverse = np.unique(offsets // OFFSETS_PER_SLOT_RUN, return_inverse=True)
@@ -40,7 +40,7 @@ def slots_of_offsets(source: str, partition: int, offsets: NDArray[np.int64]) ->
 
 
 def split_evenly(shards: int) -> list[tuple[int, int]]:
-    """The slot ranges ``[begin, end)`` of that many shards, covering all slots.
+    """Divides all slots evenly into ``shards`` ranges ``[begin, end)``.
 
     Raises ValueError unless 1 <= shards <= SLOTS.
     """
@@ -51,5 +51,8 @@ def split_evenly(shards: int) -> list[tuple[int, int]]:
 
 
 def shard_indexes(slots: NDArray[np.int32], slot_ends: Sequence[int]) -> NDArray[np.int64]:
-    """For each slot, the index of its shard, given the shards' ``slot_end`` in ascending order."""
+    """Returns the index of the shard that contains each slot.
+
+    ``slot_ends`` has the ``slot_end`` of every shard, in ascending order.
+    """
     return np.searchsorted(np.asarray(slot_ends, dtype=np.int64), slots, side="right")

@@ -13,7 +13,10 @@ class SnapshotEncoder:
         self._known: dict[str, tuple[Collection, bytes]] = {}
 
     def encode(self, snapshot: Snapshot) -> catalog_pb2.CatalogSnapshot:
-        """Like ``snapshot.to_proto()``, but with users, roles and tokens. Not for clients."""
+        """Converts a snapshot to a protobuf message that includes users, roles and tokens.
+
+        Don't send this message to clients; use ``snapshot.to_proto()`` for them.
+        """
         self._known = {name: self._entry(one) for name, one in snapshot.collections.items()}
         message = replace(snapshot, collections={}).to_proto()
         message.MergeFromString(b"".join(data for _, data in self._known.values()))
@@ -36,7 +39,7 @@ class SnapshotDecoder:
         self._known: dict[bytes, Collection] = {}
 
     def decode(self, message: catalog_pb2.CatalogSnapshot) -> Snapshot:
-        """The same as ``Snapshot.from_proto(message)``."""
+        """Converts a protobuf message to a snapshot, reusing unchanged collection objects."""
         before, self._known = self._known, {}
 
         def collection_of(entry: catalog_pb2.Collection) -> Collection:

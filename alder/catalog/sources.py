@@ -20,7 +20,8 @@ class SourcePartition:
     """A partition of a log, or a file. Only files have a ``name`` and an ``identity``.
 
     Offsets before ``begin_offset`` and in ``skipped`` are not read. ``rules`` is the version of the
-    rules for detecting a file's format and numbering its records. It never changes for a file.
+    rules for detecting a file's format and numbering its records. A file keeps that version
+    permanently.
     """
 
     partition: int
@@ -32,7 +33,7 @@ class SourcePartition:
 
     @classmethod
     def from_proto(cls, message: catalog_pb2.SourcePartition) -> "SourcePartition":
-        """The partition in a snapshot or a request."""
+        """Converts a protobuf message to a source partition."""
         skipped = tuple(SkippedRange(entry.begin, entry.end) for entry in message.skipped)
         return cls(
             message.partition,
@@ -59,12 +60,14 @@ class SourcePartition:
 class Source:
     """A source of documents: the embedded log, files or a Kafka topic.
 
-    ``url`` is ``log``, ``file://glob`` or ``kafka://host:port/topic``. The ``topic_id`` of a Kafka
-    topic is empty until the topic is registered. A ``paused`` source is not read.
+    - ``url``: ``log``, ``file://glob`` or ``kafka://host:port/topic``.
+    - ``topic_id``: for a Kafka topic, empty until the topic is registered.
+    - ``paused``: True if the source is not being read.
+    - ``added_us``, ``listed``: when a Kafka source was added, and whether the brokers have listed
+      its topics yet. Together they determine where ``start=latest`` begins.
 
-    A topic pattern has no partitions: each matching topic becomes a source whose ``found_by`` names
-    the pattern's source. ``added_us`` and ``listed`` determine where ``start=latest`` begins (see
-    ``catalog.proto``).
+    A source whose URL is a topic pattern has no partitions. Instead, each matching topic becomes a
+    separate source, which has the name of the pattern source in ``found_by``.
     """
 
     name: str
@@ -83,7 +86,7 @@ class Source:
 
     @property
     def is_topic(self) -> bool:
-        """True for one Kafka topic."""
+        """True if the source is a single Kafka topic, and not a topic pattern."""
         return self.is_kafka and not is_pattern(self.url)
 
     @property
@@ -93,13 +96,16 @@ class Source:
 
     @property
     def current_partitions(self) -> tuple[SourcePartition, ...]:
-        """The partitions to read. A file that changed has several; only the newest is read."""
+        """The partitions that tailers should read.
+
+        A file that has changed has one partition per version. Only the newest version is included.
+        """
         newest = {entry.name: entry for entry in self.partitions if entry.name}
         return tuple(entry for entry in self.partitions if newest.get(entry.name, entry) is entry)
 
     @classmethod
     def from_proto(cls, message: catalog_pb2.Source) -> "Source":
-        """The source in a snapshot."""
+        """Converts a protobuf message to a source."""
         partitions = tuple(map(SourcePartition.from_proto, message.partitions))
         return from_message(cls, message, partitions=partitions)
 

@@ -17,7 +17,10 @@ def log_changes(before: Snapshot, after: Snapshot) -> None:
 
 
 def _of_nodes(before: Snapshot, after: Snapshot) -> Iterator[str]:
-    """Describes nodes that join or are drained. Departures are logged where leases end."""
+    """Yields log messages for nodes that joined, came back, or had their drained flag changed.
+
+    A node's departure is not reported here, but by the code that expires its lease.
+    """
     for name, node in after.nodes.items():
         known = before.nodes.get(name)
         if known is not None and node.drained != known.drained:

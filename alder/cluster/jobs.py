@@ -50,7 +50,7 @@ class Step(enum.IntEnum):
 
 @dataclass(frozen=True, slots=True)
 class Operation:
-    """Atomically replaces the ``removed`` replicas by the ``added`` ones."""
+    """A move, split or merge: atomically replaces the ``removed`` replicas by ``added`` ones."""
 
     collection: str
     collection_id: int
@@ -65,7 +65,7 @@ class Operation:
 
     @classmethod
     def from_proto(cls, message: cluster_pb2.Operation) -> "Operation":
-        """The operation in a job."""
+        """Converts a protobuf message to an operation."""
         return cls(
             message.collection,
             message.collection_id,
@@ -111,7 +111,7 @@ class Operation:
 
     @property
     def has_ended(self) -> bool:
-        """True once the operation is done or undone."""
+        """True once the operation has completed or has been rolled back."""
         return self.step in (Step.DONE, Step.UNDONE)
 
     @property
@@ -122,7 +122,10 @@ class Operation:
 
 @dataclass(frozen=True, slots=True)
 class Job:
-    """Operations that were requested together. A job that is not yet submitted is a plan."""
+    """A group of shard moves, splits or merges that were requested together.
+
+    Before a job is submitted, the same type represents its plan.
+    """
 
     kind: JobKind
     operations: tuple[Operation, ...] = ()

@@ -1,15 +1,16 @@
 """Lets a process detect that it was paused for so long that others may have taken over its work.
 
-The controller grants leases and expires them by its own clock. A process that was stopped,
-suspended or starved while its lease expired must get a new lease before it continues. It counts the
-lease from the moment of its request, so the lease never ends later for this process than for the
-controller.
+The controller grants leases, and expires them by its own clock. If a process was stopped, suspended
+or starved of CPU while its lease expired, it must get a new lease before it continues. The process
+measures the lease from the moment at which it sent the request, so it never believes that the lease
+lasts longer than the controller does.
 
-A process that is running but can't reach the controller continues. If the controller is down, no
-other node can take over. If only the connection is broken, others may take over, and then the
-leaves reject the rows of this process, because its assignment is out of date.
+A process that was not paused, but can't reach the controller, keeps working. That is safe in both
+possible cases. If the controller is down, no other node can take over. If only the connection is
+broken, other nodes may take over. The leaves then reject this process's rows, because its partition
+assignment is out of date.
 
-The clock is a parameter; it must keep counting while the process is stopped.
+The clock is a parameter. It must keep counting while the process is stopped.
 """
 
 import time
@@ -21,7 +22,10 @@ SHARE_ASLEEP: Final = 0.5
 
 
 class Lease:
-    """The lease of a node in this process; it begins with the first :meth:`renewed`."""
+    """A node's own view of its lease from the controller.
+
+    The node holds no lease until :meth:`renewed` is first called.
+    """
 
     def __init__(self, monotonic_s: Callable[[], float] = time.monotonic) -> None:
         self._monotonic_s = monotonic_s
@@ -31,7 +35,11 @@ class Lease:
         self._held = False
 
     def observe(self) -> float:
-        """Records that the process is running, and returns the time. Must be called often."""
+        """Records that the process is running, and returns the monotonic time.
+
+        Call this often: a long gap between calls counts as a pause, and a lease that expires during
+        a pause is lost.
+        """
         now_s = self._monotonic_s()
         was_asleep = now_s - self._awake_s >= SHARE_ASLEEP * self.lease_s
         if was_asleep and now_s >= self._ends_s:
@@ -40,7 +48,10 @@ class Lease:
         return now_s
 
     def renewed(self, asked_s: float, lease_s: float) -> None:
-        """Records a granted lease. ``asked_s`` is the :meth:`observe` time before the request."""
+        """Records that the controller granted a lease of ``lease_s`` seconds.
+
+        ``asked_s`` is the time that :meth:`observe` returned just before the request was sent.
+        """
         self.lease_s, self._ends_s = lease_s, asked_s + lease_s
         self._held = self.observe() < self._ends_s
 
@@ -49,6 +60,6 @@ class Lease:
         self._held = False
 
     def holds(self) -> bool:
-        """True if the process may continue its work."""
+        """True if the node may keep working: it has a lease, and did not lose it in a pause."""
         self.observe()
         return self._held

@@ -60,7 +60,10 @@ class _Outage:
 
 
 class CatalogFollower:
-    """Follows the catalog. With a ``node``, it also registers it and renews its lease."""
+    """Keeps a local snapshot of the controller's catalog up to date.
+
+    If a ``node`` is given, the follower also registers that node and renews the node's lease.
+    """
 
     def __init__(
         self,
@@ -69,7 +72,10 @@ class CatalogFollower:
         lease: Lease | None = None,
         revision_in_use: Callable[[], int] | None = None,
     ) -> None:
-        """For an aggregator, ``revision_in_use`` returns the oldest revision that a query uses."""
+        """Creates the follower. Only aggregators pass ``revision_in_use``.
+
+        That callback returns the oldest catalog revision that a running query uses.
+        """
         self._revision_in_use = revision_in_use
         self.snapshot = Snapshot()
         self._catalog = catalog
@@ -114,9 +120,10 @@ class CatalogFollower:
         await self._changed.wait()
 
     def collection(self, name: str, collection_id: int) -> Collection:
-        """The collection with this name and this id; another one may have had the name before.
+        """Returns the collection that has both this name and this id.
 
-        Raises AlderError(UNKNOWN_COLLECTION) if there is none.
+        The id matters because the name of a dropped collection can be reused. Raises
+        AlderError(UNKNOWN_COLLECTION) if there is no such collection.
         """
         found = self.snapshot.collections.get(name)
         if found is None or found.collection_id != collection_id:
@@ -162,7 +169,7 @@ class CatalogFollower:
                 delay_s = self._lease.lease_s / 3
                 outage.worked()
             except Unreachable:
-                pass  # Following the catalog fails too, and logs it.
+                pass  # The task that follows the catalog fails too, and logs the outage.
             except AlderError as error:
                 outage.failed(error)
             with suppress(TimeoutError):
@@ -170,9 +177,10 @@ class CatalogFollower:
                     await self._uses_newer_than(request.revision_in_use)
 
     async def _uses_newer_than(self, revision: int) -> None:
-        """Waits until all queries use a newer revision.
+        """Waits until all running queries use a catalog revision newer than ``revision``.
 
-        The controller needs that information promptly, because it waits for it to delete replicas.
+        The node should report this promptly, because the controller does not delete old replicas
+        while queries may still read them.
         """
         while self._revision_in_use is None or self.snapshot.revision <= revision:
             await self.changed()
@@ -188,9 +196,10 @@ class CatalogFollower:
 
 
 class Directory:
-    """Finds the client for a node by its id: the node itself if it is in this process, else gRPC.
+    """Finds the client for a node by the node's id.
 
-    Connections to the nodes of the catalog stay open until :meth:`close`.
+    A node in this process is called directly, and any other node over gRPC. Connections to the
+    nodes in the catalog stay open until :meth:`close`.
     """
 
     def __init__(self, follower: CatalogFollower, open_channel: OpenChannel = open_channel) -> None:
@@ -207,7 +216,7 @@ class Directory:
         self._local[node_id, verify_client] = prover
 
     def add_checkpoints(self, node_id: str, checkpoints: CheckpointClient) -> None:
-        """Registers the checkpoints of a leaf of this process, or of the controller."""
+        """Registers the checkpoint service of a leaf or controller that runs in this process."""
         self._local[node_id, checkpoint_client] = checkpoints
 
     def add_tailer(self, node_id: str, tailer: TailerClient) -> None:
@@ -215,19 +224,19 @@ class Directory:
         self._local[node_id, tailer_client] = tailer
 
     def leaf(self, node_id: str) -> LeafClient:
-        """Returns a leaf's client. Raises AlderError(UNAVAILABLE) if it is not in the catalog."""
+        """Returns a leaf's client. Raises AlderError(UNAVAILABLE) for an unknown leaf."""
         return self._find(node_id, leaf_client)
 
     def prover(self, node_id: str) -> VerifyClient:
-        """Returns a leaf's verification client. Raises AlderError(UNAVAILABLE) if it is unknown."""
+        """Returns a leaf's verification client. Raises AlderError(UNAVAILABLE) if no such leaf."""
         return self._find(node_id, verify_client)
 
     def checkpoints(self, node_id: str) -> CheckpointClient:
-        """Returns a node's checkpoint client. Raises AlderError(UNAVAILABLE) if it is unknown."""
+        """Returns a node's checkpoint client. Raises AlderError(UNAVAILABLE) if no such node."""
         return self._find(node_id, checkpoint_client)
 
     def tailer(self, node_id: str) -> TailerClient:
-        """Returns a tailer's client. Raises AlderError(UNAVAILABLE) if it is not in the catalog."""
+        """Returns a tailer's client. Raises AlderError(UNAVAILABLE) for an unknown tailer."""
         return self._find(node_id, tailer_client)
 
     async def close(self) -> None:
@@ -255,9 +264,10 @@ class Directory:
         return made
 
     def _forget_ended_runs(self) -> None:
-        """Drops the channels to nodes that restarted or left.
+        """Drops the references to channels of nodes that restarted or left the cluster.
 
-        gRPC closes a channel once no client uses it. Closing it here would cancel running calls.
+        The channels are not closed here, because that would cancel running calls. gRPC closes each
+        channel once no client uses it.
         """
         runs = {(node.address, node.generation) for node in self._follower.snapshot.nodes.values()}
         self._channels = {run: one for run, one in self._channels.items() if run in runs}

@@ -15,15 +15,16 @@ from collections.abc import Collection, Iterable
 
 
 def owner(thing: str, nodes: Iterable[str]) -> str | None:
-    """The node with the highest score for ``thing``; None where there are no nodes."""
+    """Picks the node that owns ``thing`` by rendezvous hashing; None if there are no nodes."""
     return max(nodes, key=lambda node: (_score(thing, node), node), default=None)
 
 
 def owners(things: Collection[str], nodes: Collection[str]) -> dict[str, str]:
-    """Assigns each item to the node with the highest score that is still below its share.
+    """Distributes items evenly over nodes by rendezvous hashing with bounded loads.
 
-    The share is the number of items per node, rounded up. The result is empty if there are no
-    nodes.
+    Each item goes to the node with the highest hash score among the nodes that are not full. A node
+    is full when it has the average number of items per node, rounded up. The result is empty if
+    there are no nodes.
     """
     share = -(-len(things) // max(1, len(nodes)))
     loads = Counter[str]()

@@ -1,7 +1,7 @@
 """Checks which records the sources of a collection still have, and where they end.
 
-A damaged replica is emptied and refilled from its sources. That is allowed only if the sources
-still have all of its rows.
+A damaged replica is wiped and rebuilt from its sources. That is allowed only if the sources still
+have the records for all of the replica's rows.
 """
 
 from dataclasses import replace
@@ -16,7 +16,7 @@ from alder.v1 import log_pb2
 
 ASK_TIMEOUT_S: Final = 10.0
 REACH_TIMEOUT_S: Final = 60.0
-"""Long, because every file of a collection may have to be checked."""
+"""The time limit for checking sources. It is long because every file may have to be checked."""
 
 
 class History(Protocol):
@@ -50,7 +50,10 @@ class WholeHistory:
 
 
 class SourceHistory:
-    """A :class:`History` that queries the log, and ``reach`` for Kafka topics and files."""
+    """Finds out which records a collection's sources still have.
+
+    It queries the log directly, and uses ``reach`` to check Kafka topics and files.
+    """
 
     def __init__(self, log: LogClient, reach: SourceReach) -> None:
         self._log = log
@@ -59,8 +62,9 @@ class SourceHistory:
     async def missing(self, collection: Collection, since: PositionVector = BEGINNING) -> str:
         """Describes the records after ``since`` that the sources no longer have; empty if none.
 
-        Files are checked only for an empty replica. For Kafka topics only the earliest offset is
-        checked: if a topic ends before a replica's position, its tailer stops and reports that.
+        Files are checked only if ``since`` is empty, that is, for a replica without rows. For a
+        Kafka topic, only the earliest offset is checked. A topic that ends before the replica's
+        position is detected by the tailer instead, which stops reading and reports the problem.
         """
         if any(source.url == LOG_SOURCE for source in collection.sources):
             request = log_pb2.OffsetsRequest(topic=collection.log_topic)
@@ -91,7 +95,11 @@ class SourceHistory:
 
 
 def topics_since(collection: Collection, since: PositionVector) -> Collection:
-    """The collection with only its Kafka topics, starting where a replica at ``since`` resumes."""
+    """Returns a copy of the collection that describes what a replica has yet to read from Kafka.
+
+    The copy has only the Kafka sources. Each partition begins at the offset from which a replica at
+    the positions ``since`` would resume.
+    """
 
     def rest(source: str, partition: SourcePartition) -> SourcePartition:
         offset = max(partition.begin_offset, since[source, partition.partition])
@@ -109,8 +117,10 @@ def topics_since(collection: Collection, since: PositionVector) -> Collection:
 
 
 def target_of(collection: Collection, ends: PositionVector) -> tuple[PositionVector, str]:
-    """Returns the ends of all partitions in use, and the name of one whose end is
-    unknown, if any.
+    """Returns the positions that a replica must reach to have caught up with ``ends``.
+
+    The first value has the end offset of every partition that the collection reads. The second
+    value names a partition that is missing from ``ends``, or is "" if none is missing.
     """
     read = [
         (source.name, one.partition)

@@ -1,6 +1,6 @@
-"""Finds out which records a collection's topics and files still have.
+"""Finds out which records a collection's Kafka topics and files still have.
 
-The requests go to tailers, because only they have credentials for Kafka and object stores.
+The requests go to tailers, because only tailers have credentials for Kafka and object stores.
 """
 
 import asyncio
@@ -17,7 +17,10 @@ from alder.v1 import catalog_pb2, tailer_pb2
 
 
 class TailersReach:
-    """Implements :class:`alder.contract.interfaces.SourceReach`."""
+    """Asks tailers which records a collection's Kafka topics and files still have.
+
+    Implements :class:`alder.contract.interfaces.SourceReach`.
+    """
 
     def __init__(self, follower: CatalogFollower, directory: NodeDirectory) -> None:
         self._follower = follower
@@ -26,7 +29,7 @@ class TailersReach:
     async def missing(
         self, collection: Collection, timeout_s: float | None, since: PositionVector | None = None
     ) -> str:
-        """Describes the records that a rebuild could not read again; empty if there are none.
+        """Describes the records that the sources no longer have; empty if there are none.
 
         Raises AlderError(UNAVAILABLE) if no tailer is running.
         """

@@ -22,9 +22,10 @@ _READ_OPTIONS: Final = {use: pa.ipc.IpcReadOptions(use_threads=use) for use in (
 
 
 def exceeds(table: pa.Table | pa.RecordBatch, size_bytes: int) -> bool:
-    """True if the table's buffers exceed ``size_bytes``. A slice counts with its whole buffers.
+    """True if the table's buffers are larger than ``size_bytes`` in total.
 
-    An exact count would cost as much as encoding a small table.
+    For a sliced table, the whole underlying buffers are counted. Measuring only the slice would
+    cost as much as encoding a small table.
     """
     return bool(table.get_total_buffer_size() > size_bytes)
 
@@ -72,10 +73,10 @@ class _Sink:
         """Does nothing: the data is in memory."""
 
     def close(self) -> None:
-        """Does nothing: the data stays until it is taken."""
+        """Does nothing. The buffered data stays available to :meth:`taken`."""
 
     def taken(self) -> bytes:
-        """Returns and forgets the data written since the last call."""
+        """Returns the data written since the last call, and clears the buffer."""
         data = b"".join(self._parts)
         self._parts.clear()
         self.size_bytes = 0
@@ -83,7 +84,10 @@ class _Sink:
 
 
 def to_memory(table: pa.Table) -> memoryview:
-    """Like :func:`to_bytes`, but writes a large table only once, into memory of the right size."""
+    """Encodes a table as an Arrow IPC stream, like :func:`to_bytes`, but with fewer copies.
+
+    A large table is written only once, into a buffer that is allocated with the right size.
+    """
     if not exceeds(table, SMALL_BYTES):
         return memoryview(to_bytes(table))
     size = pa.MockOutputStream()
@@ -113,12 +117,12 @@ def _write(table: pa.Table, sink: pa.NativeFile) -> None:
 
 
 def chunks(data: bytes, size_bytes: int = CHUNK_BYTES) -> Iterator[bytes]:
-    """``data`` in pieces of at most ``size_bytes``."""
+    """Splits ``data`` into pieces of at most ``size_bytes``."""
     view = memoryview(data)
     for begin in range(0, len(data), size_bytes):
         yield bytes(view[begin : begin + size_bytes])
 
 
 def join_chunks(parts: Iterable[bytes]) -> pa.Table:
-    """The inverse of :func:`chunks` and :func:`to_bytes` together."""
+    """Concatenates the pieces of an Arrow IPC stream, and decodes the stream to a table."""
     return from_bytes(b"".join(parts))

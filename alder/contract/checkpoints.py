@@ -10,12 +10,18 @@ CONTROLLER: Final = ""
 
 
 class CheckpointClient(Protocol):
-    """The checkpoints of a node, or of all nodes behind an aggregator."""
+    """The interface for taking and reading checkpoints, point-in-time copies of a node's data.
+
+    A node serves its own checkpoints. An aggregator forwards the calls to any node.
+    """
 
     def hold(
         self, request: backup_pb2.HoldCheckpointRequest, timeout_s: float | None = None
     ) -> AsyncGenerator[backup_pb2.HoldCheckpointResponse, None]:
-        """Takes a checkpoint, describes it, and keeps it until the generator is closed."""
+        """Takes a checkpoint and yields its description.
+
+        The checkpoint is kept until the generator is closed.
+        """
         ...
 
     async def read_chunk(

@@ -1,8 +1,8 @@
 """A leaf's result for a fragment, the part of a query that leaves run.
 
 A leaf in another process sends messages, which :func:`joined` puts together. A leaf in the same
-process passes its table without a copy. It may also skip the fragment's SQL and pass the rows that
-the fragment would read; the aggregator then runs that SQL as a part of the whole statement.
+process passes its table without a copy. Such a leaf may also pass the fragment's input rows without
+running the fragment's SQL. The aggregator then runs that SQL as a part of the whole statement.
 """
 
 import asyncio
@@ -16,16 +16,17 @@ from alder.contract.arrow_ipc import SMALL_BYTES, join_chunks
 from alder.v1 import leaf_pb2
 
 Take = Callable[[int], None]
-"""A callback that accounts for memory before it is used. Raises AlderError(LIMIT) if too much."""
+"""A callback that reserves bytes of memory. Raises AlderError(LIMIT) if the budget is exceeded."""
 
 
 @dataclass(frozen=True, slots=True)
 class FixedRows:
-    """Marks a range of a table as immutable: ``rows`` rows, starting at row ``begin``.
+    """Marks a range of rows in a fragment's result as immutable, so the caller may cache them.
 
-    The caller may cache them under ``name``, which always means the same rows in the same order
-    within this process. ``columns`` are the stored names of the table's columns, without
-    duplicates; one name always means the same values.
+    The range has ``rows`` rows, starting at row ``begin``. ``name`` is the cache key: within this
+    process, the same name always refers to the same rows in the same order. ``columns`` has the
+    stored name of each of the table's columns, without duplicates. For these rows, the same column
+    name always refers to the same values.
     """
 
     name: Hashable
@@ -36,13 +37,14 @@ class FixedRows:
 
 @dataclass(frozen=True, slots=True)
 class FragmentAnswer:
-    """The rows and the trailer of a fragment's result; ``size_bytes`` is the size of the received
-    data.
+    """A leaf's response to a fragment: the rows and the trailer.
 
-    If ``projection`` is empty, ``rows`` are the result. Otherwise the caller must still run the
-    fragment's SQL, which reads a table named `rows`: ``projection`` is the select list that makes
-    this table. ``fixed`` names the rows that the caller may cache; they are the first ones of the
-    table, without gaps.
+    - ``size_bytes``: the size of the received data.
+    - ``projection``: empty if ``rows`` is the fragment's result. Otherwise ``rows`` is only the
+      fragment's input, and the caller must still run the fragment's SQL. That SQL reads a table
+      named `rows`, and ``projection`` is the select list that builds this table from the input.
+    - ``fixed``: the ranges of rows that the caller may cache. They start at the first row of the
+      table and have no gaps.
     """
 
     rows: pa.Table
@@ -53,7 +55,10 @@ class FragmentAnswer:
 
 
 async def joined(stream: AsyncIterator[leaf_pb2.FragmentResponse], take: Take) -> FragmentAnswer:
-    """Reads a stream of messages. Raises AlderError(UNAVAILABLE) if it ends too early."""
+    """Assembles a fragment's result from the messages that a leaf streams.
+
+    Raises AlderError(UNAVAILABLE) if the stream ends before the trailer.
+    """
     parts: list[bytes] = []
     trailer: leaf_pb2.FragmentTrailer | None = None
     async for response in stream:

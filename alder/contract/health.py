@@ -1,7 +1,8 @@
 """The unhealthy states of a replica or a log, as reported by queries, status and metrics.
 
-The owner of the data keeps one error that describes the problem, and rejects calls with it. Status
-and metrics are derived from the same error, so all three always agree.
+The leaf or log that stores the data keeps one error that describes the problem, and rejects calls
+with that error. Status and metrics are derived from the same error, so queries, status and metrics
+always agree.
 """
 
 import enum
@@ -15,9 +16,10 @@ LOG_PART: Final = "log"
 
 
 class State(enum.StrEnum):
-    """An unhealthy state.
+    """The ways in which a replica or the log can be unhealthy.
 
-    An error has it in its ``state`` metadata unless its reason implies it.
+    An AlderError names the state in its ``state`` metadata, unless the error's reason already
+    implies the state.
     """
 
     UNAVAILABLE = "unavailable"
@@ -32,7 +34,7 @@ class State(enum.StrEnum):
     FOREIGN = "foreign"
     """The data belongs to another catalog or a newer version of Alder. It is left untouched."""
     UNCONFIRMED = "unconfirmed"
-    """The log's files are a copy, and not all shards have been compared with it."""
+    """The log's files were copied or restored, and are not yet checked against all shards."""
     WENT_BACK = "went_back"
     """The log was rolled back: it lacks records that shards already have."""
     AHEAD_OF_CLOCK = "ahead_of_clock"

@@ -1,7 +1,7 @@
 """The interfaces between controller, tailers, leaves and aggregators.
 
-Each has two implementations: the service itself, called directly within one process, and a gRPC
-client in ``alder.rpc.clients``. Callers use both in the same way. Requests and responses are
+Each interface has two implementations: the service itself, called directly within one process, and
+a gRPC client in ``alder.rpc.clients``. Callers use both in the same way. Requests and responses are
 protobuf messages. Every method raises only AlderError. ``timeout_s`` is the time limit of a call in
 seconds; None for no limit.
 """
@@ -37,9 +37,10 @@ Callers repeat the call for more.
 
 
 class DocumentColumns(Protocol):
-    """Turns JSON documents into columns, for a leaf that has merged patches into documents.
+    """Converts JSON documents to columns on a leaf.
 
-    Tailers do this for all other documents, with the same limits.
+    Normally tailers do this conversion. A leaf needs it for the documents that it produces itself
+    by applying merge patches. Both use the same limits.
     """
 
     @property
@@ -55,18 +56,18 @@ class DocumentColumns(Protocol):
     def columns(
         self, documents: pa.Array, log_times_us: NDArray[np.int64]
     ) -> tuple[pa.Table, bool]:
-        """The columns of some JSON documents, ``_time`` included, with one row per document.
+        """Converts JSON documents to a table with one row per document, including ``_time``.
 
-        The documents are strings without nulls. The second value is True if some fields have no
-        column, because there are too many.
+        ``documents`` is an array of strings without nulls. Returns the table and a flag. The flag
+        is True if some fields got no column, because the limit on columns was reached.
         """
         ...
 
     def slot_texts(self, rows: pa.Table) -> pa.Array:
-        """Returns the string that is hashed to each row's slot: its key, or its ``shard_by`` value.
+        """Returns for each row the string whose hash determines the row's slot.
 
-        ``rows`` has ``_doc`` and the stored columns. The result is null for a row without such a
-        value.
+        That string is the row's key or its ``shard_by`` value, and null for a row that lacks the
+        value. ``rows`` has ``_doc`` and the stored columns.
         """
         ...
 
@@ -75,7 +76,7 @@ class MakeDocumentColumns(Protocol):
     """Makes :class:`DocumentColumns` for a shard."""
 
     def __call__(self, collection: Collection, known_paths: Iterable[str], /) -> DocumentColumns:
-        """``known_paths`` are the fields that already have columns in the shard."""
+        """Creates the converter. ``known_paths`` are the fields that have columns in the shard."""
         ...
 
 
@@ -136,7 +137,7 @@ class LogReader(Protocol):
 
 
 class LogClient(LogReader, Protocol):
-    """The embedded log."""
+    """The interface for calls to the embedded log."""
 
     async def create_topic(
         self, request: log_pb2.CreateTopicRequest, timeout_s: float | None = None
@@ -194,9 +195,10 @@ class LeafClient(PushClient, Protocol):
         timeout_s: float | None = None,
         unfinished: bool = False,
     ) -> FragmentAnswer:
-        """Like ``execute``, but returns the whole result at once.
+        """Runs a fragment like ``execute``, but returns the whole result instead of a stream.
 
-        With ``unfinished``, the leaf may leave running the fragment's SQL to the caller.
+        With ``unfinished``, the leaf may return the fragment's input rows instead. The caller must
+        then run the fragment's SQL itself.
         """
         ...
 
@@ -247,10 +249,10 @@ class SourceReach(Protocol):
     async def missing(
         self, collection: Collection, timeout_s: float | None, since: PositionVector | None = None
     ) -> str:
-        """Describes the records that a rebuild could not read again; empty if there are none.
+        """Describes the records that the sources no longer have; empty if there are none.
 
-        With ``since``, describes the Kafka records that a replica at those positions could not
-        read. Raises AlderError if the sources can't be checked.
+        With ``since``, considers only the Kafka records after those positions, which a replica at
+        ``since`` still has to read. Raises AlderError if the sources can't be checked.
         """
         ...
 
@@ -300,9 +302,9 @@ class QueryService(Protocol):
 
 
 class VerifyClient(Protocol):
-    """Provides checksums and rows of shards for verification.
+    """The calls that return checksums and rows of shards, for verifying stored data.
 
-    A leaf serves its own shards; an aggregator serves those of all leaves.
+    A leaf responds for its own shards. An aggregator responds for the shards of all leaves.
     """
 
     async def digest(
@@ -319,24 +321,24 @@ class VerifyClient(Protocol):
 
 
 class PushDirectory(Protocol):
-    """Finds the leaves to push to."""
+    """Finds the clients of the leaves to which a tailer pushes rows."""
 
     def leaf(self, node_id: str) -> PushClient:
-        """Returns a leaf's client. Raises AlderError(UNAVAILABLE) if it is not in the catalog."""
+        """Returns a leaf's client. Raises AlderError(UNAVAILABLE) for an unknown leaf."""
         ...
 
 
 class NodeDirectory(Protocol):
-    """Finds the client for a node: the node itself if it is in this process, else gRPC."""
+    """Finds the client for a node: a direct reference within this process, else a gRPC client."""
 
     def leaf(self, node_id: str) -> LeafClient:
-        """Returns a leaf's client. Raises AlderError(UNAVAILABLE) if it is not in the catalog."""
+        """Returns a leaf's client. Raises AlderError(UNAVAILABLE) for an unknown leaf."""
         ...
 
     def prover(self, node_id: str) -> VerifyClient:
-        """Returns a leaf's verification client. Raises AlderError(UNAVAILABLE) if it is unknown."""
+        """Returns a leaf's verification client. Raises AlderError(UNAVAILABLE) if no such leaf."""
         ...
 
     def tailer(self, node_id: str) -> TailerClient:
-        """Returns a tailer's client. Raises AlderError(UNAVAILABLE) if it is not in the catalog."""
+        """Returns a tailer's client. Raises AlderError(UNAVAILABLE) for an unknown tailer."""
         ...

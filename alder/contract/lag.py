@@ -1,14 +1,15 @@
-"""Computes a shard's lag in time: every record appended longer ago than that is in the shard.
+"""Computes a shard's lag in time. A lag of t means that the shard has every record older than t.
 
 Tailers periodically poll the end offset of a partition, and record the offset and the time. A shard
-that has read up to such an offset has everything that was in the partition at that time. So its lag
-is the age of the newest poll whose end offset it has reached. This never underestimates, and
-overestimates by at most the time between two polls. It depends neither on record timestamps, which
-producers can set freely, nor on a clock that can jump.
+that has read up to such an offset has everything that was in the partition at that time. So the lag
+is the age of the newest poll whose end offset the shard has reached. This method never
+underestimates the lag, and overestimates by at most the time between two polls. It depends neither
+on record timestamps, which producers can set freely, nor on a clock that can jump.
 
 A shard may not have reached any of these offsets, for example if a new tailer has a large backlog.
-Then the lag is the age of the oldest record that the shard lacks, by the record's own timestamp. It
-is at least the age of the first poll, because the record already existed then.
+Then the lag is the age of the oldest record that the shard lacks, by the record's own timestamp.
+That lag is raised to at least the age of the first poll, because the record already existed at that
+poll.
 """
 
 from collections.abc import Sequence
@@ -19,7 +20,7 @@ US_PER_S: Final = 1_000_000
 
 
 class EndSeen(Protocol):
-    """The fields of ``EndSeen`` (``tailer.proto``)."""
+    """One poll of a partition's end offset, and the poll's age. See ``tailer.proto``."""
 
     @property
     def end_offset(self) -> int: ...
@@ -50,7 +51,11 @@ class EndsSeen:
             del self._polls[self._least_useful(at_s)]
 
     def _least_useful(self, now_s: float) -> int:
-        """Returns the index of the entry whose removal inflates lags by the smallest factor."""
+        """Returns the index of the poll that is best dropped from the history.
+
+        Dropping a poll makes some computed lags too high. This picks the poll that causes the
+        smallest relative error.
+        """
 
         def excess(index: int) -> float:
             before_s, after_s = self._polls[index - 1][1], self._polls[index + 1][1]
@@ -63,12 +68,15 @@ class EndsSeen:
         self._polls, self._is_final = [(end_offset, 0.0)], True
 
     def is_at_open_transaction(self, position: int) -> bool:
-        """True if the records from this position on are blocked by an open transaction."""
+        """True if an open Kafka transaction keeps consumers from reading on from this position."""
         stable = self.stable_offset
         return stable is not None and stable <= position < self._polls[-1][0]
 
     def seen_at_s(self) -> float:
-        """When the newest poll began; minus infinity if there was none."""
+        """The monotonic time at which the newest poll began; minus infinity if there was none.
+
+        Returns infinity once the partition has ended for good, because that end can't go stale.
+        """
         if self._is_final:
             return float("inf")
         return self._polls[-1][1] if self._polls else float("-inf")
@@ -83,10 +91,12 @@ class EndsSeen:
 def lag_us(
     position: int, ends: Sequence[EndSeen], waiting_log_time_us: int, now_us: int
 ) -> int | None:
-    """The lag of a shard at a position, in microseconds; None if it is unknown.
+    """Computes the lag, in microseconds, of a shard that has read a partition up to ``position``.
 
-    ``ends`` must ascend. ``waiting_log_time_us``: the log time of the oldest record that the shard
-    lacks, or of an older one; 0 if it is unknown. ``now_us``: the present time, to compare with it.
+    ``ends`` are the polls of the partition's end offset, in ascending order. If the shard has not
+    reached any of those offsets, the lag is computed from ``waiting_log_time_us`` and the current
+    time ``now_us``. ``waiting_log_time_us`` is the log time of the first record that the shard
+    lacks, or of an earlier record. If that time is needed but unknown (0), the result is None.
     """
     ages = [end.age_us for end in ends if end.end_offset <= position]
     if ages:

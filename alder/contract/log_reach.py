@@ -1,6 +1,6 @@
 """Checks whether the log still has all records of a collection.
 
-Code that is about to discard rows and read them again checks this first.
+Callers run this check before they discard rows in order to rebuild them from the log.
 """
 
 from typing import Final
@@ -50,7 +50,10 @@ def missing_in_log(
 def unaccepted_losses(
     collection: Collection, bounds: log_pb2.PartitionOffsets
 ) -> list[log_pb2.LostRange]:
-    """The lost ranges of a partition that the catalog does not list as skipped."""
+    """Returns the offset ranges that a log partition has lost, except accepted losses.
+
+    A loss is accepted if the catalog lists its range as skipped.
+    """
     return [
         lost
         for lost in bounds.lost

@@ -1,8 +1,8 @@
 """The result of a read from the log, without a copy of its records.
 
 The records can be megabytes. A protobuf message would copy them on assignment and on each access,
-while holding the GIL. So within one process a reader gets a :class:`Read`, which only references
-the records, and otherwise the message ``ReadResponse`` (``log.proto``).
+while holding the GIL. So a reader in the same process gets a :class:`Read`, which only references
+the records. A reader in another process gets the message ``ReadResponse`` (``log.proto``).
 """
 
 from dataclasses import dataclass
@@ -12,7 +12,10 @@ from alder.v1 import log_pb2
 
 @dataclass(frozen=True, slots=True)
 class Read:
-    """Like ``ReadResponse``, without a copy; ``records`` is an Arrow IPC stream or empty."""
+    """The result of a log read: the fields of ``ReadResponse``, without copying the records.
+
+    ``records`` is an Arrow IPC stream, or empty.
+    """
 
     offset: int
     records: bytes | memoryview

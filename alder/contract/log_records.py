@@ -1,8 +1,8 @@
 """The Arrow format of log records, used for appends, on disk and for reads.
 
-Records are handled as whole columns, never as one Python object each. A client's data must have
-exactly these columns and must not be compressed, so that it can't need much more memory than the
-size of its message. :func:`decode` checks both before it reads a row.
+Records are handled as whole columns, never as one Python object each. A client's data may have only
+the columns defined here, and must not be compressed. This ensures that decoding needs little more
+memory than the size of the message. :func:`decode` checks both rules before it reads a row.
 """
 
 import struct
@@ -48,7 +48,10 @@ def encode(
     original_sizes_bytes: Sequence[int] = (),
     types: Sequence[str | None] = (),
 ) -> bytes:
-    """Encodes records without keys for an append; sizes and types are optional, one per record."""
+    """Encodes record values, without keys, as the Arrow IPC stream of an append request.
+
+    ``original_sizes_bytes`` and ``types`` are optional. If given, each has one entry per record.
+    """
     columns = {VALUE: values if isinstance(values, pa.Array) else pa.array(values, pa.binary())}
     if original_sizes_bytes:
         columns[ORIGINAL_SIZE_BYTES] = pa.array(original_sizes_bytes, pa.int64())
@@ -149,8 +152,9 @@ def _check_messages(data: bytes | memoryview) -> None:
 
 
 def _is_compressed(metadata: bytes) -> bool:
-    """Reads the compression flag in a record batch's flatbuffer header, which Arrow has
-    verified.
+    """True if an Arrow record batch is compressed, according to its flatbuffer header.
+
+    Arrow must already have verified the header.
     """
     (message,) = struct.unpack_from("<I", metadata)
     header = _flatbuffer_field(metadata, message, _MESSAGE_HEADER)

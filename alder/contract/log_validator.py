@@ -15,7 +15,10 @@ class LogValidator(Protocol):
         """Stops comparing."""
 
     async def new_generation(self, collection: Collection) -> None:
-        """Resumes each partition after the last record that any shard has; the gap is lost.
+        """Lets a log that was rolled back accept appends again, by starting a new log generation.
+
+        Each partition resumes after the last record that any shard has. The records between the
+        log's old end and that offset remain missing from the log.
 
         Raises AlderError: UNAVAILABLE if a shard can't be reached, IDENTITY_CHANGED if the log has
         already reused offsets that the shards hold.

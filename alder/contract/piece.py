@@ -36,15 +36,15 @@ class _Response:
 
 
 def piece_response(name: str, data: bytes | memoryview, crc32: int) -> HoldCheckpointResponse:
-    """A read-only substitute for the protobuf response with this piece.
+    """Wraps a piece of a file in a response, without copying ``data``.
 
-    It does not copy ``data``.
+    The result is a read-only substitute for the protobuf message ``HoldCheckpointResponse``.
     """
     return cast(HoldCheckpointResponse, _Response(_Piece(name, data, crc32)))
 
 
 def parsed_response(message: bytes) -> HoldCheckpointResponse:
-    """Like ``HoldCheckpointResponse.FromString``, but does not copy the bytes of a piece."""
+    """Parses a ``HoldCheckpointResponse`` without copying the file data that it contains."""
     outer = first_field(HoldCheckpointResponse.PIECE_FIELD_NUMBER, memoryview(message))
     if outer and not outer[1] and (inner := first_field(FilePiece.DATA_FIELD_NUMBER, outer[0])):
         rest = FilePiece.FromString(bytes(inner[1]))

@@ -6,11 +6,14 @@ from typing import Final
 
 
 class PlanClass(StrEnum):
-    """The kind of data that leaves send. Each value is the letter that messages use for the class.
+    """How a query's work is divided, defined by the kind of data that leaves send.
 
-    ``PARTIALS``: partial aggregates, which the aggregator combines. ``ROWS``: only rows that can be
-    in the result. ``GATHER``: all rows that pass the filters, with the needed columns; the
-    aggregator runs the whole statement over them.
+    - ``PARTIALS``: partial aggregates, which the aggregator combines.
+    - ``ROWS``: only rows that can be in the result.
+    - ``GATHER``: all rows that pass the filters, with the needed columns. The aggregator runs the
+      whole statement over these rows.
+
+    The value of each member is the letter that represents it in protobuf messages.
     """
 
     PARTIALS = "a"
@@ -19,15 +22,18 @@ class PlanClass(StrEnum):
 
     @property
     def label(self) -> str:
-        """The name of the plan class that users see and type."""
+        """The name of this kind of query plan, as users see and type it."""
         return self.name.lower()
 
 
 CODES: Final[Mapping[str, str]] = {one.label: one.value for one in PlanClass}
-"""The letter of each plan class, by name."""
+"""The one-letter code of each :class:`PlanClass`, keyed by the name that users see."""
 _LABELS: Final[Mapping[str, str]] = {one.value: one.label for one in PlanClass}
 
 
 def label_of(code: str) -> str:
-    """Returns the name of the plan class with this letter, or the letter if it is unknown."""
+    """Converts the one-letter code of a :class:`PlanClass` to the name that users see.
+
+    An unknown code is returned unchanged.
+    """
     return _LABELS.get(code, code)

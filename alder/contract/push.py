@@ -1,8 +1,8 @@
 """A push: the rows that a tailer sends to a leaf, passed without unnecessary copies.
 
 The rows can be tens of megabytes. A protobuf message would copy them on assignment and again on
-access. So within one process a leaf gets a :class:`Push`, which only references the rows, and
-otherwise the message ``ApplyRequest`` (``leaf.proto``). A push to another process is written
+access. So a leaf in the same process gets a :class:`Push`, which only references the rows. A leaf
+in another process gets the message ``ApplyRequest`` (``leaf.proto``), which this module writes
 directly in protobuf's wire format.
 """
 
@@ -14,7 +14,10 @@ from alder.v1 import common_pb2, leaf_pb2
 
 @dataclass(frozen=True, slots=True)
 class ShardRows:
-    """Like the message ``ShardRows``; its bytes are Arrow IPC streams or empty."""
+    """The rows that a push has for one shard: the message ``ShardRows``, without copying.
+
+    ``rows`` and ``quarantine`` are each an Arrow IPC stream, or empty.
+    """
 
     shard: int
     from_offset: int
@@ -25,7 +28,7 @@ class ShardRows:
 
 @dataclass(frozen=True, slots=True)
 class Push:
-    """Like the message ``ApplyRequest``, without a copy of the rows."""
+    """The rows that a tailer sends to a leaf: the message ``ApplyRequest``, without copying."""
 
     collection: str
     collection_id: int
@@ -47,9 +50,9 @@ PushFields = Push | leaf_pb2.ApplyRequest
 def serialized(push: PushFields) -> bytes:
     """A push as the bytes of the message ``ApplyRequest``, in protobuf's wire format.
 
-    This copies the rows once; making a message first would copy them three times. In this format
-    fields may have any order. A field of bytes, or a message inside another one, is written as tag,
-    length and content (protobuf.dev/programming-guides/encoding).
+    This copies the rows once; making a message first would copy them three times. In the wire
+    format, fields may have any order. A field of bytes, or a message inside another one, is written
+    as tag, length and content (protobuf.dev/programming-guides/encoding).
     """
     head = leaf_pb2.ApplyRequest(
         collection=push.collection,

@@ -1,7 +1,8 @@
 """Compares the digests of two replicas of a shard while both keep receiving pushes.
 
-A digest is a sum over rows, so subtracting what the latest pushes added gives the digest at earlier
-positions. Each partition contributes independently, so each can be rewound separately.
+A digest is a checksum that is computed as a sum over rows. Subtracting what the latest pushes added
+therefore gives the digest at earlier positions, which both replicas have passed. Each partition
+contributes to the sum independently, so each partition can be rewound separately.
 """
 
 from collections import defaultdict
@@ -15,19 +16,22 @@ DIGEST_BYTES: Final = 16
 
 
 def totals_compare(collection: Collection) -> bool:
-    """True if replicas at the same positions must have the same running digest and row count.
+    """True if replicas of this collection can be compared by their running digest and row count.
 
-    The running totals include rows that were later removed. A split or merge recomputes the totals,
-    and can no longer read those rows. Digests of the stored rows can always be compared.
+    These running totals cover every row that a replica ever applied, including rows that were later
+    removed for their age. A split or merge recomputes the totals from the remaining rows only. So
+    if a collection removes old rows and was split or merged, healthy replicas can have different
+    totals. Digests of the currently stored rows can always be compared.
     """
     removes_rows = collection.settings.retain_us or collection.settings.history_us
     return not (removes_rows and collection.next_shard)
 
 
 def agree(one: ReplicaReport, other: ReplicaReport) -> bool | None:
-    """Whether two replicas have the same rows at the newest positions that both reports cover.
+    """True if two replicas of a shard have the same rows, according to their reported digests.
 
-    None if the reports have no positions in common; later reports may.
+    The digests are compared at the newest positions that both reports cover. Returns None if the
+    reports have no positions in common; the caller can try again with later reports.
     """
     if not one.digest or not other.digest:
         return None
@@ -42,7 +46,11 @@ def agree(one: ReplicaReport, other: ReplicaReport) -> bool | None:
 
 
 def _added_since(report: ReplicaReport) -> dict[PartitionKey, dict[int, int]]:
-    """For each partition and offset: what the rows from that offset on added to the digest."""
+    """Computes what to subtract from a replica's digest to rewind it to an earlier offset.
+
+    The result maps partition and offset to the amount that the rows from that offset on added to
+    the digest.
+    """
     since: dict[PartitionKey, dict[int, int]] = defaultdict(lambda: {0: 0})
     for key, offset in PositionVector.from_proto(report.positions).offsets.items():
         since[key] = {offset: 0}

@@ -49,10 +49,11 @@ def types_told(text: str) -> Mapping[str, str]:
 
 
 def types_of(names: Sequence[str], columns: Sequence[pa.Array], binary: str) -> str | None:
-    """Builds the type declaration for documents made from these columns, or None if none is needed.
+    """Builds the JSON that declares column types which JSON can't express, such as dates.
 
-    ``binary`` is the tag for the documents' encoding of binary data. A declaration longer than
-    ``SIZE_BYTES_MAX`` is omitted.
+    The declaration is sent along with the documents made from these columns. ``binary`` is the type
+    tag for the way in which the documents encode binary data. Returns None if no column needs a
+    declaration, or if the declaration would be longer than ``SIZE_BYTES_MAX``.
     """
     told = {path: tag for path, tag in _tags("", names, columns, binary) if tag is not None}
     text = orjson.dumps(told)
@@ -89,9 +90,7 @@ def _tags(
 
 
 def _scalar_tag(values: pa.Array, binary: str) -> str | None:
-    """Returns the tag to declare for these values, or None if JSON already implies the
-    right one.
-    """
+    """Returns the type tag to declare for these values; None if their JSON form shows the type."""
     if pa.types.is_map(values.type):
         return "json"
     if pa.types.is_time(values.type):
@@ -105,7 +104,11 @@ def _scalar_tag(values: pa.Array, binary: str) -> str | None:
 
 
 def _list_tag(lists: pa.Array, binary: str) -> str | None:
-    """Like :func:`_scalar_tag` for lists. JSON does not imply the element type of an empty list."""
+    """Returns the type tag to declare for a list column; None if its JSON form shows the type.
+
+    A column with empty lists needs a tag, because an empty JSON list does not show its element
+    type.
+    """
     values = plain(lists.flatten())
     tag = None if pa.types.is_map(values.type) else _scalar_tag(values, binary)
     if tag is None:

@@ -17,7 +17,10 @@ _HELD: Final = "an open transaction holds later records back until its producer 
 
 
 class State(enum.StrEnum):
-    """The state of a partition. An open transaction makes it ``HELD``, an error ``STALLED``."""
+    """Whether a source partition is being read.
+
+    ``HELD`` means that an open Kafka transaction blocks reading, ``STALLED`` that an error does.
+    """
 
     READING = "reading"
     PAUSED = "paused"
@@ -26,7 +29,7 @@ class State(enum.StrEnum):
 
 
 class Report(Protocol):
-    """Fields of ``PartitionProgress`` (``tailer.proto``)."""
+    """A tailer's progress report for one partition: ``PartitionProgress`` in ``tailer.proto``."""
 
     @property
     def collection(self) -> str: ...
@@ -45,7 +48,7 @@ class Report(Protocol):
 
 
 def state_of(report: Report) -> State:
-    """The state of a partition."""
+    """Derives whether a partition is reading, paused, held or stalled from its tailer's report."""
     if report.paused:
         return State.PAUSED
     if report.error:
@@ -55,7 +58,10 @@ def state_of(report: Report) -> State:
 
 @dataclass(frozen=True, slots=True)
 class Cause:
-    """The reason why partitions of a source are blocked. Equal for those with the same problem."""
+    """The reason why partitions of a source are blocked.
+
+    Partitions with the same problem have equal causes, so that they can be reported together.
+    """
 
     collection: str
     source: str
@@ -63,7 +69,10 @@ class Cause:
 
 
 def problems(reports: Iterable[Report]) -> dict[Cause, str]:
-    """One line for each source and cause, about all partitions that are held or stalled by it."""
+    """Describes the partitions that are blocked by an error or an open transaction.
+
+    Partitions of one source that are blocked for the same cause share one line of text.
+    """
     groups: dict[Cause, list[Report]] = {}
     for one in sorted(reports, key=lambda one: (one.collection, one.source, one.partition)):
         if state_of(one) in {State.HELD, State.STALLED}:

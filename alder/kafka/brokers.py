@@ -2,8 +2,8 @@
 
 Each partition has its own consumer, and so its own queue: a slow leaf delays only its partition.
 When the queue is full, fetching pauses and nothing is dropped. Consumers are assigned partitions
-and never join a group or commit an offset, because the leaves store how far a partition was read,
-together with the rows (I2).
+and never join a group or commit an offset, because the leaves store each partition's offset
+atomically with the rows (invariant I2).
 """
 
 import asyncio
@@ -41,7 +41,7 @@ Arguments = TypeVarTuple("Arguments")
 _CALLS_MAX: Final = 128
 _NEVER_MS: Final = 86_400_000
 _LOG_LEVEL: Final = 2
-"""librdkafka logs critical errors only, because calls that fail report connection errors."""
+"""Makes librdkafka log only critical errors. Connection errors are reported by the failed calls."""
 
 
 class TopicMissing(AlderError):
@@ -79,7 +79,7 @@ class Brokers:
         return await asyncio.get_running_loop().run_in_executor(self._threads, ask, *arguments)
 
     def consumer(self, url: TopicUrl, queue_bytes_max: int, fetch_wait_ms: int = 0) -> Consumer:
-        """A consumer without an assignment, which reads ahead about ``queue_bytes_max`` bytes.
+        """Creates an unassigned consumer that prefetches about ``queue_bytes_max`` bytes.
 
         ``fetch_wait_ms`` overrides how long brokers hold a fetch that finds no records. Raises
         AlderError(INVALID_ARGUMENT) for invalid connection settings.
@@ -158,7 +158,7 @@ class Brokers:
         return self._offsets(url, partitions, OffsetSpec.latest(), IsolationLevel.READ_UNCOMMITTED)
 
     def stable_offsets(self, url: TopicUrl, partitions: tuple[int, ...]) -> dict[int, int]:
-        """Where each partition can be read up to: its end, or its first open transaction."""
+        """The last stable offset of each partition: its end, or its first open transaction."""
         return self._offsets(url, partitions, OffsetSpec.latest())
 
     def _offsets(
@@ -194,7 +194,8 @@ class Brokers:
     def failure(self, url: TopicUrl, error: KafkaError, right: str = "Read") -> AlderError:
         """Converts a Kafka error to an AlderError.
 
-        ``right`` is the ACL operation the call needs.
+        ``right`` is the Kafka ACL operation that the failed call needs; an authorization error
+        names it.
         """
         match error.code():
             case KafkaError.UNKNOWN_TOPIC_OR_PART:
@@ -247,9 +248,11 @@ def unreadable(url: TopicUrl, why: str) -> AlderError:
 
 
 def _properties(url: TopicUrl, login: Login, owned: Mapping[str, Property]) -> dict[str, Property]:
-    """The properties of a client.
+    """Builds the librdkafka configuration of a client.
 
-    Raises AlderError(INVALID_ARGUMENT) if the login sets a property that Alder manages (``owned``).
+    It combines Alder's defaults, the operator's settings (``login``), and the properties that Alder
+    must control (``owned``). Raises AlderError(INVALID_ARGUMENT) if the operator's settings include
+    a property in ``owned``.
     """
     base: dict[str, Property] = {
         "bootstrap.servers": url.brokers,

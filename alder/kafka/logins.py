@@ -1,10 +1,10 @@
 """Reads the TLS and SASL settings for Kafka brokers from a file that the operator provides.
 
-The file is TOML. It has one table per list of brokers, named by that list as it is in URLs, with
-properties of librdkafka. A schema registry has a table named by its URL. A value ``env:NAME`` or
-``file:PATH`` stands for the content of that variable or file. It is read each time a client is
-made, so that secrets need not be in this file and can be changed. Secrets are removed from every
-message.
+The file is TOML. It has one table of librdkafka properties per Kafka cluster. The table's name is
+the list of brokers, written exactly as in source URLs. A schema registry has a table named by its
+URL. A value ``env:NAME`` or ``file:PATH`` stands for the content of that variable or file. Such
+values are resolved each time a client is created, so secrets can be kept elsewhere and rotated.
+Secrets are removed from every message.
 """
 
 import os
@@ -23,22 +23,23 @@ _HIDDEN: Final = "***"
 
 @dataclass(frozen=True, slots=True)
 class Login:
-    """The properties of a client, and the ``secrets`` among them that messages must not show."""
+    """The operator's settings for a Kafka client, and the ``secrets`` to redact from messages."""
 
     properties: Mapping[str, str] = field(default_factory=dict, repr=False)
     secrets: tuple[str, ...] = field(default=(), repr=False)
 
     def without_secrets(self, text: str) -> str:
-        """The text with every secret replaced."""
+        """Redacts this login's secrets in the text."""
         for secret in self.secrets:
             text = text.replace(secret, _HIDDEN)
         return text
 
 
 def login_of(config_file: str | None, server: str) -> Login:
-    """Reads the settings for a server. They are empty if there is no file or no table for it.
+    """Reads the client settings for a Kafka cluster or schema registry from ``config_file``.
 
-    Raises AlderError(INVALID_ARGUMENT) for a file or a secret that can't be read.
+    The settings are empty if no file is configured, or if the file has no table for ``server``.
+    Raises AlderError(INVALID_ARGUMENT) if the file, or a secret that it refers to, can't be read.
     """
     if config_file is None:
         return Login()

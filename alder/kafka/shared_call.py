@@ -13,8 +13,9 @@ T = TypeVar("T")
 class SharedCall(Generic[T]):
     """Runs one call at a time, and shares its outcome with the threads that are waiting.
 
-    A result is never stale: a thread uses it only if the call began after the thread arrived. A
-    failure is shared with all waiting threads; otherwise each would wait for its own timeout.
+    A thread accepts a successful result only if the call began after the thread started waiting, so
+    results are never stale. A failure goes to all waiting threads at once; otherwise each thread
+    would repeat the call and wait for its own timeout.
     """
 
     def __init__(self) -> None:
@@ -24,7 +25,10 @@ class SharedCall(Generic[T]):
         self._outcome: T | AlderError | None = None
 
     def result(self, call: Callable[[], T]) -> T:
-        """Returns or raises the outcome of ``call``, which this or another thread runs."""
+        """Returns the result of ``call``, or raises its error.
+
+        Either this thread runs the call, or it shares the outcome of another thread's call.
+        """
         outcome = self._outcome_or_turn()
         if outcome is None:
             try:
@@ -40,7 +44,10 @@ class SharedCall(Generic[T]):
         return outcome
 
     def _outcome_or_turn(self) -> T | AlderError | None:
-        """Waits for an outcome that this thread may use. None means that it must run the call."""
+        """Waits for another thread's call, and returns its result or error if that is fresh enough.
+
+        Returns None if it is this thread's turn to run the call.
+        """
         with self._changed:
             begun, ended = self._begun, self._ended
             while True:

@@ -10,12 +10,12 @@ CALLER: Final[ContextVar[str]] = ContextVar("caller", default="this process")
 """The network address of the client, such as ``ipv4:127.0.0.1:40312``."""
 CREDENTIALS: Final[ContextVar[Credentials]] = ContextVar("credentials", default=NO_CREDENTIALS)
 IDENTITY: Final[ContextVar[Identity]] = ContextVar("identity", default=UNRESTRICTED)
-"""The authenticated caller. The guard sets it before it admits the call."""
+"""The authenticated caller. The access control layer sets it before it admits the call."""
 ON_BEHALF_KEY: Final = "alder-on-behalf-of-bin"
 
 
 class GuardedCall(Protocol):
-    """A user's call that the guard (the access control layer) has admitted."""
+    """A user's RPC that has passed access control."""
 
     names: set[str]
 
@@ -33,16 +33,20 @@ GUARDED_CALL: Final[ContextVar[GuardedCall | None]] = ContextVar("guarded_call",
 
 
 def on_behalf_of(path: str) -> bytes:
-    """Returns the header :data:`ON_BEHALF_KEY` for a call to another node; empty for no header.
+    """Returns the :data:`ON_BEHALF_KEY` header, which names the user, for an outgoing RPC.
 
-    A node that calls the same RPC that it is serving is forwarding the call, and the next node
-    authorizes it for the same user. Any other call is made with the node's own identity.
+    If ``path`` is the method that this node is currently serving, the node is forwarding a user's
+    call. The header then lets the next node authorize the call for the same user. For any other
+    method the result is empty, and the call is made with the node's own identity.
     """
     call = GUARDED_CALL.get()
     return call.on_behalf_of() if call is not None and call.path == path else b""
 
 
 def note_names(names: Iterable[str]) -> None:
-    """Records the names that a statement uses, for the audit log and for rechecking privileges."""
+    """Records which collections, views or saved queries the current statement uses.
+
+    The names are needed for the audit log and for rechecking privileges.
+    """
     if (call := GUARDED_CALL.get()) is not None:
         call.names.update(names)

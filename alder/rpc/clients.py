@@ -1,8 +1,8 @@
 """gRPC clients for the services of other nodes.
 
 A client's methods are made from the description of the service in its ``.proto`` file. Their types
-are declared in ``alder.contract.interfaces``. Only methods that do more than one call are written
-here.
+are declared in ``alder.contract.interfaces``. A method is written by hand here only if it needs
+more than a plain gRPC call.
 """
 
 import asyncio
@@ -70,7 +70,7 @@ def catalog_client(channel: grpc.aio.Channel) -> CatalogClient:
 
 
 def access_client(channel: grpc.aio.Channel) -> object:
-    """A client for managing users, roles and tokens. Nodes use it only to forward calls."""
+    """A client for managing users, roles and tokens. Nodes use it only to forward users' calls."""
     return _client(channel, access_pb2, "Access")
 
 
@@ -96,7 +96,10 @@ def leaf_client(channel: grpc.aio.Channel) -> LeafClient:
         timeout_s: float | None = None,
         unfinished: bool = False,
     ) -> FragmentAnswer:
-        """Ignores ``unfinished``: a leaf in another process always runs the whole fragment."""
+        """Runs a fragment on a leaf in another process, and returns the whole result.
+
+        ``unfinished`` is ignored, because a remote leaf always runs the fragment's SQL itself.
+        """
         return await joined(client.execute(request, timeout_s), take)
 
     return cast(LeafClient, SimpleNamespace(**vars(client), answer=answer, shares_memory=False))
@@ -108,7 +111,7 @@ def verify_client(channel: grpc.aio.Channel) -> VerifyClient:
 
 
 def checkpoint_client(channel: grpc.aio.Channel) -> CheckpointClient:
-    """A client for the checkpoints of a node, or of the nodes that it forwards calls to."""
+    """A client for a node's checkpoint service, which may forward calls to other nodes."""
     client = _client(channel, backup_pb2, "Checkpoints", parsers={"hold": parsed_response})
     return cast(CheckpointClient, client)
 
@@ -130,10 +133,11 @@ def _client(
     serializers: Mapping[str, Callable[[Any], bytes]] = MappingProxyType({}),
     parsers: Mapping[str, Callable[[bytes], Any]] = MappingProxyType({}),
 ) -> SimpleNamespace:
-    """An object with the methods of a service, which is defined in the generated ``module``.
+    """Builds a gRPC client with one method for each RPC of a service.
 
-    ``serializers`` and ``parsers`` are for methods whose requests or responses are not protobuf
-    messages.
+    ``module`` is the generated protobuf module that defines the service. ``serializers`` and
+    ``parsers`` replace the default encoding for methods whose requests or responses are not
+    protobuf messages.
     """
     calls = {
         method.name: (_stream if method.server_streaming else _unary)(
@@ -171,7 +175,11 @@ def _stream(call: Callable[..., Any], peer: str) -> Callable[..., Any]:
 
 
 def _error(failure: grpc.aio.AioRpcError, peer: str) -> AlderError:
-    """Returns the error that the peer sent, or else one with advice for the operator."""
+    """Converts a failed gRPC call to an AlderError.
+
+    Returns the error that the peer sent. If the peer sent none, builds an error with advice for the
+    operator.
+    """
     error = from_rpc_error(failure)
     if any(key == DETAILS_KEY for key, _ in failure.trailing_metadata() or ()):
         return error
@@ -192,9 +200,9 @@ def _error(failure: grpc.aio.AioRpcError, peer: str) -> AlderError:
 
 
 def _raising_errors_of_requests(append: Callable[..., Any]) -> Callable[..., Any]:
-    """Makes an exception from the stream of requests end the call and reach the caller.
+    """Wraps a client-streaming RPC so that an exception in the request iterator reaches the caller.
 
-    gRPC alone would only report that the call was cancelled.
+    Without the wrapper, gRPC would only report that the call was cancelled.
     """
 
     async def raising(requests: AsyncIterator[Any], timeout_s: float | None = None) -> Any:

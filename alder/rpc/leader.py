@@ -1,8 +1,8 @@
 """Routes calls to the leading controller, and makes standby controllers reject them.
 
-Nothing runs in the background. A failed call marks the leader as uncertain, and the next call
-probes all controllers. Heartbeats have a timeout, so they also detect an unresponsive leader. Calls
-that are still waiting for the old leader are aborted when its successor is found.
+Nothing runs in the background. After a failed call, the next call first probes all controllers to
+find the current leader. Heartbeats have a timeout, so they also detect an unresponsive leader.
+Calls that are still waiting for the old leader are aborted when its successor is found.
 """
 
 import asyncio
@@ -73,7 +73,10 @@ class _Limit:
         return max(0.0, self._begun_s + self._timeout_s - time.monotonic())
 
     async def pause_or_raise(self, error: AlderError) -> None:
-        """Pauses before a retry if there is no leader yet and time remains; otherwise raises."""
+        """Sleeps briefly before a retry if the call failed because no controller is the leader yet.
+
+        Raises ``error`` if it has another cause, or if no time is left for a retry.
+        """
         wait_s = min(ELECTION_WAIT_S, math.inf if self._timeout_s is None else self._timeout_s)
         waited_s = time.monotonic() - self._begun_s
         if _STANDBY not in error.metadata or waited_s + 2 * _ASK_PAUSE_S > wait_s:
@@ -84,7 +87,10 @@ class _Limit:
 def while_leading(
     service: ServiceDescriptor, implementation: Callable[[], object | None], node_id: str
 ) -> object:
-    """A service that passes calls on to ``implementation()``, and refuses them if that is None."""
+    """Wraps a controller's service so that it rejects calls unless this controller is the leader.
+
+    ``implementation()`` returns the real service on the leader, and None on a standby.
+    """
 
     def call(name: str, request: Any, timeout_s: float | None = None) -> Any:
         leading = implementation()
@@ -104,7 +110,10 @@ class Controllers:
     """A node's connections to the controllers of its cluster. Call :meth:`close` when done."""
 
     def __init__(self, names: str, security: ChannelSecurity = PLAIN) -> None:
-        """``names``: ``host:port``, or several with commas. A host may have several addresses."""
+        """Sets up the connections. ``names`` is a comma-separated list of ``host:port``.
+
+        A host name may resolve to the addresses of several controllers.
+        """
         self._names = [name.strip() for name in names.split(",")]
         if not names or (len(self._names) > 1 and not all(map(is_address, self._names))):
             raise invalid(
@@ -130,7 +139,7 @@ class Controllers:
         """Creates a client whose calls go to the leader.
 
         ``make`` creates the client for a single controller. With ``bulk``, the client gets its own
-        connection, so that other calls do not wait behind its data.
+        connection, so that its large transfers do not delay other calls.
         """
         client_on = lru_cache(maxsize=1)(make)
 
@@ -180,7 +189,7 @@ class Controllers:
                 await limit.pause_or_raise(error)
 
     async def _from(self, leader: str, answer: Callable[[], Awaitable[Any]]) -> Any:
-        """Waits for a response, but gives up if another controller becomes the leader."""
+        """Waits for a response from ``leader``, but gives up if another controller takes over."""
         wait = asyncio.timeout(None if leader == self._leader else 0)
         try:
             async with wait:
@@ -215,7 +224,7 @@ class Controllers:
             await limit.pause_or_raise(error)
 
     async def _ask_all(self) -> AlderError | None:
-        """Probes all controllers and records the leader. Returns an error if there is none."""
+        """Probes all controllers and records which is the leader. Returns an error if none is."""
         found = zip(self._names, await asyncio.gather(*map(_addresses, self._names)), strict=True)
         self._hosts = {address: name for name, several in found for address in several}
         addresses, self._refusal = set(self._hosts), ""
@@ -232,7 +241,7 @@ class Controllers:
                 if role is _Role.ALONE and len(self._names) > 1:
                     return _not_shared(address)
                 if role in (_Role.LEADER, _Role.ALONE):
-                    # A controller with an IPv4 and an IPv6 address must not replace itself.
+                    # A second address (IPv4 or IPv6) of the same controller is not a new leader.
                     known = asked.get(self._leader) if self._is_connected() else None
                     self._follow(self._leader if known and (await known)[1] is role else address)
                     return None
@@ -286,7 +295,10 @@ class Controllers:
 
 
 async def _addresses(name: str) -> set[str]:
-    """Resolves a name that has several addresses. Any other name is left for gRPC to resolve."""
+    """Resolves ``host:port`` to one address per IP address, if the host has several.
+
+    Otherwise returns the name unchanged, and gRPC resolves it later.
+    """
     if not is_address(name):
         return {name}
     host, _, port = name.rpartition(":")

@@ -1,4 +1,7 @@
-"""Checks and opens listening addresses. A server checks them before it touches its data."""
+"""Checks and opens listening addresses.
+
+A server checks its addresses at startup, before it touches its data.
+"""
 
 import errno
 import ipaddress
@@ -62,8 +65,9 @@ def _why(error: OSError | UnicodeError) -> str:
 def _bind_any(host: str, port: int) -> None:
     """Checks that the port can be bound, without listening on it.
 
-    As for gRPC, one of the host's addresses is enough, and IPv4 is enough for ``::``. Listening
-    would make a command that waits for the server proceed too early.
+    The check follows gRPC's rules: binding one of the host's addresses is enough, and binding IPv4
+    is enough for ``::``. It must not listen, because a command that waits for the port to open
+    would conclude that the server has started.
     """
     failures = []
     for family, *_, address in socket.getaddrinfo(

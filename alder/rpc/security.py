@@ -40,7 +40,7 @@ _TLS_MISTAKES: Final = {
 
 
 def tls_mistake(details: str) -> str:
-    """Explains a connection failure that TLS may have caused, with advice; empty otherwise."""
+    """Returns the likely TLS cause of a connection failure, with advice; "" if there is none."""
     if not details.startswith("failed to connect"):
         return ""
     return next((cure for words, cure in _TLS_MISTAKES.items() if re.search(words, details)), "")
@@ -82,8 +82,9 @@ PLAIN: Final = ChannelSecurity()
 class _SecuredChannel:
     """A channel that sends the access token and picks up renewed certificates.
 
-    gRPC can't change the certificates of a channel, so new files get a new channel. Running calls
-    stay on the old one, which gRPC closes once they have ended.
+    gRPC can't change the certificates of a channel, so a new channel is opened when the certificate
+    files change. Running calls stay on the old channel, which gRPC closes once those calls have
+    ended.
     """
 
     def __init__(self, address: str, options: Options, security: ChannelSecurity) -> None:

@@ -1,7 +1,7 @@
 """A gRPC server for any object that has the methods of a service.
 
 An AlderError reaches the client as the same error. Any other exception is a bug: it is logged with
-its traceback, and the client gets INTERNAL without the text.
+its traceback, and the client gets an INTERNAL error without the exception's message.
 """
 
 import logging
@@ -56,7 +56,10 @@ SERVER_OPTIONS: Final = (
 
 
 class Server:
-    """A gRPC server that starts as NOT_SERVING; implementations are added before :meth:`start`."""
+    """A gRPC server. Add the service implementations before calling :meth:`start`.
+
+    Health checks report NOT_SERVING until :meth:`ready` is called.
+    """
 
     def __init__(
         self,
@@ -77,10 +80,10 @@ class Server:
         self._names = [HEALTH.full_name, REFLECTION.full_name]
 
     def add(self, service: ServiceDescriptor, implementation: object) -> None:
-        """Serves ``implementation``; its methods have the service's names in snake case.
+        """Serves ``implementation``, which has a snake-case method for each RPC of the service.
 
-        Methods that stream their response do the long work, such as queries. Their calls wait in a
-        queue of their own, so that an append does not wait for queries.
+        RPCs that stream their response are the long-running ones, such as queries. They get a
+        separate gRPC queue, so that an append does not wait behind queries.
         """
         works: dict[str, grpc.RpcMethodHandler[Any, Any]] = {}
         others: dict[str, grpc.RpcMethodHandler[Any, Any]] = {}
@@ -112,7 +115,7 @@ class Server:
         return port
 
     async def ready(self) -> None:
-        """Reports SERVING from now on."""
+        """Makes health checks report SERVING from now on."""
         await self._health.set("", health_pb2.HealthCheckResponse.SERVING)
 
     async def report_leading(self, leads: bool) -> None:
@@ -126,7 +129,7 @@ class Server:
         await self._server.stop(grace_s)
 
     def _add_standard(self, service: ServiceDescriptor, servicer: object) -> None:
-        """Serves one of gRPC's own servicers to every caller who is authenticated."""
+        """Serves one of gRPC's built-in services to all authenticated callers."""
 
         async def answer(method: Method, call: Any, request: Any, context: Context) -> Any:
             try:

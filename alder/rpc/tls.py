@@ -37,7 +37,10 @@ class Pem:
 
 
 class TlsFiles:
-    """The newest valid TLS files. They are reloaded on use; nothing runs in the background."""
+    """Holds the newest valid contents of the TLS certificate, key and CA files.
+
+    Changed files are reloaded when the contents are requested; nothing runs in the background.
+    """
 
     def __init__(self, settings: TlsSettings) -> None:
         """Loads the files. Raises AlderError(INVALID_ARGUMENT) if one is invalid."""
@@ -47,7 +50,11 @@ class TlsFiles:
         self._take(self._read())
 
     def pem(self) -> Pem:
-        """Returns the current contents, as the same object until the files change."""
+        """Returns the current contents of the TLS files.
+
+        The same object is returned until the files change, so callers can detect a change by
+        identity.
+        """
         if time.monotonic() - self._read_s >= RELOAD_S:
             self._read_s = time.monotonic()
             self._reload()
@@ -67,8 +74,9 @@ class TlsFiles:
             return grpc.ssl_server_certificate_configuration([pair], pem.ca)
 
         def news() -> Any:
-            """Returns the new configuration, or None for no change (gRPC's type hints
-            omit that).
+            """Returns a new certificate configuration if the TLS files changed, and otherwise None.
+
+            gRPC accepts None here, although its type hints don't say so.
             """
             nonlocal given
             before, given = given, self.pem()

@@ -10,7 +10,7 @@ Around = Callable[[], AbstractContextManager[None]]
 
 
 def wrapped(service: T, around: Around) -> T:
-    """Returns a proxy that runs each call inside ``around()``, except calls that stream."""
+    """Returns a proxy that runs each non-streaming call inside the context manager ``around()``."""
     return cast(T, _Wrapped(service, around))
 
 

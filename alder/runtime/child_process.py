@@ -10,7 +10,8 @@ from multiprocessing.connection import wait
 def end_with_parent() -> None:
     """Makes this process exit when its parent exits or is killed.
 
-    Ctrl-C is ignored here, because the parent also receives it and stops its children.
+    Also makes this process ignore Ctrl-C, because the parent receives the same signal and stops its
+    children itself.
     """
     signal.signal(signal.SIGINT, signal.SIG_IGN)
     threading.Thread(target=_wait_for_parent, daemon=True).start()

@@ -24,10 +24,11 @@ def connect(
     memory_bytes: int | None = None,
     settings: Mapping[str, str | int] = MappingProxyType({}),
 ) -> duckdb.DuckDBPyConnection:
-    """A connection to a new database in memory.
+    """Opens a connection to a new in-memory DuckDB database.
 
-    ``memory_bytes``: the memory limit; None for DuckDB's default, most of the machine's memory.
-    ``settings``: further settings of DuckDB; without ``temp_directory`` it writes nothing to disk.
+    ``memory_bytes`` is the memory limit; None means DuckDB's default, which is most of the
+    machine's memory. ``settings`` are additional DuckDB settings. DuckDB writes nothing to disk
+    unless they include ``temp_directory``.
     """
     config: dict[str, str | bool | int | float | list[str]] = {
         "threads": threads,

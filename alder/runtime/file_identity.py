@@ -4,5 +4,5 @@ import os
 
 
 def identity_of(status: os.stat_result) -> str:
-    """The identity as ``size:mtime_ns``."""
+    """Returns ``size:mtime_ns`` of a file, a string that changes when the file changes."""
     return f"{status.st_size}:{status.st_mtime_ns}"

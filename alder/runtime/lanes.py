@@ -1,9 +1,12 @@
-"""An express lane next to a queue, so that long work never starves short work.
+"""Keeps long queries from starving short ones, with an express lane beside the normal queue.
 
-The cost of a query is not known in advance, so it is found by trial. Work that has been queued for
-a while gets a trial run in the express lane, one at a time and for at most a second. If it does not
-finish, it is cancelled and keeps its place in the queue. Work that runs in its regular turn is
-never cancelled. Only work without side effects may be run this way.
+The express lane is one extra execution slot with a time limit. The cost of a query is not known in
+advance, so it is found by trial. Work that has been queued for a while gets a trial run in the
+express lane, for at most a second. If the work does not finish in that time, the trial is
+cancelled, and the work keeps its place in the normal queue. Work that runs in its regular turn is
+never cancelled.
+
+Work may thus be started more than once, so it must have no side effects.
 """
 
 import asyncio
@@ -15,7 +18,7 @@ from typing import Any, Final, TypeVar
 
 T = TypeVar("T")
 PATIENCE_S: Final = 0.25
-"""How long work is queued before its first trial. A queue of short work moves faster than this."""
+"""How long work is queued before its first trial run. Behind short work, its turn comes sooner."""
 TRIAL_S: Final = 1.0
 BACKOFF: Final = 8
 """The factor by which the wait grows after each trial.
@@ -27,14 +30,22 @@ _ON_TRIAL: Final = ContextVar("on_trial", default=False)
 
 
 class ExpressLane:
-    """Gives queued work time-limited trial runs, one at a time. Use it from one event loop."""
+    """One extra execution slot, in which queued work gets a time-limited trial run.
+
+    Short work finishes there instead of waiting behind long work. Use it from one event loop.
+    """
 
     def __init__(self) -> None:
         self._waiting: dict[asyncio.Future[None], int] = {}
         """The callers that wait for the lane or hold it, each with its number of earlier trials."""
 
     async def run(self, turn: asyncio.Future[Any], work: Callable[[], Awaitable[T]]) -> T:
-        """Returns the result of ``work``, from a trial or from a full run once ``turn`` is done."""
+        """Runs ``work`` and returns its result.
+
+        ``turn`` completes when the work reaches the front of the normal queue, and the work then
+        runs without a time limit. Until then it gets time-limited trial runs, and the result of a
+        trial that finishes is returned early.
+        """
         trials = 0
         while not turn.done():
             await asyncio.wait([turn], timeout=PATIENCE_S * BACKOFF**trials)
@@ -49,7 +60,10 @@ class ExpressLane:
 
     @contextmanager
     def _queued(self, trials: int) -> Iterator[asyncio.Future[None]]:
-        """Yields a future that completes when the caller gets the lane; exiting releases it."""
+        """Joins the queue for trial runs. Yields a future that completes when it is our turn.
+
+        Leaving the ``with`` block lets the next waiting caller start its trial.
+        """
         entered = asyncio.get_running_loop().create_future()
         if not self._waiting:
             entered.set_result(None)
@@ -82,7 +96,11 @@ async def _trial(work: Callable[[], Awaitable[T]]) -> T:
 
 
 class Workers:
-    """A thread pool for queries, with an express lane. Use it from one event loop."""
+    """A thread pool for queries, in which short queries can overtake a queue of long ones.
+
+    Queued work gets time-limited trial runs on an extra thread (:class:`ExpressLane`). Use the pool
+    from one event loop.
+    """
 
     def __init__(self, count: int, name: str) -> None:
         # Two extra threads: one for this lane, and one for a query whose whole run is a trial.
@@ -91,7 +109,10 @@ class Workers:
         self._express = ExpressLane()
 
     async def run(self, work: Callable[[], Awaitable[T]]) -> T:
-        """Runs ``work`` when a thread is free. It must use one thread, and free it if cancelled."""
+        """Runs ``work`` when a thread is free.
+
+        ``work`` must use only one thread, and must release that thread if it is cancelled.
+        """
         if not self._free.locked():
             async with self._free:
                 return await work()

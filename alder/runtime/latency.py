@@ -1,8 +1,8 @@
 """Histograms of how long the stages of appends, pushes and queries take.
 
 The histograms are in memory that forked processes share, with one row per process, so that one
-metrics port covers the whole server. No lock is needed: the interpreter does not switch threads
-while it adds to a cell.
+metrics port covers the whole server. No lock is needed, because each process writes only its own
+row, and the interpreter does not switch threads while it adds to a cell.
 """
 
 import mmap
@@ -20,7 +20,11 @@ _ROW: Final = len(BOUNDS_S) + 2
 
 
 class Timed(IntEnum):
-    """What is timed: a kind of work and its stage, or for ``ANSWER_*`` a query's plan class."""
+    """The operations and stages that have a latency histogram, such as ``QUERY_PLAN``.
+
+    The ``ANSWER_*`` members instead group queries by what the leaves send to the aggregator (see
+    :class:`alder.contract.plan_classes.PlanClass`).
+    """
 
     APPEND_TOTAL = 0
     APPEND_WRITE = 1
@@ -50,12 +54,16 @@ def shared_cells(count: int) -> "memoryview[float]":
 
 
 class Latencies:
-    """One histogram per stage: a count per bucket, an overflow count, and the total time."""
+    """The latency histograms of all timed stages.
+
+    Each histogram has a count per bucket, a count of durations above the last bucket, and the sum
+    of all durations.
+    """
 
     def __init__(self) -> None:
         self._cells = [shared_cells(PROCESSES_MAX * _ROW) for _ in Timed]
         self.process = 0
-        """The row of this process."""
+        """The row of the shared histograms that this process writes to."""
 
     def observe(self, stage: Timed, seconds: float) -> None:
         """Records a duration."""

@@ -78,7 +78,7 @@ class LruCache(Generic[K, V]):
             return [(key, value) for key, (value, _) in self._entries.items()]
 
     def put(self, key: K, value: V, size: int = 1, *, replace: bool = True) -> None:
-        """Stores a value. With ``replace=False``, a different value under the same key stays."""
+        """Stores a value. With ``replace=False``, an existing value for the key is kept instead."""
         with self._lock:
             if (entry := self._entries.get(key)) is not None:
                 if not replace and entry[0] is not value:
@@ -95,7 +95,10 @@ class LruCache(Generic[K, V]):
             self.size -= self._entries.pop(key, (None, 0))[1]
 
     def resize(self, size_of: Callable[[V], int]) -> None:
-        """Measures all values again, for values that grow in place, and evicts to fit the limit."""
+        """Recomputes the size of every value, and evicts entries until the cache fits its limit.
+
+        Use it for values that grow after they were stored.
+        """
         with self._lock:
             for key, (value, _) in list(self._entries.items()):
                 self._entries[key] = value, size_of(value)

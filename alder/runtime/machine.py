@@ -19,7 +19,10 @@ from alder.v1 import common_pb2
 
 @dataclass(slots=True)
 class Host:
-    """The node's name and version, and the paths to measure. Empty paths are skipped."""
+    """The machine that this node runs on: the node's name and version, and the paths to measure.
+
+    A path that is an empty string is not measured.
+    """
 
     node: str = ""
     data: str = ""
@@ -27,7 +30,10 @@ class Host:
     version: str = ""
 
     def use(self, node: str, data: str, *certificates: str) -> None:
-        """Sets the node and its paths. A server calls this once, before it forks."""
+        """Sets the node's name, data directory and certificate files.
+
+        A server calls this once, before it forks.
+        """
         self.node, self.data, self.certificates = node, data, certificates
 
     def measure(self) -> common_pb2.Machine:
@@ -53,12 +59,15 @@ THIS_HOST: Final = Host()
 
 
 async def machine_if(asked: bool) -> common_pb2.Machine | None:
-    """Measures this machine if the request asked for it; otherwise returns None."""
+    """Measures this machine's resources if ``asked`` is True; otherwise returns None."""
     return await asyncio.to_thread(THIS_HOST.measure) if asked else None
 
 
 def memory(root: Path = Path("/")) -> tuple[int, int]:
-    """Available and total bytes, within the limits of a container or service. Raises OSError."""
+    """Returns the available and the total memory in bytes, within container or service limits.
+
+    Raises OSError if they can't be read.
+    """
     kibibytes = _numbers(root / "proc/meminfo")
     available, total = kibibytes["MemAvailable:"] << 10, kibibytes["MemTotal:"] << 10
     own = Path((root / "proc/self/cgroup").read_text().partition("0::/")[2].strip())
@@ -74,9 +83,11 @@ def memory(root: Path = Path("/")) -> tuple[int, int]:
 
 
 def clock_ahead_us(read_us: int, asked_us: int, answered_us: int) -> int:
-    """The smallest clock skew that explains a remote clock reading; negative if it is behind.
+    """Estimates how far a remote clock is ahead of the local clock; negative if it is behind.
 
-    A reading between the times of request and response gives 0, so a slow response adds no skew.
+    ``read_us`` is the remote clock's reading. ``asked_us`` and ``answered_us`` are the local times
+    of the request and the response. The result is the smallest skew that is consistent with these
+    times: 0 if the reading lies between them. So a slow response is not mistaken for skew.
     """
     return read_us - min(max(read_us, asked_us), answered_us)
 
@@ -86,7 +97,10 @@ def _numbers(path: Path) -> dict[str, int]:
 
 
 def _disks(data: Path) -> Iterator[common_pb2.Disk]:
-    """Yields the disk of the data directory, which may not exist yet, and those of its folders."""
+    """Yields the usage of each disk that holds the data directory or one of its subdirectories.
+
+    If the data directory does not exist yet, its nearest existing parent is measured.
+    """
     places = {data: next(filter(os.path.exists, (data, *data.parents)))}
     with suppress(OSError):
         places |= {one: one for one in sorted(data.iterdir()) if one.is_dir()}

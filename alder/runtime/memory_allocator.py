@@ -2,8 +2,8 @@
 
 A bulk load allocates and frees buffers of megabytes on a dozen threads. Both glibc and Arrow's own
 allocator keep freed memory for the thread that freed it. So each thread holds its own peak usage,
-which adds up to a third of a server's memory. If all threads and Arrow share few arenas, each can
-use what another has freed.
+and together these peaks make up a third of a server's memory. If all threads and Arrow share a few
+malloc arenas, each thread can reuse what another has freed.
 
 Free memory is given back to the system only on request, and rarely, because the same load will
 probably need it again.
@@ -27,7 +27,7 @@ _M_ARENA_MAX: Final = -8
 
 
 def share_memory() -> None:
-    """Makes all threads that start from now on share few arenas, if the platform supports it."""
+    """Makes Arrow and all new threads share a few malloc arenas, if the platform supports it."""
     pa.set_memory_pool(pa.system_memory_pool())
     if hasattr(_LIBC, "mallopt"):
         _LIBC.mallopt(_M_ARENA_MAX, ARENAS)

@@ -1,8 +1,8 @@
 """Declares all counters and gauges of the tiers. Histograms are in `latency.py`.
 
-A `Shared` metric is updated as events happen, like the histograms. All others are computed only
-when Prometheus scrapes. Label values come from fixed lists or from the catalog, so their number is
-bounded.
+A `Shared` metric is updated as events happen, like the histograms. All other metrics are computed
+only when Prometheus scrapes. Label values come from fixed lists or from the catalog, so their
+number is bounded.
 """
 
 from collections.abc import Iterable
@@ -48,17 +48,18 @@ class Shared(Metric):
         self._cells = shared_cells(len(self._firsts) * PROCESSES_MAX)
 
     def add(self, amount: float, *labels: str) -> None:
-        """Adds to this process's share of a series."""
+        """Adds to this process's value of a series. Prometheus gets the sum over all processes."""
         self._cells[self._firsts[labels] + LATENCIES.process] += amount
 
     def set(self, value: float, *labels: str) -> None:
-        """Sets this process's share of a series."""
+        """Sets this process's value of a series. Prometheus gets the sum over all processes."""
         self._cells[self._firsts[labels] + LATENCIES.process] = value
 
     def totals(self) -> list[Sample]:
         """The value of each series, summed over all processes.
 
-        Zeros are included, because Prometheus does not count a series' first sample as an increase.
+        Series that are still zero are included. Prometheus does not count the first sample of a
+        series as an increase, so it would otherwise miss the first events.
         """
         return [
             self.of(sum(self._cells[first : first + PROCESSES_MAX]), *labels)

@@ -21,11 +21,11 @@ from alder.common_errors import unavailable
 _CODE: Final = re.compile(r"<Code>(\w+)</Code>")
 _DURATION: Final = re.compile(r" in [0-9.]+[a-zµ]*s\b")
 _ROLE_PATH: Final = "/latest/api/token"
-"""Without credentials, obstore requests those of the machine's IAM role at this path."""
+"""The path that obstore requests to get IAM role credentials, if no credentials are configured."""
 
 
 def open_s3(bucket: str, prefix: str, retries: int, retry_s: int = 180, **config: Any) -> S3Store:
-    """Creates a client. It retries a request at most ``retries`` times within ``retry_s``."""
+    """Creates an S3 client that retries a request at most ``retries`` times within ``retry_s``."""
     return S3Store(
         bucket,
         prefix=prefix or None,
@@ -36,7 +36,10 @@ def open_s3(bucket: str, prefix: str, retries: int, retry_s: int = 180, **config
 
 @contextmanager
 def as_unavailable(url: str, *also: type[Exception]) -> Iterator[None]:
-    """Converts obstore's errors, and errors of the types ``also``, to AlderError(UNAVAILABLE)."""
+    """Converts errors of the S3 library (obstore) to AlderError(UNAVAILABLE).
+
+    ``also`` lists further exception types to convert.
+    """
     converted: tuple[type[Exception], ...] = (BaseError, ValueError, *also)
     try:
         yield

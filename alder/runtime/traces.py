@@ -1,7 +1,8 @@
 """OpenTelemetry spans of a query. OpenTelemetry is imported only if tracing is on.
 
-A span's parent is a field of the request, a W3C ``traceparent``. So it works the same within a
-process and between processes, and needs no interceptor that would slow other calls.
+A span's parent is passed in a field of the request, as a W3C ``traceparent``. So tracing works the
+same within a process and between processes, and needs no gRPC interceptor, which would slow all
+other calls.
 """
 
 import os
@@ -44,7 +45,7 @@ def server_span(name: str, parent: str, query_id: str) -> AbstractContextManager
 
 
 def client_span(request: query_pb2.ExecuteRequest) -> AbstractContextManager[None]:
-    """Starts a client span below the current span, and makes it the parent in the request."""
+    """Starts a client span below the current span, and sets the request's ``traceparent``."""
     return _client_span(request) if ON else _NO_SPAN
 
 
@@ -81,7 +82,10 @@ def _client_span(request: query_pb2.ExecuteRequest) -> Iterator[None]:
 
 @contextmanager
 def _ending(span: "Span") -> Iterator[None]:
-    """Ends the span on exit. Records only an error's reason, since its message may quote data."""
+    """Ends the span when the ``with`` block exits.
+
+    For an error, the span records only the reason code, because the message may contain user data.
+    """
     from opentelemetry.trace import StatusCode
 
     try:

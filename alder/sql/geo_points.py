@@ -1,7 +1,7 @@
 """Points on Earth, in degrees of latitude and longitude.
 
-A point is two numbers, or a list ``[longitude, latitude]`` as in GeoJSON (RFC 7946). Numbers out of
-range are not a point, so no shape contains them.
+A point is two numbers, or a list ``[longitude, latitude]`` as in GeoJSON (RFC 7946). Coordinates
+that are out of range do not count as a point, so they are never inside any shape.
 """
 
 from dataclasses import dataclass
@@ -18,7 +18,7 @@ LATITUDE_PLACE: Final = 2
 
 @dataclass(frozen=True, slots=True)
 class Box:
-    """A box between two latitudes and two longitudes, in degrees, with its edges.
+    """An area between two latitudes and two longitudes, in degrees. The edges are inside the box.
 
     If ``west`` is greater than ``east``, the box crosses the antimeridian (longitude 180).
     """

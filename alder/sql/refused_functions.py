@@ -54,5 +54,5 @@ _REFUSED_KINDS: Final = re.compile(
 
 
 def is_refused(name: str) -> bool:
-    """True if users may not call the function with this name, in lower case."""
+    """True if users may not call this function. The name must be given in lower case."""
     return name in REFUSED or _REFUSED_KINDS.match(name) is not None

@@ -1,4 +1,7 @@
-"""The size limit for the result of one function call. Aggregators add its check to statements."""
+"""The size limit for the result of one SQL function call.
+
+Aggregators enforce the limit by adding checks to the statements that they run.
+"""
 
 from typing import Final
 

@@ -50,10 +50,10 @@ def words_sql(text: str) -> str:
 
 
 def holds_sql(text: str, words: Sequence[str], prefix: bool) -> str:
-    """SQL that is true if a text contains this phrase: these words, one directly after the other.
+    """Builds an SQL condition that is true if ``text`` contains ``words`` as a consecutive phrase.
 
-    With ``prefix``, the last word may be longer. The cheap ``contains`` comes first, so that the
-    slower regular expression is needed only for few texts.
+    With ``prefix``, the last word also matches any word that begins with it. The condition tests
+    the cheap ``contains`` first, so that the slower regular expression runs on only a few strings.
     """
     plain = plain_sql(text)
     searches = [f"contains({plain}, '{word}')" for word in dict.fromkeys(words)]
@@ -66,7 +66,7 @@ def pattern(words: Sequence[str], prefix: bool) -> str:
 
 
 def of_pattern(text: str) -> tuple[tuple[str, ...], bool] | None:
-    """The inverse of :func:`pattern`; None for any other text."""
+    """Parses a regular expression that :func:`pattern` built; None for any other text."""
     body = text.removeprefix(_BEGIN)
     words = tuple(body.removesuffix(_END).split(_BETWEEN))
     prefix = not body.endswith(_END)
@@ -80,15 +80,15 @@ def written(words: Sequence[str], prefix: bool) -> str:
 
 
 def of_written(text: str) -> tuple[tuple[str, ...], bool]:
-    """The inverse of :func:`written`."""
+    """Parses a search phrase that :func:`written` serialized."""
     return tuple(text.removesuffix(_PREFIX).split(" ")), text.endswith(_PREFIX)
 
 
 def occurrences_sql(text: str, words: Sequence[str], prefix: bool) -> str:
-    """SQL for how often a text contains this phrase, without overlaps.
+    """Builds the SQL that counts the non-overlapping occurrences of a phrase in ``text``.
 
-    Each word gets a blank before and after it, so that two equal phrases side by side share no
-    blank and both are found.
+    The SQL gives each word its own space on both sides. Two adjacent occurrences of the phrase then
+    share no space, so both are counted.
     """
     padded = f"' ' || array_to_string({words_sql(text)}, '  ') || ' '"
     wanted = " " + "  ".join(words) + ("" if prefix else " ")

@@ -77,17 +77,17 @@ class TokenReader:
         return self.sql[first.end : last.begin]
 
     def rest(self) -> str:
-        """The SQL from the next token on, which must exist."""
+        """Returns the SQL from the next token on. Raises a syntax error if no token is left."""
         return self.sql[self.take().begin :]
 
     def end(self) -> None:
-        """Checks that only semicolons are left."""
+        """Raises a syntax error unless only semicolons are left."""
         while self.next is not None:
             if not self.accept(";"):
                 raise self.unexpected("the end of the statement")
 
     def unexpected(self, wanted: str) -> Exception:
-        """The syntax error for the next token."""
+        """Returns the syntax error for finding the next token where ``wanted`` was expected."""
         where = "the end" if self.next is None else repr(self.next.text[:80])
         return self._error(f"syntax error at {where}: expected {wanted}")
 

@@ -33,7 +33,7 @@ class Token:
 
     @property
     def word(self) -> str:
-        """The word in capitals, if it is not quoted; "" for every other token."""
+        """The token's text in upper case if it is an unquoted word; "" for any other token."""
         return self.text.upper() if self.kind is Kind.WORD else ""
 
 
@@ -90,7 +90,7 @@ def name_of(token: Token) -> str | None:
 
 
 def text_of(token: Token) -> str | None:
-    """The value of a plain literal, 'like this'; None for every other token."""
+    """Returns the value of a single-quoted string literal; None for any other token."""
     closed = len(token.text) > 1 and token.text[0] == token.text[-1] == "'"
     if token.kind is not Kind.TEXT or not closed:
         return None

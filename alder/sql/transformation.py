@@ -10,10 +10,10 @@ The documents of a record must depend on this record alone (invariant I1). So fu
 only on their arguments, and nothing may count, sort or join rows of different records. If one
 record can't be transformed, the others are not affected.
 
-The checked syntax tree is also the one that runs. Columns are added to it that number the records
-and sort the documents of each record: first by the SELECT within the union, then by the element
-positions in the lists in FROM. This is necessary because DuckDB joins these lists in an order that
-depends on the other rows. Lists in the select list keep their order.
+The SQL that runs is generated from the validated syntax tree. Extra columns in that tree number the
+records and sort the documents of each record: first by the SELECT within the union, then by the
+element positions in the lists in FROM. This is necessary because DuckDB joins these lists in an
+order that depends on the other rows. Lists in the select list keep their order.
 """
 
 import itertools
@@ -61,7 +61,7 @@ KAFKA_COLUMNS: Final = pa.schema([*COLUMNS, ("_key", pa.string()), ("_headers", 
 TEXT_CHARACTERS_MAX: Final = 16_384
 MEMORY_BYTES: Final = 256_000_000
 ORDINAL_BITS: Final = 10
-"""Bits of a document's number within its record, if a record may become several documents."""
+"""The number of bits for numbering the documents made from one record, if there can be several."""
 MADE_BYTES_MAX: Final = 16 << 20
 """The maximum size of the documents made from one record, and from one batch of records."""
 _BATCH_ROWS: Final = 8_192
@@ -70,11 +70,16 @@ _REASON_CHARACTERS_MAX: Final = 300
 
 @dataclass(frozen=True, slots=True)
 class Transformed:
-    """The result for a range of records, from the previous result's ``end`` to this ``end``.
+    """The documents that a transformation produced from a consecutive range of records.
 
-    ``documents`` are strings. ``rows`` has the record number of each document, ascending.
-    ``failed`` has the reason for each record that could not be transformed. A record in neither
-    produced no document: WHERE filtered it out, or its lists are empty.
+    - ``end``: the index after the last record of the range. The range starts at the previous
+      result's ``end``.
+    - ``documents``: the documents, as strings.
+    - ``rows``: for each document, the index of the record that it came from, ascending.
+    - ``failed``: the reason for each record that could not be transformed, by record index.
+
+    A record that is in neither ``rows`` nor ``failed`` produced no document: WHERE filtered it out,
+    or the lists to unnest were empty.
     """
 
     end: int
@@ -85,7 +90,10 @@ class Transformed:
 
 @dataclass(frozen=True, slots=True)
 class _Run:
-    """The documents of the records before ``end``, or the reasons why there are none."""
+    """The outcome of transforming a range of records that ends before the index ``end``.
+
+    ``made`` has the documents, and ``failed`` the reason for each record that failed.
+    """
 
     end: int
     made: pa.Table
@@ -93,9 +101,10 @@ class _Run:
 
 
 class Transformation:
-    """A checked transformation with its own DuckDB. Only one thread may use it at a time.
+    """A validated SELECT that turns records into documents, with its own DuckDB connection.
 
-    ``explodes``: a record may become several documents.
+    Only one thread may use it at a time. ``explodes`` is True if one record may become several
+    documents.
     """
 
     def __init__(self, sql: str, ordinal_bits: int = ORDINAL_BITS) -> None:
@@ -122,9 +131,9 @@ class Transformation:
             self._sql = self._prepared(node, KAFKA_COLUMNS)
 
     def apply(self, records: pa.Table) -> Iterator[Transformed]:
-        """Transforms records, which have the columns of :data:`KAFKA_COLUMNS` that the SQL uses.
+        """Transforms records to documents, and yields the documents in batches of limited size.
 
-        Yields several results if the documents are large.
+        ``records`` must have those columns of :data:`KAFKA_COLUMNS` that the SQL uses.
         """
         numbered = records.append_column(ROW, pa.array(range(records.num_rows), pa.int64()))
         runs: list[_Run] = []
@@ -164,7 +173,10 @@ class Transformation:
         return Transformed(runs[-1].end, rows, documents, failed)
 
     def _runs(self, records: pa.Table, end: int) -> Iterator[_Run]:
-        """Transforms the records before ``end``, bisecting after a failure to find the bad ones."""
+        """Transforms ``records``. If that fails, bisects them to isolate the records that fail.
+
+        ``end`` is the index, within the whole batch, after the last of these records.
+        """
         if not records.num_rows:
             return
         try:
@@ -206,7 +218,10 @@ class Transformation:
         return pa.schema([*order, (DOCUMENT, pa.string())]).empty_table()
 
     def _prepared(self, node: Node, columns: pa.Schema) -> str:
-        """The SQL of the completed tree. Raises AlderError if DuckDB can't run it."""
+        """Generates the SQL to execute from the transformation's validated syntax tree.
+
+        Raises AlderError if DuckDB can't run that SQL.
+        """
         select = self._text(numbered(node, itertools.count(), len(self._order) - 2))
         given = ", ".join(
             f"CAST({name} AS JSON) AS {name}" if name in {DOCUMENT, "_headers"} else name
@@ -258,9 +273,10 @@ class Transformation:
 
 
 def ordinal_bits_of(sql: str) -> int:
-    """How many bits number the documents of a record; 0 if it becomes at most one document.
+    """Returns the number of bits to reserve for numbering the documents made from one record.
 
-    ``sql`` is the transformation, empty for none. Raises AlderError if it can't be run.
+    ``sql`` is the collection's transformation, or empty. The result is 0 if a record yields at most
+    one document. Raises AlderError if the transformation is invalid.
     """
     return ORDINAL_BITS if sql and Transformation(sql).explodes else 0
 

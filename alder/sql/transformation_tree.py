@@ -3,7 +3,7 @@
 Allowed are SELECTs with expressions over single rows of ``_input``, with ``unnest`` in the select
 list or in FROM, and UNION ALL of such SELECTs. The result must not depend on which records are in
 the same batch (invariant I1). So aggregates, window functions, DISTINCT, ORDER BY, LIMIT and joins
-of records are refused, each with its name in the error.
+of records are rejected, with an error that names the construct.
 
 The added columns number the records and sort the documents of each record.
 """
@@ -47,7 +47,7 @@ _EMPTY: Final[dict[str, object]] = {
 
 
 def branches_of(node: Node) -> Iterator[Node]:
-    """Checks the SELECTs of a union and returns them.
+    """Validates a transformation and returns its SELECTs: one, or each branch of a UNION ALL.
 
     Raises AlderError for everything that is not allowed in a transformation.
     """
@@ -71,9 +71,9 @@ def branches_of(node: Node) -> Iterator[Node]:
 
 
 def _lists(node: Node) -> list[Node]:
-    """The tables in the FROM of a SELECT: the input, and the lists in ``unnest``.
+    """Returns the tables in a SELECT's FROM clause: the input, then each ``unnest`` of a list.
 
-    Raises AlderError for other tables and joins.
+    Raises AlderError for any other table or join.
     """
     found = list(_joined(node["from_table"]))
     for one in found[1:]:
@@ -92,7 +92,7 @@ def _lists(node: Node) -> list[Node]:
 
 
 def _joined(table: Node) -> Iterator[Node]:
-    """The tables of a FROM from left to right."""
+    """Yields the tables of a FROM clause from left to right."""
     if table["type"] != "JOIN":
         yield table
         return
@@ -121,12 +121,16 @@ def unnests(branch: Node) -> bool:
 
 
 def lists_max(branches: Sequence[Node]) -> int:
-    """The largest number of lists in the FROM of one of the SELECTs."""
+    """Returns the largest number of ``unnest`` calls in the FROM clause of any of the SELECTs."""
     return max(len(_lists(branch)) - 1 for branch in branches)
 
 
 def numbered(node: Node, numbers: Iterator[int], places: int) -> Node:
-    """The same tree with the columns that number records and sort the documents of each."""
+    """Returns the syntax tree with extra output columns that define the order of the documents.
+
+    The columns are the record's index, the number of the SELECT within a union, and the element's
+    position in each unnested list.
+    """
     if node["type"] == "SET_OPERATION_NODE":
         children = [numbered(child, numbers, places) for child in node["children"]]
         return {**node, "children": children}

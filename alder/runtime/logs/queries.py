@@ -25,12 +25,12 @@ _LEVELS: Final = {
 
 
 def level_of(error: AlderError) -> int:
-    """The log level for a failed query; DEBUG for a mistake in the statement."""
+    """The log level for a failed query. A mistake in the user's statement is logged at DEBUG."""
     return _LEVELS.get(error.reason, logging.DEBUG)
 
 
 def add_query_id(record: logging.LogRecord) -> bool:
-    """A logging filter that adds the query id and trace id to each record, and drops none."""
+    """A logging filter that adds the query id and trace id to each record, and passes them all."""
     record.__dict__.setdefault("query_id", QUERY_ID.get())
     if traceparent := TRACEPARENT.get():
         record.__dict__["trace_id"] = traceparent.split("-")[1]

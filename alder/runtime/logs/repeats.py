@@ -13,7 +13,7 @@ ALWAYS: Final = {"always": True}
 SIMILAR_MAX: Final = 10
 """How many lines that differ only in numbers or query id are written before suppression."""
 KINDS_MAX: Final = 2_000
-"""Limits memory use. Kinds of lines beyond this number are never suppressed."""
+"""How many distinct log lines are tracked, to limit memory. Further lines are never suppressed."""
 _NUMBERS: Final = re.compile(r"\d+")
 
 
@@ -57,7 +57,7 @@ class Repeats(logging.Filter):
             return False
 
     def summarize(self, now_s: float) -> None:
-        """Logs how many lines of each kind were suppressed, and forgets kinds without repeats."""
+        """Logs how many repeats of each line were suppressed. Forgets lines without repeats."""
         with self._lock:
             held = {key: kind for key, kind in list(self._kinds.items()) if kind.held}
             self._kinds = {key: _Kind(kind.written) for key, kind in held.items()}

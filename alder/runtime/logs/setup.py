@@ -1,4 +1,4 @@
-"""Sends all log output of a process, including warnings and lost exceptions, to one handler."""
+"""Sends all log output of a process to one handler, including warnings and uncaught exceptions."""
 
 import asyncio
 import logging
@@ -49,7 +49,10 @@ def configure_logs(form: str, level: str, node: str) -> None:
 
 
 def log_like_parent() -> None:
-    """Configures logging in a spawned process like in its parent. Forked processes inherit it."""
+    """Gives a spawned process the logging settings of its parent.
+
+    A forked process does not need this call, because it inherits the settings.
+    """
     if inherited := os.environ.get(_INHERITED):
         configure_logs(*inherited.split(" ", 2))
 

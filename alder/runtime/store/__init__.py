@@ -1,1 +1,4 @@
-"""RocksDB stores: the only code that imports the binding, and the classification of errors."""
+"""Access to RocksDB, and the classification of its errors.
+
+No other package imports rocksdict, the Python binding of RocksDB.
+"""

@@ -1,10 +1,12 @@
 """Decides whether an error of RocksDB means damage or a transient problem, such as a full disk.
 
-A damaged replica is deleted and built again. So only errors that RocksDB itself calls corruption,
-and lost files, count as damage. After all other errors the store is left unchanged and tried again.
+A damaged replica is deleted and built again. Deleting is drastic, so only two things count as
+damage: errors that RocksDB itself reports as corruption, and lost files. After all other errors the
+store is left unchanged and tried again.
 
-The Python binding has only one exception class. Its text begins with RocksDB's status. Messages and
-paths follow, in which any word may occur, so only the beginning is reliable.
+The Python binding has only one exception class. The exception's text begins with RocksDB's status,
+followed by messages and file paths. Those may contain any word, so errors are classified by the
+beginning of the text.
 """
 
 import os
@@ -19,7 +21,7 @@ _CORRUPTION: Final = "Corruption: "
 _IO_ERROR: Final = "IO error: "
 _LOST: Final = "No such file or directory"
 FIRST_FILE: Final = "CURRENT"
-"""RocksDB's first file: it has the name of the manifest, which lists all other files."""
+"""The file that RocksDB reads first. It names the manifest, which lists all other files."""
 _LOCKED: Final = (f"{_IO_ERROR}While lock file: ", f"{_IO_ERROR}lock hold by current process")
 _LOCKED_ELSEWHERE: Final = ("Resource temporarily unavailable", "No locks available")
 _ADVICE: Final[Mapping[str, str]] = {
@@ -60,7 +62,7 @@ def damaged(path: Path, why: str, done: str = "opened") -> AlderError:
 
 
 def in_use(path: Path) -> AlderError:
-    """The error for a store that is locked."""
+    """The error for a store that another process has open."""
     return unavailable(f"the store {path} is open in another process; stop that process first")
 
 

@@ -1,11 +1,12 @@
-"""Makes an immutable copy, out of hard links, of a store that another process is writing.
+"""Uses hard links to make an immutable copy of a RocksDB store that another process is writing.
 
 RocksDB's secondary instances fail once the writer removes a blob file, and its checkpoints pause
 the writer. This copy needs no help from the writer. It has all flushed data, and nothing from the
 write-ahead log.
 
-Data files never change, and RocksDB removes one only after recording that in its manifest. So if
-the manifest is the same before and after linking, the copy has all files that it lists.
+Data files never change, and RocksDB removes a data file only after recording the removal in its
+manifest. So if the manifest is the same before and after linking, the copy has every file that the
+manifest lists.
 """
 
 import os

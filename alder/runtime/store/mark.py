@@ -2,8 +2,8 @@
 
 RocksDB treats a truncated write-ahead log or manifest as the result of a crash, and silently opens
 with less data than it had. It also keeps writing to files that were deleted. The mark detects both
-cases. It is written after each sync but is not synced itself: a crash may leave an older mark,
-which is still a valid lower bound. A store without a readable mark is not checked.
+cases. The mark is written after each sync, but is not synced itself: a crash may leave an older
+mark, which is still a valid lower bound. A store without a readable mark is not checked.
 """
 
 import os
@@ -23,13 +23,19 @@ _MARK: Final = struct.Struct("<BQQ32s")
 
 
 class StoreMark:
-    """The sync mark of one store. Thread-safe. Methods raise OSError if files can't be read."""
+    """A small file that records how much of a RocksDB store was synced, to detect later data loss.
+
+    Thread-safe. Methods raise OSError if files can't be read.
+    """
 
     def __init__(self, store: Path, kept_open: bool) -> None:
-        """Reads the mark before the store is opened. Use ``kept_open`` for frequent syncs.
+        """Reads the mark file. Call this before RocksDB opens the store.
 
-        Raises AlderError(CORRUPT) if the manifest was truncated, because RocksDB would then delete
-        the files that it no longer lists.
+        ``kept_open`` keeps the mark file open between updates, for stores that sync often.
+
+        Raises AlderError(CORRUPT) if RocksDB's manifest is shorter than the mark says. Such a store
+        must not be opened, because RocksDB would delete the data files that the manifest no longer
+        lists.
         """
         self._store = store
         self._kept_open = kept_open
@@ -53,7 +59,10 @@ class StoreMark:
         self.note(last_write)
 
     def note(self, write: int) -> None:
-        """Records that a write is durable. Raises AlderError(UNAVAILABLE) if the store is gone."""
+        """Records that all writes up to the sequence number ``write`` are durable.
+
+        Raises AlderError(UNAVAILABLE) if the store's directory is gone.
+        """
         with self._lock:
             if not self._is_manifest_unchanged():
                 self.check_in_place()
@@ -64,7 +73,7 @@ class StoreMark:
                 self._put(mark + _checksum(mark))
 
     def check_in_place(self) -> None:
-        """Raises AlderError(UNAVAILABLE) if the directory is not the one that was opened."""
+        """Raises AlderError(UNAVAILABLE) if the store's directory was removed or replaced."""
         if not (self._store / FIRST_FILE).exists() or self._store.stat().st_ino != self._inode:
             raise gone(self._store)
 

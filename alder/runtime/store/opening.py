@@ -1,8 +1,9 @@
-"""Restores a store's directory if RocksDB fails to open it.
+"""Removes the files that a failed attempt to open a RocksDB store leaves behind.
 
-When RocksDB opens a store, it writes the data from its write-ahead log to new files. If it then
-fails, it does not remove them, so retrying every few seconds would fill the disk. This module also
-prevents RocksDB from creating an empty store over one whose CURRENT file is missing.
+When RocksDB opens a store, it writes the data from its write-ahead log to new files. If opening
+then fails, RocksDB does not remove those files, so retrying every few seconds would fill the disk.
+This module also prevents RocksDB from creating an empty store over an existing store whose CURRENT
+file is missing.
 """
 
 import fcntl
@@ -22,7 +23,7 @@ _OLD_MESSAGES: Final = "LOG.old."
 
 @contextmanager
 def unchanged_on_failure(path: Path) -> Iterator[None]:
-    """Runs an attempt to open the store in this directory; if it fails, removes its new files.
+    """Wraps an attempt to open a store. If the attempt fails, removes the files that it created.
 
     Raises OSError if the directory can't be read, AlderError(CORRUPT) if the store has lost its
     CURRENT file.
@@ -57,10 +58,10 @@ def _restore(path: Path, files: frozenset[str], named: tuple[bytes, int] | None)
 
 
 def _named(path: Path, files: frozenset[str]) -> tuple[bytes, int] | None:
-    """Returns the content of CURRENT and the size of the manifest; None without CURRENT.
+    """Returns the content of RocksDB's CURRENT file and the size of the manifest that it names.
 
-    If both are unchanged, the store consists of the same files. Raises OSError if CURRENT can't be
-    read.
+    If both values are the same at two times, the store consisted of the same files at both. Returns
+    None if there is no CURRENT file. Raises OSError if that file can't be read.
     """
     if FIRST_FILE not in files:
         return None

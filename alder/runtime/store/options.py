@@ -16,14 +16,14 @@ from rocksdict import (
 
 @dataclass(frozen=True, slots=True)
 class FamilyOptions:
-    """How a column family is stored.
+    """How a RocksDB column family is stored.
 
-    ``blobs``: store values in separate files, which suits values of kilobytes and more.
-    ``blobs_compressed``: compress them; for values that are not compressed already.
-    ``blobs_rewritten``: copy the remaining values of old blob files to new ones. Without it, a file
-    is removed only when all its values are deleted, which suits keys that are deleted in the same
-    ranges in which they were written. ``filtered``: build Bloom filters, for a family that is often
-    asked for keys that do not exist.
+    - ``blobs``: store values in separate blob files, which suits values of kilobytes and more.
+    - ``blobs_compressed``: compress blob files; for values that are not compressed already.
+    - ``blobs_rewritten``: garbage-collect old blob files by copying their live values to new files.
+      Without this option, a blob file is removed only when all its values are deleted. That is
+      enough if keys are deleted in the same ranges in which they were written.
+    - ``filtered``: build Bloom filters, for a family with many lookups of keys that do not exist.
     """
 
     blobs: bool = False
@@ -36,23 +36,26 @@ class FamilyOptions:
 
 
 class StoreMemory:
-    """Memory that all stores of a process share, so that many stores need no more than one."""
+    """The block cache and write buffer budget that all RocksDB stores of a process share.
+
+    Sharing keeps memory use independent of the number of stores.
+    """
 
     def __init__(self, block_cache_bytes: int, write_buffers_bytes: int) -> None:
-        """Sets both limits.
+        """Sets the size of the block cache and the budget for write buffers.
 
-        Above the second, write buffers are flushed early; writers never wait.
+        If write buffers exceed their budget, they are flushed early. Writers are never stalled.
         """
         self._cache = Cache(block_cache_bytes)
         self._write_buffers = WriteBufferManager(write_buffers_bytes, False)
 
     @property
     def write_buffers_bytes(self) -> int:
-        """Bytes of all write buffers at the moment."""
+        """The current total size of all write buffers, in bytes."""
         return self._write_buffers.get_usage()
 
     def limit(self, options: Options, table: BlockBasedOptions) -> None:
-        """Makes a store's options share this memory."""
+        """Configures a store's options to use the shared block cache and write buffer budget."""
         table.set_block_cache(self._cache)
         options.set_write_buffer_manager(self._write_buffers)
 
@@ -65,7 +68,7 @@ _WAL_BYTES_MAX: Final = 64 << 20
 
 
 class _Unlogged(Protocol):
-    """The real type of this attribute; the binding's type stub wrongly declares a method."""
+    """Types ``disable_wal`` as an attribute, because rocksdict's stub wrongly declares a method."""
 
     disable_wal: bool
 

@@ -4,10 +4,10 @@ No other folder imports rocksdict. These rules avoid the pitfalls:
 
 - Keys and values are always bytes (raw mode).
 - Column families are fixed when a store is opened, and their handles live as long as the store.
-- Scans compare each key with the end of the range themselves. The binding would forget the bounds
-  once Python has freed their bytes.
-- ``flush_wal`` brings writes to disk. A write with ``sync`` would hold the interpreter's lock
-  during the fsync.
+- Scans compare each key with the end of the range themselves. rocksdict's own iterator bounds stop
+  working once Python has freed the bytes of the bounds.
+- Writes are synced by a separate ``flush_wal``. A write with ``sync`` would hold the GIL during the
+  fsync.
 """
 
 import stat
@@ -84,14 +84,18 @@ class Store:
         memory: StoreMemory | None = None,
         read_only: bool = False,
     ) -> None:
-        """Opens or creates the store. Without ``memory`` it gets its own caches and buffers.
+        """Opens or creates the store.
 
-        A store that lacks a write that was synced is damaged (:mod:`alder.runtime.store.mark`).
-        Unsynced writes are recovered up to the first damaged one. With ``strict_wal`` only the last
-        one may be incomplete; use it for data that exists nowhere else.
+        Without ``memory``, the store gets its own caches and buffers.
 
-        ``read_only`` is for files that nobody changes (:mod:`alder.runtime.store.links`). Such a
-        store may have more families than are named, and it closes when nothing refers to it.
+        If a write that was synced is missing, the store counts as damaged (see
+        :mod:`alder.runtime.store.mark`). Unsynced writes are recovered up to the first damaged
+        write. With ``strict_wal``, only the very last write may be incomplete; use this option for
+        data that exists nowhere else.
+
+        ``read_only`` is for files that no process changes (:mod:`alder.runtime.store.links`). A
+        read-only store may have more column families than the caller names, and it closes when the
+        last reference to it is dropped.
 
         Raises AlderError: CORRUPT if the store is damaged; UNAVAILABLE if it can't be opened now,
         for example because another process uses it or the disk is full.
@@ -125,7 +129,7 @@ class Store:
             self._check_whole()
 
     def handle(self, family: str) -> ColumnFamily:
-        """The binding's handle of a column family."""
+        """Returns rocksdict's handle for a column family."""
         self._check_open()
         return self._handles[family]
 
@@ -134,14 +138,14 @@ class Store:
         return Batch(self)
 
     def write(self, batch: Batch, sync: bool = False) -> None:
-        """Commits a batch atomically. With ``sync`` it is on disk when this returns.
+        """Commits a batch atomically. With ``sync``, the batch is on disk when the call returns.
 
-        If it fails, the batch may or may not be on disk. This and all other writes raise
+        If the write fails, the batch may or may not be on disk. This and all other writes raise
         AlderError: UNAVAILABLE if the disk refuses the write; CORRUPT if RocksDB has found damage,
-        after which it accepts no writes.
+        after which RocksDB accepts no more writes.
         """
         with self._writing():
-            # Read the number first: afterwards it may be that of another thread's unlogged write.
+            # Read the sequence number first: later it may be of another thread's unlogged write.
             number = 0 if batch.raw.is_empty() else self._db.latest_sequence_number() + 1
             self._db.write(batch.raw)
             self._logged = max(self._logged, number)
@@ -149,12 +153,12 @@ class Store:
             self.sync()
 
     def write_unlogged(self, batch: Batch) -> None:
-        """Writes a batch without the write-ahead log: a crash before :meth:`flush` loses it."""
+        """Writes a batch without the write-ahead log, so it is durable only after :meth:`flush`."""
         with self._writing():
             self._db.write(batch.raw, self._unlogged)
 
     def flush(self, family: str) -> None:
-        """Writes a column family's buffers to its files. Does not hold the interpreter's lock."""
+        """Flushes a column family's write buffers to data files. Releases the GIL."""
         with self._writing():
             self._families[family].flush()
             self._mark.note(0)
@@ -165,14 +169,14 @@ class Store:
             self._families[family].compact_range(begin, end)
 
     def sync(self) -> None:
-        """Makes every earlier write durable. Does not hold the interpreter's lock."""
+        """Makes every earlier write durable. Releases the GIL."""
         with self._writing():
             logged = self._logged
             self._db.flush_wal(sync=True)
             self._mark.note(logged)
 
     def flush_all(self) -> None:
-        """Writes all buffers to files. Does not hold the interpreter's lock."""
+        """Flushes all write buffers to data files. Releases the GIL."""
         for family in self._families:
             self.flush(family)
 
@@ -264,8 +268,8 @@ class Store:
     def close(self) -> None:
         """Makes all writes durable and closes the store. No other call may be running.
 
-        If the last writes can't reach the disk, it raises the errors of :meth:`write`, but the
-        store is closed nevertheless.
+        If the last writes can't reach the disk, this method raises the errors of :meth:`write`, but
+        still closes the store.
         """
         try:
             self.sync()

@@ -16,10 +16,13 @@ from alder.runtime.store.rocksdb import Store, repair_files
 
 @contextmanager
 def readable_copies(path: Path, families: Mapping[str, FamilyOptions]) -> Iterator[list[Store]]:
-    """Yields up to two stores, each with part of the data. Raises AlderError(UNAVAILABLE), OSError.
+    """Opens temporary copies of a damaged store, so that its readable data can be salvaged.
 
-    The first has the files that the manifest lists, without the write-ahead log. The second is the
-    result of RocksDB's repair, which omits each damaged file entirely, and all blob files.
+    Yields a list of up to two stores, each of which may lack some data. The first has the files
+    that the manifest lists, without the write-ahead log. The second is the result of RocksDB's
+    repair, which omits all damaged files and all blob files.
+
+    Raises AlderError(UNAVAILABLE) and OSError.
     """
     with (
         _locked(path),
@@ -38,7 +41,10 @@ def readable_copies(path: Path, families: Mapping[str, FamilyOptions]) -> Iterat
 
 
 def unless_damaged() -> AbstractContextManager[None]:
-    """Suppresses CORRUPT errors. Others are raised, because the data may be readable later."""
+    """Suppresses AlderError(CORRUPT), so that a salvage skips damaged data.
+
+    All other errors are raised, because after those the data may still be readable later.
+    """
     return ignoring(Reason.CORRUPT)
 
 
