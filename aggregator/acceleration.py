@@ -1,8 +1,8 @@
 """Accelerated views: sends leaves the fragments whose partial aggregates they should store.
 
-A view's fragments depend on the schemas of its collections, so they are planned here like those of
-a query. They are sent again after each catalog change, and periodically in case a schema has
-changed or a leaf is new. Sending them twice has no effect.
+A view's fragments depend on the schemas of its collections, so the view is planned here like a
+query. The fragments are sent again after each catalog change, and periodically in case a schema has
+changed or a leaf is new. Sending a fragment twice is harmless.
 """
 
 import logging
@@ -35,7 +35,10 @@ SPARE_S_MAX: Final = 1.0
 
 @dataclass(frozen=True, slots=True)
 class Progress:
-    """How far leaves have accelerated a view, counted in (sealed segment, fragment) pairs."""
+    """The progress of a view's acceleration: how many partials leaves have stored, out of how many.
+
+    There is one partial for each combination of a sealed segment and a fragment of the view.
+    """
 
     segments_ready: int = 0
     segments_total: int = 0
@@ -72,7 +75,10 @@ class Accelerator:
             )
 
     async def keep(self, view: Definition, left_s: float) -> Progress:
-        """Requests that leaves store the partials of the newest version. Returns their progress."""
+        """Requests that leaves store the partials of a view's newest version.
+
+        Returns how many of these partials are already stored.
+        """
         revision, number = self.follower.snapshot.revision, view.newest.number
         prepared = await self._prepared(view, left_s)
         calls = []
@@ -111,7 +117,10 @@ class Accelerator:
     async def _send_best_effort(
         self, request: leaf_pb2.KeepPartialsRequest, leaf: str, left_s: float
     ) -> Progress:
-        """Sends the request and ignores failure: a leaf that is down gets it in the next round."""
+        """Sends the request to a leaf, and ignores errors.
+
+        A leaf that is down gets the request later, because requests are resent periodically.
+        """
         with suppress(AlderError):
             await self._ask(request, leaf, [], left_s)
         return Progress()
@@ -135,7 +144,7 @@ def _newer_than(seen: Snapshot) -> Callable[[Snapshot], bool]:
 
 
 def _fragments(prepared: Prepared) -> dict[str, list[leaf_pb2.Fragment]]:
-    """The plan's fragments whose partials can be stored, by the plan's collection name."""
+    """Returns, by collection, those of a plan's fragments whose partials leaves can store."""
     found: dict[str, list[leaf_pb2.Fragment]] = {}
     for read in prepared.plan.reads:
         kept = found.setdefault(read.collection, [])

@@ -39,9 +39,9 @@ class VerifyRouter:
         return await self._ask(request, lambda leaf: leaf.check_stored(request, timeout_s))
 
     async def _ask(self, request: Request, call: Callable[[VerifyClient], Awaitable[T]]) -> T:
-        """Calls a replica, or the next one if it is down.
+        """Sends a request to a replica of the shard, or to the next replica if the first is down.
 
-        Other errors, such as damage, are raised.
+        Other errors, such as damaged data, are raised without trying another replica.
         """
         *first, last = await self._leaves(request)
         for leaf in first:

@@ -57,7 +57,7 @@ class Quarantine:
                 "records that were dropped from quarantine can't be redriven; append the "
                 "documents again",
             )
-        # List all replicas, so that an interrupted redrive can be repeated.
+        # List the records of all replicas, so that an interrupted redrive can be repeated.
         positions = list(map(_position, await self._page(self.collection, request)))
         if not positions:
             return quarantine_pb2.RedriveResponse()
@@ -80,13 +80,14 @@ class Quarantine:
         """Drops one page of quarantined records from all replicas.
 
         A drop is not recorded in the log, so a replica that missed it would keep the records.
-        Therefore raises AlderError(UNAVAILABLE) while any replica is down or being built.
+        Therefore this method raises AlderError(UNAVAILABLE) while any replica is down or being
+        built.
         """
         if request.dropped:
             return quarantine_pb2.DropQuarantinedResponse()
         by_leaf = self._fed()
         await self._check_ready(by_leaf, [])
-        # List all replicas, so that an interrupted drop can be repeated.
+        # List the records of all replicas, so that an interrupted drop can be repeated.
         positions = list(map(_position, await self._page(self.collection, request)))
         if not positions:
             return quarantine_pb2.DropQuarantinedResponse()
@@ -120,7 +121,10 @@ class Quarantine:
         return _in_order(record for answer in found for record in answer)[:count]
 
     def _fed(self) -> dict[str, list[int]]:
-        """The open shards of each leaf. Raises AlderError(UNAVAILABLE) if one is being built."""
+        """Maps each leaf to the shards of which it has a replica.
+
+        Raises AlderError(UNAVAILABLE) if a replica is still being built.
+        """
         by_leaf: dict[str, list[int]] = {}
         for one in self.collection.fed_replicas():
             if one.state is ReplicaState.JOINING:

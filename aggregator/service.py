@@ -269,9 +269,9 @@ class Aggregator:
         return self._settings.timeout_s_default if timeout_s is None else timeout_s
 
     async def _run_admitted(self, place: Place | None, run: Run, command: Command | None) -> Answer:
-        """Waits for an admission slot, then runs the statement.
+        """Waits for an execution slot, then runs the statement.
 
-        The slot is freed before sending.
+        The slot is freed before the result is sent to the client.
         """
         if place is None:
             return await self._answer(run, command)
@@ -324,8 +324,8 @@ def _query_ids() -> Callable[[], str]:
 def _trailer(run: Run, answer: Answer) -> query_pb2.ExecuteTrailer:
     """Builds the trailer of a result.
 
-    Scan statistics count hidden rows, so they are left out if the query used a publisher's
-    privileges.
+    If the query read a view or saved query with its publisher's privileges, the scan statistics are
+    left out, because they count rows that are hidden from the caller.
     """
     return query_pb2.ExecuteTrailer(
         query_id=run.query_id,

@@ -74,9 +74,10 @@ class _StatusRequests:
     async def controller(
         self, cluster: ClusterClient | None
     ) -> cluster_pb2.DescribeClusterResponse:
-        """The controller's report, or an empty one if it does not respond.
+        """Fetches the controller's status report. Returns an empty report if there is no response.
 
-        In that case each collection's log problem already reports that the controller is down.
+        No error is needed then, because the status of each collection's log already shows that the
+        controller is down.
         """
         request = cluster_pb2.DescribeClusterRequest(
             only_problems=True, with_machine=self.with_machines
@@ -87,9 +88,10 @@ class _StatusRequests:
         return answer or cluster_pb2.DescribeClusterResponse()
 
     def _has_machine(self, node_id: str) -> bool:
-        """True if the node should report its machine.
+        """True if a node should be asked to report the state of its machine.
 
-        A node without an address runs in the controller's process, which reports for it.
+        A node without an address runs in the controller's process, so the controller's report
+        covers its machine.
         """
         node = self.snapshot.nodes.get(node_id)
         return self.with_machines and bool(node and node.address)
@@ -168,7 +170,7 @@ async def status(
 
 
 def _replica_problems(tailers: list[tailer_pb2.DescribeTailerResponse]) -> list[common_pb2.Problem]:
-    """One problem for each collection in which a replica accepts no rows while others do."""
+    """Returns a problem for each collection in which one replica accepts no rows but others do."""
     reports = (one for tailer in tailers for one in tailer.partitions if one.replica_error)
     return [
         problem_of(name, "a replica", AlderError(Reason.UNAVAILABLE, why))
@@ -177,7 +179,10 @@ def _replica_problems(tailers: list[tailer_pb2.DescribeTailerResponse]) -> list[
 
 
 def _machines(own: common_pb2.Machine | None, answers: list[Described]) -> list[common_pb2.Machine]:
-    """One machine report per node. For a server with query processes, the writer process's."""
+    """Returns one report about the machine of each node.
+
+    For a server with query processes, the report of the writer process is used.
+    """
     reported = [own, *(answer.machine for answer in answers)]
     return list({one.node: one for one in reported if one and one.time_us}.values())
 

@@ -1,1 +1,1 @@
-"""Commands, which are the statements other than SELECT. Each module parses and runs some."""
+"""Parses and runs commands, which are all statements other than SELECT."""

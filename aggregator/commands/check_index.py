@@ -1,4 +1,7 @@
-"""``CHECK INDEX NAME``: compares what each index of a collection finds with a full scan (I3)."""
+"""``CHECK INDEX NAME``: checks that each index of a collection finds the same rows as a scan.
+
+This verifies invariant I3 in docs/architecture.md.
+"""
 
 import zlib
 from collections.abc import Sequence
@@ -31,7 +34,7 @@ class CheckIndex:
     name: str
 
     async def run(self, run: Run, server: Server) -> Answer:
-        """Returns one row per shard and access path."""
+        """Checks the indexes, and returns one row for each shard and access path checked."""
         queries = server.queries
         seed = zlib.crc32(run.query_id.encode())
         found = await queries.on_replicas(

@@ -39,7 +39,8 @@ class Creation:
     ) -> "tuple[Creation, TokenReader] | None":
         """Parses the start of a CREATE for ``what``, which is VIEW or QUERY.
 
-        Returns it with a reader positioned after the name, or None for other statements.
+        Returns the Creation and a token reader that is positioned after the name. Returns None for
+        other statements.
         """
         begin = [token.word for token in first]
         if begin[:2] != ["CREATE", what] and begin[:4] != ["CREATE", "OR", "REPLACE", what]:
@@ -51,7 +52,10 @@ class Creation:
         return cls(_KINDS[what], reader.name(), or_replace, if_not_exists), reader
 
     async def define(self, run: Run, server: Server, version: Version) -> Answer:
-        """Stores a new version, and returns one row with its name and number. Raises AlderError."""
+        """Stores a new version of the view or saved query in the catalog. Raises AlderError.
+
+        Returns one row with the name and the version number.
+        """
         request = catalog_pb2.DefineRequest(
             name=self.name,
             kind=self.kind,
@@ -66,7 +70,10 @@ class Creation:
 
 @dataclass(frozen=True, slots=True)
 class Drop:
-    """``DROP VIEW|QUERY [IF EXISTS] NAME``: drops all versions. Fails if a view reads it."""
+    """``DROP VIEW|QUERY [IF EXISTS] NAME``: drops all versions of a view or saved query.
+
+    The command fails if another view reads the view that is to be dropped.
+    """
 
     always_runs: ClassVar[bool] = True
     result: ClassVar[Columns] = [("name", "VARCHAR")]
@@ -97,7 +104,10 @@ def parse(sql: str, first: Sequence[Token]) -> Command | None:
 
 
 def select_text(reader: TokenReader) -> str:
-    """Consumes ``AS`` and returns the SELECT after it. Raises AlderError if there are several."""
+    """Consumes the keyword ``AS`` and returns the text of the SELECT that follows it.
+
+    Raises AlderError unless exactly one statement follows.
+    """
     reader.expect("AS")
     found = statements(reader.rest())
     if len(found) != 1:
@@ -109,7 +119,7 @@ def select_text(reader: TokenReader) -> str:
 
 
 async def wait_for_revision(server: Server, run: Run, revision: int) -> None:
-    """Waits until this aggregator has that catalog revision. Raises AlderError(DEADLINE)."""
+    """Waits until this aggregator has received a catalog revision. Raises AlderError(DEADLINE)."""
     left_s = server.queries.left_s(run)
     if not await server.follower.wait_until(lambda known: known.revision >= revision, left_s):
         raise AlderError(

@@ -28,7 +28,7 @@ class ShowTables:
     ]  # fmt: skip
 
     async def run(self, run: Run, server: Server) -> Answer:
-        """Returns one row per collection. A path that is not configured is NULL."""
+        """Returns one row per collection. Path settings that are not set are NULL."""
         rows = [
             (
                 one.name,

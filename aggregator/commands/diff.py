@@ -1,9 +1,9 @@
 """``DIFF (query) BETWEEN POSITION 'a' AND 'b'``: how a result changed between two positions.
 
 Rows that are only in the result at ``a`` are `removed`; rows that are only in the result at ``b``
-are `added`. If one result has n more copies of a row than the other, the row is returned n times.
-Each row lists the log records that caused the change. :mod:`aggregator.planning.diff_plan` builds
-the queries, and this module compares their results in DuckDB.
+are `added`. If one result has n more copies of a row than the other result, the row is returned n
+times. Each row lists the log records that caused the change. :mod:`aggregator.planning.diff_plan`
+builds the queries, and this module compares their results in DuckDB.
 """
 
 import dataclasses
@@ -107,7 +107,7 @@ def _positions(text: str) -> str:
 
 
 async def _names(node: tree.Node, run: Run, server: Server) -> Names | None:
-    """The fields of the collection if the query reads exactly one table; None otherwise."""
+    """Returns the fields of the only collection that a query reads; None for any other query."""
     if not reads_one_table(node):
         return None
     name = node["from_table"]["table_name"]
@@ -148,7 +148,11 @@ class _QueryRunner:
         earlier: pa.Table,
         causes: pa.Table | None = None,
     ) -> Answer:
-        """Runs SQL from :func:`_rows` or :func:`_groups`. Columns are named as in ``later``."""
+        """Compares the ``later`` and the ``earlier`` result, and returns the rows that changed.
+
+        ``sql`` is the comparison, from :func:`_rows` or :func:`_groups`. The returned columns have
+        the names of the columns of ``later``, followed by ``_change`` and ``_offsets``.
+        """
         keys = 0 if causes is None else causes.num_columns - 1
         inputs = [
             _input("later", later, columns, keys),
@@ -166,7 +170,10 @@ class _QueryRunner:
 
 
 def _input(name: str, table: pa.Table, columns: int, keys: int) -> Input:
-    """An engine input with columns renamed to c0, c1, ..., k0, k1, ... (group keys), causes."""
+    """Wraps a table as DuckDB input, with the column names that the comparison SQL expects.
+
+    These are c0, c1, ... for result columns, k0, k1, ... for group keys, and ``causes``.
+    """
     names = [*(f"c{n}" for n in range(columns)), *(f"k{n}" for n in range(keys)), "causes"]
     names = names[: table.num_columns]
     types = [(entry.metadata or {}).get(SQL_TYPE_KEY, b"").decode() for entry in table.schema]
@@ -178,7 +185,10 @@ def _listed(letter: str, count: int) -> list[str]:
 
 
 def _rows(columns: int, offsets: str) -> str:
-    """SQL that compares two results row by row. ``offsets`` computes the causes of each row."""
+    """Builds the SQL that compares two query results row by row.
+
+    ``offsets`` is the SQL expression that lists the log records that caused a row's change.
+    """
     names = ", ".join(_listed("c", columns))
     counted = (
         f"SELECT {names}, sum(sign) AS more, {_CHANGE} AS change, {offsets} AS offsets "
@@ -188,9 +198,11 @@ def _rows(columns: int, offsets: str) -> str:
 
 
 def _groups(columns: int, keys: int, independent: bool) -> str:
-    """SQL that compares two grouped results, and lists the causes from all rows of each group.
+    """Builds the SQL that compares two results of a query with groups.
 
-    ``independent``: no group depends on another, so groups without a changed row are left out.
+    For each changed group, the SQL lists the log records that changed any row of the group.
+    ``independent`` means that no group's result depends on another group; groups without a changed
+    row are then left out.
     """
     names, by = ", ".join(_listed("c", columns)), _listed("k", keys)
     all_names = ", ".join([*by, names])
@@ -207,7 +219,7 @@ def _groups(columns: int, keys: int, independent: bool) -> str:
 
 
 def _repeated(counted: str, names: str, order: str) -> str:
-    """SQL that repeats each changed row by the difference between its counts in the two results."""
+    """Builds SQL that repeats each changed row once for every copy that was added or removed."""
     return (
         f"SELECT {names}, change, offsets FROM ({counted}) AS found, "
         f"LATERAL range(abs(more)::BIGINT) AS times ORDER BY {order}"

@@ -60,7 +60,10 @@ _EXAMPLE_ERRORS: Final = frozenset(
 async def described(
     run: Run, command: Command | None, server: Server
 ) -> query_pb2.DescribeStatementResponse:
-    """Describes a SELECT or command. Raises the AlderError that planning it would raise."""
+    """Returns the parameter types and result columns of a SELECT or command, without running it.
+
+    Raises AlderError if the statement can't be planned.
+    """
     run, queries = replace(run), server.queries
     types: Mapping[str, str] = {}
     fields: list[pa.Field] = []

@@ -58,9 +58,10 @@ def parse(sql: str, first: Sequence[Token]) -> Explain | None:
 
 
 def _check_nothing_hidden(run: Run) -> None:
-    """Refuses EXPLAIN if the query uses a publisher's privileges.
+    """Refuses EXPLAIN if the query reads a view or saved query with its publisher's privileges.
 
-    A plan shows the conditions and columns of views, and counts the rows that they hide.
+    Such a view may hide data from the caller. The plan would reveal the view's conditions and
+    columns, and the number of rows that the view hides.
     """
     if run.lent_by:
         raise needs_own_privileges("EXPLAIN", run.lent_by)

@@ -1,7 +1,8 @@
 """Formats the report of EXPLAIN: the plan as a tree, with ANALYZE also per-shard statistics.
 
-The report shows the user's names. Names that the planner generated are replaced in the syntax tree
-rather than in the SQL text, so that literals which look like such names are not changed.
+The report shows the table and column names that the user wrote. Names that the planner generated
+are replaced in the syntax tree rather than in the SQL text, so that literals which look like such
+names are not changed.
 """
 
 import re
@@ -130,7 +131,7 @@ def _root(plan: Plan) -> Branch:
 
 
 def _add_joins(root: Branch, plan: Plan, names: "_Names") -> None:
-    """Lists the possible join strategies. Row counts at run time decide which one is used."""
+    """Adds a plan's possible join strategies to the report. One of them is chosen at run time."""
     if not plan.reductions and not plan.broadcasts and not plan.colocated:
         return
     joins = root.add("joins: chosen by row counts at run time")
@@ -315,7 +316,10 @@ class _Names:
 
 
 def _labels(plan: Plan) -> dict[str, str]:
-    """A label for each gathered table: its collection, with a number if it is read repeatedly."""
+    """Returns the label under which the report shows each table that is gathered from the leaves.
+
+    The label is the collection's name, plus a number if the collection is read more than once.
+    """
     labels: dict[str, str] = {}
     for read in plan.reads:
         name = read.name
@@ -326,7 +330,10 @@ def _labels(plan: Plan) -> dict[str, str]:
 
 
 def _aliases(node: tree.Node, labels: Mapping[str, str]) -> dict[str, str]:
-    """Maps the aliases of gathered tables to labels, also in the subqueries generated for USING."""
+    """Maps the SQL aliases of gathered tables to the labels that the report shows.
+
+    This includes aliases in the subqueries that the planner generates for a join with USING.
+    """
     found: dict[str, str] = {}
     for part in tree.walk(node):
         source = part

@@ -1,8 +1,10 @@
-"""Binds the names of views and saved queries; see :mod:`aggregator.statement.published`.
+"""Binds views and saved queries whose names could not be bound when they were created.
 
-CREATE binds a new version at once. A version stays unbound if an earlier release stored it, and
-partly unbound if it reads a collection that has no fields yet. :class:`LateBinder` binds these
-versions as soon as they can be planned.
+To bind a version is to record which fields its names refer to, so that fields that are added later
+don't change its meaning; see :mod:`aggregator.statement.published`. CREATE normally binds a new
+version at once. But a version is unbound if an earlier release stored it, and partly unbound if it
+reads a collection that has no fields yet. :class:`LateBinder` binds these versions as soon as they
+can be planned.
 """
 
 import asyncio
@@ -35,7 +37,10 @@ _TRANSIENT: Final = frozenset({Reason.UNAVAILABLE, Reason.DEADLINE, Reason.NOT_O
 
 
 class LateBinder:
-    """Binds versions that were stored unbound. Use it from one event loop only."""
+    """Binds the names in versions of views and saved queries that were stored without bindings.
+
+    Use it from one event loop only.
+    """
 
     def __init__(self, server: Server) -> None:
         self._server = server
@@ -43,16 +48,21 @@ class LateBinder:
         self._attempted: LruCache[Hashable, bool] = LruCache(_ATTEMPTS_KEPT)
 
     async def wait_for_first_pass(self) -> None:
-        """Delays startup for a limited time, so that views are bound before clients can append."""
+        """Waits a limited time for the background task to try to bind every unbound version.
+
+        Startup calls this, so that views are bound before clients can append documents with new
+        fields.
+        """
         definitions = self._server.follower.snapshot.definitions.values()
         if not all(version.is_bound for one in definitions for version in one.versions):
             with suppress(TimeoutError):
                 await asyncio.wait_for(self._first_pass.wait(), STARTUP_WAIT_S)
 
     async def run_forever(self) -> None:
-        """Binds in the background until cancelled, so that unused views are bound too.
+        """Periodically binds unbound views and saved queries, even unused ones, until cancelled.
 
-        Earlier versions are tried only until one pass has reached all leaves.
+        At first, each pass tries all unbound versions. Once a pass has ended without a node being
+        unavailable, later passes try only the newest version of each view or saved query.
         """
         follower, delay_s = self._server.follower, RETRY_S
         while follower.snapshot.revision == 0:
@@ -70,11 +80,12 @@ class LateBinder:
             delay_s = RETRY_S if all(done) else min(2 * delay_s, EVERY_S)
 
     async def after_query(self, run: Run) -> None:
-        """Binds the unbound versions that a query has read, before its result is sent.
+        """Binds the unbound views and saved queries that a query read, before the result is sent.
 
-        So a reader who has seen a result can rely on what the names mean. There is one attempt for
-        each set of collections that have fields. If a node is down, the background task retries,
-        and queries don't wait for it again.
+        So once a client has seen a result, the names in these views and saved queries keep their
+        meaning. Queries try to bind a version only once, and again only when the set of collections
+        that have fields changes. If that attempt fails because a node is down, the background task
+        retries, so later queries are not delayed.
         """
         if not run.unbound or run.prepared is None:
             return
@@ -87,7 +98,11 @@ class LateBinder:
                 self._attempted.put((name, version, filled), True)
 
     async def _bind(self, name: str, version: Version, timeout_s: float) -> bool:
-        """Returns False if a node was unavailable, so that another attempt should follow soon."""
+        """Tries to bind the names in one version of a view or saved query, and stores the bindings.
+
+        Returns False if a node was unavailable or too slow, in which case the caller should retry
+        soon.
+        """
         try:
             async with asyncio.timeout(timeout_s):
                 await self._store(name, version, time.monotonic() + timeout_s)
@@ -97,7 +112,7 @@ class LateBinder:
             logger.debug("the names in %s@%d are not bound yet: %s", name, version.number, error)
             return error.reason not in _TRANSIENT
         except Exception:
-            # One version must neither end the background task nor fail a finished query.
+            # An unexpected error must neither end the background task nor fail a finished query.
             logger.exception("the names in %s@%d can't be bound", name, version.number)
         return True
 
@@ -106,7 +121,8 @@ class LateBinder:
         request = await server.queries.with_parser(lambda parser: example_request(parser, version))
         run = Run("bind", request, version.sql, deadline_s)
         if version.publisher is not None:
-            # The publisher can read the binding, so it must show only what the publisher may query.
+            # The publisher can read the stored binding, so the binding must be built with the
+            # publisher's privileges.
             run.rights = server.follower.snapshot.access.privileges_of(version.publisher)
         bound, _ = await server.queries.bound(run, version)
         if len(bound.tables) > len(version.tables):

@@ -75,15 +75,15 @@ class Answer:
 class Command(Protocol):
     """A statement other than SELECT.
 
-    ``always_runs``: the command runs no query, so it bypasses admission control even on a busy
-    server.
+    ``always_runs``: true for a command that runs no query. Such a command bypasses admission
+    control, so it works even on a busy server.
     """
 
     always_runs: ClassVar[bool]
 
     @property
     def result(self) -> Columns:
-        """The command's own result columns. They follow the columns of its query, if it has one."""
+        """The result columns that the command adds, after the columns of any query that it runs."""
         ...
 
     async def run(self, run: Run, server: Server) -> Answer:

@@ -23,9 +23,10 @@ def blanked(sql: str, end: int) -> str:
 
 
 def reader_after(sql: str, keywords: str, form: str = "") -> TokenReader:
-    """A reader positioned after a command's leading keywords.
+    """Returns a token reader that is positioned after a command's leading keywords.
 
-    It raises AlderError(SYNTAX) with a message that shows ``form``, the command's full syntax.
+    The reader reports errors as AlderError(SYNTAX). Their messages include ``form``, the command's
+    full syntax.
     """
 
     def error(message: str) -> AlderError:

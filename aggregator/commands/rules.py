@@ -19,7 +19,10 @@ from alder.rpc.caller import note_names
 
 
 def check_privileges(command: Command, caller: Identity, snapshot: Snapshot) -> None:
-    """Raises AlderError(FORBIDDEN) if the caller lacks a privilege or the command has no rule."""
+    """Raises AlderError(FORBIDDEN) if the caller lacks a privilege that the command needs.
+
+    A command for which this module defines no privileges is refused as well.
+    """
     for right, written in _needs(command):
         name = TableName.decode(written).name
         note_names([privileges.resolved(name, snapshot)])

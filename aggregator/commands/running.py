@@ -73,9 +73,10 @@ class ShowQuarantined:
     ]  # fmt: skip
 
     async def run(self, run: Run, server: Server) -> Answer:
-        """Returns one row per statement.
+        """Returns one row per quarantined statement.
 
-        At ``seconds_left`` 0, its next run is allowed as a trial.
+        Once ``seconds_left`` is 0, the statement may run once, to test whether it still crashes
+        leaves.
         """
         now_s = time.monotonic()
         rows = [

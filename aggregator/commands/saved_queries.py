@@ -1,6 +1,6 @@
 """Commands for saved queries: CREATE QUERY, EXECUTE and SHOW SAVED QUERIES.
 
-DuckDB's parser reads the arguments of EXECUTE, and they become parameters of the request. So an
+The arguments of EXECUTE are parsed by DuckDB's parser and then passed as request parameters. So an
 argument is never inserted into a statement as SQL text.
 """
 
@@ -38,8 +38,8 @@ _NO_ARGUMENTS: Final = "SELECT called()"
 class CreateQuery:
     """Creates a version of a saved query. ``parameters`` is the SQL text of its parameter list.
 
-    The SELECT is checked by planning it with the defaults, and NULL for parameters without a
-    default.
+    To check the SELECT, it is planned with the default value of each parameter, or with NULL if a
+    parameter has no default.
     """
 
     always_runs: ClassVar[bool] = False
@@ -189,7 +189,10 @@ def parse_execute(sql: str, first: Sequence[Token]) -> Execute | None:
 
 
 def execute_request(request: query_pb2.ExecuteRequest) -> Execute:
-    """The command for a request that names a saved query. Raises AlderError if it has SQL too."""
+    """Builds the Execute command for a request that names a saved query instead of giving SQL.
+
+    Raises AlderError if the request has both a name and SQL text.
+    """
     if request.sql:
         raise AlderError(
             Reason.INVALID_ARGUMENT,
@@ -200,7 +203,7 @@ def execute_request(request: query_pb2.ExecuteRequest) -> Execute:
 
 
 def example_request(parser: Parser, version: Version) -> query_pb2.ExecuteRequest:
-    """A request for checking a version: each parameter has its default, or else NULL."""
+    """Builds the request that checks a saved query: each parameter is its default or NULL."""
     values = [_default(parser, one.default_sql or "NULL", one.name) for one in version.parameters]
     return query_pb2.ExecuteRequest(parameters=values)
 

@@ -24,7 +24,7 @@ _ALTER_FORM: Final = "ALTER VIEW NAME SET (accelerate = true) or (accelerate = f
 
 @dataclass(frozen=True, slots=True)
 class CreateView:
-    """Creates a version of a view. ``columns`` renames its first columns."""
+    """Creates a new version of a view. ``columns`` has new names for the SELECT's first columns."""
 
     always_runs: ClassVar[bool] = False
     result: ClassVar[Columns] = DEFINED
@@ -64,7 +64,7 @@ class CreateView:
 
 @dataclass(frozen=True, slots=True)
 class AlterView:
-    """Turns a view's acceleration on or off, which is whether leaves store its partials."""
+    """Turns a view's acceleration on or off. If it is on, leaves store the view's partials."""
 
     always_runs: ClassVar[bool] = False
     result: ClassVar[Columns] = [("name", "VARCHAR"), ("accelerated", "BOOLEAN")]
@@ -72,7 +72,10 @@ class AlterView:
     accelerate: bool
 
     async def run(self, run: Run, server: Server) -> Answer:
-        """Returns one row with the name and the new setting. Leaves compute in the background."""
+        """Applies the setting, and returns one row with the view's name and the new setting.
+
+        The command does not wait for the partials, which leaves compute in the background.
+        """
         await server.queries.views([self.name])
         view = views.view_of(self.name, server.follower.snapshot)
         if view is None:
@@ -171,7 +174,10 @@ def _alter_view(sql: str) -> AlterView:
 async def _progress(
     view: Definition, server: Server, left_s: float
 ) -> tuple[int | None, int | None]:
-    """The numbers of ready and of all segments; None if not accelerated or a leaf is down."""
+    """Returns a view's acceleration progress: the number of segments that are ready, and the total.
+
+    Both are None if the view is not accelerated, or if its leaves can't report their progress.
+    """
     if not view.accelerate:
         return None, None
     try:

@@ -34,9 +34,10 @@ def result_type(sql_type: str) -> str:
 
 
 def converted(sql: str, types: Sequence[str]) -> str | None:
-    """Wraps a statement to convert its columns, which have ``types``. None if none needs it.
+    """Wraps a statement in a SELECT that converts its columns to types that clients can read.
 
-    The inner columns get new names, because several columns may have the same name.
+    ``types`` are the SQL types of the columns. Returns None if no column needs a conversion. The
+    statement's columns are renamed by position, because several of them may have the same name.
     """
     columns = [f"r{position}" for position in range(len(types))]
     items = list(map(_converted, columns, types))

@@ -1,10 +1,12 @@
 """Caches immutable rows as DuckDB tables when they are used repeatedly.
 
-For Arrow data, DuckDB knows only the row count, and converts the rows on every scan. Its own tables
-have statistics for join ordering, and min/max values for skipping rows. The rows of sealed segments
-never change, so a copy never becomes stale. The least recently used copies are dropped first.
+For Arrow data, DuckDB knows only the row count, and converts the rows on every scan. DuckDB's own
+tables have statistics for join ordering, and min/max values for skipping rows. The rows of sealed
+segments never change, so a copy never becomes stale. The least recently used copies are dropped
+first.
 
-A copy costs about as much as a few scans, so a column is copied on its second use.
+Making a copy costs about as much as a few scans, so a column is copied only when it is used for the
+second time.
 """
 
 import itertools
@@ -28,7 +30,7 @@ _SOURCE: Final = "copied"
 
 @dataclass(frozen=True, slots=True)
 class _Copy:
-    """A copied table. ``columns`` has the leaf's names for its columns, in order."""
+    """A DuckDB table that caches immutable rows. ``columns``: the leaf's column names, in order."""
 
     table: str
     columns: tuple[str, ...]
@@ -36,7 +38,10 @@ class _Copy:
 
 
 class Copies:
-    """The copied tables of one database, up to a size in bytes. Serves one statement at a time."""
+    """A size-limited cache of immutable rows, which are copied into tables of one DuckDB database.
+
+    Only one statement may use the cache at a time.
+    """
 
     def __init__(self, bytes_max: int) -> None:
         self._numbers = itertools.count()
@@ -48,9 +53,10 @@ class Copies:
         cursor: duckdb.DuckDBPyConnection,
         wanted: Sequence[tuple[FixedRows, pa.Table]],
     ) -> None:
-        """Creates the copies that pay off for a statement. They stay at least until the next one.
+        """Copies the columns that a statement reads into DuckDB tables, if they were read before.
 
-        Raises duckdb.Error if it is interrupted.
+        The copies are not evicted before the next statement. Raises duckdb.Error if the cursor is
+        interrupted.
         """
         missing: dict[Hashable, dict[str, pa.ChunkedArray]] = {}
         for fixed, rows in wanted:
@@ -67,7 +73,10 @@ class Copies:
                 self._add(cursor, name, columns, keep=missing.keys())
 
     def source(self, fixed: FixedRows, names: Sequence[str]) -> str | None:
-        """Returns a FROM clause that reads a copy with these column names, or None if absent."""
+        """Returns a FROM clause that reads the cached copy of some rows; None if there is none.
+
+        The clause renames the requested columns to ``names``.
+        """
         copy = self._copies.peek(fixed.name)
         if copy is None or not self._has(fixed.name, fixed.columns):
             return None
@@ -93,7 +102,10 @@ class Copies:
         columns: Mapping[str, pa.ChunkedArray],
         keep: Set[Hashable],
     ) -> None:
-        """Creates a copy or adds columns to it, if it fits without evicting those in ``keep``."""
+        """Copies columns into the cached table ``name``, creating the table if necessary.
+
+        Does nothing if the columns would fit only by evicting one of the tables in ``keep``.
+        """
         begun = self._copies.peek(name)
         added = pa.table(list(columns.values()), names=[f"n{next(self._numbers)}" for _ in columns])
         size_bytes = sum(max(column.nbytes, _COLUMN_BYTES_MIN) for column in added.columns)

@@ -1,9 +1,10 @@
 """Runs SQL in an embedded DuckDB that has no access to files, settings or the network.
 
 Each running query has its own database, because DuckDB limits memory and disk per database. So no
-query can use up another one's memory or see its tables. Cached copies of rows stay in a database,
-but statements can't name them. Data that does not fit into memory spills to the node's directory,
-up to a limit. DuckDB's errors are shortened to one sentence that uses the user's column names.
+query can use up the memory of another query or see that query's tables. Cached copies of rows stay
+in a database from one query to the next, but a user's statement can't refer to them. Data that does
+not fit into memory spills to the node's directory, up to a limit. DuckDB's errors are shortened to
+one sentence that uses the user's column names.
 """
 
 import itertools
@@ -58,9 +59,11 @@ class EngineSettings:
 
 @dataclass(frozen=True, slots=True)
 class Pending:
-    """Input rows from a leaf in this process, over which the fragment ``sql`` must still run.
+    """A fragment that the aggregator must still run itself, together with its input rows.
 
-    ``projection`` is the select list that turns them into the fragment's table `rows`.
+    A leaf in the same process may return such rows instead of running the fragment ``sql``.
+    ``projection`` is the select list that turns the input rows into the table `rows`, which the
+    fragment reads.
     """
 
     rows: pa.Table
@@ -75,10 +78,11 @@ class Pending:
 
 @dataclass(frozen=True, slots=True)
 class Input:
-    """A gathered table, as input to the final statement.
+    """A table that was gathered from the leaves, as input to the last step of a query.
 
-    It consists of the finished ``rows`` and the results of the ``pending`` fragments. ``columns``
-    has each column's name and the SQL type to cast it to; "" means no cast.
+    The table is the union of ``rows``, which leaves have computed, and of the results of the
+    ``pending`` fragments, which must still run. ``columns`` has each column's name and the SQL type
+    to cast it to; "" means no cast.
     """
 
     name: str
@@ -89,7 +93,7 @@ class Input:
 
 @dataclass(frozen=True, slots=True)
 class Session:
-    """One query's access to DuckDB: a cursor, and the cached copies in its database."""
+    """One query's access to DuckDB: a cursor, and the rows cached in the cursor's database."""
 
     cursor: duckdb.DuckDBPyConnection
     copies: Copies
@@ -120,7 +124,10 @@ class Engine:
 
     @contextmanager
     def session(self) -> Iterator[Session]:
-        """Lends a database to one query. Another thread may call interrupt() on its cursor."""
+        """Reserves a database for one query, and yields a session on it.
+
+        Another thread may call interrupt() on the session's cursor.
+        """
         with self._lock:
             database = self._idle.pop() if self._idle else self._connect()
         cursor = database.connection.cursor()
@@ -169,9 +176,10 @@ def run(
     user_names: Mapping[str, str],
     only_columns: bool = False,
 ) -> pa.Table:
-    """Runs a statement over its inputs; each field of the result has its SQL type as metadata.
+    """Runs a statement in DuckDB over the given input tables, and returns the result.
 
-    Columns whose types Arrow lacks are converted, such as VARIANT to JSON. Raises AlderError.
+    Each field of the result has its SQL type as metadata. Columns whose types Arrow lacks are
+    converted, such as VARIANT to JSON. Raises AlderError.
     """
     while True:
         try:

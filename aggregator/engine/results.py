@@ -23,7 +23,8 @@ def collected(
 ) -> pa.Table:
     """Combines the batches into one table, backed by a file if it exceeds ``memory_bytes_max``.
 
-    Without a ``directory``, such a result is an error. Raises AlderError(LIMIT).
+    If there is no ``directory`` for the file, a result of that size is an error. Raises
+    AlderError(LIMIT).
     """
     bound = memory_bytes_max if directory is None else size_bytes_max
     source = _bounded(batches, bound)

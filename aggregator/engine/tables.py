@@ -2,8 +2,8 @@
 
 Each SELECT becomes an inline subquery, because with CTEs DuckDB pushes down fewer conditions and
 takes longer to plan. The names are found with DuckDB's tokenizer, so a string or a longer name is
-never mistaken for one. A name that occurs more than once may also be a column name, so its SELECT
-becomes a CTE instead.
+never mistaken for a table name. A name that occurs more than once may also be a column name, so its
+SELECT becomes a CTE instead.
 """
 
 from collections.abc import Iterator, Mapping

@@ -1,10 +1,11 @@
 """``AS OF``: converts a position or a time to a cut of a collection's sources.
 
-A position is a cut already. A time selects, in each log partition, all records before the first
-record with a later timestamp. The log assigns the timestamps, so it can look up that offset, and
-once the log is past a time, that time means the same cut for every query. A query for a future time
-waits. All records of a file have the file's timestamp; a file that belongs to the cut is read as
-far as it has been applied.
+A position string already is a cut. A time selects, in each log partition, all records before the
+first record with a later timestamp. The log assigns the timestamps, so the log can look up that
+record's offset. Once the log's clock has passed a time, that time means the same cut for every
+query. A query for a future time waits until that time. All records of a file have the file's
+timestamp. If that timestamp is not later than the AS OF time, the query reads all records of the
+file that the shards have applied so far.
 """
 
 import asyncio
@@ -29,8 +30,9 @@ _US_PER_S: Final = 1_000_000
 class AsOfCut:
     """The cut that an AS OF clause selects.
 
-    ``files``: the file partitions that belong to the cut, as far as they have been applied.
-    ``except_at``: a second cut, for DIFF; rows that also exist at that cut are left out.
+    ``files``: the file partitions whose timestamp is not later than the AS OF time. They have no
+    fixed position: the query reads as much of them as all shards have applied. ``except_at``: a
+    second cut, for DIFF; rows that also exist at that cut are left out.
     """
 
     positions: PositionVector
@@ -43,7 +45,10 @@ class AsOfCut:
         return self.positions if self.except_at is None else self.positions.merged(self.except_at)
 
     def resolve(self, reached: PositionVector) -> PositionVector:
-        """The positions to read at, given the positions that all shards have ``reached``."""
+        """Returns the positions at which a query with this AS OF reads.
+
+        Files are read up to ``reached``, the positions that all shards have reached.
+        """
         return self.positions.merged(PositionVector({key: reached[key] for key in self.files}))
 
 
@@ -52,8 +57,9 @@ async def as_of_cut(
 ) -> AsOfCut:
     """Finds the cut that AS OF selects in a collection. ``deadline_s`` is a monotonic time.
 
-    Raises AlderError: INVALID_ARGUMENT for an invalid position or time, DEADLINE for a time that is
-    later than the deadline, OUT_OF_RANGE for a time before the start of the log.
+    Raises AlderError: INVALID_ARGUMENT for an invalid position or time, DEADLINE for a future time
+    that would not be reached before the query's deadline, OUT_OF_RANGE for a time before the start
+    of the log.
     """
     if as_of.kind == POSITION:
         except_at = None
@@ -76,7 +82,8 @@ async def as_of_cut(
 def positions_of(vectors: Mapping[str, PositionVector], collection: Collection) -> PositionVector:
     """Selects one collection's positions from a mapping by collection name.
 
-    Raises AlderError(INVALID_ARGUMENT) if they are missing or name an unknown partition.
+    Raises AlderError(INVALID_ARGUMENT) if the mapping has no positions for the collection, or if
+    they name an unknown partition.
     """
     found = vectors.get(collection.name, vectors.get(EVERY_COLLECTION))
     if found is None:

@@ -42,10 +42,11 @@ class Attempts:
         deadline_s: float,
         attempt: Callable[[Mapping[str, Collection]], Awaitable[T]],
     ) -> T:
-        """Returns the result of the first successful attempt. Each one uses the newest catalog.
+        """Calls ``attempt`` until it succeeds or no retry can help, and returns its result.
 
-        A leaf crash does not count toward quarantining the statement if other replicas then
-        complete it.
+        Each attempt uses the newest catalog. If a leaf crashes during an attempt, but other
+        replicas then complete the statement, the crash does not count toward quarantining the
+        statement.
         """
         refreshed = crashes = reconnects = 0
         reconnects_max = 1 if coverage.policy.tolerant else RECONNECTS_MAX
@@ -104,11 +105,12 @@ class Attempts:
         return not spared and await self.metadata.moved(collection, 0.0)
 
     def _readmitted(self, collection: Collection, coverage: Coverage) -> bool:
-        """Readmits unreachable leaves that the catalog lists as live.
+        """Lets a query try leaves again that it could not reach, if the catalog lists them as live.
 
-        Does so, and returns True, only if every missing shard regains a replica that way. In a
-        rolling restart, the next leaf may stop before the circuit breaker and the connection of the
-        previous one have recovered.
+        The leaves are readmitted only if each missing shard thereby gets a replica back; the method
+        then returns True. A rolling restart needs this: when the second leaf stops, the first leaf
+        is up again, but the connection and the circuit breaker for the first leaf may not have
+        recovered yet.
         """
         missing = coverage.of(collection)
         live = set(filter(self.metadata.is_live, coverage.unreachable))

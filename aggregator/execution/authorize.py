@@ -19,13 +19,19 @@ from alder.rpc.caller import IDENTITY, note_names
 
 @dataclass(frozen=True, slots=True)
 class Authorized:
-    """A statement with its views expanded, and the collections that it may read (None for all)."""
+    """A statement that has passed the privilege check, with its views expanded.
+
+    ``collections``: the collections that the statement may read; None if it may read all.
+    """
 
     statement: ParsedStatement
     collections: Set[str] | None = None
 
     def check(self, collections: Iterable[Collection]) -> None:
-        """Raises AlderError(FORBIDDEN) if a name now resolves to an unchecked collection."""
+        """Raises AlderError(FORBIDDEN) if the privilege check did not cover these collections.
+
+        That can happen if a collection is replaced while the query runs.
+        """
         allowed = self.collections
         if allowed is not None and any(one.name not in allowed for one in collections):
             raise AlderError(
@@ -65,7 +71,7 @@ async def authorized(run: Run, plans: PlanCache, metadata: Metadata) -> Authoriz
 
 
 async def _views(run: Run, parsed: ParsedStatement, metadata: Metadata) -> views.Views:
-    """The views that a statement reads. Notes the unbound ones in ``run``."""
+    """Returns the views that a statement reads, and adds those with unbound names to ``run``."""
     pinned = await metadata.views(parsed.tables)
     unbound = [(one.name, one.version) for one in pinned.values() if not one.version.is_bound]
     run.unbound = [*run.unbound, *unbound]

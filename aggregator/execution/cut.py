@@ -1,7 +1,8 @@
-"""Selects the cut of a query: the shards and positions that it reads, and their schema (I4, I6).
+"""Selects the cut of a query: the shards and positions that it reads, and their schema.
 
-Leaves send their schema and positions in one response. So the planner knows every field of the rows
-in the cut, and a new field never causes a retry.
+This upholds invariants I4 and I6 in docs/architecture.md. Leaves send their schema and positions in
+one response. So the planner knows every field of the rows in the cut, and a new field never causes
+a retry.
 """
 
 import math
@@ -49,10 +50,11 @@ class CutSelector:
     lag_sources: Callable[[], LagSources]
 
     async def select(self, run: Run, collections: Mapping[str, Collection]) -> Cut:
-        """Selects the cut for a query. ``collections`` is keyed by the names in the statement.
+        """Selects the cut for a query. ``collections`` is keyed by the statement's table names.
 
-        Raises AlderError: UNAVAILABLE, also if a shard may be behind a cut that it served earlier
-        (I8), DEADLINE, and the errors of :func:`aggregator.execution.as_of.as_of_cut`.
+        Raises AlderError(UNAVAILABLE) if a shard can't be read, or if it may be behind a cut that
+        it served earlier, because reads must be monotonic (invariant I8). Also raises
+        AlderError(DEADLINE), and the errors of :func:`aggregator.execution.as_of.as_of_cut`.
         """
         begin = time.monotonic()
         found = None
@@ -77,9 +79,10 @@ class CutSelector:
         return None if math.isinf(worst_us) else round(worst_us)
 
     async def _try_select(self, run: Run, collections: Mapping[str, Collection]) -> Cut | None:
-        """Selects the cut.
+        """Makes one attempt to select the cut.
 
-        Returns None after excluding stale replicas, so that others are tried.
+        Returns None if some replicas lag more than the query allows. These replicas are then
+        excluded, so that the next attempt uses other replicas.
         """
         as_of_cuts = await self._as_of_cuts(run, collections)
         unique = {entry.collection_id: entry for entry in collections.values()}
@@ -147,8 +150,8 @@ class CutSelector:
     async def _state(self, run: Run, route: Route, wanted: PositionVector) -> tuple[Route, State]:
         left = left_s(run, self.settings.margin_s)
         wait_s = left - self.settings.margin_s if wanted.offsets else 0.0
-        # Read this before the call: a query need not be as fresh as results that other queries
-        # return while it runs.
+        # Read the served positions before calling the leaves: a query need not be as fresh as
+        # results that other queries return while it runs.
         served = self.scatter.served[route.collection.collection_id]
         route, state = await self.scatter.state(route, wanted, left, wait_s)
         if behind := served.behind(route.collection, state):
@@ -168,7 +171,8 @@ def _min_positions(
 ) -> dict[int, PositionVector]:
     """The positions that the shards of each collection must have reached, by collection id.
 
-    A read with AS OF needs only the positions of its own cut, not the client's later writes.
+    These are the request's ``min_positions``, which let a client read its own writes. A table with
+    AS OF needs the positions of its AS OF cut instead.
     """
     least = {
         entry.collection: PositionVector.from_proto(entry.positions)

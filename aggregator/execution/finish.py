@@ -95,7 +95,10 @@ def finished_directly(plan: Plan, answers: Sequence[Gathered]) -> pa.Table | Non
 
 
 def _has_finished_groups(read: Read, answer: Gathered) -> bool:
-    """True if each group is in one row: only one leaf responded, or no group spans two leaves."""
+    """True if the leaves returned exactly one row per group, so that no groups need to be combined.
+
+    That requires that only one leaf responded, or that no group has rows on two leaves.
+    """
     if not all(scan.engine in _GROUPS_FINISHED for scan in answer.scans):
         return False
     if len(answer.leaves) == 1:

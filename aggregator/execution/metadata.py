@@ -40,7 +40,7 @@ class Metadata:
             return tables_read.collections_of(names, self._follower.snapshot.collections)
 
     async def views(self, names: Sequence[str]) -> views.Views:
-        """Selects the version of each view among these names, for the whole life of a query."""
+        """Finds the views among these table names, and pins each to one version for a query."""
         try:
             return views.pinned(names, self._follower.snapshot)
         except AlderError:

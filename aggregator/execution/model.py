@@ -52,9 +52,10 @@ class AggregatorSettings:
 class Run:
     """The state of one query from its request to its result.
 
-    ``sql`` is the SELECT, and the times are summed over all attempts. ``rights``: the privileges
-    that it reads with, which are the caller's or those of a saved query's publisher. ``lent_by``:
-    the name of a view or saved query whose publisher's privileges it needs, or "".
+    ``sql`` is the text of the SELECT. The durations are summed over all attempts. ``rights``: the
+    privileges with which the query reads, which are the caller's or those of a saved query's
+    publisher. ``lent_by``: if the query needs the privileges of the publisher of a view or saved
+    query, the name of that view or saved query; otherwise "".
     """
 
     query_id: str
@@ -80,9 +81,10 @@ class Run:
     """The views and the saved query that the query reads and that are not fully bound yet."""
 
     def borrow_from(self, name: str) -> None:
-        """Records that the query uses the privileges of this view's or saved query's publisher.
+        """Records that the query reads a view or saved query with its publisher's privileges.
 
-        Raises AlderError(FORBIDDEN) if the request has ``as_of`` or tolerates missing shards.
+        Raises AlderError(FORBIDDEN) if the request has ``as_of`` or tolerates missing shards,
+        because either could reveal hidden rows.
         """
         self.lent_by = self.lent_by or name
         self.progress.concealed = True
@@ -93,7 +95,11 @@ class Run:
             raise needs_own_privileges("a result with missing shards", self.lent_by)
 
     def reset_for_retry(self) -> None:
-        """Resets times and progress after a trial run was stopped and the query is queued again."""
+        """Resets the query's durations and progress, so that it can run again from the start.
+
+        Admission control may start a queued query on trial, and cancels it if it does not finish
+        quickly.
+        """
         self.plan_us = self.scatter_us = self.finish_us = 0
         self.progress.stage = Stage.WAITING
         self.progress.rows_gathered = self.progress.size_bytes_gathered = 0
@@ -105,9 +111,10 @@ class Cut:
     """The shards that a query reads, and up to which positions.
 
     ``collections`` and ``positions`` are keyed by the table name in the statement, which may
-    include an AS OF; the other fields are keyed by collection id. ``collections`` contain only the
-    shards that are read, and ``missing`` has the others by shard number. ``lags_us``: how far the
-    cut is behind the end of the log, if the query's policy limits that.
+    include an AS OF; the other fields are keyed by collection id. Each entry of ``collections``
+    lists only the shards that are read; ``missing`` has the other shards, by shard number.
+    ``lags_us``: how far the cut is behind the end of the log; set only if the query's policy limits
+    the lag.
     """
 
     collections: Mapping[str, Collection]
@@ -159,7 +166,10 @@ class Answered:
     notes: tuple[str, ...] = ()
 
     def reads(self) -> list[query_pb2.CollectionRead]:
-        """The trailer's ``collections``: one entry for each pair of collection and AS OF."""
+        """Builds the trailer's ``collections``: an entry for each collection that was read.
+
+        A collection that was read with different AS OF clauses has one entry for each of them.
+        """
         prepared = self.prepared
         pairs = list(zip(prepared.plan.reads, self.answers, strict=True))
         alike: dict[tuple[int, AsOf | None], list[str]] = {}
@@ -176,7 +186,7 @@ class Answered:
         ]
 
     def references(self) -> list[query_pb2.ReferenceRead]:
-        """The trailer's ``references``: one entry for each read of the plan."""
+        """Builds the trailer's ``references``: statistics for each table that the plan reads."""
         return [
             query_pb2.ReferenceRead(
                 collection=self.prepared.at.collections[read.collection].name,
@@ -196,7 +206,10 @@ def since_us(begin_s: float) -> int:
 
 
 def left_s(run: Run, margin_s: float) -> float:
-    """The timeout for leaf calls, in seconds. It leaves ``margin_s`` for the last step."""
+    """Returns the timeout for calls to leaves, in seconds.
+
+    It reserves ``margin_s`` of the query's time for combining the leaves' results.
+    """
     left = run.deadline_s - time.monotonic() - margin_s
     if run.coverage.policy.tolerant:
         left *= WAIT_SHARE

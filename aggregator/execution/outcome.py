@@ -67,7 +67,11 @@ def fields_of(run: Run, sql_characters_max: int = SQL_CHARACTERS_MAX) -> dict[st
 
 
 def log_missing_shards(trailer: query_pb2.ExecuteTrailer) -> None:
-    """Logs a warning for a partial result: the client allowed it, but an operator should act."""
+    """Logs a warning if a query's result lacks shards.
+
+    The client allowed an incomplete result, but an operator should still find out why shards are
+    missing.
+    """
     if incomplete := [read for read in trailer.collections if read.shards_missing]:
         metrics.PARTIAL_ANSWERS.add(1)
         for read in incomplete:
@@ -86,7 +90,8 @@ def log_missing_shards(trailer: query_pb2.ExecuteTrailer) -> None:
 def _failed(run: Run, error: Exception) -> str:
     """Logs and counts a failure, and returns its outcome label.
 
-    An exception other than AlderError is logged by the server that accepted the call.
+    An exception other than AlderError is not logged here, because the server that accepted the call
+    logs it.
     """
     reason = Reason.INTERNAL
     if isinstance(error, AlderError):

@@ -1,9 +1,9 @@
 """Runs one query from its SQL text to its result.
 
 The steps are: parse and check the statement; request positions and schema from the leaves; select
-the cut; plan for that schema; run the fragments at the cut; combine their results. The schema comes
-with the positions, so the planner knows every field of the rows in the cut, and a new field never
-causes a retry.
+the cut; plan for that schema; run the fragments at the cut; combine their results. Leaves send the
+schema in the same response as the positions, so the planner knows every field of the rows in the
+cut, and a new field never causes a retry.
 """
 
 import asyncio
@@ -133,7 +133,7 @@ class Queries:
         return await self._plans.statement(sql)
 
     async def views(self, names: Sequence[str]) -> views.Views:
-        """Selects the version of each view among these names, for the whole life of a query."""
+        """Finds the views among these table names, and pins each to one version for a query."""
         return await self._metadata.views(names)
 
     async def columns(self, run: Run) -> pa.Schema:
@@ -144,10 +144,11 @@ class Queries:
         return (await self._dry_run(run))[1]
 
     async def bound(self, run: Run, version: Version) -> tuple[Version, pa.Schema]:
-        """Checks a version and binds its names to today's fields. Also returns its columns.
+        """Checks a version of a view or saved query, and binds its names to the current fields.
 
-        A new version, which has no number yet, also gets its ``reads``. The binding that a stored
-        version already has stays in force.
+        Returns the version with these bindings, and its result columns. A new version, which has no
+        number yet, also gets ``reads``, the list of tables that it reads. Bindings that a stored
+        version already has are kept.
         """
         at, columns = await self._dry_run(replace(run, sql=version.sql, version=version))
         statement = await self._plans.statement(version.sql)
@@ -173,7 +174,10 @@ class Queries:
         return replace(version, tables=tables), columns
 
     async def _view_columns(self, run: Run, name: str, earlier: BoundTable | None) -> list[Keys]:
-        """The columns of a view; none while its ``*`` is over a collection without fields."""
+        """Returns the column names of a view.
+
+        The list is empty if the view selects ``*`` from a collection that has no fields yet.
+        """
         sql = f"SELECT * FROM {quote(name)}"
         version = Version(0, sql, tables=(earlier,) if earlier else ())
         request = query_pb2.ExecuteRequest()
@@ -233,10 +237,11 @@ class Queries:
     async def on_replicas(
         self, name: str, timeout_s: float, call: Callable[[Route, State], Awaitable[T]]
     ) -> T:
-        """Runs ``call`` on one replica per shard, and on other replicas if it raises LeafError.
+        """Calls ``call`` with a route to one replica of each shard of the collection ``name``.
 
-        This is for calls other than queries. An incomplete replica is used if its shard has no
-        other.
+        If ``call`` raises LeafError, it is retried with other replicas. This method is for requests
+        other than queries. Unlike a query, it uses a replica that is still incomplete if the shard
+        has no other replica.
         """
         coverage = Coverage()
 
@@ -260,7 +265,10 @@ class Queries:
         return await self.on_replicas(name, timeout_s, schema_of)
 
     def left_s(self, run: Run) -> float:
-        """The timeout for leaf calls, in seconds. It leaves time for the last step."""
+        """Returns the timeout for calls to leaves, in seconds.
+
+        It reserves some of the query's time for combining the leaves' results.
+        """
         return left_s(run, self._settings.margin_s)
 
     async def _run_plan(self, run: Run, prepared: Prepared) -> Answered:
@@ -277,7 +285,10 @@ class Queries:
             ) from None
 
     async def _with_retries(self, run: Run, step: Callable[[Prepared], Awaitable[T]]) -> T:
-        """Prepares a query and runs ``step`` with it. Retries both if another attempt can help."""
+        """Prepares a query and calls ``step`` with the prepared query.
+
+        After an error, repeats the preparation and the step if another attempt can help.
+        """
         begin = time.monotonic()
         run.progress.stage = Stage.PLANNING
         run.coverage = Coverage(Policy.from_proto(run.request.policy))

@@ -95,7 +95,11 @@ class PlanRunner:
         return Answered(prepared, gathered.answers, result, gathered.notes)
 
     def _note_latest(self, run: Run, at: Cut, gathered: StagedAnswers) -> None:
-        """Records the positions beyond the cut that `latest` reads were served at (I8)."""
+        """Records the positions at which shards served a query with the consistency `latest`.
+
+        These positions may be beyond the query's cut. Later results must not be older than them
+        (invariant I8).
+        """
         served = self._scatter.served
         for read, answer in zip(gathered.plan.reads, gathered.answers, strict=True):
             if _reads_latest(run, read):
@@ -210,6 +214,6 @@ def _joined_rows(run: Run, at: Cut, colocated: Read) -> leaf_pb2.JoinedRows:
 
 
 def _reads_latest(run: Run, read: Read) -> bool:
-    """True if each shard returns its newest rows instead of the rows at the cut."""
+    """True if a read has the consistency `latest`, so that shards return their newest rows."""
     pinned = run.request.as_of or TableName.decode(read.collection).as_of is not None
     return run.request.consistency == query_pb2.CONSISTENCY_LATEST and not pinned

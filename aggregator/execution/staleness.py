@@ -1,12 +1,12 @@
 """Measures how far shards are behind their sources, in time.
 
 A result with a lag of t includes every record that was appended more than t ago. For the embedded
-log, a shard's lag is the age of the oldest record that it has not applied. This compares the local
-clock with the log's timestamps, so clock skew affects it.
+log, a shard's lag is the age of the oldest record that it has not applied. The age is computed from
+the local clock and the log's timestamps, so clock skew affects it.
 
 For Kafka topics, tailers report the lag (:mod:`alder.contract.lag`), and look up the topics' end
-offsets on request. If no tailer reports it, the lag is unknown, which fails every policy that
-limits the lag. Files have no lag.
+offsets on request. If no tailer reports on a partition, the lag is unknown, and no policy that
+limits the lag is met. Files have no lag.
 """
 
 import asyncio
@@ -58,8 +58,8 @@ async def leave_out_stale(
 ) -> float | None:
     """Returns the largest lag of the selected replicas, in microseconds.
 
-    If some replicas lag more than the query's policy allows, excludes them from ``coverage`` and
-    returns None. Raises AlderError if the log does not respond.
+    If some replicas lag more than the query's policy allows, marks these replicas as excluded in
+    ``coverage`` and returns None. Raises AlderError if the log does not respond.
     """
     bound_us = coverage.policy.staleness_us_max or 0
     of_log, of_topics = await asyncio.gather(
@@ -102,8 +102,8 @@ async def log_lags_us(
 ) -> dict[int, float]:
     """The lag of each shard behind the log, in microseconds.
 
-    The lag is infinite if the log starts after the shard's position. Raises AlderError if the log
-    does not respond.
+    The lag is infinite if the log no longer has the record at the shard's position. Raises
+    AlderError if the log does not respond.
     """
     if all(source.name != LOG_SOURCE for source in collection.sources):
         return dict.fromkeys(positions, 0.0)
@@ -186,7 +186,10 @@ def lag_of(position: int, report: tailer_pb2.PartitionProgress, now_us: int) -> 
 async def _reports(
     lag_sources: LagSources, collection: Collection, timeout_s: float
 ) -> dict[PartitionKey, list[tailer_pb2.PartitionProgress]]:
-    """The tailers' reports by partition. A partition has two while it moves to another tailer."""
+    """Fetches the tailers' progress reports, grouped by partition.
+
+    A partition has two reports while it moves from one tailer to another.
+    """
     request = tailer_pb2.DescribeTailerRequest(collection=collection.name, look=True)
 
     async def report_of(node_id: str) -> tailer_pb2.DescribeTailerResponse:

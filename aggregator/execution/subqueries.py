@@ -1,7 +1,7 @@
 """Runs the helper queries whose results are needed before a statement can be planned.
 
-These find the text statistics for `score`, and the values of a PIVOT that does not list them. They
-all run at the statement's cut, so they are consistent with the rest of its data.
+Helper queries compute the text statistics for the function `score`, and find the values of a PIVOT
+that has no IN list. They run at the statement's cut, so they see the same data as the statement.
 """
 
 import time

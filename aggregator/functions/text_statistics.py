@@ -11,10 +11,11 @@ from alder.sql import text_search
 
 @dataclass(frozen=True, slots=True)
 class Statistic:
-    """Identifies one statistic about a text field, which `score` needs.
+    """Identifies one statistic about a text field, which the SQL function `score` needs.
 
-    With ``words``, it is the number of rows whose field contains them. Without, it is the number of
-    rows that have the field, and the total number of words in it.
+    If ``words`` is set, the statistic is the number of rows whose field contains these words.
+    Otherwise it is the number of rows that have the field, and the total number of words in the
+    field over all these rows.
     """
 
     collection: str
@@ -37,6 +38,9 @@ MissingStatistics = tuple[Statistic, ...]
 
 
 def statistics(collection: str, path: str, query: Query) -> list[Statistic]:
-    """Lists the statistics needed to score a text query: the field totals, then one per term."""
+    """Lists the statistics that `score` needs for a text query.
+
+    First come the row and word counts of the whole field, then one statistic per search term.
+    """
     texts = Statistic(collection, path)
     return [texts, *(Statistic(collection, path, one) for one in wanted(query))]

@@ -4,7 +4,7 @@
     MULTIPOLYGON(((...)), ((...)), ...)
 
 The result is a list of rings. A point is inside if an odd number of rings enclose it. The length of
-the text is checked before GEOS parses it, because the parsed shape's memory grows with it.
+the text is checked before GEOS parses it, because a longer text needs more memory to parse.
 """
 
 import math

@@ -15,10 +15,10 @@ class LeafAnswer:
     """Statistics about one leaf's response to a fragment.
 
     ``elapsed_us``: the time spent on the leaf. ``waited_us``: the time until the response arrived.
-    ``groups_worst``: if set, the leaf omitted some groups, and none of them ranks below this value.
-    ``sealed_...``: see FragmentTrailer in ``leaf.proto``. ``unfinished``: the leaf is in this
-    process and returned the fragment's input rows instead of its result. ``overtaken_by``: the leaf
-    that won a hedged request for these shards.
+    ``groups_worst``: if set, the leaf sent only its top groups, and no omitted group has a worse
+    sort value than this. ``sealed_...``: see FragmentTrailer in ``leaf.proto``. ``unfinished``: the
+    leaf is in this process and returned the fragment's input rows instead of its result.
+    ``overtaken_by``: the leaf that won a hedged request for these shards.
     """
 
     leaf: str
@@ -39,10 +39,10 @@ class LeafAnswer:
 class Gathered:
     """The combined responses of all leaves to one fragment.
 
-    ``finished``: the results, in the order of ``leaves``. ``pending``: input rows over which the
-    fragment must still run. ``notes``: lines for EXPLAIN ANALYZE about additional requests.
-    ``input_bytes``: the size of the data sent with the fragment. ``joined``: scan statistics of a
-    second collection that the leaves joined locally.
+    ``finished``: the rows from the leaves that ran the fragment, in the order of ``leaves``.
+    ``pending``: input rows over which the fragment must still run. ``notes``: lines for EXPLAIN
+    ANALYZE about additional requests. ``input_bytes``: the size of the data sent with the fragment.
+    ``joined``: scan statistics of a second collection that the leaves joined locally.
     """
 
     finished: pa.Table | None

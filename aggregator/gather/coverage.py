@@ -1,13 +1,13 @@
 """Tracks which replicas a query can still use, and which shards its result covers (invariant I5).
 
-If a replica fails, the whole query is prepared and run again without it, so all reads of a
-collection use the same shards. A shard is missing once all its replicas have failed; the query then
-fails unless its coverage policy allows missing shards.
+If a replica fails, the whole query is prepared and run again without that replica, so all reads of
+a collection use the same shards. A shard is missing once all its replicas have failed; the query
+then fails unless its coverage policy allows missing shards.
 
 A leaf that seems to hang, or that returns one error for several shards, is marked as suspect
-instead of being excluded. Other leaves are then preferred. Each shard that must still be read there
-gets a separate request, so that one damaged shard does not fail the others. Every attempt excludes
-a replica or marks a leaf as suspect, so the number of attempts is finite.
+instead of being excluded. Other leaves are then preferred. Each shard that must still be read from
+the suspect leaf gets a separate request, so that one damaged shard does not fail the others. Every
+attempt excludes a replica or marks a leaf as suspect, so the number of attempts is finite.
 """
 
 from collections.abc import Mapping, Set
@@ -55,7 +55,10 @@ class LeafError(AlderError):
 
 
 class LeafHangs(LeafError):
-    """A request to a stalled leaf was abandoned before the deadline, to try other replicas."""
+    """The error for a request that was abandoned early because the leaf seems to hang.
+
+    The query then still has time to try other replicas.
+    """
 
     def __init__(self, collection: Collection, leaf: str, shards: list[int]) -> None:
         error = AlderError(Reason.UNAVAILABLE, "the leaf is unresponsive or overloaded")
@@ -85,7 +88,10 @@ class Coverage:
     """Leaves that could not be reached, apart from those in ``died``."""
 
     def continue_without(self, error: LeafError, collection: Collection) -> bool:
-        """Records a failure for the next attempt. Returns false if the query can't be retried."""
+        """Records a failed request, so that the next attempt avoids that leaf or its replicas.
+
+        Returns false if the query can't be retried.
+        """
         hit = [one for one in collection.shards if one.shard in error.shards]
         spared = any(one.other_leaves for one in hit) and error.reason is not Reason.DEADLINE
         if not (spared or self.policy.tolerant):
@@ -111,7 +117,7 @@ class Coverage:
             self.failed[key] = {one: why for one, why in failed.items() if one[1] not in leaves}
 
     def explained(self, error: LeafError) -> AlderError:
-        """Returns the error with the earlier errors of the shards' other replicas appended."""
+        """Returns the error, extended by earlier errors from other replicas of its shards."""
         others = {
             f"; before that, leaf {leaf}: {why}"
             for (shard, leaf), why in self.failed.get(error.collection_id, {}).items()
@@ -164,7 +170,11 @@ def share_of(collection: Collection) -> float:
 
 
 def name_for(leaf: str, shard: int) -> str:
-    """Returns an alias for a leaf, so that one of its shards gets a separate request."""
+    """Returns a per-shard alias for a leaf's name.
+
+    Shards are grouped into requests by leaf name, so a shard with such an alias gets a request of
+    its own.
+    """
     return f"{leaf}{_SHARD_SEPARATOR}{shard}"
 
 

@@ -1,8 +1,8 @@
 """Pure functions that choose a query's cut and check that its result is complete.
 
 They enforce three invariants: a query reads one cut of the log (I4), no result is silently partial
-(I5), and a query reads one version of the shard map (I6). The simulation in ``tests/sim`` calls
-these functions too.
+(I5), and a query reads one version of the shard map (I6). The invariants are listed in
+docs/architecture.md. The simulation in ``tests/sim`` calls these functions too.
 """
 
 from collections.abc import Iterable, Mapping, Sequence

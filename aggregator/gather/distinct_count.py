@@ -1,11 +1,12 @@
 """Counts distinct values across leaves exactly, fetching each sealed segment's values only once.
 
-An exact count needs all values in one place, because anything less can only estimate which values
-two leaves share (E. Kushilevitz, N. Nisan, "Communication Complexity", 1997, chapter 1). But sealed
-segments do not change. So the aggregator caches their values as hashes
+An exact count needs all values in one place, because a smaller summary can only estimate how many
+values two leaves share (E. Kushilevitz, N. Nisan, "Communication Complexity", 1997, chapter 1). But
+sealed segments do not change. So the aggregator caches their values as hashes
 (:mod:`aggregator.gather.distinct_numbers`), along with the union over all leaves. The cache key is
-a name that the leaf derives from its segments and their live rows. While that name is unchanged,
-the leaf sends only the values of its live tail. Values that can't be hashed are compared directly.
+an identifier that the leaf derives from its sealed segments and their live rows. While that
+identifier is unchanged, the leaf sends only the values of its live tail. Values that can't be
+hashed are compared directly.
 """
 
 import asyncio
@@ -34,8 +35,10 @@ Key = tuple[int, bytes]
 
 @dataclass(frozen=True, slots=True)
 class SealedValues:
-    """The cached values of each leaf's sealed segments, by the leaf's name for them, and their
-    union.
+    """The cached distinct values in the sealed segments of all leaves.
+
+    ``sets`` has one set of values per leaf, keyed by the identifier that the leaf derives from its
+    sealed segments. ``union`` is the union of these sets.
     """
 
     sets: Mapping[bytes, HashedValues] = field(default_factory=dict)
@@ -56,8 +59,8 @@ async def count_distinct(
 ) -> Gathered:
     """Returns one row with the number of distinct non-NULL values of a column across all leaves.
 
-    With ``keeps``, the values of sealed segments are cached and leaves don't resend them. Raises
-    AlderError.
+    If ``keeps`` is true, the values of sealed segments are cached, so that leaves need not send
+    them again. Raises AlderError.
     """
     before = (values.get(key) if keeps else None) or SealedValues()
     answers = await call(leaf_pb2.WantedGroups(apart=keeps, known=sorted(before.sets)))
@@ -91,7 +94,10 @@ async def count_distinct(
 
 @dataclass(frozen=True, slots=True)
 class _Part:
-    """Values that a leaf sent. ``name`` identifies its sealed segments; empty for the live tail."""
+    """Distinct values that a leaf sent, either from its sealed segments or from its live tail.
+
+    ``name`` is the leaf's identifier for the sealed segments; it is empty for the live tail.
+    """
 
     name: bytes
     values: pa.ChunkedArray
@@ -116,7 +122,10 @@ def _hashed(values: pa.ChunkedArray) -> HashedValues:
 def _together(
     sealed: Mapping[bytes, HashedValues], others: Sequence[HashedValues], before: SealedValues
 ) -> tuple[int, SealedValues]:
-    """Returns the distinct count and the sealed values to cache. Raises NotHashableError."""
+    """Counts the distinct values in all given sets. Raises NotHashableError.
+
+    Returns the count, and the values of sealed segments that should be cached for the next query.
+    """
     after = before
     if sealed.keys() != before.sets.keys():
         after = SealedValues(sealed, union_of(list(sealed.values())))

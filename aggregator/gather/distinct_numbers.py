@@ -1,10 +1,11 @@
 """Represents distinct values as 64-bit hashes, so that sets from leaves merge by sorting integers.
 
 The results are exact, not approximate. An integer is its own hash. A string is split into words of
-eight bytes. Its hash starts from its length, and each word is mixed in by invertible steps (XOR,
-multiplication by an odd number, xorshift). So if two strings have equal hashes, equal lengths and
-equal words except for the last one, their last words are equal as well. Comparing the hashes,
-lengths and other words therefore compares the whole strings, and a collision is always detected.
+eight bytes. The string's hash starts from the string's length, and each word is mixed in by
+invertible steps (XOR, multiplication by an odd number, xorshift). So if two strings have equal
+hashes, equal lengths and equal words except for the last one, their last words are equal as well.
+Comparing the hashes, lengths and other words therefore compares the whole strings, and a collision
+is always detected.
 
 Source of the steps: the finaliser of SplitMix64 (Steele, Lea, Flood, "Fast Splittable Pseudorandom
 Number Generators", OOPSLA 2014), with other constants.
@@ -130,7 +131,10 @@ def _of_numbers(values: pa.Array) -> NDArray[np.uint64]:
 
 
 def _of_texts(values: pa.Array) -> tuple[NDArray[np.uint64], tuple[Column, ...]]:
-    """Hashes strings. Also returns columns with their lengths and all their words but the last."""
+    """Hashes strings, and also returns the columns with which hash collisions are detected.
+
+    These columns hold each string's length, and all of its 8-byte words except the last.
+    """
     if not len(values):
         return np.empty(0, dtype=np.uint64), ()
     _, offsets_buffer, data_buffer = values.buffers()

@@ -1,8 +1,8 @@
 """Hedged requests: a late request is also sent to other replicas, and the first response wins.
 
-Not every request can be hedged: the budget may be spent, or the plan needs all its shards on one
-leaf and no other leaf has them all. The leaf is then probed, and if it hangs, the query restarts on
-other replicas.
+A request can't be hedged if the budget for hedged requests is used up, or if the plan needs all the
+request's shards on one leaf and no other leaf has them all. The slow leaf is then probed. If it
+hangs, the query restarts on other replicas.
 """
 
 import asyncio
@@ -28,10 +28,10 @@ T = TypeVar("T")
 class Call(Generic[T]):
     """A request that any replica can serve.
 
-    ``send`` sends it to a leaf for some shards. Requests of one ``kind`` have similar latency.
-    ``cheap``: it needs almost no work on the leaf. ``fits``: returns true if the given leaves
-    together can replace the original leaf. ``delay_s_max``: the request counts as late after this
-    time, regardless of the latency of its kind.
+    ``send`` sends the request to a leaf for some shards. Requests of one ``kind`` have similar
+    latency. ``cheap``: the request needs almost no work on the leaf. ``fits``: returns true if the
+    given leaves together can replace the original leaf. ``delay_s_max``: the request counts as late
+    after this time, regardless of the latency of its kind.
     """
 
     send: Callable[[str, list[int]], Awaitable[T]]
@@ -58,7 +58,11 @@ class Hedger:
         return [answer for answers in found for answer in answers]
 
     async def ask(self, route: Route, leaf: str, shards: list[int], call: Call[T]) -> list[T]:
-        """Returns the leaf's response, or those of the replicas that beat it. Raises AlderError."""
+        """Sends a request to a leaf, and to other replicas too if the leaf is late.
+
+        Returns the leaf's response, or the responses of the other replicas if they finish first.
+        Raises AlderError.
+        """
         if not all(route.spares(shard, leaf) for shard in shards):
             return [await call.send(leaf, shards)]
         begun_s = time.monotonic()
@@ -88,7 +92,10 @@ class Hedger:
     async def _hedge(
         self, route: Route, leaf: str, shards: list[int], call: Call[T], wait_s: float
     ) -> list[T]:
-        """Sends the request to other replicas after ``wait_s``. Raises only LeafHangs."""
+        """Waits ``wait_s``, sends a late request to other replicas, and returns their responses.
+
+        Errors of the other replicas are not raised. Raises LeafHangs if the original leaf hangs.
+        """
         collection = route.collection
         healthy = partial(self._router.is_healthy, collection.collection_id)
         overdue = False
@@ -118,7 +125,7 @@ class Hedger:
             wait_s, overdue = wait_s - HANGS_S, True
 
     async def _hangs(self, leaf: str, shards: list[int], detour: Route) -> bool:
-        """True if the leaf ignores even a positions request, while the other replicas respond."""
+        """True if a leaf does not respond even to a positions request, but other replicas do."""
         ask = partial(self._surveyor.positions, detour.collection, timeout_s=HANGS_S)
         if await ask(leaf, shards):
             return False

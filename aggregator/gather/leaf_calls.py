@@ -37,10 +37,11 @@ async def gather(calls: Sequence[Awaitable[T]]) -> list[T]:
 
 
 class LeafCall:
-    """Wraps one call to a leaf: adds its name to errors and updates its circuit breaker.
+    """A context manager around one call to a leaf.
 
-    ``runs``: the call may legitimately take long, so a timeout does not count against the leaf.
-    ``died`` is called with the name of the leaf if its connection breaks.
+    It adds the leaf's name to errors, and updates the leaf's circuit breaker. ``runs``: the call
+    may legitimately take long, so a timeout does not count as a failure of the leaf. ``died`` is
+    called with the name of the leaf if the connection to it breaks.
     """
 
     def __init__(

@@ -1,8 +1,9 @@
 """Chooses which replica of each shard a query reads. This module does no I/O.
 
-Each shard has a home leaf, which is used while it is healthy so that its caches stay warm. Homes
-are spread evenly, and stay the same when other shards move. An unhealthy replica is ranked last but
-never excluded here, because its health information may be out of date.
+Each shard has a preferred leaf, called its home. Queries read the shard there while that leaf is
+healthy, so that the leaf's caches stay warm. Homes are spread evenly over the leaves, and a shard
+keeps its home when other shards move. An unhealthy replica is ranked last but never excluded here,
+because its health information may be out of date.
 """
 
 import enum
@@ -61,13 +62,20 @@ class Route:
         return replace(self, collection=replace(self.collection, shards=shards))
 
     def name(self, leaf: str, shard: int) -> str:
-        """Returns the leaf's name for requests: a per-shard alias if the leaf is suspect."""
+        """Returns the name by which a shard's requests to a leaf are grouped.
+
+        For a leaf in ``suspects`` this is an alias per shard, so that each shard gets a request of
+        its own.
+        """
         return name_for(leaf, shard) if leaf in self.suspects else leaf
 
 
 @dataclass(slots=True)
 class _CollectionState:
-    """Routing state of one collection. ``shards`` is the shard map that ``homes`` is based on."""
+    """The routing state of one collection.
+
+    ``homes`` has the preferred leaf of each shard, as computed for the shard map ``shards``.
+    """
 
     shards: tuple[Shard, ...] = ()
     homes: Mapping[int, str] = field(default_factory=dict)
@@ -106,7 +114,10 @@ class Router:
         return routes
 
     def around(self, route: Route, leaf: str, shards: Sequence[int]) -> Route:
-        """Routes the shards to as few other leaves as possible. Each must have another replica."""
+        """Returns a route that reads ``shards`` from replicas that are not on ``leaf``.
+
+        It uses as few leaves as possible. Each of the shards must have a replica on another leaf.
+        """
         spares = {shard: route.spares(shard, leaf) for shard in shards}
         best = {shard: self.fittest(route, shard, leaves) for shard, leaves in spares.items()}
         has = Counter(one for leaves in best.values() for one in leaves)
@@ -117,7 +128,10 @@ class Router:
         return replace(route, replicas=spares).moved(chosen)
 
     def with_spares(self, route: Route) -> dict[str, list[int]]:
-        """Returns shards by leaf for the route's replicas and all other available replicas."""
+        """Returns the shards to request from each leaf in order to reach every available replica.
+
+        This includes the replicas that the route did not choose.
+        """
         unhealthy = self._known[route.collection.collection_id].unhealthy
         by_leaf = route.collection.shards_by_leaf()
         for one in route.collection.shards:
@@ -134,7 +148,7 @@ class Router:
         )
 
     def fittest(self, route: Route, shard: int, leaves: Sequence[str]) -> list[str]:
-        """Returns those of ``leaves`` whose replicas of the shard are the healthiest."""
+        """Returns the leaves among ``leaves`` that have the healthiest replicas of a shard."""
         known = self._known[route.collection.collection_id]
         nodes, now_s = self._snapshot().nodes, self._clock_s()
         faults = [
@@ -147,7 +161,7 @@ class Router:
         return [leaf for leaf, own in zip(leaves, faults, strict=True) if own == min(faults)]
 
     def shun(self, collection_id: int, leaf: str, shards: Iterable[int]) -> None:
-        """Ranks the leaf's replicas of these shards after the other replicas for a while."""
+        """Makes queries prefer replicas that are not on ``leaf`` for these shards, for a while."""
         known, now_s = self._known[collection_id], self._clock_s()
         still = {key: until_s for key, until_s in known.shunned_until_s.items() if until_s > now_s}
         known.shunned_until_s = still | {(shard, leaf): now_s + SHUNNED_S for shard in shards}
@@ -193,9 +207,10 @@ def is_replicated(collection: Collection) -> bool:
 
 
 def homes_of(shards: Sequence[Shard], before: Mapping[int, str]) -> dict[int, str]:
-    """Assigns each shard a home leaf, balancing the number of homes per leaf.
+    """Chooses a preferred ("home") leaf for each shard, spreading the shards evenly.
 
-    A shard keeps its previous home unless another of its leaves has at least two homes fewer.
+    A shard keeps its previous home, unless another leaf with a replica of the shard is the home of
+    at least two fewer shards.
     """
     homes = {one.shard: before[one.shard] for one in shards if before.get(one.shard) in one.leaves}
     counts = Counter(homes.values())
@@ -213,9 +228,10 @@ def homes_of(shards: Sequence[Shard], before: Mapping[int, str]) -> dict[int, st
 def _alike(
     shards: Sequence[Shard], leaves: Mapping[int, Sequence[str]], other: Collection
 ) -> dict[int, str]:
-    """Maps each shard to the candidate leaf from which ``other`` reads all the same hash slots.
+    """Finds for each shard the leaf on which it would be colocated with the collection ``other``.
 
-    Shards without such a leaf are omitted.
+    That is the leaf from which ``other`` reads all of the shard's hash slots, provided that
+    ``leaves`` lists it for the shard. Shards without such a leaf are omitted.
     """
     ranges = slots_of(other)
     found = {}

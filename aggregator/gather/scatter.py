@@ -1,7 +1,7 @@
 """Scatter-gather: calls all leaves of a collection concurrently, and needs all their responses.
 
 If a leaf fails, the call fails with the name and the shards of that leaf, so no result is silently
-partial (I5). The total bytes that a query gathers from all leaves are limited.
+partial (invariant I5). The total bytes that a query gathers from all leaves are limited.
 """
 
 import re
@@ -70,9 +70,10 @@ class _Report:
 
 
 class Scatter:
-    """Sends requests to a collection's leaves.
+    """Sends requests to the leaves of a collection, and collects their responses.
 
-    ``served`` has the positions already served, by collection id.
+    ``served`` has, by collection id, the positions at which earlier results were read. Later
+    results must not be older.
     """
 
     def __init__(
@@ -96,7 +97,7 @@ class Scatter:
     async def state(
         self, route: Route, wanted: PositionVector, timeout_s: float, wait_s: float = 0.0
     ) -> tuple[Route, State]:
-        """Fetches the shards' positions and schema once they have reached ``wanted``.
+        """Fetches the shards' positions and schema, after waiting for shards to reach ``wanted``.
 
         Also returns the route of the replicas that responded. Raises AlderError: UNAVAILABLE, or
         DEADLINE if ``wanted`` is not reached within ``wait_s``.
@@ -272,7 +273,10 @@ class Scatter:
 
 
 def _kind(request: leaf_pb2.FragmentRequest) -> Hashable:
-    """Returns a latency class that is equal for fragments that differ only in literals."""
+    """Returns the key under which a request's latency is tracked, to decide when to hedge it.
+
+    Fragments that differ only in literals have the same key.
+    """
     fragment = request.fragment
     shape = _LITERAL.sub("?", fragment.sql[:_KIND_CHARACTERS_MAX])
     return request.collection_id, shape, tuple(one.path for one in fragment.columns)
@@ -281,9 +285,10 @@ def _kind(request: leaf_pb2.FragmentRequest) -> Hashable:
 def _check_freshness(
     scans: Sequence[leaf_pb2.ShardScan], reported: Mapping[int, PositionVector]
 ) -> None:
-    """Rejects a hedged response that is older than the positions the original replica reported.
+    """Raises AlderError if the response to a hedged request may be too old for the query.
 
-    Only those positions are known to be fresh enough for the query.
+    The response must have reached the positions that the original replica reported, because only
+    those positions are known to be fresh enough.
     """
     if not all(
         PositionVector.from_proto(one.positions).reaches(reported[one.shard]) for one in scans
@@ -307,7 +312,8 @@ def _can_replace(
     if joined is not None:
         shards = joined.collection.shards_by_leaf()[leaf]
         return len(others) == 1 and all(others[0] in joined.spares(one, leaf) for one in shards)
-    # A sole leaf returns final groups, and the top-N search keeps its bounds per leaf.
+    # A leaf that has all shards returns final groups, and the top-N search keeps its bounds per
+    # leaf. In both cases only a single leaf can replace the original leaf.
     return len(others) == 1 or not (sole or request.fragment.aggregation.HasField("top"))
 
 

@@ -1,9 +1,9 @@
 """Caches the schemas that leaves sent, so that a leaf resends its schema only after a change.
 
-A leaf's schema version is a change counter. It is meaningful only for the same shards on the same
-leaf, and only until one of them is reopened. So this module gives each collection's schema its own
-version, which changes only when the columns do, whichever replicas are read. The plan cache is
-keyed by that version.
+A leaf's schema version is a change counter. Two versions can be compared only for the same shards
+on the same leaf, and only if none of these shards was reopened in between. A query may read other
+replicas each time, so this module gives each collection's schema its own version, which changes
+only when the columns change. The plan cache is keyed by that version.
 """
 
 import itertools
@@ -30,10 +30,11 @@ class LeafSchema:
 
 
 def schema_in(answer: leaf_pb2.PositionsResponse, known: LeafSchema | None) -> LeafSchema | None:
-    """Returns the schema for a positions response, using the cached ``known`` if it is current.
+    """Returns the schema that applies to a leaf's positions response.
 
-    Returns None if the leaf omitted the schema but a replica has been reopened, because the same
-    version number may then mean a different schema.
+    That is the schema in the response, or the cached schema ``known`` if the leaf omitted the
+    schema as unchanged. Returns None if the leaf omitted the schema but a replica has been
+    reopened, because the same version number may then mean a different schema.
     """
     openings = tuple(one.opening for one in answer.shards)
     sent = answer.schema

@@ -1,10 +1,12 @@
-"""Remembers the positions at which slots were read, so that later results are never older (I8).
+"""Remembers the positions at which results were read, so that later results are never older.
 
-Positions are kept per slot range, because slots outlast moves, splits and merges. A replica can
-only lose data when it is reopened: after a crash that lost its latest writes, or from an older copy
-of its disk. So positions are compared only after a reopen, or when a different replica is read. The
-leaf itself remembers what a replica served to other aggregators (:mod:`leaf.shard.completeness`),
-except for what a crash erased.
+This makes reads monotonic (invariant I8). Positions are kept per slot range and not per shard,
+because slots stay the same when shards are moved, split or merged.
+
+A replica can lose data only when it is reopened: after a crash that lost its latest writes, or from
+an older copy of its disk. So positions are compared only after a reopen, or when a different
+replica is read. The leaf itself remembers what a replica served to other aggregators
+(:mod:`leaf.shard.completeness`), unless a crash erased that information.
 """
 
 from collections.abc import Mapping
@@ -26,10 +28,12 @@ _ALL: Final = (0, SLOTS)
 
 @dataclass(frozen=True, slots=True)
 class Served:
-    """The positions already served for one collection. Methods take a route's collection.
+    """The positions at which results of one collection were already served.
 
-    ``cuts``: the highest served positions, by slot range. ``reached_by``: for each shard, the leaf
-    and opening number of a replica that is known to have reached them.
+    ``cuts``: the highest served positions, by slot range. ``reached_by``: for each shard, a replica
+    that is known to have reached these positions. The replica is identified by its leaf and by a
+    number that changes each time the replica is opened. The ``collection`` argument of the methods
+    must come from a Route, so that it names one chosen replica per shard.
     """
 
     cuts: Mapping[Slots, PositionVector] = field(default_factory=dict)
@@ -50,7 +54,10 @@ class Served:
         return Served(served.cuts) if any(one.overtaken_by for one in answer.leaves) else served
 
     def behind(self, collection: Collection, state: State) -> dict[int, PositionVector]:
-        """Returns, by shard, the served positions that the chosen replica has not reached."""
+        """Finds the shards whose chosen replica is behind a result that was already served.
+
+        Returns the positions that each of these shards must reach.
+        """
         behind = {}
         for one in collection.shards:
             if self.reached_by.get(one.shard) != _replica(one, state):
@@ -65,7 +72,7 @@ class Served:
         return behind
 
     def check(self, collection: Collection, state: State) -> None:
-        """Raises LeafError(UNAVAILABLE) if a replica is incomplete or behind a served result."""
+        """Raises LeafError(UNAVAILABLE) if a replica is incomplete or behind an earlier result."""
         why = dict(state.incomplete)
         for shard, cut in self.behind(collection, state).items():
             here = state.positions[shard]

@@ -1,9 +1,10 @@
-"""Runs the reads of a plan, in stages if the result of one read can shrink another.
+"""Runs the reads of a plan, in stages if the result of one read can shrink another read.
 
-If the reads may be large, their rows are counted first, and
-:mod:`aggregator.planning.join_strategy` chooses a strategy from the counts. Each stage then runs
-the reads whose inputs are ready. An input is either the values of a column, sent as a semi-join
-filter, or a whole table that is broadcast with the fragment. All stages read the same cut.
+A read is the request to the leaves for one table of the statement. If the reads may be large, their
+rows are counted first, and :mod:`aggregator.planning.join_strategy` chooses a strategy from the
+counts. Each stage then runs the reads whose inputs are ready. An input is either the values of a
+column, sent as a semi-join filter, or a whole table that is broadcast with the fragment. All stages
+read the same cut.
 """
 
 from collections.abc import Awaitable, Callable, Mapping, Sequence, Set
@@ -59,11 +60,12 @@ async def gathered_in_stages(
     forced: str,
     shares_memory: bool = False,
 ) -> StagedAnswers:
-    """Runs all reads of a plan, or of an alternative plan for the same statement.
+    """Runs all reads of a plan on the leaves, with the join strategy that suits the table sizes.
 
+    For a broadcast or colocated join, it runs an alternative plan for the same statement instead.
     ``bounds``: an upper bound for the rows of each collection. ``forced``: the name of a join
-    strategy, or "". ``shares_memory``: rows are passed by reference, so reducing them pays off only
-    if there are very many. Raises AlderError.
+    strategy to use, or "". ``shares_memory``: the leaves are in this process and pass rows by
+    reference, so a join strategy pays off only for very large tables. Raises AlderError.
     """
     join_strategy.check_strategy(forced)
     at_most = {read.table: bounds[read.collection] for read in plan.reads}
@@ -131,10 +133,11 @@ class _StagedGather:
         return StagedAnswers(plan, answers, tuple(self.notes))
 
     async def _gather(self, plan: Plan, wanted: Set[str], finished: bool) -> None:
-        """Gathers the ``wanted`` tables in dependency order.
+        """Gathers the ``wanted`` tables from the leaves, each after the tables that it depends on.
 
-        With ``finished``, leaves must run every fragment themselves. Otherwise they must run only
-        the fragments whose results other reads need.
+        A leaf in this process may normally return a fragment's input rows instead of its result.
+        That is not allowed for a table that another read depends on, nor for any table if
+        ``finished`` is true.
         """
         reads = {read.table: read for read in plan.reads}
         colocated = {read.joined: read.table for read in plan.reads if read.joined}

@@ -1,7 +1,8 @@
 """Polls the positions of all replicas of a collection, for as long as queries read it.
 
-A query sees only the replicas that it reads. Without polling, it could not detect that they have
-fallen behind the others, or that a replica it avoids has recovered. Polling needs no controller.
+A query sees only the replicas that it reads. Without polling, the aggregator could not detect that
+these replicas have fallen behind the other replicas, or that a replica which queries avoid has
+recovered. Polling needs no controller.
 """
 
 import asyncio
@@ -30,7 +31,10 @@ _NOTHING: Final = PositionVector()
 
 @dataclass(slots=True)
 class _Survey:
-    """The latest poll of a collection. ``front`` has each shard's highest positions."""
+    """The latest poll of a collection's replicas.
+
+    ``front`` has, for each shard, the highest positions that any of its replicas reported.
+    """
 
     begun_s: float = -math.inf
     front: Mapping[int, PositionVector] = field(default_factory=dict)
@@ -47,7 +51,10 @@ class Surveyor:
         self._running: dict[int, asyncio.Task[None]] = {}
 
     async def refresh(self, collections: Iterable[Collection]) -> None:
-        """Starts the polls that are due, and waits briefly if the last results are outdated."""
+        """Starts a poll of each collection's replicas if one is due.
+
+        Waits briefly for the new poll if the results of the previous poll are outdated.
+        """
         needed = []
         for collection in filter(is_replicated, collections):
             key, now_s = collection.collection_id, time.monotonic()
@@ -71,7 +78,10 @@ class Surveyor:
     async def positions(
         self, collection: Collection, leaf: str, shards: Sequence[int], timeout_s: float
     ) -> dict[int, PositionVector]:
-        """Fetches the positions of a leaf's complete replicas. Empty if the request fails."""
+        """Fetches the positions of those replicas on a leaf that can serve queries.
+
+        Returns an empty dict if the request fails.
+        """
         request = leaf_pb2.PositionsRequest(
             collection=collection.name,
             collection_id=collection.collection_id,
@@ -111,8 +121,9 @@ class Surveyor:
     ) -> None:
         """Polls all replicas of a collection and reports the unhealthy ones to the router.
 
-        A replica is current if it reached the previous poll's positions (``before``), because a
-        push never arrives at all replicas at the same moment.
+        A replica counts as up to date if it has reached ``before``, the highest positions of the
+        previous poll. The positions of this poll would be too strict, because new rows never arrive
+        at all replicas at the same moment.
         """
         by_leaf = collection.shards_by_leaf()
         try:

@@ -3,7 +3,8 @@
 Each leaf sends its local top-N groups. A group's value on a leaf that did not send it lies between
 two bounds, so each group that was sent has a lower and an upper bound for its total. The N-th best
 lower bound is the threshold. A group that no leaf sent can reach the threshold only if some leaf
-has at least an equal share of it, so the second round fetches all groups with such a share. The
+has at least an equal share of the threshold, that is, the threshold divided by the number of leaves
+that omitted groups. So the second round fetches all groups that have such a share on some leaf. The
 last round fetches, from all leaves, the groups whose upper bound reaches the threshold. Their
 totals are then exact, and no other group can beat or tie with the last of them.
 
@@ -35,7 +36,8 @@ Numbers = NDArray[np.int64 | np.float64]
 class LeafGroups:
     """The groups that a leaf sent, which include its local top-N.
 
-    ``left_out``: the leaf has more groups, and none of them ranks below ``worst``.
+    ``left_out``: the leaf has more groups than it sent. No omitted group has a worse sort value
+    than ``worst``.
     """
 
     groups: pa.Table
@@ -45,7 +47,11 @@ class LeafGroups:
 
 @dataclass(frozen=True, slots=True)
 class NextRound:
-    """The next request: ``leaves`` send the groups that reach ``threshold``, or match ``keys``."""
+    """The next request of a top-N search.
+
+    ``leaves`` must send the groups whose value reaches ``threshold``, or the groups with the given
+    ``keys``.
+    """
 
     leaves: tuple[str, ...]
     threshold: int | None = None
@@ -58,10 +64,10 @@ class TooManyCandidates(Exception):
 
 @dataclass(frozen=True, slots=True)
 class _SentRows:
-    """The received rows with a non-NULL value, as arrays of leaf, group and value.
+    """The groups that leaves have sent so far, as parallel arrays of leaf, group number and value.
 
-    A larger value is better. ``firsts``: for each group, the index of one of its rows among all
-    received rows.
+    Rows whose value is NULL are left out, and a larger value always ranks higher. ``firsts``: for
+    each group, the index of one of its rows among all received rows.
     """
 
     leaves: NDArray[np.intp]
@@ -170,7 +176,7 @@ class ThresholdSearch:
         return min(0, worst) if part.left_out else 0
 
     def _unsent_max(self, leaf: str, sent_rows: _SentRows) -> int:
-        """Returns an upper bound for the leaf's value of any group that it did not send."""
+        """Returns the highest value that a group can have on a leaf that did not send the group."""
         if not self._parts[leaf].left_out:
             return 0
         own = sent_rows.numbers[sent_rows.leaves == list(self._parts).index(leaf)]

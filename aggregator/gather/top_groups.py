@@ -1,8 +1,8 @@
 """Fetches the top-N groups by an aggregate from the leaves, in as many rounds as needed.
 
-:mod:`aggregator.gather.threshold` decides what each round requests. All rounds must read one cut. A
-single round fetches all groups instead if the query reads the newest rows, which change between
-rounds, or if the search would save nothing.
+:mod:`aggregator.gather.threshold` decides what each round requests. All rounds must read one cut.
+In two cases a single round fetches all groups instead: if the query reads the newest rows, which
+could change between rounds, and if the search would save nothing.
 """
 
 from collections.abc import Awaitable, Callable, Container, Mapping

@@ -5,8 +5,9 @@ the states of equal keys, and then runs the select list, HAVING, QUALIFY, ORDER 
 the final groups. The argument of a DISTINCT aggregate becomes an extra group key on the leaves, and
 is aggregated on the aggregator. For GROUPING SETS, leaves group by all keys, and the aggregator
 computes the smaller sets. If one leaf has all rows of a group, or of each value
-(:mod:`aggregator.reads.distribution`), it counts distinct values itself, and the counts are added
-up. If only the top-N groups by an aggregate are needed, leaves need not send the others.
+(:mod:`aggregator.reads.distribution`), that leaf counts distinct values itself, and the aggregator
+adds up the counts. If only the top-N groups by an aggregate are needed, leaves need not send the
+other groups.
 
 If anything would not be exact (a state that can't be sent, a column that would get another type),
 there is no split, and the statement runs as class `gather`.
@@ -31,11 +32,13 @@ from alder.v1 import leaf_pb2
 
 @dataclass(frozen=True, slots=True)
 class Split:
-    """An aggregate query split into a leaf part and an aggregator part, with types not yet checked.
+    """An aggregate query, split into SQL for the leaves and SQL for the aggregator.
 
-    ``sets`` and ``groupings``: see :class:`aggregator.planning.aggregate_splitter.Splitter`.
-    ``marker``: if leaves group separately by each of several DISTINCT arguments, this column is 0
-    in the groups whose aggregate states are to be used.
+    Whether the split preserves the result's column types is checked later. ``sets`` and
+    ``groupings``: see :class:`aggregator.planning.aggregate_splitter.Splitter`. ``marker``: with
+    several DISTINCT arguments, leaves group the rows once per argument, so each row is aggregated
+    several times. ``marker`` then names a column that is 0 in the groups of the first argument;
+    only the aggregate states of these groups are used.
     """
 
     table: str
@@ -151,7 +154,8 @@ def _leaf(
     """Builds the leaves' SELECT, which returns the group keys and then the aggregate states.
 
     Grouping by several DISTINCT arguments together would give a group for each combination of
-    values. So each argument gets its own grouping set; the marker is 0 in the groups of the first.
+    values. So each argument gets its own grouping set; the column ``marker`` is 0 in the groups of
+    the first set.
     """
     states = [
         tree.named(state, aggregate.column)
@@ -176,7 +180,10 @@ def _leaf(
 
 
 def _with_ending(made: Split, outer: tree.Node, bound: Bound, parser: Parser) -> Split:
-    """Adds the top-N pushdown and a way to finish without DuckDB, where those are possible."""
+    """Adds two optimizations to a split aggregate, where they are possible.
+
+    Leaves send only their top-N groups, and the aggregator builds the result without DuckDB.
+    """
     end = final_select(outer, GROUPS)
     if end is None:
         return made

@@ -21,7 +21,8 @@ _LISTS: Final = frozenset({"array_agg", "list"})
 def is_own_state(function: str, arguments: int) -> bool:
     """True if an aggregate's result can serve as its partial state, as for min and max.
 
-    DuckDB can export states for these functions too, but can't restore those of times and BLOBs.
+    Leaves send the results of min and max instead of exported states, because DuckDB can't restore
+    the exported states of these functions for times and BLOBs.
     """
     return function in {"min", "max"} and arguments == 1
 
@@ -30,9 +31,10 @@ def is_own_state(function: str, arguments: int) -> bool:
 class Aggregate:
     """One aggregate call of the statement.
 
-    ``types_of``: probe columns that have the types of its arguments. ``key``: the extra group key
-    for the argument of a DISTINCT aggregate. ``final``: leaves send a final count, and the counts
-    are added up.
+    ``types_of``: the names of columns that have the types of the call's arguments, in the query
+    that is used to infer types. ``key``: the extra group key for the argument of a DISTINCT
+    aggregate. ``final``: each leaf sends a finished count instead of an aggregate state, and the
+    aggregator adds up the counts.
     """
 
     function: str
@@ -104,8 +106,8 @@ class Splitter:
     def _finished(self, call: tree.Node) -> tree.Node:
         """Returns the expression that reads an aggregate's result from the final groups.
 
-        A list aggregate that is ordered by its own elements is sorted afterwards, which is safe
-        because elements that tie are equal.
+        For a call such as ``list(x ORDER BY x)``, the list is collected unordered and then sorted.
+        That gives the same result, because elements that tie in this order are equal.
         """
         orders = call["order_bys"]["orders"]
         if len(orders) != 1 or tree.function_name(call) not in _LISTS or call["distinct"]:

@@ -3,7 +3,7 @@
 If each row of a join contains one row of some collection, that collection's leaves can join their
 rows with the other tables, which are broadcast to them, and return partial aggregates. The join
 becomes a subquery of the fragment. The aggregate is then split as if it read one table, which works
-because all columns of a bound statement have unique names.
+because name resolution has given all columns unique names.
 
 If two collections are sharded the same way by their join key, matching rows are already on the same
 leaf, and the second collection need not be sent (a colocated join).
@@ -111,7 +111,11 @@ def _joined(
 
 
 def _tables(source: tree.Node) -> Iterable[tree.Node]:
-    """Yields the tables of a FROM's joins, with an empty node for anything but a collection."""
+    """Yields the tables that a FROM clause joins.
+
+    Yields an empty node for a part that is not a plain table, such as a subquery or a sampled
+    table.
+    """
     if source["type"] == "JOIN" and not source["using_columns"]:
         yield from _tables(source["left"])
         yield from _tables(source["right"])
@@ -120,8 +124,9 @@ def _tables(source: tree.Node) -> Iterable[tree.Node]:
 
 
 def _is_bound(part: tree.Node, aliases: set[str]) -> bool:
-    """False for a column reference that is a lambda parameter or alias, not a collection's
-    field.
+    """False only for a column reference that is not qualified by one of the table ``aliases``.
+
+    Such a reference is a lambda parameter or a select-list alias, not a field of a collection.
     """
     if part.get("type") != "COLUMN_REF":
         return True

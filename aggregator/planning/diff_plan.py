@@ -2,10 +2,10 @@
 
 There are three strategies:
 
-1. The result of a scan changes only where its rows do. So the query runs over the rows that are in
-   one cut but not in the other, and each result row carries the records that caused it.
-2. A group changes only if one of its rows does. So the changed rows identify the groups, and only
-   those groups are computed at both cuts.
+1. Without aggregates, only changed rows can change the result. So the query runs over the rows that
+   are in one cut but not in the other, and each result row carries the log records that changed it.
+2. A group changes only if one of its rows changes. So the changed rows identify the groups, and
+   only those groups are computed at both cuts.
 3. Any other query is computed in full at both cuts.
 """
 
@@ -40,11 +40,12 @@ _OF_OTHER_ROWS: Final = frozenset({"score"})
 
 @dataclass(frozen=True, slots=True)
 class Difference:
-    """A query whose results at two cuts are compared.
+    """A query whose results at two cuts are compared, and the facts that decide how DIFF runs it.
 
-    ``collection``: the collection that it reads; None if the query is computed in full. ``keys``:
-    its group keys; None for a scan. ``independent``: no group depends on another, so the changed
-    ones can be computed without the others. ``where``: its WHERE condition with aliases expanded.
+    ``collection``: the collection that the query reads; None if the query must be computed in full.
+    ``keys``: the query's group keys; None if it has no groups. ``independent``: no group depends on
+    another group, so the changed groups can be computed alone. ``where``: the query's WHERE
+    condition, with aliases expanded.
     """
 
     node: tree.Node
@@ -63,8 +64,8 @@ class Difference:
     def changed(self, at: str, except_at: str) -> tree.Node:
         """Returns the query over the rows that are in the cut ``at`` but not in ``except_at``.
 
-        It selects the query's columns, or its group keys, followed by the records that caused each
-        change.
+        The returned query selects the original columns, or the group keys if there are groups,
+        followed by the log records that changed each row.
         """
         name = TableName(str(self.collection), as_of=AsOf(POSITION, at, except_at))
         rows = tree.renamed_table(self.node["from_table"], name.encode())
@@ -74,7 +75,10 @@ class Difference:
         return tree.select([*items, causes], rows, self.where)
 
     def of_groups(self, keys: pa.Table) -> "Difference":
-        """Restricts the query to the groups with these keys. It may still include other groups."""
+        """Adds a filter to the query, so that it skips groups that don't have these keys.
+
+        The filter is only an optimization: the result may still include other groups.
+        """
         if not self.independent:
             return self
         terms = tree.conjuncts(self.node["where_clause"])
@@ -119,7 +123,7 @@ def reads_one_table(node: tree.Node) -> bool:
 
 
 def _reads_more(node: tree.Node) -> bool:
-    """True if a row's output depends on more than that row, as with sampling or subqueries."""
+    """True if a query's output for a row depends on other rows, as with sampling or subqueries."""
     if node["sample"] is not None or node["from_table"]["sample"] is not None:
         return True
     if node["from_table"]["column_name_alias"]:
@@ -178,7 +182,10 @@ def _named(keys: Sequence[tree.Node]) -> list[tree.Node]:
 
 
 def _is_one_of(key: tree.Node, field: pa.Field, values: pa.ChunkedArray) -> tree.Node | None:
-    """Builds the condition that a key has one of these values. None if there is no usable one."""
+    """Builds the condition ``key IN (values)`` for a group key, which also matches NULL if needed.
+
+    Returns None if there are too many values, or if they can't be written as literals.
+    """
     kind = _LITERALS.get((field.metadata or {}).get(SQL_TYPE_KEY, b"").decode())
     if kind is None:
         return None

@@ -3,7 +3,8 @@
 States of equal keys are combined and finalised, final counts are added up, and distinct values are
 aggregated. If a statement needs only the number of distinct values of one column,
 :mod:`aggregator.gather.distinct_count` computes it without DuckDB. DuckDB infers the column types
-of the split statement; if they differ from those of the original, the split is not used.
+of the split statement; if they differ from the column types of the original statement, the split is
+not used.
 """
 
 import re
@@ -55,9 +56,9 @@ class Types:
         self._connection.close()
 
     def finished(self, split: Split, columns: list[tuple[str, str]]) -> Finished | None:
-        """Builds the final SQL.
+        """Builds the SQL that combines the leaves' partials into the result of a split aggregate.
 
-        None if the split would not give the original statement's result.
+        Returns None if the split would not give the same result as the original statement.
         """
         cursor = self._connection.cursor()
         try:

@@ -1,8 +1,8 @@
 """Inlines a CTE that is referenced once, as a subquery at that reference.
 
-Conditions can then be pushed into it, and it is planned like a subquery
-(:mod:`aggregator.planning.inline_subqueries`). A CTE stays if it is explicitly materialised, or if
-its name is ambiguous.
+Conditions can then be pushed into the CTE, and it is planned like any other subquery
+(:mod:`aggregator.planning.inline_subqueries`). A CTE is not inlined if it is explicitly
+materialised, or if its name is ambiguous.
 """
 
 from collections.abc import Sequence
@@ -36,7 +36,10 @@ def in_place(query: tree.Node, bindings: Bindings) -> tree.Node | None:
 
 
 def _is_exposed(cte: tree.Node, use: tree.Node, query: tree.Node) -> bool:
-    """True if inlining a security barrier could let an outer column capture one of its aliases."""
+    """True if a CTE is a security barrier and inlining it could change what its names refer to.
+
+    An unqualified name inside the CTE could then resolve to a column of the enclosing query.
+    """
     if not barriers.is_marked(cte):
         return False
     table = query.get("from_table")

@@ -1,14 +1,17 @@
 """Merges subqueries into their outer SELECT, so that views are planned as if written inline.
 
-There are two rewrites of the bound tree, from the inside out:
+Two rewrites are applied after names are resolved, innermost subquery first:
 
 1. A subquery that only selects columns and filters rows of one collection is flattened. Its columns
    are replaced by their expressions, and its condition is added to the outer one.
 2. If a subquery aggregates, outer conditions that use only its group keys move into its WHERE, so
-   that leaves read fewer rows. They stay outside if leaves cache the subquery's partials.
+   that leaves read fewer rows. The conditions are not moved if leaves cache the subquery's
+   partials.
 
-If a name is ambiguous, the tree stays as it is. A condition moves into a security barrier
-(:mod:`aggregator.statement.barriers`) without a guard only if no value can make it raise an error.
+If a name is ambiguous, the tree stays as it is. A condition that can raise an error must not see
+the rows that a security barrier hides (:mod:`aggregator.statement.barriers`). Such a condition
+either stays outside the barrier, or is wrapped in a CASE that tests the barrier's own conditions
+first.
 """
 
 import re
@@ -41,7 +44,11 @@ class _AmbiguousNameError(Exception):
 
 
 def _without_aliases(node: tree.Node, items: list[tree.Node]) -> tree.Node:
-    """Expands a SELECT's aliases in an expression, because they are undefined outside of it."""
+    """Replaces a SELECT's column aliases in an expression by the expressions that they stand for.
+
+    The result can be used outside that SELECT, where the aliases are undefined. Raises
+    _AmbiguousNameError if an alias can't be replaced.
+    """
     found = unaliased(node, items)
     if found is None:
         raise _AmbiguousNameError
@@ -54,9 +61,9 @@ def _without_aliases(node: tree.Node, items: list[tree.Node]) -> tree.Node:
 
 @dataclass(frozen=True, slots=True)
 class Inliner:
-    """Inlines the subqueries and CTEs of bound statements.
+    """Inlines the subqueries and CTEs of statements whose names are already resolved.
 
-    With ``below_groups``, conditions may move into subqueries that aggregate.
+    If ``below_groups`` is true, conditions may move into subqueries that aggregate.
     """
 
     parser: Parser
@@ -66,7 +73,8 @@ class Inliner:
     def inlined(self, bound: Bound) -> Bound:
         """Merges the subqueries of a statement where that is possible.
 
-        Columns that are no longer used are removed from their references.
+        Columns that are then unused are removed from the table references, so that leaves don't
+        read them.
         """
         node = self._inlined(bound.node, bound.bindings)
         for _ in range(inline_ctes.ENTRIES_MAX):
@@ -153,14 +161,16 @@ class Inliner:
         }
 
     def _guarded(self, merged: tree.Node, inner: tree.Node, bindings: Bindings) -> tree.Node:
-        """Turns a SELECT that absorbed a security barrier into a barrier itself.
+        """Marks a SELECT as a security barrier, after a barrier subquery was merged into it.
 
-        Conditions that could raise an error are guarded by the barrier's own conditions. Raises
-        _AmbiguousNameError if that is not safe.
+        Outer conditions that could raise an error are wrapped in a CASE, so that they see only rows
+        that meet the subquery's own conditions. Raises _AmbiguousNameError if hidden rows can't be
+        protected in this way.
         """
         items = merged["select_list"]
         having = merged["having"] and _without_aliases(merged["having"], items)
-        # DuckDB moves conditions on group and window keys into the WHERE, past the guard.
+        # DuckDB moves conditions on group and window keys into the WHERE, where they would see the
+        # rows that the barrier hides.
         if merged["qualify"] or (having and self._reads_keys(having)):
             raise _AmbiguousNameError
         # No alias may shadow a name in the view, or be mistaken for the leaf's table `rows`.
@@ -284,7 +294,10 @@ def _cannot_fail(condition: tree.Node, bindings: Bindings) -> bool:
 
 
 def _groups_plainly(inner: tree.Node) -> bool:
-    """True if the subquery has one grouping set and returns all its groups unchanged."""
+    """True if a subquery has a plain GROUP BY and returns its groups as they are.
+
+    That excludes window functions, QUALIFY, DISTINCT, ORDER BY and LIMIT.
+    """
     if inner["qualify"] or inner["modifiers"] or tree.has_window(inner):
         return False
     if inner["aggregate_handling"] == "FORCE_AGGREGATES":

@@ -55,7 +55,10 @@ def check_strategy(name: str) -> None:
 
 
 def worth_counting(bounds: Mapping[str, int], forced: str) -> bool:
-    """True if rows should be counted before choosing a strategy. ``bounds`` are upper limits."""
+    """True if the tables' rows should be counted in order to choose a join strategy.
+
+    ``bounds`` has an upper bound for the row count of each table.
+    """
     return forced not in {"", "auto", "gather"} or any(
         rows > SMALL_ROWS for rows in bounds.values() if forced != "gather"
     )
@@ -64,7 +67,11 @@ def worth_counting(bounds: Mapping[str, int], forced: str) -> bool:
 def chosen_reductions(
     reductions: Iterable[Reduction], sizes: Mapping[str, Size], limits: JoinLimits, forced: str
 ) -> tuple[Reduction, ...]:
-    """Selects the semi-joins that pay off. Each filters a larger table, so they form no cycle."""
+    """Selects the semi-join reductions that pay off.
+
+    A selected semi-join always uses a smaller table to filter a larger table, so the semi-joins
+    can't form a cycle.
+    """
     if forced == "gather":
         return ()
     found = []
@@ -116,7 +123,10 @@ def _can_send(tables: Sequence[str], sizes: Mapping[str, Size], limits: JoinLimi
 def levels(
     tables: Sequence[str], needs: Mapping[str, Iterable[str]]
 ) -> tuple[tuple[str, ...], ...]:
-    """Orders the tables into stages, each after the tables that it needs. Assumes no cycles."""
+    """Sorts the tables into stages, so that each table comes after the tables that it depends on.
+
+    The dependencies must not form a cycle.
+    """
     rounds: list[tuple[str, ...]] = []
     done: set[str] = set()
     while len(done) < len(tables):

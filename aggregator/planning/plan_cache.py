@@ -58,11 +58,13 @@ _NAMES_MAX: Final = 64
 
 @dataclass(frozen=True, slots=True)
 class ParsedStatement:
-    """A parsed and checked statement, with its shape and the tables that it reads.
+    """A parsed and checked statement, with the tables that it reads.
 
-    ``accelerated``: it reads a view whose partials leaves cache. ``open_pivot``: a PIVOT whose
-    values must be queried first. ``barriers``: the views that are security barriers for this
-    reader. ``marks``: the stored name bindings of the views and the saved query that it uses.
+    ``shape``: the statement without its WHERE values, for the plan cache. ``accelerated``: the
+    statement reads a view whose partials leaves cache. ``open_pivot``: a PIVOT whose values must be
+    queried first. ``barriers``: the views that are security barriers for the user who runs the
+    statement. ``marks``: the stored name bindings of the views and the saved query that the
+    statement uses.
     """
 
     statement: Statement
@@ -76,7 +78,11 @@ class ParsedStatement:
 
 @dataclass(frozen=True, slots=True)
 class _PlanRequest:
-    """The inputs for building one plan. ``nodes`` are the parameters that are not in ``values``."""
+    """The inputs for building one plan.
+
+    ``values``: the values that were extracted from the statement's WHERE. ``nodes``: the values of
+    the remaining parameters, as syntax tree nodes by parameter name.
+    """
 
     parsed: ParsedStatement
     plan_class: str
@@ -149,7 +155,11 @@ class PlanCache:
         return found
 
     async def marked(self, parsed: ParsedStatement, version: Version) -> ParsedStatement:
-        """Attaches the stored name bindings of a view or saved query to its parsed statement."""
+        """Attaches the stored name bindings of a view or saved query to its parsed SELECT.
+
+        The bindings keep fields that were added after publication from changing what its names
+        mean.
+        """
         key = parsed.statement.sql, version
         found = self._expanded.get(key)
         if found is None:
@@ -206,8 +216,8 @@ class PlanCache:
     ) -> Plan | MissingStatistics:
         """Plans a statement for the collections' current schemas. Raises AlderError.
 
-        If the plan needs text statistics that are not in ``texts``, returns the missing ones
-        instead.
+        If the plan needs text statistics that are not in ``texts``, returns the list of missing
+        statistics instead of a plan.
         """
         given = parameters.literals(parsed.statement, request.parameters)
         if any(isinstance(value, dict) and memberships.is_list(value) for value in given.values()):
@@ -257,7 +267,7 @@ class PlanCache:
         return await self._plan_for_values(spec, (parsed.shape.text, json.dumps(values), rest))
 
     async def _plan_for_values(self, spec: _PlanRequest, key: object) -> Plan | MissingStatistics:
-        """Returns the plan for exactly these values, which are part of its cache key."""
+        """Returns a plan that is valid only for the request's own values. Uses the cache."""
         found = self._plans.get(key)
         if isinstance(found, (Plan, tuple)):
             return found
@@ -291,10 +301,11 @@ class PlanCache:
     def _template(
         self, spec: _PlanRequest, values: Sequence[statement_shapes.Literal]
     ) -> Template | MissingStatistics | str:
-        """Builds a plan template for any values of these kinds.
+        """Builds a plan with placeholders, valid for any values of the same kinds as ``values``.
 
-        Returns the missing text statistics instead if there are any, or _NO_TEMPLATE if the plan
-        depends on the values or the clock.
+        If the statement needs text statistics that are not known yet, returns the list of these
+        statistics instead. Returns _NO_TEMPLATE if the plan depends on the values or on the current
+        time.
         """
         bound = self._bound(spec, statement_shapes.with_placeholders(spec.parsed.shape, values))
         if bound.bindings.missing_statistics:
@@ -304,7 +315,10 @@ class PlanCache:
         return Template(self._planned(spec, bound))
 
     def _uncached_plan(self, spec: _PlanRequest) -> tuple[Plan | MissingStatistics, bool]:
-        """Builds a plan. Also returns whether it is cacheable: it is not if it reads the clock."""
+        """Builds a plan, and also returns whether it may be cached.
+
+        A plan must not be cached if its statement uses the current time.
+        """
         bound = self._bound(spec, statement_shapes.whole(spec.parsed.shape, spec.values))
         if bound.bindings.missing_statistics:
             return _missing_statistics(bound), True
@@ -324,9 +338,9 @@ class PlanCache:
         return Inliner(self._parser, self._functions.aggregates, below_groups).inlined(bound)
 
     def _names_of(self, schema: Schema, changes: bool) -> Names:
-        """Returns a schema's column names.
+        """Returns the column names of a schema, cached by the schema's ``id()``.
 
-        The cache keeps the schema alive, so its id is unique.
+        The cache entry holds a reference to the schema, so no other schema can get the same id.
         """
         key = id(schema), changes
         found = self._names.get(key)
@@ -348,7 +362,11 @@ class PlanCache:
 
 
 def _distribution(name: str, collection: Collection) -> Distribution:
-    """Describes a collection's distribution. Rows that DIFF compares are never joined on leaves."""
+    """Describes how a collection's rows are distributed over the leaves.
+
+    If DIFF reads the collection's changes, the slot ranges are left out, which rules out colocated
+    joins.
+    """
     by = collection.key_path or collection.shard_by_path
     sole = len(collection.shards_by_leaf()) == 1
     slots = () if _reads_changes(name) else slots_of(collection)
@@ -358,8 +376,8 @@ def _distribution(name: str, collection: Collection) -> Distribution:
 def _layouts(distributions: Sequence[Distribution]) -> Hashable:
     """Summarizes shard placement as a plan cache key that survives moves and failovers.
 
-    For each collection it has whether the collection is on one leaf, and the index of the first
-    collection with the same placement.
+    For each collection, the key records whether the collection is on a single leaf, and the index
+    of the first collection that has the same slots on the same leaves.
     """
     slots = [one.slots for one in distributions]
     return tuple((one.sole, slots.index(one.slots)) for one in distributions)

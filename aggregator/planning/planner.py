@@ -2,13 +2,13 @@
 
 There are three plan classes (:class:`alder.contract.plan_classes.PlanClass`). An aggregate over one
 collection is `partials`, and any other SELECT over one collection is `rows`. All other statements
-are `gather`: they run on the aggregator over the rows that leaves send. Within them, each inner
-SELECT that reads a single collection still gets the first class that fits it.
+are `gather`: they run on the aggregator over the rows that leaves send. In such a statement, each
+inner SELECT that reads a single collection still gets the first class that fits it.
 
-Leaves apply the conditions that were pushed down, so those are not evaluated again, and columns
-that only they read are not sent. If the caller requests `gather`, leaves send rows and the
-statement runs as it was written. That is always correct, so tests compare the other classes with
-it.
+Leaves apply the conditions that were pushed down, so the aggregator does not evaluate these
+conditions again, and columns that only these conditions read are not sent. If the caller requests
+`gather`, leaves send rows and the statement runs as it was written. That is always correct, so
+tests compare the results of the other classes with that result.
 """
 
 from collections.abc import Mapping, Sequence
@@ -135,7 +135,10 @@ class Planner:
         )
 
     def _leaf_order(self, rest: tree.Node, reference: Reference) -> list[tree.Node] | None:
-        """Returns the DISTINCT ON, ORDER BY and LIMIT for leaves; None if they can't apply all."""
+        """Returns the DISTINCT ON, ORDER BY and LIMIT clauses that leaves apply to their rows.
+
+        Returns None if leaves can't apply one of these clauses.
+        """
         if rest["where_clause"] or not scan.picks_rows(rest, self._catalog.aggregates):
             return None
         return scan.top(rest, reference.alias)
@@ -248,9 +251,11 @@ class Planner:
     def _with_reductions(
         self, plan: Plan, bound: Bound, pushed: pushdown.Pushed, whole: Sequence[Read]
     ) -> Plan:
-        """Adds the possible semi-join reductions, and row count fragments to choose among them.
+        """Adds the possible semi-join reductions to a plan.
 
-        ``whole`` lists the reads that return all rows that meet their conditions.
+        Also adds fragments that count rows, so that reductions can be chosen at run time. ``whole``
+        lists the reads that return every row that meets their conditions; only these reads take
+        part in a reduction.
         """
         columns = {read.table: {name for name, _ in read.columns} for read in whole}
         found = tuple(
@@ -263,7 +268,7 @@ class Planner:
         return replace(plan, reads=self._counting(plan, bound, pushed), reductions=found)
 
     def _counting(self, plan: Plan, bound: Bound, pushed: pushdown.Pushed) -> tuple[Read, ...]:
-        """Returns the plan's reads, adding a row count fragment to each one that returns rows."""
+        """Returns the plan's reads, adding a row count fragment to each non-aggregate read."""
         references = {one.table: one for one in bound.bindings.references}
         return tuple(
             read

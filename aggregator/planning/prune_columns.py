@@ -2,9 +2,9 @@
 
 ``SELECT *`` in a subquery, a CTE or an EXISTS selects every field. If no other part of the
 statement mentions a select item's name, the item is replaced by NULL, which keeps the positions of
-the others. Names are compared across the whole statement, whatever they refer to. So some unused
-items may be kept, but no used one is removed. Nothing is removed if a `*` or a whole-row reference
-may use it.
+the other items. Names are compared across the whole statement, whatever they refer to. So some
+unused items may be kept, but no used item is removed. Nothing is removed from a statement in which
+a `*` or a whole-row reference could use any column.
 """
 
 from collections import Counter
@@ -87,7 +87,7 @@ class ColumnPruner:
         }
 
     def _is_plain(self, node: tree.Node) -> bool:
-        """True if the items of a SELECT influence neither its rows nor their order."""
+        """True if a SELECT's select list affects neither which rows it returns nor their order."""
         return (
             node["type"] == "SELECT_NODE"
             and not node["modifiers"]
@@ -96,7 +96,10 @@ class ColumnPruner:
         )
 
     def _names(self, query: tree.Node) -> Counter[str] | None:
-        """Counts each lowercase name. None if a `*` or whole-row reference may use any column."""
+        """Counts how often a query mentions each column name, in lowercase.
+
+        Returns None if a `*` or a whole-row reference could use any column.
+        """
         names: Counter[str] = Counter()
         stars = 0
         tables: set[str] = set()
@@ -123,7 +126,11 @@ class ColumnPruner:
         return None if stars or alone & tables else names
 
     def _has_no_names(self, source: tree.Node) -> bool:
-        """True for a gathered table, whose columns users can't name, and for VALUES."""
+        """True if a `*` over this table can't use a select item of a subquery.
+
+        That holds for VALUES, and for a table gathered from the leaves, whose column names are
+        generated.
+        """
         return source["type"] == "EXPRESSION_LIST" or source.get("table_name") in self.tables
 
 

@@ -1,7 +1,7 @@
 """Statement shapes, which let statements that differ only in WHERE values share one plan.
 
-A value is extracted from the WHERE if it is one whole side of a comparison, and the other side is a
-column whose type accepts every value of that kind. The statement is planned with a placeholder
+A value is extracted from the WHERE if it is by itself one side of a comparison, and the other side
+is a column whose type accepts every value of that kind. The statement is planned with a placeholder
 instead, and each query fills in its own values. A placeholder is an ordinary literal that occurs
 nowhere else in the statement, so the planner needs no special case. Any other value may influence
 the plan, so it stays in the statement.
@@ -56,10 +56,11 @@ same in comparisons.
 
 @dataclass(frozen=True, slots=True)
 class Shape:
-    """A statement with some of its values extracted. Equal shapes have equal ``text``.
+    """The shape of a statement: the statement without the WHERE values that don't affect its plan.
 
-    ``values``: the extracted literals or parameter names. ``parameters``: the names of the
-    parameters that remain in the statement.
+    Statements with the same shape have the same ``text`` and can share a plan. ``values``: the
+    extracted literals or parameter names. ``parameters``: the names of the parameters that remain
+    in the statement.
     """
 
     text: str
@@ -88,7 +89,11 @@ def as_written(sql: str, node: tree.Node) -> Shape:
 
 
 def kinds(values: Sequence[Literal]) -> str | None:
-    """Encodes the values' kinds as a cache key. None if the plan may depend on a value itself."""
+    """Encodes the kinds of literals (string, integer, ...) as a key for the plan cache.
+
+    Returns None if one of the literals can't be replaced by a placeholder, because the plan may
+    depend on its value.
+    """
     return "".join([kind[0] for kind, _ in values]) if all(map(_can_be_replaced, values)) else None
 
 
@@ -118,10 +123,11 @@ def whole(shape: Shape, values: Sequence[Literal | tree.Node]) -> tree.Node:
 
 
 def fits_any_value(bound: Bound) -> bool:
-    """True if each placeholder is compared with a column that accepts any value of its kind.
+    """True if a statement's plan stays correct whatever values replace its placeholders.
 
-    It is also false if binding copied a placeholder into a new string or name, where a filled-in
-    value would be interpreted as SQL.
+    Each placeholder must be compared with a column that accepts any value of the placeholder's
+    kind. Also, name resolution must not have copied a placeholder into a new string or name, where
+    a filled-in value would be interpreted as SQL.
     """
     placeholders = sum(_slot_of(part) is not None for part in tree.walk(bound.node))
     return placeholders == _lookalikes(json.dumps(bound.node)) and all(

@@ -2,8 +2,8 @@
 
 Each client's queries are served in arrival order, and clients take turns, so a client that sends
 many queries mostly delays itself. A query that would wait beyond its deadline is refused too,
-because it would take the turn of one that can still finish in time. A refusal says when to retry,
-estimated from recent query durations. A statement is not parsed until it is admitted.
+because it would take the turn of a query that can still finish in time. A refusal says when to
+retry, estimated from recent query durations. A statement is not parsed until it is admitted.
 
 **New calls have priority over queued queries.** One event loop both accepts calls and works on
 queries. gRPC needs several loop iterations to accept a call, and accepts calls one at a time. The
@@ -12,9 +12,10 @@ calls would pile up and expire before they are accepted. So a queued query gets 
 after some iterations without a new call. Under heavy load, fewer queries run and the excess is
 refused immediately.
 
-**Long queries don't block short ones.** A queued query is tried in an express lane
-(:mod:`alder.runtime.lanes`). So while long queries hold all slots, no query is refused because of
-its deadline, and a client with no queued query may add one to a full queue.
+**Long queries don't block short ones.** A query that has been queued for a while gets a brief trial
+run outside the regular slots, called the express lane (:mod:`alder.runtime.lanes`), in which a
+short query can finish. So while long queries hold all slots, no query is refused because of its
+deadline, and a client with no queued query may queue one query even if the queue is full.
 
 :class:`Admission` makes the decisions from the times and loop iterations that it is given;
 :class:`Gate` does the waiting.
@@ -72,8 +73,10 @@ class Admission:
 
     @property
     def awaits_quiet(self) -> bool:
-        """True while a query is queued although a slot is free; :meth:`turn` must then be
-        called.
+        """True if a query is queued although an execution slot is free.
+
+        The slot is assigned once no new calls arrive. While this is true, the caller must call
+        :meth:`turn` after each event loop iteration.
         """
         return bool(self._clients) and len(self._running) < self._settings.running_max
 
@@ -100,7 +103,10 @@ class Admission:
         return False
 
     def turn(self, now_s: float) -> int | None:
-        """Call after each event loop iteration. Returns the ticket of a query that may run now."""
+        """Counts one iteration of the event loop; call this after each iteration.
+
+        Returns the ticket of a queued query that may run now, or None.
+        """
         self._quiet_turns += 1
         overdue = now_s - self._slot_free_since_s >= SLOT_FREE_S_MAX
         if not self.awaits_quiet or (self._quiet_turns < QUIET_TURNS and not overdue):
@@ -206,7 +212,11 @@ class Gate:
             await turn
 
     async def run(self, ticket: int, query: Callable[[], Awaitable[T]]) -> T:
-        """Runs a query when its turn comes, or earlier in the express lane."""
+        """Runs a query once it gets an execution slot.
+
+        While it is queued, the query may also get a brief trial run, in which a short query can
+        finish.
+        """
         turn = self._waiting.get(ticket)
         return await (query() if turn is None else self._express.run(turn, query))
 
@@ -248,8 +258,9 @@ class Place:
         await self._gate.turn_of(self._ticket)
 
     async def run(self, query: Callable[[], Awaitable[T]]) -> T:
-        """Runs the query and returns its result.
+        """Runs the query once it gets an execution slot, and returns its result.
 
-        While queued, it may be started and stopped in the express lane.
+        While it is queued, the query may get a brief trial run. If it does not finish in that time,
+        it is cancelled and later started again.
         """
         return await self._gate.run(self._ticket, query)

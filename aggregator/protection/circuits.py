@@ -1,9 +1,9 @@
 """A circuit breaker per leaf, so that queries don't wait for a leaf that repeatedly times out.
 
 gRPC fails at once if a connection is refused. But a hung process or an unreachable host holds every
-call until its deadline. After a few such calls in a row, calls to the leaf fail at once, except for
-one probe after each exponential back-off. The first response closes the circuit again. The methods
-take the current time as an argument.
+call until its deadline. After a few such timeouts in a row, the circuit opens: calls to the leaf
+fail at once, except for one probe after each exponential back-off. The first response closes the
+circuit again. The methods take the current time as an argument.
 """
 
 from dataclasses import dataclass

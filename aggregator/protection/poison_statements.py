@@ -1,15 +1,15 @@
 """Temporarily refuses a statement that was running during two leaf crashes.
 
-A crashed leaf can't report the cause. So every statement that had a fragment on it is a suspect,
-unless other replicas then completed it. Statements that differ only in literals count as one. Calls
-that break together count as one crash: a new crash is counted only after the leaf has responded
-again.
+A crashed leaf can't report the cause. So every statement that had a fragment running on that leaf
+is a suspect, unless other replicas then completed the statement. Statements that differ only in
+literals count as the same statement. Several calls that break at the same time count as one crash:
+a new crash is counted only after the leaf has responded again.
 
-A statement that ran during two crashes within an hour is refused. It may be harmless, so after some
-time one execution is allowed as a trial, while others are still refused. If the trial ends without
-a crash, the statement is allowed again; otherwise it is refused for twice as long. A fragment is
-never resent to a leaf that crashed while running it. The methods take the current time as an
-argument.
+A statement that ran during two crashes within an hour is refused. The statement may be harmless, so
+after some time one execution is allowed as a trial, while other executions are still refused. If
+the trial ends without a crash, the statement is allowed again; otherwise it is refused for twice as
+long. A fragment is never resent to a leaf that crashed while running it. The methods take the
+current time as an argument.
 """
 
 import hashlib
@@ -52,7 +52,10 @@ class Suspect:
 
 
 class PoisonStatements:
-    """Tracks statements that were running when leaves crashed. ``refused_s`` 0 disables refusal."""
+    """Tracks the statements that were running when leaves crashed, and decides which to refuse.
+
+    If ``refused_s`` is 0, no statement is ever refused.
+    """
 
     def __init__(self, refused_s: float) -> None:
         self._refused_s = refused_s

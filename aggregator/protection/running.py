@@ -35,9 +35,10 @@ class Stage(enum.StrEnum):
 class Progress:
     """The progress of a query, including how much data leaves have sent for it so far.
 
-    ``revision``: the catalog revision when the query began; it uses no older one. ``lag_us``:
-    fetches how far its cut is behind the sources; it is lazy because it needs extra calls.
-    ``concealed``: hide the row and byte counts, because they include rows that a view hides.
+    ``revision``: the catalog revision when the query began; the query uses no older revision.
+    ``lag_us``: a function that fetches how far the query's cut is behind the sources; it is called
+    only on demand, because it needs extra requests. ``concealed``: the row and byte counts must not
+    be shown, because they include rows that a view hides.
     """
 
     stage: Stage = Stage.WAITING
@@ -51,7 +52,7 @@ class Progress:
     lag_us: Callable[[], Awaitable[int | None]] | None = None
 
     def begin_attempt(self) -> None:
-        """Resets the shard and row counters, because an earlier attempt may never complete."""
+        """Resets the shard and row counters, so that they count only the query's new attempt."""
         self.shards_done = self.shards_total = self.rows_read = 0
 
 
@@ -69,7 +70,10 @@ class RunningQuery:
     _deadline: asyncio.Timeout | None = field(default=None)
 
     def runs_until(self, deadline: asyncio.Timeout | None) -> None:
-        """Sets the timeout that :meth:`cancel` triggers; None once only sending rows remains."""
+        """Registers the query's asyncio timeout, which :meth:`cancel` expires to stop the query.
+
+        Pass None once the result is computed and only has to be sent.
+        """
         self._deadline = deadline
         if self._cancelled:
             self.cancel()
@@ -146,7 +150,10 @@ class Running:
         query.cancel()
 
     async def of_process(self, query_id: str = "") -> list[query_pb2.RunningQuery]:
-        """Lists this process's queries, oldest first, or only ``query_id`` with its lag."""
+        """Lists the queries that are running in this process, oldest first.
+
+        If ``query_id`` is given, returns only that query, and also fetches its lag.
+        """
         if not query_id:
             return [query.to_proto() for query in self.all() if _is_visible(query.user)]
         query = self._queries.get(query_id)
@@ -177,7 +184,8 @@ class Running:
 async def _of_sibling(sibling: QueryService, query_id: str) -> list[query_pb2.RunningQuery]:
     """Lists another query process's queries that the current user may see.
 
-    They are filtered here, because the request to that process does not carry the user's identity.
+    The list is filtered here, because the request to that process does not carry the user's
+    identity.
     """
     request = query_pb2.ListQueriesRequest(this_process=True, query_id=query_id)
     try:

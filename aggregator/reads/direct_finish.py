@@ -1,9 +1,9 @@
 """Finishes a statement without DuckDB if only sorting and limiting remain.
 
-If one leaf has all rows and sends one row per group, its partial states for count, min, max and sum
-are already the final results. With an ORDER BY over aggregates and a LIMIT, the leaf needs to send
-only the top-N groups and their sort value. If the select list has only keys, aggregates and that
-value, sorting and limiting the groups gives the result.
+If one leaf has all rows and sends one row per group, that leaf's partial states for count, min, max
+and sum are already the final results. With an ORDER BY over aggregates and a LIMIT, the leaf needs
+to send only the top-N groups and their sort value. If the select list has only keys, aggregates and
+that sort value, sorting and limiting the groups gives the result.
 """
 
 from collections.abc import Mapping, Sequence
@@ -83,7 +83,7 @@ def final_select(outer: tree.Node, groups: str) -> FinalSelect | None:
 def top(
     end: FinalSelect, aggregates: Mapping[str, str], parser: Parser, result: str
 ) -> leaf_pb2.TopGroups | None:
-    """Describes the top-N groups that leaves must send. Returns None if they must send all.
+    """Builds the request for each leaf's top-N groups; None if leaves must send all groups.
 
     ``aggregates``: the aggregate function of each column. ``result``: the column name for the sort
     value, used if that value is an expression rather than a plain aggregate.
@@ -115,10 +115,11 @@ def top(
 def direct_finish(
     end: FinalSelect, names: Sequence[str], results: Mapping[str, str], ordering: str = ""
 ) -> DirectFinish | None:
-    """Plans how to build the result directly from the groups. None if it needs computation.
+    """Plans how to build the result from the gathered groups without DuckDB.
 
-    ``results`` maps each result column to its aggregate function, or to "" for a group key.
-    ``ordering`` is the column that holds the first sort key, or "" if there is none.
+    Returns None if the select list or the ORDER BY needs further computation. ``results`` maps each
+    column of the groups to its aggregate function, or to "" for a group key. ``ordering`` is the
+    column that holds the first sort key, or "" if there is no such column.
     """
     first = explicit(end.orders[0]["expression"], list(end.items)) if ordering else None
     computed = None if first is None else tree.identity(first)
@@ -157,7 +158,8 @@ def direct_finish(
 def selected(columns: Sequence[str], modifiers: Sequence[tree.Node]) -> leaf_pb2.Selection | None:
     """Describes a SELECT's columns, order and limit so that leaves can run it without DuckDB.
 
-    Returns None if its modifiers are not simple enough.
+    Returns None if the SELECT has DISTINCT or OFFSET, or an ORDER BY or LIMIT that is not simple
+    enough.
     """
     selection = leaf_pb2.Selection(columns=columns)
     for entry in modifiers:

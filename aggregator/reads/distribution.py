@@ -3,11 +3,12 @@
 A leaf that has all rows of a group can compute the group's final value. The global top-N groups are
 then among the leaves' local top-N groups, and distinct values are counted once. This holds if one
 leaf has the whole collection, or if rows are sharded by a group key. Rows without a value for that
-key are sharded by something else, so the NULL group may span several leaves. If rows are sharded by
-the column whose distinct values are counted, the leaves' counts can be added up.
+key are sharded by something other than that key, so the NULL group may span several leaves. If rows
+are sharded by the column whose distinct values are counted, the leaves' counts can be added up.
 
-Rows are sharded by the text form of a value. Equal values have the same text only if the field has
-a single type with one representation per value, which excludes floats.
+Rows are sharded by the text form of a value. Equal values have the same text, and so are on the
+same leaf, only if the field has a single type with one representation per value, which excludes
+floats.
 """
 
 from collections.abc import Callable, Iterable, Mapping
@@ -28,10 +29,11 @@ _COUNTS: Final = frozenset({"count", "count_star"})
 
 @dataclass(frozen=True, slots=True)
 class TopSearch:
-    """A search for the top ``rows`` groups by the column ``order``, with NULL last.
+    """Describes a search across leaves for the top-N groups by the column ``order``.
 
-    With ``adds``, a group's value is the sum of its integer values on all leaves. Otherwise it is
-    their maximum, or their minimum for ascending order.
+    ``rows`` is N, and NULL values sort last. If ``adds`` is true, a group's value is the sum of its
+    integer values on all leaves. Otherwise it is the maximum of these values, or their minimum for
+    ascending order.
     """
 
     keys: tuple[str, ...]
@@ -52,8 +54,9 @@ class Distribution:
     ``sole``: all rows are on one leaf. ``sharded_by``: the path of the sharding field, or "" if
     there is none. ``keyed``: every row has a value in that field. ``slots``: the leaf, begin and
     end of each range of hash slots. ``rules``: the version of the rules that turn a value into the
-    text to hash. ``whole_key``: a group key whose groups are each on one leaf; this includes the
-    NULL group only if ``never_null`` is set.
+    text to hash. ``whole_key``: a group key such that all rows with the same key value are on one
+    leaf. Rows whose key is NULL may be on several leaves; ``never_null`` says that there are no
+    such rows.
     """
 
     sole: bool = False
@@ -85,12 +88,13 @@ class Distribution:
         return self.sole or by_group or self._sharding(argument) is not None
 
     def together(self, column: str, other: "Distribution", other_column: str) -> bool:
-        """True if rows of two collections with equal values in the given columns share a leaf.
+        """True if two collections can be joined on these columns without moving any rows.
 
         That holds if both collections are on the same single leaf. It also holds if they are
-        sharded by these columns, hash equal values alike, and have the same slots on the same
-        leaves. Strings hash alike only if both collections have the same ``rules`` and ``keyed``,
-        because key strings are hashed as they are and other strings in quotes.
+        sharded by these columns, give equal values the same hash, and have the same slots on the
+        same leaves. Equal strings get the same hash only if both collections have the same
+        ``rules`` and ``keyed``, because a string is hashed as it is if it is a document's key, and
+        in quotes otherwise.
         """
         if not self.slots or self.slots != other.slots:
             return False

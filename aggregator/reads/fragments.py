@@ -1,7 +1,8 @@
 """Builds fragments: the queries that leaves run over one table reference, which is named `rows`.
 
-A fragment lists the columns that it reads and has terms, which are conditions for indexes. If it is
-simple enough, it also has a form that leaves can run without DuckDB.
+A fragment lists the columns that it reads and has terms, which are simple conditions that leaves
+can look up in indexes. A fragment that is simple enough also has a form that leaves can run without
+DuckDB.
 """
 
 from collections.abc import Container, Sequence
@@ -29,7 +30,10 @@ def rows(
     modifiers: Sequence[tree.Node] = (),
     wanted: Container[str] | None = None,
 ) -> Read:
-    """Builds a read that returns rows. ``wanted`` lists the needed columns; None means all."""
+    """Builds the request with which leaves return the rows of one table of a statement.
+
+    ``wanted`` lists the needed columns; None means all columns.
+    """
     columns = [
         (name, entry.sql_type)
         for entry, name in reference.columns.items()

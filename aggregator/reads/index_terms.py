@@ -1,7 +1,8 @@
 """Extracts terms: the simple conditions of a fragment that leaves can look up in indexes.
 
 A condition becomes a term only if comparing the stored values gives the same result as SQL does for
-the column's type. A missing term costs time, but never changes the result (I3).
+the column's type. A condition that does not become a term makes the query slower, but never changes
+the result, because indexes only narrow the candidate rows (invariant I3).
 """
 
 import re
@@ -53,7 +54,7 @@ def terms(
 
 
 def exact(condition: tree.Node, field_of: Callable[[str], Field | None]) -> list[leaf_pb2.Term]:
-    """Returns terms that together are equivalent to the condition, or [] if there are none."""
+    """Returns index terms whose AND is equivalent to the condition, or [] if none exist."""
     found = _of_condition(condition, field_of)
     if found and condition["type"] == "FUNCTION" and len(_of_function(condition, field_of)) > 1:
         return []  # Only the literal elements of a "has all" test become terms.

@@ -1,7 +1,7 @@
 """Finds semi-join reductions, which let leaves skip rows that have no match in another table.
 
-If a row can affect the result only when one of its columns equals a column of another table, rows
-with other values can stay on the leaves. Such an equality may be:
+If a row can affect the result only when one of its columns equals a column of another table, leaves
+need not send the rows whose value does not occur in that other column. Such an equality may be:
 
 1. a term of a WHERE, for tables that no outer join fills with NULLs. The other column may belong to
    another table of the same FROM, or to an outer query;
@@ -30,8 +30,10 @@ _RIGHT_NEEDS_PARTNER: Final = frozenset({"INNER", "LEFT", "SEMI", "ANTI"})
 
 @dataclass(frozen=True, slots=True)
 class Reduction:
-    """A semi-join: only rows of ``target`` whose ``column`` matches a value in ``source``
-    matter.
+    """A semi-join reduction: leaves may skip the rows of ``target`` that have no join partner.
+
+    A row is needed only if its value in ``column`` occurs in ``source_column`` of the table
+    ``source``.
     """
 
     target: str
@@ -79,8 +81,9 @@ class _Finder:
         return found
 
     def of_condition(self, condition: tree.Node, whole: set[str]) -> Iterator[Reduction]:
-        """Yields the reductions from a condition that every row of the tables ``whole`` must
-        meet.
+        """Yields the semi-join reductions that follow from one equality or ``IN (SELECT ...)``.
+
+        ``whole``: the tables whose rows affect the result only if they meet the condition.
         """
         if condition.get("type") == "COMPARE_EQUAL":
             yield from self._of_pair(condition["left"], condition["right"], whole)

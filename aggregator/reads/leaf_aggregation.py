@@ -1,8 +1,8 @@
 """Describes an aggregation to leaves in a form that they can run without DuckDB.
 
-Each key, argument and condition is described with the columns that it reads. If it reads one
-column, leaves can evaluate it over the distinct values of that column instead of over its rows. If
-any part can't be described, there is no description, and leaves run the SQL.
+Each key, argument and condition is described with the columns that it reads. If such an expression
+reads one column, leaves can evaluate the expression over the distinct values of that column instead
+of over its rows. If any part can't be described, there is no description, and leaves run the SQL.
 """
 
 from collections.abc import Callable, Iterable, Sequence
@@ -20,7 +20,10 @@ _FUNCTIONS: Final = frozenset({"avg", "count", "max", "mean", "min", "sum"})
 
 
 class _NotSimple(Exception):
-    """Part of an aggregation can't be described: it reads no column, or the protocol lacks it."""
+    """Raised if leaves need DuckDB to evaluate a part of an aggregation.
+
+    Either that part reads no column, or the protocol has no way to describe it.
+    """
 
 
 def described(
@@ -30,7 +33,7 @@ def described(
     parser: Parser,
     field_of: Callable[[str], Field | None],
 ) -> leaf_pb2.Aggregation | None:
-    """Describes an aggregation over the leaf's table `rows`. None if it is not simple enough."""
+    """Describes an aggregation so that leaves can run it without DuckDB; None if too complex."""
     try:
         return leaf_pb2.Aggregation(
             keys=[leaf_pb2.GroupKey(name=name, value=_value(node, parser)) for name, node in keys],

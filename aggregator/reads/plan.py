@@ -52,8 +52,9 @@ class Plan:
     """The reads of a statement, and the SQL that computes its result from the gathered tables.
 
     ``user_names``: the field path for each internal column name. ``direct``: how to finish without
-    DuckDB, and the result's SQL types; in class `partials` it applies only if leaves returned one
-    row per group. ``constant``: the statement reads no collection and always returns the same rows.
+    DuckDB, and the result's SQL types; in the plan class `partials`, ``direct`` applies only if
+    leaves returned one row per group. ``constant``: the statement reads no collection and always
+    returns the same rows.
 
     ``reductions``: the possible semi-joins. ``broadcasts`` and ``colocated``: alternative plans,
     keyed by the table whose leaves run the join. In a colocated plan those leaves also read a
@@ -76,7 +77,8 @@ class State:
     """What leaves reported about a collection: positions by shard, and the union of the schemas.
 
     ``missing``: shards that the query skips. ``rows_stored``: an upper bound for the number of rows
-    at any cut. ``openings`` and ``incomplete``, by shard: see ShardPositions in ``leaf.proto``.
+    at any cut. ``openings``: by shard, a number that changes each time the replica is opened.
+    ``incomplete``: by shard, why the replica can't serve queries yet.
     """
 
     positions: Mapping[int, PositionVector]

@@ -1,10 +1,11 @@
 """Predicate pushdown: finds the conditions that leaves can apply while they read a table.
 
 A condition can be pushed down if it reads only that table, is deterministic, and no row that fails
-it can affect the result. So it must be in the WHERE of the SELECT that reads the table, on a side
-of the joins that no outer join fills with NULLs; or in the ON of a join that drops unmatched rows
-of that table. The statement then no longer needs the condition. If an OR reads several tables, the
-conditions that all its branches put on one table are pushed down, and the OR stays.
+it can affect the result. So the condition must be in one of two places. One is the WHERE of the
+SELECT that reads the table, provided that no outer join fills the table's columns with NULLs. The
+other is the ON of a join that drops unmatched rows of that table. The statement then no longer
+needs the condition. If an OR reads several tables, the conditions that all its branches put on one
+table are pushed down, and the OR also stays in the statement.
 """
 
 from collections.abc import Mapping
@@ -83,8 +84,10 @@ def _push_of_branches(
     aliases: set[str],
     found: Mapping[str, list[tree.Node]],
 ) -> None:
-    """For each OR whose branches all filter one table, adds the OR of those filters to
-    ``found``.
+    """Derives single-table filters from conditions with OR, and adds them to ``found``.
+
+    If every branch of an OR has a filter on the same table, the OR of these filters can be pushed
+    down to that table.
     """
     for condition in conditions:
         if condition.get("type") != "CONJUNCTION_OR" or is_volatile(condition):

@@ -1,8 +1,9 @@
 """The plan class `rows`: a SELECT without aggregates over one collection.
 
 With ORDER BY and LIMIT, the global top-N rows are among the leaves' local top-N rows, so leaves
-sort and limit as well. This also works with DISTINCT ON: the row chosen for a key is also the first
-for that key on its leaf, and its rank there is no worse than its global rank.
+sort and limit as well. This also works with DISTINCT ON: the row that is chosen for a key is also
+the first row for that key on its own leaf, and its rank on that leaf is no worse than its global
+rank.
 """
 
 from typing import Final
@@ -48,7 +49,8 @@ def picks_rows(node: tree.Node, aggregates: frozenset[str]) -> bool:
 def top(node: tree.Node, alias: str) -> list[tree.Node] | None:
     """Returns the DISTINCT ON, ORDER BY and LIMIT for leaves, or None if they can't apply them.
 
-    The list is empty if the statement needs all rows.
+    Returns an empty list if the statement has neither DISTINCT ON nor LIMIT, so that it needs all
+    rows.
     """
     distinct = tree.modifier(node, "DISTINCT_MODIFIER")
     limit = tree.modifier(node, "LIMIT_MODIFIER")
@@ -81,7 +83,10 @@ def _term(term: tree.Node, node: tree.Node, alias: str) -> tree.Node:
 
 
 def _first(limit: tree.Node) -> tree.Node:
-    """Returns a leaf's LIMIT. It includes the offset, as all skipped rows may be on one leaf."""
+    """Returns the LIMIT that each leaf applies: the statement's limit plus its offset.
+
+    The offset is added because all skipped rows may be on one leaf.
+    """
     count = tree.row_count(limit["limit"], _ROWS_MAX)
     offset = 0 if limit["offset"] is None else tree.row_count(limit["offset"], _ROWS_MAX)
     if limit["limit_type"] != "ROW_COUNT" or count is None or offset is None:

@@ -14,7 +14,8 @@ class _TooDeep(Exception):
 def explicit(term: tree.Node, items: list[tree.Node]) -> tree.Node | None:
     """Replaces the column number or aliases in a GROUP BY or ORDER BY term with expressions.
 
-    Returns None if there is no such column, or if the term means all columns.
+    Returns None if the term refers to no single expression, as with a column number that is out of
+    range, or `*`.
     """
     found = tree.literal(term)
     if found is not None and found[0] == "INTEGER":
@@ -25,9 +26,10 @@ def explicit(term: tree.Node, items: list[tree.Node]) -> tree.Node | None:
 
 
 def unaliased(node: tree.Node, items: list[tree.Node]) -> tree.Node | None:
-    """Replaces the aliases in a bound expression; returns None if they are nested too deeply.
+    """Replaces the select-list aliases in an expression with the expressions that they stand for.
 
-    Lambda bodies are unchanged, because a lambda parameter may have the same name as an alias.
+    Returns None if aliases refer to other aliases too deeply. Lambda bodies are unchanged, because
+    a lambda parameter may have the same name as an alias.
     """
     try:
         return _unaliased(node, items, _ALIAS_DEPTH_MAX)

@@ -2,9 +2,10 @@
 
 Otherwise ``WHERE CAST(name AS INTEGER) > 0`` would fail with a hidden name in its error message,
 and even the failure alone would reveal that a hidden row meets some condition. So the SELECT of
-such a view is marked as a barrier. The planner may still merge it with the reader's query, but
-guards each condition that can fail. A barrier that is not merged gets a LIMIT, so that DuckDB
-pushes no condition into it.
+such a view is marked as a barrier. The planner may still merge it with the reader's query, but then
+guards each condition that can fail: it wraps the condition in a CASE that tests the view's own
+conditions first. A barrier that is not merged gets a LIMIT, so that DuckDB pushes no condition into
+it.
 """
 
 import json
@@ -33,9 +34,10 @@ def is_marked(query: tree.Node) -> bool:
 
 
 def guarded(own: Sequence[tree.Node], conditions: Sequence[tree.Node]) -> list[tree.Node]:
-    """Wraps conditions so that they are evaluated only on rows that meet the view's ``own``.
+    """Wraps a reader's conditions so that they are evaluated only on rows that a view shows.
 
-    This uses CASE, because AND does not guarantee an order of evaluation.
+    ``own`` has the view's own conditions. The wrapper, called a guard, is a CASE, because AND does
+    not guarantee an order of evaluation.
     """
     first, then = tree.conjunction([*own]), tree.conjunction([*conditions])
     if first is None or then is None:
@@ -46,12 +48,15 @@ def guarded(own: Sequence[tree.Node], conditions: Sequence[tree.Node]) -> list[t
 
 
 def is_guarded(condition: tree.Node) -> bool:
-    """True for a condition that :func:`guarded` returned."""
+    """True for a condition that :func:`guarded` has wrapped in a CASE."""
     return _GUARD in condition
 
 
 def unguarded(conditions: Iterable[tree.Node]) -> list[tree.Node]:
-    """Removes the guards from conditions, for index lookups, which can't fail on any value."""
+    """Returns the conditions without the CASE wrappers that :func:`guarded` added.
+
+    Index lookups use the plain conditions. That is safe because a lookup can't fail on any value.
+    """
     found: list[tree.Node] = []
     for one in conditions:
         if is_guarded(one):
@@ -63,7 +68,7 @@ def unguarded(conditions: Iterable[tree.Node]) -> list[tree.Node]:
 
 
 def sealed(query: tree.Node) -> tree.Node:
-    """Wraps each barrier in the query in a LIMIT, which DuckDB pushes no condition through."""
+    """Wraps each security barrier in a LIMIT, so that DuckDB pushes no condition into it."""
 
     def seal(node: tree.Node) -> tree.Node:
         inner = tree.mapped(node, seal)
@@ -78,7 +83,7 @@ def sealed(query: tree.Node) -> tree.Node:
 def check_names(queries: Sequence[tree.Node]) -> None:
     """Raises AlderError(FORBIDDEN) if a query uses a generated name such as ``__c0``.
 
-    Such a name could refer to a column behind a barrier.
+    With such a name, a user could refer to a column that a view hides.
     """
     found = _PLAN_NAME.search(json.dumps(queries))
     if found is not None:
@@ -90,7 +95,11 @@ def check_names(queries: Sequence[tree.Node]) -> None:
 
 
 def check_functions(queries: Sequence[tree.Node]) -> None:
-    """Raises AlderError(FORBIDDEN) for functions that can leak a view's SQL or hidden min/max."""
+    """Raises AlderError(FORBIDDEN) if a query calls a function that could reveal what a view hides.
+
+    ``alias()`` can reveal the view's SQL. ``bitstring_agg`` without bounds can reveal the minimum
+    and maximum of a column, including hidden rows.
+    """
     for part in (part for query in queries for part in tree.walk(query)):
         name = str(part.get("function_name")).lower()
         if name == "alias":

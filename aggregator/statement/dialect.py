@@ -2,12 +2,12 @@
 
 There are two: ``v@2`` names a version of a view, and ``AS OF`` stands between a table and its
 alias, as in ``ev AS OF POSITION 'log/0:12'`` or ``ev AS OF TIMESTAMP '2026-01-01'``. Both become
-part of a quoted identifier, which :class:`TableName` decodes. At the very end of a statement, ``AS
-OF`` applies to all tables that have none.
+part of a quoted identifier, which :class:`TableName` decodes. At the very end of a statement,
+``AS OF`` applies to all tables that have no AS OF of their own.
 
 The rewrite works on tokens, so literals, comments and quoted names are unchanged. Replacements keep
-their length where possible, so that positions in error messages stay correct. After ``v@2``, column
-numbers are too high by two.
+their length where possible, so that positions in error messages stay correct. The exception is
+``v@2``: on the rest of its line, reported column numbers are too high by two.
 """
 
 import re
@@ -43,9 +43,10 @@ class Rewritten:
 
 
 def parsed(parser: Parser, sql: str) -> Statement:
-    """Parses a statement with Alder's extensions. Table names are encoded :class:`TableName`.
+    """Parses a statement that may use Alder's extensions to SQL: ``v@2`` and ``AS OF``.
 
-    Raises the AlderError of :func:`rewritten` and :meth:`Parser.parse`.
+    In the returned tree, each table name is an encoded :class:`TableName`. Raises the errors of
+    :func:`rewritten` and :meth:`Parser.parse`.
     """
     text = rewritten(sql)
     statement = parser.parse(open_pivots.with_placeholders(text.sql))

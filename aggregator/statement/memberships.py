@@ -37,10 +37,11 @@ def without_any(node: tree.Node) -> tree.Node:
 
 
 def in_elements(node: tree.Node, elements: list[tree.Node]) -> tree.Node | None:
-    """Rewrites a membership test to ``value IN (elements)``.
+    """Rewrites a list membership test to ``value IN (elements)``.
 
-    Returns None if a list function is given only NULL elements. List functions ignore these, so the
-    result is false for a value but NULL for NULL, which no IN list expresses.
+    Returns None for a function such as ``list_contains`` if all elements are NULL. Such a function
+    ignores NULL elements, so its result is then false for any non-NULL value and NULL for NULL. No
+    IN list has that result.
     """
     if _is_any(node):
         return tree.named(tree.one_of(node["child"], elements), node["alias"])

@@ -1,9 +1,10 @@
 """Resolves a name in SQL to a field of a collection's documents.
 
-The fields of a collection form a tree of keys. A name is resolved key by key: an exact match wins,
-then the only key that differs in case. If a dotted name could be one field or a member of another,
-the longest known path wins. A path with other paths below it is an object and is read as JSON. So
-is a path that has no column because the collection has too many fields.
+The fields of a collection form a tree of keys. A name is resolved key by key: a key that matches
+exactly is preferred; otherwise a key that differs only in case is used, if there is just one. If a
+dotted name could be one field or a member of another, the longest known path wins. A path with
+other paths below it is an object and is read as JSON. A path is also read as JSON if it has no
+column because the collection has too many fields.
 """
 
 import difflib
@@ -36,10 +37,11 @@ Keys = tuple[str, ...]
 
 @dataclass(frozen=True, slots=True)
 class Field:
-    """A field's path, SQL type and stored types. Without stored types it is read from ``_doc``.
+    """A field that a statement reads: its path, its SQL type, and the types in which it is stored.
 
-    ``overflow``: some rows have the value only in the document, not in a column. ``others``:
-    further stored types of the path, whose values this field leaves out.
+    If ``types`` is empty, the field has no stored column and is read from the whole document,
+    ``_doc``. ``overflow``: some rows have the value only in the document, not in a column.
+    ``others``: further stored types of the path, whose values this field leaves out.
     """
 
     path: str
@@ -74,7 +76,7 @@ class Names:
     """The fields of one collection, for one version of its schema.
 
     ``are_open``: the collection has no fields yet, so any name may be that of a future field.
-    ``changes``: DIFF reads the collection, which adds the column
+    ``changes``: the collection is read by DIFF, and so has the extra column
     :data:`alder.catalog.paths.CAUSES`.
     """
 
@@ -95,15 +97,15 @@ class Names:
             key.types = key.types | schema.fields[path]
 
     def all_keys(self) -> list[Keys]:
-        """The keys of every path, in the order first seen."""
+        """Returns every path of the collection as a tuple of keys, in order of first appearance."""
         return [tuple(_tree_keys(path)) for path in self._paths]
 
     def restricted(self, bound: BoundTable) -> "Names":
-        """The fields that a view or saved query with this binding sees.
+        """Returns the fields that a view or saved query sees, given its stored name bindings.
 
-        The fields that existed at publication keep their order and come first. A new field is
-        hidden if its name is reserved, or if it differs only in case from an earlier field. Raises
-        AlderError(UNKNOWN_COLUMN) if all fields are hidden.
+        The fields that existed when it was published keep their order and come first. A newer field
+        is hidden if ``bound`` reserves its name, or if it differs only in case from an earlier
+        field. Raises AlderError(UNKNOWN_COLUMN) if all fields are hidden.
         """
         if bound not in self._restricted:
             order = {path: index for index, path in enumerate(bound.paths)}
@@ -130,9 +132,10 @@ class Names:
         return self._restricted[bound]
 
     def renamed(self, table: str, aliases: Sequence[str]) -> "Names":
-        """The fields of a table with column aliases, which replace the names of its first fields.
+        """Returns the table's fields with column aliases applied, as in ``FROM t AS x(a, b)``.
 
-        Raises AlderError(WRONG_TYPE) if there are more aliases than fields.
+        The aliases replace the names of the first fields. Raises AlderError(WRONG_TYPE) if there
+        are more aliases than fields.
         """
         if self.are_open:
             fields = {paths.join([alias]): frozenset[str]() for alias in aliases}
@@ -163,7 +166,7 @@ class Names:
         return self._aliases.get(keys[0], _user_name(keys[0]))
 
     def inside(self, parts: Sequence[str], lists: bool = True) -> list[tuple[str, Field]]:
-        """The direct members of the object with this name.
+        """Returns the direct members of the JSON object that the dotted name ``parts`` refers to.
 
         If ``lists`` is False and some documents have a list at that path, the result is empty.
         """
@@ -211,13 +214,20 @@ class Names:
         return None
 
     def resolve_overflow(self, parts: Sequence[str]) -> Field | None:
-        """A field that reads this name from the document, if the collection has too many fields."""
+        """Resolves a name to a JSON field that is read from the whole document instead of a column.
+
+        This applies only if the collection has too many fields to give each a column; otherwise it
+        returns None.
+        """
         if not self.overflow:
             return None
         return Field(paths.join(list(parts)), "JSON")
 
     def assumed(self, parts: Sequence[str]) -> Field | None:
-        """An always-NULL field for any name while the collection has no fields; else None."""
+        """Resolves any name to an always-NULL field if the collection has no fields yet.
+
+        Returns None if the collection has fields.
+        """
         return Field(paths.join(list(parts)), NULL_TYPE) if self.are_open else None
 
     def nearest(self, parts: Sequence[str]) -> list[str]:
@@ -227,9 +237,10 @@ class Names:
         return nearest_of(".".join(parts), known)
 
     def _unaliased(self, parts: Sequence[str]) -> list[str] | None:
-        """Replaces a column alias at the start of a name with its key.
+        """Replaces a column alias at the start of a dotted name with the field's real key.
 
-        Returns None if the name is that of a field which an alias has renamed.
+        Returns None if the name starts with a field's original key although an alias has renamed
+        that field.
         """
         first, *others = parts
         for key, alias in self._aliases.items():
@@ -297,23 +308,27 @@ class Names:
 
 
 def path_of(keys: Sequence[str]) -> str:
-    """The keys as one string, as a :class:`BoundTable` stores them."""
+    """Joins keys into one path string, in the form in which a :class:`BoundTable` stores paths."""
     return ".".join(map(paths.escape, keys))
 
 
 def folded(keys: Sequence[str]) -> str:
-    """Like :func:`path_of`, but equal for all spellings that one name in SQL can match."""
+    """Joins keys into a case-folded path, so that paths that differ only in case are equal."""
     return path_of([key.removeprefix("\\").lower() for key in keys])
 
 
 def is_reserved(keys: Sequence[str], reserved: Container[str]) -> bool:
-    """True if a new field with these keys is hidden by a binding's reserved paths."""
+    """True if a new field at this path is hidden from a view or saved query.
+
+    ``reserved`` has the paths whose names already had another meaning when the view or saved query
+    was published.
+    """
     parent = folded(keys[:-1])
     return folded(keys) in reserved or (f"{parent}.{ANY_KEY}" if parent else ANY_KEY) in reserved
 
 
 def needs_publishing(table: str) -> AlderError:
-    """The error for a table that has lost all columns that a definition was bound to."""
+    """Builds the error for a table that lost all columns that a view or saved query uses."""
     return AlderError(
         Reason.UNKNOWN_COLUMN,
         f"{table} no longer has the columns that it had when the view or saved query was "
@@ -349,7 +364,10 @@ def _is_escaped_system(name: str) -> bool:
 
 
 def _tree_keys(path: str) -> list[str]:
-    """Splits a path into keys. A document's own `_id` stays distinct from the system field."""
+    """Splits a path into its keys, and escapes the first key if it is a system field's name.
+
+    So a document's own `_id` stays distinct from the system field `_id`.
+    """
     keys = paths.split(path)
     if keys[0] in paths.SYSTEM_FIELDS or path.startswith("\\_"):
         keys[0] = "\\" + keys[0]

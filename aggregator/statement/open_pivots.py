@@ -1,10 +1,10 @@
 """PIVOT statements that do not list the values that become columns ("open" pivots).
 
-DuckDB's parser would turn such a PIVOT into two statements, one of which creates a type. So ``ON
-type`` is first rewritten to ``ON (type) IN ('…')`` with a placeholder for the values. Before the
-statement is planned, a query at the same cut finds the values of each PIVOT. Inner ones come first,
-because a PIVOT may read another one. As in DuckDB, values are compared and sorted as strings, and
-NULL does not become a column.
+DuckDB's parser would turn such a PIVOT into two statements, one of which creates a type. So
+``ON type`` is first rewritten to ``ON (type) IN ('…')`` with a placeholder for the values. Before
+the statement is planned, a query at the same cut finds the values of each PIVOT. Inner PIVOTs come
+first, because a PIVOT may read the result of another PIVOT. As in DuckDB, values are compared and
+sorted as strings, and NULL does not become a column.
 """
 
 import re
@@ -39,7 +39,7 @@ class OpenPivot:
 
 
 def with_placeholders(sql: str) -> str:
-    """Adds an IN list with a placeholder to every PIVOT statement that has none."""
+    """Adds an IN list with a placeholder to every PIVOT statement that has no IN list."""
     if _MAY_NEED_REWRITE.search(sql) is None:
         return sql
     words = list(tokens(sql))
@@ -51,10 +51,11 @@ def with_placeholders(sql: str) -> str:
 
 
 def first_open(node: tree.Node) -> OpenPivot | None:
-    """The open PIVOT whose values are needed next, if any. Raises AlderError(UNSUPPORTED).
+    """Finds the PIVOT whose values must be queried next; None if every PIVOT has its values.
 
-    Its values query includes the enclosing CTEs. Otherwise the name of a CTE could resolve to a
-    collection, which would be read without a privilege check.
+    The query for its values includes the enclosing CTEs. Otherwise the name of a CTE could resolve
+    to a collection, which would be read without a privilege check. Raises AlderError(UNSUPPORTED)
+    if the PIVOT reads the recursive CTE that contains it.
     """
     ctes = node["cte_map"]["map"] if "cte_map" in node else []
     for number, entry in enumerate(ctes):
@@ -171,7 +172,11 @@ def _begins_statement(words: Sequence[Token], place: int) -> bool:
 
 
 def _level(words: Sequence[Token], begin: int) -> tuple[list[int], int]:
-    """The indexes of the tokens from ``begin`` at this nesting level, and where the level ends."""
+    """Scans tokens from ``begin`` to the end of the enclosing brackets or of the statement.
+
+    Returns the indexes of the tokens that are not inside further brackets, and the index at which
+    the scan ended.
+    """
     found: list[int] = []
     depth = 0
     for place in range(begin, len(words)):

@@ -83,7 +83,7 @@ def bound(node: tree.Node, nodes: Mapping[str, tree.Node]) -> tree.Node:
 
 
 def _with_elements(node: tree.Node, nodes: Mapping[str, tree.Node]) -> tree.Node:
-    """Rewrites a membership test in a list parameter to ``value IN (elements)``.
+    """Rewrites a membership test on a list parameter, such as ``x = ANY($1)``, to an IN list.
 
     Returns any other node unchanged.
     """

@@ -1,9 +1,9 @@
 """Decides whether a caller may read the tables that a statement names.
 
 A reader who may query everything that a view reads uses their own privileges. For other readers,
-the view *lends* the current privileges of its publisher. It lends them only for its newest version
-and for current rows, because earlier versions and rows may show data that has since been hidden
-from readers.
+the view *lends* the current privileges of its publisher. Privileges are lent only for the view's
+newest version and for current rows, because earlier versions and rows may show data that has since
+been hidden from readers.
 """
 
 from collections.abc import Iterable, Mapping, Sequence
@@ -18,9 +18,10 @@ from alder.errors import AlderError, Reason
 
 
 def resolved(name: str, snapshot: Snapshot) -> str:
-    """The catalog's spelling of a name, which grants match against.
+    """Returns the name of a collection, view or saved query as the catalog spells it.
 
-    An unknown name is unchanged.
+    Names in SQL ignore case, but grants are matched against the catalog's spelling. An unknown name
+    is returned unchanged.
     """
     if name in snapshot.collections or name in snapshot.definitions:
         return name
@@ -29,9 +30,9 @@ def resolved(name: str, snapshot: Snapshot) -> str:
 
 
 def require(who: Identity, right: Right, name: str, snapshot: Snapshot) -> None:
-    """Raises AlderError(FORBIDDEN) without the privilege.
+    """Raises AlderError(FORBIDDEN) if the user lacks a privilege on a name.
 
-    The error hides whether the name exists.
+    The error does not reveal whether the name exists.
     """
     if not who.may(right, resolved(name, snapshot)):
         Identity(who.user).require(right, name)  # Fails, with the name as it was written.
@@ -49,10 +50,10 @@ def may_query(who: Identity, tables: Iterable[TableName], snapshot: Snapshot) ->
 
 
 def may_see_text(who: Identity, name: str, version: Version) -> bool:
-    """True if the user may see a definition's SQL, which reveals what the definition hides.
+    """True if the user may see the SQL of a view or saved query, which can reveal hidden data.
 
-    That needs the define privilege, or the query privilege on the definition and on all that it
-    reads.
+    The user needs the define privilege on the view or saved query, or else the query privilege on
+    it and on every table that it reads.
     """
     reads = (name, *(unpinned(one)[0] for one in version.reads))
     return who.may(Right.DEFINE, name) or all(who.may(Right.QUERY, one) for one in reads)
@@ -61,10 +62,10 @@ def may_see_text(who: Identity, name: str, version: Version) -> bool:
 def lender(
     known: Definition, version: Version, tables: Sequence[TableName], snapshot: Snapshot
 ) -> Identity:
-    """The publisher whose privileges a version lends for reading these tables.
+    """Returns the publisher of a view or saved query, whose privileges are used to read ``tables``.
 
-    Raises AlderError(FORBIDDEN) if it is not the newest version or the publisher may not query
-    them.
+    Raises AlderError(FORBIDDEN) if ``version`` is not the newest version, or if the publisher may
+    not query the tables.
     """
     if version != known.newest:
         raise needs_own_privileges("an earlier version", known.name)
@@ -85,7 +86,11 @@ def _publisher(
 
 
 def needs_own_privileges(what: str, name: str) -> AlderError:
-    """The error for a feature that would reveal more than a view or saved query shows."""
+    """Builds the error that refuses a feature, such as EXPLAIN, to a user with borrowed privileges.
+
+    The user reads the view or saved query ``name`` with its publisher's privileges, and the feature
+    ``what`` would reveal data that is hidden from the user.
+    """
     return AlderError(
         Reason.FORBIDDEN,
         f"{what} needs the query privilege on everything that {name} reads; ask an operator to "
@@ -97,9 +102,9 @@ def needs_own_privileges(what: str, name: str) -> AlderError:
 class Check:
     """Checks the privileges of a statement through all of its views, using one catalog snapshot.
 
-    ``reads``: the tables in the SQL of each view, by the view's key in ``pinned``. The check fills
-    in ``collections``, which may be read, and ``lending``, the keys of the views that lend
-    privileges.
+    ``reads``: the tables in the SQL of each view, by the view's key in ``pinned``. The check has
+    two outputs. ``collections``: the collections that the statement may read. ``lending``: the keys
+    of the views that are read with their publisher's privileges.
     """
 
     caller: Identity
@@ -111,9 +116,10 @@ class Check:
     _seen: set[tuple[Identity, str, bool]] = field(default_factory=set)
 
     def follow(self, who: Identity, tables: Iterable[TableName], past: bool = False) -> None:
-        """Checks that ``who`` may read these tables. Raises AlderError(FORBIDDEN).
+        """Checks that ``who`` may read these tables, including what any views among them read.
 
-        ``past``: an AS OF on an enclosing view applies to them.
+        ``past``: the tables are inside a view that is read with AS OF. Raises
+        AlderError(FORBIDDEN).
         """
         for table in tables:
             key = views.bare(table)

@@ -1,14 +1,14 @@
 """Keeps the names in a view or saved query from changing their meaning when fields are added.
 
-A new field could capture a name that meant something else: a field in another case, an alias, or a
-column of an outer query. So each version stores, for each table in its text, the relevant paths
-that existed at publication and the names that are reserved for other meanings
+A new field could shadow what a name meant before: a field whose name differs only in case, an
+alias, or a column of an outer query. So each version stores a *binding* for each table in its text:
+the relevant paths that existed at publication, and the names that are reserved for other meanings
 (:class:`alder.catalog.definitions.BoundTable`). When the version is read, new fields with a
-reserved name are hidden from it, also under ``*``. Neither the binder nor the engine can then
-resolve a name to them. All other new fields are visible.
+reserved name are hidden from that version, even under ``*``. Neither Alder nor DuckDB can then
+resolve a name to such a field. All other new fields are visible.
 
 A view that reads a view is bound to the inner view's columns, not to the collections behind it. So
-an outer view never changes which rows the inner view has.
+the binding of an outer view never changes which rows the inner view returns.
 """
 
 import json
@@ -31,7 +31,11 @@ _TABLES: Final = ("BASE_TABLE", "SUBQUERY", "JOIN")
 
 
 def marked(query: tree.Node, version: Version) -> tree.Node:
-    """The version's SELECT with the stored binding attached to each table and NATURAL JOIN."""
+    """Attaches the stored name bindings of a view or saved query to the syntax tree of its SELECT.
+
+    Each table and each NATURAL JOIN gets a binding, which says which fields existed at publication
+    and which names are reserved.
+    """
     bound = {one.name: one for one in version.tables}
     if not bound:
         return query
@@ -51,13 +55,17 @@ def marked(query: tree.Node, version: Version) -> tree.Node:
 
 
 def binding_of(node: tree.Node) -> BoundTable:
-    """The binding that :func:`marked` attached to a node."""
+    """Returns the stored name binding that :func:`marked` attached to a table or join node."""
     name, known, reserved, by_position = json.loads(node[MARK])
     return BoundTable(name, tuple(known), tuple(reserved), by_position)
 
 
 def known_columns(node: tree.Node, columns: Iterable[str]) -> list[str]:
-    """Those of the columns that a marked node had at publication, in the order of that time."""
+    """Selects the columns that a table or join had when the view or saved query was published.
+
+    They are returned in the order that they had at that time. ``node`` must come from
+    :func:`marked`.
+    """
     order = {folded(paths.split(path)): index for index, path in enumerate(binding_of(node).paths)}
     known = [name for name in columns if folded([name]) in order]
     return sorted(known, key=lambda name: order[folded([name])])
@@ -66,9 +74,11 @@ def known_columns(node: tree.Node, columns: Iterable[str]) -> list[str]:
 def restricted_view(
     table: tree.Node, alias: str, columns: list[str] | None
 ) -> tuple[tree.Node, list[str] | None]:
-    """Hides the reserved new columns of a marked view. Returns the table and its columns.
+    """Hides an inner view's new columns if the outer view or saved query reserves their names.
 
-    ``columns`` is None if only the engine knows them. Raises AlderError(UNKNOWN_COLUMN).
+    ``table`` is the inner view's node, from :func:`marked`. Returns the rewritten node and its
+    columns. ``columns`` is None if only DuckDB can derive them. Raises AlderError(UNKNOWN_COLUMN)
+    if all columns are hidden.
     """
     bound = binding_of(table)
     view = {key: value for key, value in table.items() if key != MARK}
@@ -96,7 +106,10 @@ def restricted_view(
 
 
 def marks(query: tree.Node) -> tuple[str, ...]:
-    """All bindings in a query, for cache keys: its SQL text does not show them. Empty if none."""
+    """Returns the name bindings that :func:`marked` attached to a query; empty if there are none.
+
+    Cache keys must include them, because the query's SQL text does not show them.
+    """
     found = tuple(part.get(MARK, "") for part in tree.walk(query) if part.get("type") in _TABLES)
     return found if any(found) else ()
 
@@ -104,10 +117,10 @@ def marks(query: tree.Node) -> tuple[str, ...]:
 def bound_tables(
     query: tree.Node, version: Version, output: Sequence[str], fields: Mapping[str, Sequence[Keys]]
 ) -> tuple[BoundTable, ...]:
-    """Binds the names in a version's SELECT to the fields that its tables have now.
+    """Binds the names in a view's or saved query's SELECT to the current fields of its tables.
 
-    ``output``: the names of the result columns. ``fields``: for each entry of ``version.reads``,
-    the paths that the version can see. A table without any is left unbound.
+    ``output``: the names of the result columns. ``fields``: for each table in ``version.reads``,
+    the paths that this version can see. A table that has no paths is left unbound.
     """
     text = _Text(query, version, output, tables_read.nodes(query))
     return tuple(text.bound(name, fields) for name in fields if fields[name])
@@ -115,7 +128,7 @@ def bound_tables(
 
 @dataclass(frozen=True, slots=True)
 class _Text:
-    """Finds the names that a version's SELECT uses."""
+    """Finds the names that the SELECT of a view or saved query uses for each of its tables."""
 
     query: tree.Node
     version: Version
@@ -157,13 +170,19 @@ class _Text:
         return BoundTable(name, tuple(known), tuple(sorted(reserved)), by_position)
 
     def _aliases(self, name: str, parts: Sequence[tree.Node]) -> set[str]:
-        """The qualifiers that may lead to this table's fields, also through a subquery's ``*``."""
+        """Returns the qualifiers by which the SELECT may refer to the fields of the table ``name``.
+
+        They include the aliases of subqueries, which may pass the fields on with ``*``.
+        """
         others = {id(one) for one in self.tables if _table_key(one, self.version) != name}
         tables = [one for one in parts if "column_name_alias" in one and id(one) not in others]
         return {_alias(one) for one in tables} | {"_doc", "unnamed_subquery"}
 
     def _expanded(self, parts: Sequence[tree.Node]) -> set[Keys]:
-        """The objects whose fields are all read, as by ``who.*``; () stands for the whole row."""
+        """Returns the paths of the objects of which the SELECT reads all fields, as with ``who.*``.
+
+        The empty path () stands for the whole row.
+        """
         found: set[Keys] = set()
         rows = {_alias(one) for one in self.tables}
         for part in parts:
@@ -181,10 +200,10 @@ class _Text:
         return found
 
     def _capturable(self, name: str, parts: Sequence[tree.Node]) -> list[Keys]:
-        """The names that a new field of this table could capture.
+        """Returns the names in the SELECT that a new field of the table ``name`` could shadow.
 
-        If the table is alone in the outermost FROM, it cannot capture an unqualified name in a
-        subquery, because the subquery's own tables come first.
+        If the table is alone in the outermost FROM, unqualified names in subqueries are left out,
+        because they resolve to the subquery's own tables first.
         """
         table = self.query.get("from_table")
         own = [one for one in self.tables if _table_key(one, self.version) == name]
@@ -206,9 +225,9 @@ class _Text:
     def _awaited(
         self, parts: Sequence[tree.Node], aliases: set[str], existing: Iterable[Keys]
     ) -> list[Keys]:
-        """The paths that the SELECT may read before they exist.
+        """Returns the paths that the SELECT refers to although the table does not have them yet.
 
-        These are ``_doc.x``, and ``meta.x`` while ``meta`` has no known members.
+        Examples are ``_doc.x``, and ``meta.x`` while ``meta`` has no known members.
         """
         known = {folded(keys): keys for keys in existing}
         objects = {folded(keys[:-1]) for keys in known.values()}
@@ -230,14 +249,17 @@ class _Text:
         return list(dict.fromkeys(found))
 
     def _joins_derived(self, parts: Sequence[tree.Node]) -> bool:
-        """True for a NATURAL JOIN of a subquery or CTE, whose keys any new field could extend."""
+        """True if the SELECT has a NATURAL JOIN with a subquery or CTE.
+
+        Any new field could then become an additional join key.
+        """
         stored = {id(one) for one in self.tables if not one["column_name_alias"]}
         joined = [one for part in parts if _is_natural(part) for one in _joined(part)]
         return any(id(one) not in stored for one in joined)
 
 
 def _table_key(table: tree.Node, version: Version) -> str:
-    """The entry of ``version.reads`` that a table node means."""
+    """Returns the name under which ``version.reads`` lists the table that a node refers to."""
     name = TableName.decode(table["table_name"])
     return TableName(version.spelled(name.name), name.version).encode()
 
@@ -247,7 +269,7 @@ def _alias(table: tree.Node) -> str:
 
 
 def _names(parts: Iterable[tree.Node]) -> list[Keys]:
-    """Every name that these nodes look up, as its parts."""
+    """Returns every column name that these nodes refer to, each split at its dots."""
     found: list[Keys] = []
     for part in parts:
         base, chain = steps(part)
@@ -288,7 +310,7 @@ def _unqualified(names: Iterable[Keys], aliases: set[str]) -> set[Keys]:
 
 
 def _candidates(names: Iterable[Keys], aliases: set[str], expanded: set[Keys]) -> set[str]:
-    """All paths that the names could mean, and their prefixes, case-folded."""
+    """Returns all field paths that the names could refer to, and their prefixes, case-folded."""
     bare = _unqualified(names, aliases)
     parents = _unqualified(expanded, aliases)
     bare |= {(*parent, keys[0]) for parent in parents for keys in bare}
@@ -307,7 +329,10 @@ def _joined(table: tree.Node) -> list[tree.Node]:
 
 
 def _uses_positions(node: tree.Node, ordinals: bool = True) -> bool:
-    """True for a list of column aliases, ``#2`` or, with ``ordinals``, ``ORDER BY 2``."""
+    """True if a node refers to columns by position instead of by name.
+
+    A list of column aliases and ``#2`` do that. ``ORDER BY 2`` counts only if ``ordinals`` is true.
+    """
     if node.get("type") == "POSITIONAL_REFERENCE" or node.get("aliases"):
         return True
     if node.get("column_name_alias"):
@@ -318,7 +343,7 @@ def _uses_positions(node: tree.Node, ordinals: bool = True) -> bool:
 
 
 def _shifts_columns(node: tree.Node) -> bool:
-    """True for a SELECT in which a new field would move other columns to the right."""
+    """True if a new field would shift other columns of a SELECT, as in ``SELECT *, a``."""
     if node.get("type") != "SELECT_NODE":
         return False
     items = [[part.get("type") for part in tree.walk(one)] for one in node["select_list"]]

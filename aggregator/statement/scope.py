@@ -1,12 +1,13 @@
 """Scopes: resolves the names in a statement to columns.
 
-Each collection in a FROM clause becomes a `Reference`. It has the columns that the statement uses,
-under generated names that don't occur in the statement, so later steps need not handle case, dots
-or keywords. The names of CTEs, subqueries and table functions are kept, and output columns keep the
-names that DuckDB would give them.
+Each collection in a FROM clause becomes a `Reference`. A `Reference` has the columns that the
+statement uses, under generated names that don't occur in the statement, so later steps need not
+handle case, dots or keywords. The names of CTEs, subqueries and table functions are kept, and
+output columns keep the names that DuckDB would give them.
 
-If a name is both a column and an alias in the select list, DuckDB's rules apply: the column wins,
-except that the alias wins as a whole ORDER BY term, and in HAVING unless the column is a group key.
+If a name is both a column and an alias in the select list, DuckDB's rules apply: the name normally
+means the column. It means the alias if it is a whole ORDER BY term, or if it is in HAVING and the
+column is not a group key.
 """
 
 import itertools
@@ -115,7 +116,7 @@ class Bindings:
         return self._fields.get(name)
 
     def field_at(self, node: tree.Node) -> tuple[Reference, Field] | None:
-        """The reference and field of a bound column; None for any other expression."""
+        """Returns the table reference and field of a resolved column; None for other nodes."""
         if node.get("type") != "COLUMN_REF" or len(node["column_names"]) != 2:
             return None
         alias, name = node["column_names"]
@@ -153,7 +154,10 @@ def resolve(
 
 
 def whole_row(scope: Scope, bindings: Bindings, name: str) -> Source | None:
-    """The collection whose whole row a name means; None if the name is a column or alias."""
+    """Returns the collection if ``name`` is a table alias that stands for the whole row.
+
+    Returns None if the name is a column or a select-list alias.
+    """
     for level in scope.chain():
         if name.lower() in level.lambdas | level.aliases:
             return None
@@ -168,7 +172,11 @@ def whole_row(scope: Scope, bindings: Bindings, name: str) -> Source | None:
 def _in_scope(
     level: Scope, bindings: Bindings, parts: Sequence[str]
 ) -> tuple[tree.Node, Field] | bool | None:
-    """Resolves a name in one scope: a column, True if DuckDB must do it, or None if not found."""
+    """Resolves a name in one scope, without looking at the enclosing scopes.
+
+    Returns the column and its field, True if the name exists but DuckDB must resolve it, or None if
+    the scope does not have the name.
+    """
     if len(parts) > 1:
         for source in level.sources:
             if source.alias.lower() == parts[0].lower() and not source.hidden:
@@ -211,7 +219,10 @@ def _without_schema(chain: Sequence[Scope], parts: Sequence[str]) -> Sequence[st
 def _assumed_column(
     level: Scope, bindings: Bindings, parts: Sequence[str]
 ) -> tuple[tree.Node, Field] | None:
-    """An always-NULL column, if the name may be a future field of a collection without fields."""
+    """Resolves a name to an always-NULL column if the scope has a collection without fields.
+
+    Such a collection may get a field of that name later. Returns None if that does not apply.
+    """
     first = parts[0].lower()
     visible = [source for source in level.sources if not source.hidden]
     named = [source for source in visible if source.alias.lower() == first]

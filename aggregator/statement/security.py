@@ -1,7 +1,7 @@
 """Checks which functions a statement calls, before it is planned.
 
 All functions in DuckDB's catalog are allowed, except those that read files, the environment,
-settings or catalogs, or that change anything (:mod:`alder.sql.refused_functions`). So a function
+settings or catalogs, or that have side effects (:mod:`alder.sql.refused_functions`). So a function
 that a new DuckDB version adds is allowed unless its name matches a refused pattern. DuckDB also
 runs with external access disabled.
 """
@@ -85,7 +85,8 @@ class Catalog:
                 Reason.FORBIDDEN, f"call {name} by its plain name, not by {'.'.join(path)}"
             )
         if part.get("is_operator") and "." in name:
-            # The engine prints the schema of OPERATOR("...".+) without quotes, so it would be SQL.
+            # DuckDB prints the schema of OPERATOR("...".+) without quotes, which would allow SQL
+            # injection.
             raise AlderError(
                 Reason.FORBIDDEN,
                 "an operator can't be qualified with a schema; remove the schema name",

@@ -71,7 +71,7 @@ class Parser:
         return Statement(sql, statement["node"], names)
 
     def expression(self, sql: str, column: Callable[[str], tree.Node]) -> tree.Node:
-        """Parses an expression and replaces each column name in it with ``column(name)``."""
+        """Parses an expression, and replaces each column name with the node ``column(name)``."""
         parsed = self.parse(f"SELECT {sql}").node["select_list"][0]
         return tree.replaced(parsed, "COLUMN_REF", lambda one: column(one["column_names"][0]))
 
@@ -98,9 +98,10 @@ class Parser:
         return self.to_sql(tree.select([bare], tree.empty_table())).removeprefix("SELECT ")
 
     def chosen(self, choice: tree.Node, names: Sequence[str]) -> list[str]:
-        """Evaluates the argument of COLUMNS(…) with ``names`` for ``*``.
+        """Returns the column names that a COLUMNS(…) expression selects.
 
-        Returns the chosen names.
+        ``choice`` is the argument of COLUMNS. It is evaluated with the list ``names`` in place of
+        ``*``.
         """
         every = tree.function("list_value", *(tree.constant("STRING", name) for name in names))
 

@@ -52,7 +52,10 @@ class AsOf:
 
 @dataclass(frozen=True, slots=True)
 class TableName:
-    """A table name from a statement. By default it means the newest version and current rows."""
+    """A table name from a statement, with an optional view version and an optional AS OF.
+
+    Without them, the name means the newest version and the current rows.
+    """
 
     name: str
     version: int | None = None

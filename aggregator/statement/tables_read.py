@@ -34,8 +34,9 @@ def collections_of(
 ) -> dict[str, Collection]:
     """Maps each name, an encoded :class:`TableName`, to its collection.
 
-    An exact match wins, then the only name that differs in case. Raises AlderError:
-    UNKNOWN_COLLECTION, or UNSUPPORTED if the name of a collection has a version.
+    An exact match is preferred; otherwise a name that differs only in case is used, if there is
+    just one. Raises AlderError: UNKNOWN_COLLECTION, or UNSUPPORTED if the name of a collection has
+    a version.
     """
     return {name: _collection_of(TableName.decode(name), catalog) for name in names}
 
@@ -52,7 +53,7 @@ def mapped(query: tree.Node, change: Callable[[tree.Node], tree.Node]) -> tree.N
 
 
 def read_at(query: tree.Node, as_of: AsOf) -> tree.Node:
-    """Adds this AS OF to all tables of the query that have none."""
+    """Adds this AS OF to all tables of the query that have no AS OF of their own."""
 
     def at(table: tree.Node) -> tree.Node:
         name = TableName.decode(table["table_name"])

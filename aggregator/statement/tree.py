@@ -88,7 +88,7 @@ def has_window(node: Node) -> bool:
 
 
 def column_names(node: Node) -> list[list[str]]:
-    """The name of each column reference in the tree, as its parts."""
+    """Returns the name of each column reference in the tree, split into qualifiers and column."""
     return [part["column_names"] for part in walk(node) if part.get("type") == "COLUMN_REF"]
 
 

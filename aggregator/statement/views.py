@@ -1,12 +1,14 @@
 """Replaces the names of views with their SELECTs, before names are bound.
 
-All versions are chosen once per query, from one catalog snapshot (:func:`pinned`). The text of the
-expanded statement includes them, so a cache keyed by that text never confuses two versions.
+The versions of all views are chosen once per query, from one catalog snapshot (:func:`pinned`). The
+text of the expanded statement includes these versions, so a cache keyed by that text never confuses
+two versions.
 
 A CTE of the enclosing statement must not shadow a table that a view reads. So a view becomes a
 subquery in place only if it is read once and no CTE has the name of a table that it reads.
-Otherwise it becomes one of the statement's first CTEs, where no CTE of the user is visible. A
-security barrier always does, because it must not see the reader's columns either.
+Otherwise the view becomes one of the statement's first CTEs, where no CTE of the user is visible. A
+view that is a security barrier always becomes such a CTE, because its names must not resolve to
+columns of the reader's query either.
 """
 
 from collections import Counter
@@ -61,8 +63,8 @@ def pinned(names: Iterable[str], snapshot: Snapshot) -> dict[str, Pinned]:
 def view_of(name: str, snapshot: Snapshot) -> Definition | None:
     """The view with this name; None if the name is a collection.
 
-    An exact match wins, then the only name that differs in case. Raises
-    AlderError(UNKNOWN_COLLECTION) if the name is neither.
+    An exact match is preferred; otherwise a name that differs only in case is used, if there is
+    just one. Raises AlderError(UNKNOWN_COLLECTION) if the name is neither a view nor a collection.
     """
     if name in snapshot.collections:
         return None
@@ -88,7 +90,10 @@ def view_of(name: str, snapshot: Snapshot) -> Definition | None:
 
 
 def reads(names: Iterable[str], snapshot: Snapshot) -> list[str]:
-    """The distinct table names as the catalog spells them, with the version if one is named."""
+    """Lists the distinct tables among ``names``, spelled as in the catalog and without AS OF.
+
+    A view's name keeps its version, as in ``v@2``, if one is given.
+    """
     found: dict[str, None] = {}
     for name in names:
         table = TableName.decode(name)
@@ -103,7 +108,10 @@ def reads(names: Iterable[str], snapshot: Snapshot) -> list[str]:
 
 
 def tables_of(version: Version, names: Iterable[str]) -> list[TableName]:
-    """Decodes the table names in a version's SQL, spelled as the catalog did at publication."""
+    """Decodes the table names in the SQL of a view or saved query.
+
+    Each name gets the spelling that it had in the catalog when ``version`` was published.
+    """
     return [replace(one, name=version.spelled(one.name)) for one in map(TableName.decode, names)]
 
 
@@ -220,9 +228,10 @@ class _Expansion:
         return tables_read.mapped(query, place)
 
     def _meant(self, table: tree.Node, within: Pinned | None) -> tuple[Pinned | None, TableName]:
-        """The view that a table node refers to (None for a collection), and the table's name.
+        """Returns the view that a table node names (None for a collection), and the table name.
 
-        Inside a view, names are spelled as the catalog spelled them at publication.
+        If the node is inside the view ``within``, its name gets the spelling that it had in the
+        catalog when that view was published.
         """
         name = TableName.decode(table["table_name"])
         if within is not None:
@@ -235,7 +244,7 @@ def _key(view: Pinned, name: TableName) -> str:
 
 
 def bare(name: TableName) -> str:
-    """The name without its AS OF."""
+    """Returns a table name without its AS OF, but with its version if it has one."""
     return replace(name, as_of=None).encode()
 
 
@@ -255,7 +264,7 @@ def _text(part: _Part) -> str:
 
 
 def _prefix(text: str) -> str:
-    """A prefix for the names of new CTEs that the text does not contain."""
+    """Returns a prefix for generated CTE names that does not occur in the statement's text."""
     prefix = "__v"
     while prefix in text.lower():
         prefix += "_"
