@@ -1,9 +1,9 @@
-"""The leaf as a service: what tailers and aggregators call.
+"""The leaf as a service: the interface that tailers and aggregators call.
 
-`Leaf` creates the parts of a leaf, starts and stops them, and dispatches each request to its module
-in `leaf/calls/`. The event loop only decides and waits. RocksDB, Arrow and DuckDB run on worker
-threads. Pushes, queries and maintenance have separate thread pools, so that a slow query delays no
-push.
+`Leaf` creates the components of a leaf, starts and stops them, and dispatches each request to its
+module in `leaf/calls/`. The event loop only coordinates; all RocksDB, Arrow and DuckDB work runs on
+worker threads. Pushes, queries and maintenance have separate thread pools, so that a slow query
+does not delay pushes.
 """
 
 import asyncio
@@ -71,12 +71,16 @@ class Leaf:
         peers: Peers | None = None,
         checkpoints: str = "",
     ) -> None:
-        """``history`` reports whether a damaged shard can be rebuilt (default: always).
+        """Creates the components of a leaf, without starting them.
 
-        ``disk_free_bytes`` returns the free disk space (default: from the operating system).
-        ``documents`` decodes patched documents into columns; without it, collections that use merge
-        patches are rejected. ``peers`` finds the leaves from which replicas are copied.
-        ``checkpoints`` is the directory or bucket for regular checkpoints.
+        - ``history`` reports whether the sources still have the records that are needed to rebuild
+          a damaged shard. By default, they are assumed to have all records.
+        - ``disk_free_bytes`` returns the free disk space. By default, the operating system is
+          queried.
+        - ``documents`` decodes patched documents into columns. If it is None, collections that use
+          merge patches are rejected.
+        - ``peers`` finds the leaves from which replicas are copied.
+        - ``checkpoints`` is the directory or bucket for regular checkpoints.
         """
         settings = settings or LeafSettings()
         history = history or WholeHistory()
@@ -183,7 +187,7 @@ class Leaf:
         )
 
     async def start(self) -> None:
-        """Opens the shards that the catalog places here, and starts the background tasks."""
+        """Opens the shards that the catalog assigns to this leaf, and starts background tasks."""
         self._directory.mkdir(parents=True, exist_ok=True)
         self._workers.remove_leftovers()
         await self._staging.remove_leftovers()
@@ -218,17 +222,24 @@ class Leaf:
             self._readiness.changed()
 
     def open_shards(self) -> Mapping[ShardKey, Shard]:
-        """The open shards that queries may read, for publishing to query processes."""
+        """Returns the open shards that queries may read, for sharing with query processes."""
         joins = self._shards.placement.joins
         return {key: shard for key, shard in self._shards.all().items() if not joins(key)}
 
     def watch(self, changed: Callable[[], object]) -> None:
-        """Sets the callback for each push, seal and merge, and for added or removed shards."""
+        """Sets a callback for changes to shards.
+
+        The callback runs after each push, seal and segment merge, and when a shard is added or
+        removed.
+        """
         self._readiness.on_change = changed
 
     @property
     def generation(self) -> int:
-        """The leaf's start counter, which it reports to the catalog; 0 before it has started."""
+        """The number of times that this leaf has started, as reported to the catalog.
+
+        It is 0 until the leaf has started.
+        """
         return self._shards.generation
 
     async def close(self) -> None:
@@ -254,16 +265,17 @@ class Leaf:
     async def apply(
         self, request: PushFields, timeout_s: float | None = None
     ) -> leaf_pb2.ApplyResponse:
-        """Applies a push to its shards. Each shard accepts or rejects its part independently."""
+        """Applies a push of rows. Each shard accepts or rejects its own rows independently."""
         return await self._pushes.apply(request)
 
     async def positions(
         self, request: leaf_pb2.PositionsRequest, timeout_s: float | None = None
     ) -> leaf_pb2.PositionsResponse:
-        """Positions and schema of shards, after waiting until they reach ``min_positions``.
+        """Returns the positions and schema of shards, after waiting for ``min_positions``.
 
-        Raises AlderError if a requested shard is not open: NOT_OWNER if it does not belong here,
-        otherwise the error from opening it.
+        Raises AlderError if a requested shard is not open. The reason is NOT_OWNER if the shard is
+        not assigned to this leaf; otherwise the error is the one that occurred when opening the
+        shard.
         """
         return await self._fragments.positions(request, timeout_s)
 
@@ -272,8 +284,9 @@ class Leaf:
     ) -> AsyncIterator[leaf_pb2.FragmentResponse]:
         """Runs a fragment at a cut, and streams its result.
 
-        Raises AlderError: NOT_OWNER for a shard that is not here, UNAVAILABLE if a shard does not
-        reach the cut in time, DEADLINE, and the errors of :func:`leaf.query.executor.run_fragment`.
+        Raises AlderError: NOT_OWNER if a shard is not on this leaf, UNAVAILABLE if a shard does not
+        reach the cut in time, DEADLINE if the query times out or is cancelled, and the errors of
+        :func:`leaf.query.executor.run_fragment`.
         """
         responses = await self._fragments.run(request, timeout_s, False, fragment_responses)
         for response in responses:
@@ -286,11 +299,12 @@ class Leaf:
         timeout_s: float | None = None,
         unfinished: bool = False,
     ) -> FragmentAnswer:
-        """Runs a fragment for a caller in this process, which gets the table by reference.
+        """Runs a fragment for a caller in the same process, without serializing the result table.
 
-        ``take`` is first called with the table's size. If ``unfinished`` is set, the result may be
-        the fragment's input rows instead, and the caller then runs the fragment over them. Raises
-        the same errors as :meth:`execute`.
+        The callback ``take`` is first called with the table's size, so that the caller can account
+        for the memory. If ``unfinished`` is set, the leaf may return the fragment's input rows
+        instead of its result; the caller must then run the fragment over those rows. Raises the
+        same errors as :meth:`execute`.
         """
         return await self._fragments.answer(request, take, timeout_s, unfinished)
 
@@ -304,7 +318,7 @@ class Leaf:
     async def redrive(
         self, request: quarantine_pb2.LeafRedriveRequest, timeout_s: float | None = None
     ) -> quarantine_pb2.LeafRedriveResponse:
-        """Applies records that were quarantined, and reports those that were refused again."""
+        """Applies redriven records to their shards, and reports the rows that were refused."""
         self._readiness.check_open()
         self._maintenance.check_disk_space()
         with self._copies.redriving():
@@ -320,7 +334,10 @@ class Leaf:
     async def describe(
         self, request: leaf_pb2.DescribeLeafRequest, timeout_s: float | None = None
     ) -> leaf_pb2.DescribeLeafResponse:
-        """Describes the caches and serving shards. Damaged shards are reported for repair."""
+        """Reports the state of the leaf's caches and of the shards that serve queries.
+
+        If a shard turns out to be damaged, a repair is requested as a side effect.
+        """
         collections = self._follower.snapshot.collections.values()
         names = {collection.collection_id: collection.name for collection in collections}
         epochs = {
@@ -367,20 +384,23 @@ class Leaf:
     async def replicas(
         self, request: leaf_pb2.ReplicasRequest, timeout_s: float | None = None
     ) -> leaf_pb2.ReplicasResponse:
-        """State and size of all replicas here. Raises AlderError(UNAVAILABLE)."""
+        """Reports the state and size of all replicas on this leaf.
+
+        Raises AlderError(UNAVAILABLE).
+        """
         return await self._replicas.report(request)
 
     def problems(self) -> list[common_pb2.Problem]:
-        """The current problems of the serving replicas and of checkpoint uploads."""
+        """Lists the current problems with serving replicas and with checkpoint uploads."""
         of_uploads = self._uploads.problems() if self._uploads else []
         return self._repair.problems(self._node_id) + of_uploads
 
     async def check_index(
         self, request: leaf_pb2.CheckIndexRequest, timeout_s: float | None = None
     ) -> leaf_pb2.CheckIndexResponse:
-        """Compares indexes with scans, one check at a time.
+        """Verifies indexes by comparing their lookup results with full scans of the same data.
 
-        Raises AlderError: NOT_OWNER, DEADLINE.
+        Only one check runs at a time. Raises AlderError: NOT_OWNER or DEADLINE.
         """
         return await self._index_checks.check(request, timeout_s)
 

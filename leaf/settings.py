@@ -32,19 +32,25 @@ class LeafSettings:
     cache_bytes: int = 256 << 20
     """The size of the cache of decoded pages and shard-wide postings."""
     codes_bytes: int = 256 << 20
-    """The size of the cache of column codes and numbers that the kernels use."""
+    """The size of the cache of dictionary codes and numeric columns that query kernels read."""
     dictionary_bytes: int = 256 << 20
     """The memory limit of the dictionaries that map the kernels' codes to values."""
     partials_bytes: int = 128 << 20
     """The size of the cache of sealed segments' partial aggregates, for repeated queries."""
     stored_partials_bytes: int = 4 << 30
-    """The disk limit for partials of accelerated views. The rest is computed at query time."""
+    """The disk limit for partials of accelerated views.
+
+    Partials that do not fit are computed at query time.
+    """
     accelerate_every_s: float = 10.0
     """The interval between checks for outdated partials of accelerated views."""
     block_cache_bytes: int = 32 << 20
     """The size of RocksDB's block cache, which all shards of a process share."""
     write_buffers_bytes: int = 128 << 20
-    """The limit on RocksDB's write buffers of all shards of a process. Above it, they flush."""
+    """The limit on RocksDB's write buffers of all shards of a process.
+
+    The buffers are flushed when they exceed it.
+    """
     query_threads: int = 4
     """How many fragments run at the same time. Further fragments wait in a queue."""
     query_memory_bytes: int = 2 << 30

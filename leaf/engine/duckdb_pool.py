@@ -1,9 +1,9 @@
 """A pool of DuckDB connections, which run fragments over Arrow tables.
 
-Each connection has its own in-memory database and runs one query at a time, so that concurrent
-queries never see each other's ``rows``. It has no access to files, extensions or settings. Opening
-a connection costs more than a small query, so connections are reused. A connection is closed after
-an error that may have broken it.
+Each connection has its own in-memory database and runs one query at a time, so concurrent queries
+never see each other's input table ``rows``. A connection has no access to files, extensions or
+settings. Opening a connection costs more than a small query, so connections are reused. A
+connection is closed after an error that may have broken it.
 """
 
 import threading
@@ -39,20 +39,24 @@ class Cancellation:
         self._cancelled = False
 
     def cancel(self) -> None:
-        """Interrupts the query. Call it until the query ends, since it may be about to start."""
+        """Marks the query as cancelled, and interrupts it if it is running.
+
+        Call this repeatedly until the query ends, because a statement that is just about to start
+        can miss a single interrupt.
+        """
         with self._lock:
             self._cancelled = True
             if self._running is not None:
                 self._running.interrupt()
 
     def check(self) -> None:
-        """Raises AlderError(DEADLINE) once cancelled."""
+        """Raises AlderError(DEADLINE) if the query has been cancelled."""
         if self._cancelled:
             raise AlderError(Reason.DEADLINE, "the query was cancelled or its deadline passed")
 
     @contextmanager
     def running(self, connection: duckdb.DuckDBPyConnection) -> Iterator[None]:
-        """Registers the connection while a statement runs on it, so that it can be interrupted."""
+        """Registers a connection during a statement, so that :meth:`cancel` can interrupt it."""
         self.check()
         with self._lock:
             self._running = connection
@@ -66,8 +70,8 @@ class Cancellation:
 class _CurrentTable:
     """A replaceable reference to the Arrow table that the current query reads.
 
-    It is registered with DuckDB once per connection. Registering a table for every query would take
-    a third of the time of a small query.
+    The reference is registered with DuckDB once per connection, and each query only swaps the table
+    behind it. Registering a table for every query would take a third of the time of a small query.
     """
 
     def __init__(self) -> None:
@@ -80,7 +84,10 @@ class _CurrentTable:
 
 @dataclass(frozen=True, slots=True)
 class EngineInput:
-    """A table that a fragment reads in addition to ``rows``; ``select_list`` names its columns."""
+    """A table that a fragment reads in addition to the shard's rows, such as one side of a join.
+
+    ``select_list`` is the SQL select list that gives the table's columns their names and types.
+    """
 
     name: str
     physical: pa.Table
@@ -93,7 +100,7 @@ class EngineInput:
 
 
 class _Relation(Protocol):
-    """The type of a DuckDB relation, which the ``duckdb`` package does not provide."""
+    """The type annotation for a DuckDB relation, because the ``duckdb`` package provides none."""
 
     def to_arrow_table(self) -> pa.Table: ...
 
@@ -107,9 +114,11 @@ class _Connection:
     bound: LruCache[str, tuple[pa.Schema, _Relation]]
 
     def relation(self, sql: str) -> _Relation | None:
-        """Prepares a SELECT that reads only the current table, and rereads it on every run.
+        """Prepares a SELECT statement as a DuckDB relation, and caches the relation for reuse.
 
-        The relation is cached, because preparing it takes a third of the time of a small query.
+        The statement may read only the connection's current Arrow table. The relation scans that
+        table again on every run, so it stays valid for later tables with the same schema. Caching
+        pays off because preparing takes a third of the time of a small query.
         """
         schema, known = self.rows.table.schema, self.bound.get(sql)
         if known is not None and known[0].equals(schema):
@@ -137,12 +146,13 @@ class Engine:
         cancellation: Cancellation,
         inputs: Sequence[EngineInput] = (),
     ) -> pa.Table:
-        """Runs ``sql`` over ``rows``, the result of applying ``projection_sql`` to ``physical``.
+        """Runs a fragment's ``sql`` in DuckDB, and returns the result.
 
-        ``inputs`` are the other tables that ``sql`` reads.
+        ``physical`` holds the stored columns. ``projection_sql`` turns them into the table
+        ``rows``, which ``sql`` reads. ``inputs`` are any other tables that ``sql`` reads.
 
-        Raises AlderError: WRONG_TYPE for values that do not convert, LIMIT for too little memory,
-        DEADLINE if cancelled, INVALID_ARGUMENT for a statement that can't be run.
+        Raises AlderError: WRONG_TYPE if a value can't be converted, LIMIT if the query needs too
+        much memory, DEADLINE if it is cancelled, INVALID_ARGUMENT if the statement can't be run.
         """
         with self._lock:
             connection = self._idle.pop() if self._idle else self._connect()
@@ -191,7 +201,11 @@ def _result(
     sql: str,
     inputs: Sequence[EngineInput],
 ) -> pa.Table:
-    """Runs ``sql``. If possible, ``rows`` and the inputs are CTEs, which cost less than views."""
+    """Defines the table ``rows`` and the input tables, runs ``sql``, and returns its result.
+
+    The tables are defined as CTEs if ``sql`` starts with SELECT. Otherwise they are temporary
+    views, which cost more.
+    """
     tables = {
         entry.name: f"SELECT {entry.select_list} FROM {quote(entry.registered_as)}"
         for entry in inputs

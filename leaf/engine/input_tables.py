@@ -1,7 +1,8 @@
 """Validates the input tables that are sent with a fragment and prepares them for DuckDB.
 
-A fragment's SQL may join ``rows`` with these tables or filter by them. They are part of the
-fragment's fingerprint, so a cached partial was always computed from the same input tables.
+A fragment's SQL may join the shard's rows with these tables, or filter the rows by them. The input
+tables are part of the cache key of the fragment's partials, so a cached partial is reused only for
+the same input tables.
 """
 
 from collections.abc import Iterable
@@ -18,10 +19,11 @@ _KEY: Final = "k"
 
 
 def engine_inputs(fragment: leaf_pb2.Fragment, bytes_max: int) -> tuple[EngineInput, ...]:
-    """Converts a fragment's input tables, followed by its key filters, to tables for DuckDB.
+    """Converts a fragment's input tables and its key filters to tables for DuckDB, in that order.
 
-    Raises AlderError: LIMIT if they exceed ``bytes_max``, INVALID_ARGUMENT for a duplicate name or
-    for columns that do not match the data, CORRUPT if the data is not an Arrow stream.
+    A key filter is the list of values for a semi-join. Raises AlderError: LIMIT if the tables
+    together exceed ``bytes_max``, INVALID_ARGUMENT for a duplicate table name or for declared
+    columns that do not match the data, CORRUPT if the data is not an Arrow IPC stream.
     """
     made: list[EngineInput] = []
     taken = {ROWS, TABLE}
@@ -55,7 +57,7 @@ def engine_inputs(fragment: leaf_pb2.Fragment, bytes_max: int) -> tuple[EngineIn
 
 
 def filtered_sql(projection_sql: str, filters: Iterable[leaf_pb2.KeyFilter]) -> str:
-    """Adds a fragment's key filters to the SQL that defines ``rows``."""
+    """Wraps ``projection_sql`` in a query with an ``IN`` condition for each semi-join filter."""
     conditions = [
         f"{quote(entry.column)} IN (SELECT {_KEY} FROM {quote(_keys_name(number))})"
         for number, entry in enumerate(filters)

@@ -1,9 +1,12 @@
 """Builds the SQL for the table ``rows``, which a fragment reads, from a shard's stored columns.
 
-The columns of ``rows`` are named by the fragment's bindings, so users' field names never appear in
-the fragment's SQL. If a path has values of a type that its binding does not list, the binding is
-out of date. Columns of such types are watched: a value in one of them makes the aggregator plan the
-query again.
+A fragment describes each column of ``rows`` with a binding: the column's name, the document path
+that it reads, and the types that the aggregator knew for that path. The fragment's SQL uses only
+these column names, never the user's field names.
+
+A shard may store values of a type that the aggregator did not know for a path. The columns of such
+types are read too, and are called watched columns. A value in a watched column means that the query
+plan is out of date, and makes the aggregator plan the query again.
 """
 
 from collections.abc import Iterable, Mapping, Sequence
@@ -22,11 +25,12 @@ TABLE = "physical"
 
 @dataclass(frozen=True, slots=True)
 class Projection:
-    """The SQL that computes ``rows`` from stored columns, and the columns that it needs.
+    """The SQL that computes a fragment's input table ``rows``, and the columns that the SQL reads.
 
-    In DuckDB, the columns of ``needs.schema()`` are named by :func:`engine_names`, because DuckDB
-    treats names that differ only in case as equal. ``watched`` are the stored columns of bound
-    paths whose types the bindings do not list.
+    In DuckDB, the columns of ``needs.schema()`` get generated names (:func:`engine_names`), because
+    DuckDB treats names that differ only in case as equal. ``watched`` lists the stored columns
+    whose path the query reads, but whose type the aggregator did not know when it planned the
+    query.
     """
 
     sql: str
@@ -41,14 +45,22 @@ def engine_names(count: int) -> list[str]:
 
 
 def is_stored(binding: leaf_pb2.ColumnBinding) -> bool:
-    """True if the bound field has stored columns, or had no values when the query was planned."""
+    """True if a fragment's column is read from the stored columns of a document field.
+
+    This includes a field that had no values when the query was planned. It excludes system fields,
+    and values that are only extracted from the document text.
+    """
     return bool(binding.types) or binding.sql_type == NULL_TYPE
 
 
 def watched_columns(
     columns: Sequence[leaf_pb2.ColumnBinding], fields: Mapping[str, Iterable[str]]
 ) -> tuple[str, ...]:
-    """The stored columns of bound paths whose types the bindings do not list."""
+    """Lists the stored columns that reveal an outdated query plan if they contain a value.
+
+    These are the columns whose path the fragment reads, but whose type the aggregator did not know
+    for that path when it planned the query.
+    """
     return tuple(
         column_name(tag, binding.path)
         for binding in columns
@@ -64,9 +76,11 @@ def projection(
     fields: Mapping[str, Iterable[str]],
     keyed: bool,
 ) -> Projection:
-    """Builds the projection for the bindings; ``fields`` has the stored type tags of each path.
+    """Builds the SQL that computes a fragment's input table ``rows`` from stored columns.
 
-    Raises AlderError(INVALID_ARGUMENT) for an invalid binding.
+    ``columns`` describes each column of ``rows``: its name, its path and its types. ``fields`` maps
+    each path to the types that the shard stores for it. Raises AlderError(INVALID_ARGUMENT) if a
+    column description is invalid.
     """
     present = [sorted(set(fields.get(one.path, ())) & set(one.types)) for one in columns]
     watched = watched_columns(columns, fields)
@@ -94,7 +108,10 @@ def projection(
 
 
 def _needed(binding: leaf_pb2.ColumnBinding, present: Sequence[str], keyed: bool) -> list[str]:
-    """The stored columns and the columns computed from row ids that a binding reads."""
+    """Lists the shard columns that are needed to compute one column of a fragment's input.
+
+    The list may include columns that are derived from the row id, such as ``_offset``.
+    """
     if is_stored(binding):
         names = [column_name(tag, binding.path) for tag in present]
         return [*names, "_doc"] if binding.overflow else names
@@ -134,7 +151,10 @@ def _expression(
 
 
 def pointer_literal(path: str) -> str:
-    """Converts a path to a JSON pointer literal in SQL. Raises INVALID_ARGUMENT if invalid."""
+    """Converts a path to a JSON pointer, quoted as an SQL string literal.
+
+    Raises AlderError(INVALID_ARGUMENT) if the path is malformed.
+    """
     try:
         pointer = json_pointer(split(path)).replace("'", "''")
     except ValueError as error:
@@ -147,10 +167,11 @@ def _document_value(path: str, document: str) -> str:
 
 
 def _overflowed(binding: leaf_pb2.ColumnBinding, document: str) -> str:
-    """SQL that reads a field from the document text, for values that have no stored column.
+    """Builds SQL that reads a field from the document text, for values that have no stored column.
 
-    A value that does not fit the binding's type is an error, never a silent NULL, because the type
-    was chosen without seeing that value.
+    Such values exist if the collection exceeds its field limit. The aggregator chose the field's
+    SQL type without seeing them, so a value may not fit that type. The SQL then raises an error
+    instead of silently returning NULL.
     """
     value = _document_value(binding.path, document)
     fits, read = _OVERFLOWED.get(binding.sql_type, (None, "{value}::{type}"))

@@ -8,10 +8,10 @@ from numpy.typing import NDArray
 
 
 def string_parts(values: pa.Array) -> tuple[NDArray[np.int64], NDArray[np.uint8]]:
-    """The offsets and the bytes of a string or binary array.
+    """Returns the offsets and the data bytes of a string or binary array.
 
-    There is one more offset than there are rows, and the first offset need not be 0. The bytes of a
-    null value are undefined.
+    The value of row ``i`` is ``data[offsets[i]:offsets[i + 1]]``. The first offset need not be 0.
+    The bytes of a null value are undefined.
     """
     buffers = values.buffers()
     offsets_buffer, data_buffer = buffers[-2], buffers[-1]
@@ -20,7 +20,10 @@ def string_parts(values: pa.Array) -> tuple[NDArray[np.int64], NDArray[np.uint8]
 
 
 def strings_at(values: pa.Array, places: Sequence[int]) -> list[bytes]:
-    """The strings at the given positions of an array without nulls, as bytes. Raises IndexError."""
+    """Returns the strings at the given indexes, as bytes.
+
+    The array must have no nulls. Raises IndexError if an index is out of range.
+    """
     if not places:
         return []
     if min(places) < 0 or max(places) >= len(values):
@@ -43,7 +46,10 @@ def list_offsets(values: pa.Array) -> NDArray[np.int64]:
 def string_array(
     kind: pa.DataType, lengths: NDArray[np.int64], data: bytes | NDArray[np.uint8]
 ) -> pa.Array:
-    """Makes a string or binary array without nulls. Raises ValueError for wrong lengths."""
+    """Builds a string or binary array without nulls from value lengths and concatenated bytes.
+
+    Raises ValueError if the lengths do not add up to the size of ``data``.
+    """
     return pa.Array.from_buffers(
         kind, len(lengths), [None, offsets_buffer(lengths, len(data)), pa.py_buffer(data)]
     )
@@ -59,14 +65,14 @@ def offsets_buffer(lengths: NDArray[np.int64], total: int) -> pa.Buffer:
 
 
 def single_array(column: pa.ChunkedArray) -> pa.Array:
-    """The column as one array, which is not copied if it has only one chunk."""
+    """Converts a chunked array to a single array, without copying if it has only one chunk."""
     if column.num_chunks == 1:
         return column.chunk(0)
     return pa.concat_arrays(column.chunks) if column.num_chunks else pa.array([], column.type)
 
 
 def validity(values: pa.Array) -> NDArray[np.bool_]:
-    """For each row, False if the value is null."""
+    """Returns a mask that is True for each non-null value and False for each null."""
     mask: NDArray[np.bool_] = values.is_valid().to_numpy(zero_copy_only=False)
     return mask
 

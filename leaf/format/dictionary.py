@@ -1,7 +1,7 @@
 """Dictionary encoding: stores each distinct string of a column once, and a code for each row.
 
-The dictionary is sorted, so codes have the same order as their strings. It is used only if strings
-repeat so often that this is smaller.
+The dictionary is sorted, so codes have the same order as their strings. A column is
+dictionary-encoded only if its strings repeat often enough for the encoding to save space.
 """
 
 import struct
@@ -18,7 +18,7 @@ from leaf.format.pages import decode_values, encode_values
 
 TERMS_MAX: Final = 1 << 18
 REPEATS_MIN: Final = 1.5
-"""The average number of occurrences per string from which dictionary encoding saves space."""
+"""Dictionary encoding saves space if each string occurs at least this often on average."""
 SAMPLE_ROWS: Final = 4096
 _KINDS: Final = {b"s": pa.string(), b"i": pa.int64()}
 
@@ -49,14 +49,14 @@ def encode_if_it_pays(values: pa.Array, repeats_min: float = REPEATS_MIN) -> Enc
 
 
 def pays(values_count: int, terms_count: int, repeats_min: float = REPEATS_MIN) -> bool:
-    """True if dictionary encoding is smaller than the values themselves."""
+    """True if dictionary encoding would save space, given the total and distinct value counts."""
     return terms_count <= TERMS_MAX and values_count >= repeats_min * terms_count
 
 
 def repeats_little(values: pa.Array) -> bool:
-    """True if the first values are mostly distinct, so that a dictionary may not help.
+    """True if most values in a sample are distinct, which suggests that a dictionary won't help.
 
-    ``values`` have no nulls.
+    The sample is the start of ``values``, which must have no nulls.
     """
     sample = values.slice(0, SAMPLE_ROWS)
     return bool(2 * pc.count_distinct(sample).as_py() > len(sample))
@@ -65,14 +65,15 @@ def repeats_little(values: pa.Array) -> bool:
 def encode_terms(terms: pa.Array, *, typed: bool = False) -> bytes:
     """Serializes a dictionary of strings or int64 values as a block.
 
-    For ``typed``, see :func:`leaf.format.frame.framed`.
+    Set ``typed`` if the block needs the newest format version (see
+    :func:`leaf.format.frame.framed`).
     """
     tag = next(tag for tag, kind in _KINDS.items() if kind == terms.type)
     return framed(tag + encode_values(terms), typed=typed)
 
 
 def decode_terms(data: bytes, what: str) -> pa.Array:
-    """The inverse of :func:`encode_terms`. Raises AlderError(CORRUPT)."""
+    """Decodes a stored dictionary block. Raises AlderError(CORRUPT) if the block is damaged."""
     payload = memoryview(unframed(data, what))
     try:
         return decode_values(payload[1:], _KINDS[bytes(payload[:1])], TERMS_MAX)

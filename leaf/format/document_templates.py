@@ -1,9 +1,9 @@
 """Document templates: the JSON text of a document with its values replaced by column references.
 
 Many documents differ only in their values. A segment stores one template for all of them and
-rebuilds each document's text from the columns, with the same keys, order and spacing. The result is
-not always identical to the original, so the caller must compare the two before it relies on a
-template.
+rebuilds each document's text from the columns, with the same keys, order and spacing. The rebuilt
+text is not always identical to the original text, so the caller must compare both texts before it
+relies on a template.
 """
 
 import re
@@ -101,7 +101,7 @@ class Template:
 
     @classmethod
     def decode(cls, text: str, what: str) -> "Template":
-        """The inverse of :meth:`encode`. Raises AlderError(CORRUPT)."""
+        """Parses a stored template. Raises AlderError(CORRUPT) if the text is malformed."""
         try:
             parts = [
                 part if isinstance(part, str) else Slot(str(part[0]), Style(part[1]))
@@ -112,10 +112,11 @@ class Template:
         return cls(tuple(parts))
 
     def render(self, columns: Mapping[str, pa.Array], rows: int) -> pa.Array:
-        """Builds the JSON text of ``rows`` documents; a document is null if any of its values is.
+        """Builds the JSON text of ``rows`` documents by filling in the template from columns.
 
-        Raises pa.ArrowException if the type of a column does not fit its style, KeyError if a
-        column is missing.
+        A document is null if any value that it needs is null. Raises pa.ArrowException if a
+        column's type does not fit the format of its placeholder, and KeyError if a column is
+        missing.
         """
         parts = [
             pa.scalar(part)
@@ -130,9 +131,9 @@ class Template:
     def join(
         self, columns: Mapping[str, tuple[pa.DataType, Sequence[Value]]], rows: int
     ) -> list[bytes]:
-        """Like :meth:`render`, but from plain Python values, for the few rows of a point lookup.
+        """Builds the JSON text of a few documents from Python values, for a point lookup.
 
-        Also raises ValueError if a value is null.
+        Raises the same errors as :meth:`render`, and ValueError if a value is null.
         """
         parts: list[Iterable[bytes]] = [
             repeat(part, rows)
@@ -144,16 +145,20 @@ class Template:
 
 
 def are_typed(templates: pa.Array) -> bool:
-    """True if any template has a time or short-decimal style, which older releases can't read."""
+    """True if any of the templates needs the newest storage format version.
+
+    A template needs that version if it has a placeholder for a time or a SHORT_DECIMAL, because
+    older releases can't read such placeholders.
+    """
     # Only the end of a placeholder matches this pattern: in literal text, quotes are escaped.
     return bool(pc.any(pc.match_substring_regex(templates, r'(time|short decimal)"\]')).as_py())
 
 
 def template_of(document: str, columns: Mapping[str, Sequence[str]]) -> Template | None:
-    """Makes the template of a document; None if the document is not a JSON object.
+    """Builds the template of a document; None if the document is not a JSON object.
 
-    ``columns`` has, for each path, the columns in which this document has values. A value without a
-    column, such as null or an unusual number, stays in the template as text.
+    ``columns`` maps each path to the columns in which this document has a value. A value that has
+    no column, such as null or an unusual number, stays in the template as literal text.
     """
     try:
         parts = _Reader(document, columns).parts()
@@ -163,7 +168,7 @@ def template_of(document: str, columns: Mapping[str, Sequence[str]]) -> Template
 
 
 class _Reader:
-    """Parses one JSON document from left to right and splits it into the parts of a template."""
+    """Parses one JSON document and splits it into literal text and placeholders for a template."""
 
     def __init__(self, text: str, columns: Mapping[str, Sequence[str]]) -> None:
         self._text = text
@@ -245,7 +250,7 @@ def _end(pattern: re.Pattern[str], text: str, begin: int) -> int:
 
 
 def _style(tag: str, value: str, quoted: Style) -> Style | None:
-    """The style for a value in a column with this type tag; None if the value has another type."""
+    """Chooses how a template formats a JSON value; None if the value is not of the type ``tag``."""
     first = value[0]
     if tag == "string":
         return quoted if first == '"' else None
@@ -270,7 +275,7 @@ def _style(tag: str, value: str, quoted: Style) -> Style | None:
 
 
 def _is_short(tag: str, value: str) -> bool:
-    """True if a decimal's text has a fraction with a different number of digits than its scale."""
+    """True if a decimal's text has a fraction whose length differs from its column's scale."""
     if not tag.startswith("decimal"):
         return False
     _, point, fraction = value.partition(".")
@@ -279,9 +284,10 @@ def _is_short(tag: str, value: str) -> bool:
 
 
 def _shortened(slot: Slot) -> Slot:
-    """Switches a placeholder to SHORT_DECIMAL if its column is a decimal of up to 15 digits.
+    """Gives a placeholder the SHORT_DECIMAL style if its column is a decimal of up to 15 digits.
 
-    DuckDB formats such decimals like doubles, and wider ones with all their digits.
+    DuckDB writes such decimals like doubles, without trailing zeros. It writes wider decimals with
+    all their digits.
     """
     kind = arrow_type(split_column_name(slot.column)[0])
     is_short = pa.types.is_decimal(kind) and kind.precision <= _SHORT_DIGITS_MAX

@@ -1,8 +1,9 @@
-"""The frame around every stored block: a version, a checksum and compression.
+"""The frame around every stored block: a header with a format version and a checksum.
 
-The checksum is verified before anything is decoded, so a damaged block causes an error and never a
-wrong result. Data that compression does not make smaller is stored uncompressed. Each thread keeps
-its own zstd contexts, because creating one takes longer than decompressing a small page.
+The data in a frame is compressed with zstd, unless compression does not make it smaller. The
+checksum is verified before anything is decoded, so a damaged block causes an error and never a
+wrong result. Each thread reuses its own zstd contexts, because creating a context takes longer than
+decompressing a small page.
 """
 
 import struct
@@ -15,9 +16,10 @@ from zlib_ng.zlib_ng import crc32
 from alder.errors import AlderError, Reason
 
 FRAME_FORMAT: Final = 5
-"""The newest frame version, used only for templates with time or short-decimal styles.
+"""The newest frame version.
 
-All other blocks use the previous version, so that older releases can still read them.
+It is used only for document templates that have a time or SHORT_DECIMAL placeholder. All other
+blocks use the previous version, so that older releases can still read those blocks.
 """
 _UNTYPED: Final = 4
 _HEADER: Final = struct.Struct(">BII")
@@ -37,9 +39,10 @@ _CONTEXTS: Final = _Contexts()
 
 
 def framed(payload: bytes, *, typed: bool = False) -> bytes:
-    """Puts data into a frame, compressed if that makes it smaller.
+    """Adds a header with a checksum to data, and compresses the data if that saves space.
 
-    Set ``typed`` for templates that need the newest frame version (see ``document_templates``).
+    Set ``typed`` to write the newest format version, which some document templates need (see
+    :func:`leaf.format.document_templates.are_typed`).
     """
     body = _CONTEXTS.compressor.compress(payload) if payload else b""
     version = FRAME_FORMAT if typed else _UNTYPED
@@ -47,14 +50,15 @@ def framed(payload: bytes, *, typed: bool = False) -> bytes:
 
 
 def framed_plain(payload: bytes) -> bytes:
-    """Puts data into a frame without trying to compress it."""
+    """Adds a header with a checksum to data, without trying to compress the data."""
     return _with_head(_UNTYPED, payload, payload)
 
 
 def unframed(data: bytes, what: str) -> bytes:
-    """The inverse of :func:`framed`; ``what`` names the block in errors.
+    """Verifies a stored block's checksum and returns its data, decompressed.
 
-    Raises AlderError(CORRUPT) for a damaged block, UNSUPPORTED for one of another version.
+    ``what`` names the block in error messages. Raises AlderError: CORRUPT if the block is damaged,
+    UNSUPPORTED if it has an unknown format version.
     """
     check_frame(data, what)
     size_bytes = payload_bytes(data)
@@ -72,7 +76,10 @@ def unframed(data: bytes, what: str) -> bytes:
 
 
 def check_frame(data: bytes, what: str) -> None:
-    """Checks a block without decoding it. Raises the same errors as :func:`unframed`."""
+    """Verifies a stored block's format version and checksum without decompressing the block.
+
+    Raises the same errors as :func:`unframed`.
+    """
     if len(data) < _HEADER.size:
         raise _corrupt(what)
     version, _, checksum = _HEADER.unpack_from(data)
@@ -88,7 +95,7 @@ def check_frame(data: bytes, what: str) -> None:
 
 
 def payload_bytes(data: bytes) -> int:
-    """The size of a block's data after decompression; 0 if the block is not a frame."""
+    """Reads a block's uncompressed size from its header; 0 if the header is truncated."""
     return int(_HEADER.unpack_from(data)[1]) if len(data) >= _HEADER.size else 0
 
 

@@ -1,7 +1,7 @@
 """An Arrow array that can be appended to without copying the existing values each time.
 
-Its buffers have spare capacity at the end. An append writes only there, so arrays that were
-returned earlier never change.
+Its buffers have spare capacity at the end. An append writes only to that spare capacity, so arrays
+that were returned earlier never change.
 """
 
 import numpy as np
@@ -24,7 +24,7 @@ class GrowingArray:
         self._offsets.extend(np.zeros(1, dtype=np.int32))
 
     def extend(self, values: pa.Array) -> None:
-        """Appends values. Raises ArrowCapacityError beyond 2 GiB of strings."""
+        """Appends values. Raises ArrowCapacityError if the array's strings would exceed 2 GiB."""
         kind = self.array.type
         if pa.types.is_boolean(kind):
             self.array = pa.concat_arrays([self.array, values])

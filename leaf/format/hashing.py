@@ -1,7 +1,8 @@
 """A 32-bit hash of strings and integers, computed for a whole column at once.
 
-Rows found by a hash are always compared with the value itself. So it is enough to hash the first
-bytes of a string and its length. Hashes are stored, so the function must never change.
+For a string, only its length and its first 512 bytes are hashed. The resulting collisions are
+harmless, because a query compares every row that it finds by hash with the value searched for. Hash
+indexes store the hashes on disk, so the hash function must never change.
 """
 
 from typing import Final
@@ -21,7 +22,7 @@ _USED: Final = np.asarray([(1 << 8 * used) - 1 for used in range(_WORD_BYTES + 1
 
 
 def hash_values(values: pa.Array) -> NDArray[np.uint32]:
-    """The hashes of an array of strings or of int64 without nulls."""
+    """Computes a 32-bit hash of each value in a string or int64 array, which must have no nulls."""
     if pa.types.is_string(values.type):
         return hash_strings(values)
     state = np.asarray(values).astype(np.int64).view(np.uint64) * _MULTIPLIER
@@ -30,13 +31,16 @@ def hash_values(values: pa.Array) -> NDArray[np.uint32]:
 
 
 def hash_strings(values: pa.Array) -> NDArray[np.uint32]:
-    """The hashes of a string array without nulls."""
+    """Computes a 32-bit hash of each string in an array, which must have no nulls."""
     hashes: NDArray[np.uint32] = (hash_strings_wide(values) >> np.uint64(32)).astype(np.uint32)
     return hashes
 
 
 def hash_strings_wide(values: pa.Array) -> NDArray[np.uint64]:
-    """64-bit hashes; their upper halves are :func:`hash_strings`. They are not stored anywhere."""
+    """Computes a 64-bit hash of each string, for use in memory only.
+
+    The upper 32 bits are the hash that :func:`hash_strings` returns.
+    """
     offsets, data = string_parts(values)
     begins, lengths = offsets[:-1], np.diff(offsets)
     state = lengths.astype(np.uint64) * _MULTIPLIER

@@ -1,9 +1,9 @@
-"""Stores integers in few bytes: as differences from the smallest one, or from the previous one.
+"""Compact encoding of integers: each is stored as a difference from the minimum or as a delta.
 
-Deltas from the previous integer suit values that ascend evenly, such as times and row ids; if all
-deltas are equal, they take no space. Numbers wider than two bytes are stored in byte planes: first
-the lowest byte of every number, then the second byte of every number, and so on. The planes of the
-high bytes compress well.
+A delta is the difference from the previous integer. Deltas suit values that ascend evenly, such as
+times and row ids; if all deltas are equal, they take no space. Differences that need more than two
+bytes are stored in byte planes: first the lowest byte of every number, then the second byte of
+every number, and so on. The planes of the high bytes compress well.
 """
 
 import struct
@@ -14,7 +14,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 ARRAY_VALUES_MIN: Final = 24
-"""The number of values read from a page from which numpy is faster than a Python loop."""
+"""If at least this many values are read from a page, numpy is faster than a Python loop."""
 _HEADER: Final = struct.Struct(">?qqB")
 Integers = NDArray[np.int64]
 
@@ -35,7 +35,7 @@ def encode_integers(values: Integers) -> bytes:
 
 
 def decode_integers(body: memoryview, count: int) -> Integers:
-    """The inverse of :func:`encode_integers` for ``count`` values. Raises ValueError."""
+    """Decodes ``count`` serialized integers. Raises ValueError if the data is malformed."""
     values = np.empty(count, dtype=np.int64)
     fill_integers(body, values)
     return values
@@ -54,7 +54,10 @@ def fill_integers(body: memoryview, values: Integers) -> None:
 
 
 def fill_numbers(body: memoryview, numbers: NDArray[np.integer], end: int) -> None:
-    """Decodes integers into an array of a smaller type. Raises ValueError unless 0 <= n < end."""
+    """Decodes integers into an existing array whose type may be narrower than int64.
+
+    Raises ValueError if any integer is outside the range ``[0, end)``.
+    """
     stepped, base, _, width = _header(body, len(numbers))
     values: NDArray[np.integer]
     if stepped:
@@ -72,7 +75,10 @@ class IntegerLookup:
     """Reads individual values from encoded integers without decoding the rest."""
 
     def __init__(self, body: bytes, begin: int, count: int) -> None:
-        """``body`` holds ``count`` encoded integers, starting at ``begin``. Raises ValueError."""
+        """Parses the header of ``count`` encoded integers that start at byte ``begin`` of ``body``.
+
+        Raises ValueError if the data is malformed.
+        """
         self._stepped, self._base, self._first, width = _header(memoryview(body)[begin:], count)
         begin += _HEADER.size
         self._wraps = not -(1 << 63) <= self._base <= (1 << 63) - (1 << 8 * width)
@@ -84,7 +90,7 @@ class IntegerLookup:
         ]
 
     def at(self, numbers: Sequence[int]) -> list[int]:
-        """The integers at the given indexes, which must be ascending and less than ``count``."""
+        """Reads the integers at the given indexes, which must be ascending and in range."""
         if len(numbers) >= ARRAY_VALUES_MIN:
             return self._by_arrays(np.asarray(numbers))
         if self._stepped:
@@ -96,7 +102,7 @@ class IntegerLookup:
         return list(map(_signed, found)) if self._wraps else found
 
     def one(self, number: int) -> int:
-        """The integer at the given index, which must be less than ``count``."""
+        """Reads the integer at the given index, which must be in range."""
         (found,) = self.at((number,))
         return found
 
@@ -136,20 +142,27 @@ def _header(body: memoryview, count: int) -> tuple[bool, int, int, int]:
 
 
 def planes_of(values: NDArray[np.uint64]) -> tuple[int, bytes]:
-    """Splits values into byte planes. Returns the number of bytes per value and the planes."""
+    """Serializes integers as byte planes: all lowest bytes, then all second bytes, and so on.
+
+    Returns the number of bytes per value, and the serialized data. Values of one or two bytes are
+    not split into planes.
+    """
     width = _width(int(values.max(initial=0)))
     return width, _planes(values, width)
 
 
 def from_planes(body: memoryview, count: int, width: int) -> NDArray[np.uint64]:
-    """The inverse of :func:`planes_of`. Raises ValueError."""
+    """Decodes the integers that :func:`planes_of` serialized. Raises ValueError if malformed."""
     if width > 8 or len(body) != count * width:
         raise ValueError("the byte planes have the wrong length")
     return _stored(body, count, width).astype(np.uint64, copy=False)
 
 
 def _stored(body: memoryview, count: int, width: int) -> NDArray[np.unsignedinteger]:
-    """Decodes byte planes into a narrow unsigned type. The caller must check their length."""
+    """Decodes ``count`` unsigned integers of ``width`` bytes each, as written by ``_planes``.
+
+    The caller must have checked that ``body`` has the right length.
+    """
     if width == 0:
         return np.zeros(count, dtype=np.uint8)
     if width in {1, 2}:
@@ -176,10 +189,10 @@ def _width(largest: int) -> int:
 
 
 def _signed(value: int) -> int:
-    """Wraps a number around to the range of int64, as arithmetic on arrays does."""
+    """Wraps a Python integer into the int64 range, in the same way as numpy's int64 overflows."""
     return (value + (1 << 63)) % (1 << 64) - (1 << 63)
 
 
 def _wrapped(value: int) -> np.uint64:
-    """The number modulo 2**64, so that differences work for the whole range of int64."""
+    """Converts a number to uint64, modulo 2**64, so that subtraction works for all int64 values."""
     return np.uint64(value % (1 << 64))

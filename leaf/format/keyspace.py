@@ -1,7 +1,8 @@
-"""The keys of a shard's RocksDB store, its column families, and the small records in ``meta``.
+"""The layout of a shard's RocksDB store: column families, keys, and the small metadata values.
 
-Numbers in keys are big-endian, so that RocksDB sorts them by their value. Records that must always
-agree with the rows are written in the same batch as the rows, so that a crash can't separate them.
+Numbers in keys are big-endian, so that RocksDB sorts them numerically. Metadata that must always
+agree with the rows is written in the same batch as the rows, so that a crash can't separate the
+two.
 """
 
 import struct
@@ -49,16 +50,16 @@ COUNTERS_KEY: Final = b"counters"
 SCHEMA_KEY: Final = b"schema"
 MANIFEST_KEY: Final = b"manifest"
 REBUILD_KEY: Final = b"rebuild"
-"""The key of the positions that a replica had before it was emptied for a rebuild.
+"""The key of the positions that a replica had before it was wiped for a rebuild.
 
-It is removed once the replica has reached these positions again.
+The key is removed once the replica has reached these positions again.
 """
 GENERATION_KEY: Final = b"generation"
 """The key of the leaf generation (its start counter) in which the replica was last opened."""
 REFILL_KEY: Final = b"refill"
 """The key of the positions from which a replica that lost rows reads its sources again.
 
-It is kept for as long as it is unknown how far the replica had read before the loss.
+The key is kept until it is known how far the replica had read before the loss.
 """
 STREAM_PREFIX: Final = b"stream:"
 TOMBSTONE_PREFIX: Final = b"tomb:"
@@ -78,12 +79,16 @@ _QUARANTINED: Final = struct.Struct(">qI")
 
 @dataclass(frozen=True, slots=True)
 class StreamRecord:
-    """The shard's progress in one source partition, which the leaf calls a stream.
+    """A shard's stored progress in one source partition.
 
-    The number of a stream is its index in the shard's list of streams. ``log_time_us``: the highest
-    log time of its rows, in microseconds since 1970 UTC. ``step_starts``: see
-    :class:`leaf.rows.retention.LogTime`; stored as ``marks``. ``leader_epoch``: Kafka's leader
-    epoch of the last record before ``next_offset``; -1 if it is unknown.
+    The code calls a source partition a stream, and numbers it by its index in the shard's list of
+    partitions.
+
+    - ``log_time_us``: the highest log time of the partition's rows, in microseconds since 1970 UTC.
+    - ``step_starts``: the rows at which the log time entered a new interval, for retention (see
+      :mod:`leaf.rows.retention`). They are stored under the name ``marks``.
+    - ``leader_epoch``: Kafka's leader epoch of the last record before ``next_offset``, or -1 if it
+      is unknown.
     """
 
     source: str
@@ -99,8 +104,8 @@ class StreamRecord:
 class Counters:
     """The counters of a shard, which are updated with every push of rows.
 
-    ``block_next``: the number of the next tail block. ``rows_late``: rows that were already older
-    than the retention period when they arrived.
+    ``block_next`` is the number that the next stored block of the live tail gets. ``rows_late``
+    counts the rows that were already older than the retention period when they arrived.
     """
 
     block_next: int = 0
@@ -113,7 +118,7 @@ class Counters:
 
 @dataclass(frozen=True, slots=True)
 class SegmentEntry:
-    """A segment in the manifest."""
+    """An entry in a shard's list of segments: the segment's number, row count and size."""
 
     segment: int
     rows: int
@@ -124,8 +129,8 @@ class SegmentEntry:
 class Manifest:
     """The list of a shard's segments.
 
-    ``sealed_to_block``: the first tail block whose rows are not in a segment yet.
-    ``tombstone_from``: the first block of tombstones that still exists.
+    ``sealed_to_block`` is the number of the first live tail block whose rows are not in a segment
+    yet. ``tombstone_from`` is the number of the first block of tombstones that still exists.
     """
 
     sealed_to_block: int = 0
@@ -135,18 +140,18 @@ class Manifest:
 
 
 def number_key(number: int) -> bytes:
-    """The key of a tail block, or the prefix of a segment's keys."""
+    """Encodes a number as a store key: the key of a live tail block, or a segment's key prefix."""
     return _U64.pack(number)
 
 
 def number_of(key: bytes) -> int:
-    """The number at the beginning of a key."""
+    """Decodes the 64-bit number at the beginning of a store key."""
     number: int = _U64.unpack_from(key)[0]
     return number
 
 
 def stream_key(stream: int) -> bytes:
-    """The store key of a stream's record, which holds the position in one partition."""
+    """The store key under which a shard keeps its progress in one source partition."""
     return STREAM_PREFIX + _U32.pack(stream)
 
 
@@ -156,7 +161,7 @@ def tombstone_key(number: int) -> bytes:
 
 
 def quarantine_prefix(stream: int) -> bytes:
-    """The key prefix of a stream's quarantined records."""
+    """The store key prefix of the quarantined records of one source partition."""
     return _U32.pack(stream)
 
 
@@ -171,12 +176,12 @@ def settled_key(stream: int, place: int) -> bytes:
 
 
 def settled_place(key: bytes) -> tuple[int, int]:
-    """The inverse of :func:`settled_key`."""
+    """Decodes a key from :func:`settled_key` into its partition index and record position."""
     return _U32.unpack_from(key, len(SETTLED_PREFIX))[0], number_of(key[-_U64.size :])
 
 
 def encode_stream(record: StreamRecord) -> bytes:
-    """Serializes a stream's record, which holds the position in one partition."""
+    """Serializes a shard's progress in one source partition."""
     return orjson.dumps(
         {
             "source": record.source,
@@ -191,7 +196,7 @@ def encode_stream(record: StreamRecord) -> bytes:
 
 
 def decode_stream(data: bytes) -> StreamRecord:
-    """The inverse of :func:`encode_stream`. Raises AlderError(CORRUPT)."""
+    """Decodes a shard's stored progress in one source partition. Raises AlderError(CORRUPT)."""
     with _reading("the stored position of a partition"):
         fields = orjson.loads(data)
         step_starts = tuple(StepStart(**start) for start in fields["marks"])
@@ -212,7 +217,7 @@ def encode_counters(counters: Counters) -> bytes:
 
 
 def decode_counters(data: bytes) -> Counters:
-    """The inverse of :func:`encode_counters`. Raises AlderError(CORRUPT)."""
+    """Decodes a shard's stored counters. Raises AlderError(CORRUPT)."""
     if len(data) != _COUNTERS.size:
         raise AlderError(
             Reason.CORRUPT,
@@ -230,7 +235,7 @@ def encode_manifest(manifest: Manifest) -> bytes:
 
 
 def decode_manifest(data: bytes) -> Manifest:
-    """The inverse of :func:`encode_manifest`. Raises AlderError(CORRUPT)."""
+    """Decodes a shard's stored list of segments. Raises AlderError(CORRUPT)."""
     with _reading("the shard's segment manifest"):
         fields = orjson.loads(data)
         fields["segments"] = tuple(SegmentEntry(**entry) for entry in fields["segments"])
@@ -238,14 +243,14 @@ def decode_manifest(data: bytes) -> Manifest:
 
 
 def encode_positions(positions: PositionVector) -> bytes:
-    """The stored form of a position vector."""
+    """Serializes the position of each source partition as JSON."""
     return orjson.dumps(
         [[source, partition, at] for (source, partition), at in positions.offsets.items()]
     )
 
 
 def decode_positions(data: bytes) -> PositionVector:
-    """The inverse of :func:`encode_positions`. Empty data gives an empty vector.
+    """Decodes the stored position of each source partition; empty data means no positions.
 
     Raises AlderError(CORRUPT).
     """
@@ -255,19 +260,19 @@ def decode_positions(data: bytes) -> PositionVector:
 
 
 def encode_tombstones(block: TombstoneBlock) -> bytes:
-    """The stored form of a block of tombstones: one column after the other."""
+    """Serializes a block of tombstones, column by column."""
     return np.stack(block.columns).astype(">i8").tobytes()
 
 
 def decode_tombstones(data: bytes) -> TombstoneBlock:
-    """The inverse of :func:`encode_tombstones`. Raises AlderError(CORRUPT)."""
+    """Decodes a stored block of tombstones. Raises AlderError(CORRUPT)."""
     if len(data) % 32:
         raise AlderError(Reason.CORRUPT, "a stored block of tombstones is corrupt: it is truncated")
     return TombstoneBlock(*np.frombuffer(data, dtype=">i8").astype(np.int64).reshape(4, -1))
 
 
 def encode_quarantined(reason: str, value: bytes, size_bytes: int) -> bytes:
-    """The stored form of a record in quarantine."""
+    """Serializes a quarantined record together with its size and the reason for the quarantine."""
     text = reason.encode()
     return _QUARANTINED.pack(size_bytes, len(text)) + text + value
 
@@ -293,7 +298,7 @@ def decode_quarantined(
 
 @contextmanager
 def _reading(what: str) -> Iterator[None]:
-    """Reports a stored value that can't be decoded as AlderError(CORRUPT)."""
+    """Converts errors from decoding a stored value to AlderError(CORRUPT)."""
     try:
         yield
     except (ValueError, TypeError, KeyError, struct.error) as error:

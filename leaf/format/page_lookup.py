@@ -1,7 +1,7 @@
-"""Reads single values from a page without decoding the others.
+"""Reads single values from a column page without decoding the rest of the page.
 
 A point lookup needs a few values from each of many pages. This module uses plain Python on purpose:
-a call of numpy or Arrow takes some microseconds even for short arrays, a slice of bytes only a
+a call to numpy or Arrow takes some microseconds even for short arrays, while slicing bytes takes a
 tenth of a microsecond. If many rows of a page are needed, the whole page is decoded instead.
 """
 
@@ -33,7 +33,7 @@ float and booleans bool. Lists and other types are as in Arrow's ``to_pylist``. 
 
 
 class _ValueLookup(Protocol):
-    """Reads individual values of a page: one, or several at ascending indexes."""
+    """The interface for reading values from a page by index, without decoding the whole page."""
 
     def at(self, numbers: Sequence[int]) -> Sequence[Value]: ...
 
@@ -41,7 +41,7 @@ class _ValueLookup(Protocol):
 
 
 class PageLookup:
-    """A stored page, without its frame, from which single values can be read. Thread-safe."""
+    """A decompressed column page from which single values can be read. Thread-safe."""
 
     def __init__(self, payload: bytes, kind: pa.DataType) -> None:
         self._payload = payload
@@ -52,15 +52,16 @@ class PageLookup:
 
     @property
     def size_bytes(self) -> int:
-        """Estimated memory use in bytes, including the end offsets of strings."""
+        """The estimated memory use of the page in bytes, including an offset table for strings."""
         head = self._payload[: HEADER.size]
         rows = HEADER.unpack(head)[1] if len(head) == HEADER.size else 0
         return len(self._payload) + 4 * min(rows, PAGE_ROWS) + 512
 
     def array(self, rows: Sequence[int]) -> pa.Array:
-        """The values of the given rows as an Arrow array. ``rows`` is ascending and not empty.
+        """Reads the values of the given rows as an Arrow array.
 
-        Raises ValueError, IndexError, OverflowError, struct.error, ArrowException.
+        ``rows`` must be ascending and not empty. A damaged page raises ValueError, IndexError,
+        OverflowError, struct.error or ArrowException.
         """
         many = _CHOSEN_SHARE * len(rows) > HEADER.unpack_from(self._payload)[1]
         if many or not _is_plain(self._kind):
@@ -86,7 +87,7 @@ class PageLookup:
         return [by_row.get(row) for row in rows]
 
     def value(self, row: int) -> Value:
-        """The value of a single row in plain Python."""
+        """Reads the value of one row as a Python object."""
         values = self._values or self._opened()
         if row >= self._rows:
             raise ValueError(f"row number out of range: the page has {self._rows} rows")
@@ -153,7 +154,10 @@ class _Decoded:
 
 
 class _Floats:
-    """Floats, stored as the first bytes of all values, then the second bytes of all, and so on."""
+    """Reads single floats from a page that stores them in byte planes.
+
+    Such a page has the first byte of every value, then the second byte of every value, and so on.
+    """
 
     def __init__(self, body: bytes, begin: int, count: int) -> None:
         if len(body) != begin + 8 * count:
@@ -181,14 +185,17 @@ class _Bits:
 
 
 def _is_plain(kind: pa.DataType) -> bool:
-    """True for types whose single values can be read without decoding the others."""
+    """True if one value of this type can be read from a page without decoding the whole page."""
     return (
         is_text(kind) or is_integral(kind) or pa.types.is_float64(kind) or pa.types.is_boolean(kind)
     )
 
 
 def _ranks(bitmap: bytes, rows: Sequence[int]) -> tuple[list[int], list[int]]:
-    """The rows (ascending) that are not null, and the index of each among the non-null values."""
+    """Finds which of the ascending ``rows`` are not null, according to a page's null bitmap.
+
+    Returns those rows, and the index of each such row among the page's non-null values.
+    """
     if len(rows) >= ARRAY_VALUES_MIN:
         flags = np.unpackbits(np.frombuffer(bitmap, np.uint8), bitorder="little").view(np.bool_)
         wanted = np.asarray(rows)

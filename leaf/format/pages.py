@@ -1,9 +1,9 @@
 """Pages: a few thousand values of one column, in a compact encoding for their type.
 
-A page begins with the number of rows and, if only some of them have a value, one bit per row. The
+A page begins with its row count. If some but not all rows are null, a null bitmap comes next. The
 non-null values follow. Integers, strings, floats and booleans each have their own format; times,
-dates and dictionary codes are stored as integers. Lists are stored as their lengths and the
-elements of all lists, and all other types as an Arrow stream.
+dates and dictionary codes are stored as integers. Lists are stored as their lengths, followed by
+the elements of all lists. All other types are stored as an Arrow IPC stream.
 """
 
 import struct
@@ -42,7 +42,7 @@ NONE: Final = 2
 
 
 def encode_page(values: pa.Array) -> bytes:
-    """Encodes values as one page, with its frame."""
+    """Encodes values as one page that is ready to store, with compression and a checksum."""
     return framed(encode_values(values))
 
 
@@ -62,9 +62,10 @@ def encode_pages(values: pa.Array, page_rows: int) -> list[bytes]:
 
 
 def decode_page(data: bytes, kind: pa.DataType, what: str) -> pa.Array:
-    """The inverse of :func:`encode_page`; ``what`` names the page in errors.
+    """Verifies, decompresses and decodes a stored page into an Arrow array.
 
-    Raises AlderError(CORRUPT), or UNSUPPORTED for another version of the format.
+    ``what`` names the page in error messages. Raises AlderError: CORRUPT if the page is damaged,
+    UNSUPPORTED if it has an unknown format version.
     """
     payload = memoryview(unframed(data, what))
     with decoding(what):
@@ -72,10 +73,13 @@ def decode_page(data: bytes, kind: pa.DataType, what: str) -> pa.Array:
 
 
 def fill_codes(data: bytes, what: str, terms_count: int, codes: NDArray[np.integer]) -> None:
-    """Decodes a page of dictionary codes into an existing array: code + 1, or 0 for a null.
+    """Decodes a page of dictionary codes into the existing array ``codes``, one entry per row.
 
-    ``codes`` has one entry per row, and its type must be able to hold ``terms_count``. Raises
-    AlderError: CORRUPT, also if a code is not in the dictionary, or UNSUPPORTED.
+    Each entry becomes the row's code plus 1, or 0 for a null. The array's type must be able to hold
+    the dictionary size ``terms_count``.
+
+    Raises AlderError: CORRUPT if the page is damaged or a code is not in the dictionary,
+    UNSUPPORTED for an unknown format version.
     """
     payload = memoryview(unframed(data, what))
     with decoding(what):
@@ -93,10 +97,11 @@ def fill_codes(data: bytes, what: str, terms_count: int, codes: NDArray[np.integ
 
 
 def fill_page_integers(data: bytes, what: str, values: Integers, valid: NDArray[np.bool_]) -> None:
-    """Decodes a page of integers into existing arrays, which have an entry per row.
+    """Decodes a page of integers into the existing arrays ``values`` and ``valid``.
 
-    ``valid`` becomes True for rows with a value; the integer of other rows is 0. The type of the
-    column must allow every integer. Raises AlderError: CORRUPT or UNSUPPORTED.
+    Both arrays have one entry per row. For a null row, ``valid`` is set to False and ``values`` to
+    0. The integers are not range-checked, so use this only for column types in which every integer
+    is a valid value. Raises AlderError: CORRUPT or UNSUPPORTED.
     """
     payload = memoryview(unframed(data, what))
     with decoding(what):
@@ -114,7 +119,11 @@ def fill_page_integers(data: bytes, what: str, values: Integers, valid: NDArray[
 def _of_rows(
     payload: memoryview, rows_count: int
 ) -> tuple[NDArray[np.bool_] | None, int, memoryview]:
-    """Checks a page's row count. Returns its non-null mask (None: no nulls), count and data."""
+    """Parses a page's header and checks that the page has ``rows_count`` rows.
+
+    Returns the mask of non-null rows (None if there are no nulls), the number of non-null values,
+    and the encoded values.
+    """
     rows, present, body = _presence(payload, PAGE_ROWS)
     if rows != rows_count:
         raise ValueError(f"unexpected number of rows in the page: {rows}")
@@ -131,21 +140,21 @@ def decoding(what: str) -> Iterator[None]:
 
 
 def undecodable(what: str, error: Exception) -> AlderError:
-    """Wraps an exception of one of the UNDECODABLE types in AlderError(CORRUPT)."""
+    """Builds the AlderError(CORRUPT) for an exception that was raised while decoding a block."""
     return AlderError(Reason.CORRUPT, f"{what} can't be decoded: {error}")
 
 
 def encode_values(values: pa.Array) -> bytes:
-    """Encodes the values of a page, without the enclosing frame."""
+    """Encodes the values of a page, without compression and without a checksum."""
     if values.null_count:
         return _encode(validity(values), values.drop_null())
     return _encode(np.ones(len(values), dtype=bool), values)
 
 
 def decode_values(payload: memoryview, kind: pa.DataType, rows_max: int) -> pa.Array:
-    """The inverse of :func:`encode_values`.
+    """Decodes the values of a page that is already verified and decompressed.
 
-    Raises ValueError, IndexError, struct.error, ArrowException.
+    Malformed data raises ValueError, IndexError, struct.error or ArrowException.
     """
     rows, present, body = _presence(payload, rows_max)
     if present is None:
@@ -157,7 +166,10 @@ def decode_values(payload: memoryview, kind: pa.DataType, rows_max: int) -> pa.A
 def _presence(
     payload: memoryview, rows_max: int
 ) -> tuple[int, NDArray[np.bool_] | None, memoryview]:
-    """Splits a page into its row count, its non-null mask (None: no nulls) and its value data."""
+    """Splits a page into its row count, its mask of non-null rows, and its encoded values.
+
+    The mask is None if the page has no nulls.
+    """
     presence, rows = HEADER.unpack_from(payload)
     if rows > rows_max or presence > NONE:
         raise ValueError(f"invalid page header: too many rows ({rows}) or an unknown encoding")
@@ -174,7 +186,7 @@ def _presence(
 
 
 def is_integral(kind: pa.DataType) -> bool:
-    """True for types whose values are integers of 32 or 64 bits."""
+    """True for types that are stored as integers: signed integers, timestamps, dates and times."""
     return bool(
         pa.types.is_signed_integer(kind)
         or pa.types.is_timestamp(kind)
@@ -282,7 +294,7 @@ def _fixed(
 
 
 def _spread(values: pa.Array, present: NDArray[np.bool_] | None) -> pa.Array:
-    """Inserts nulls between the values, where ``present`` is False."""
+    """Expands non-null values to one entry per row, with a null wherever ``present`` is False."""
     if present is None:
         return values
     places = np.cumsum(present) - 1

@@ -1,18 +1,19 @@
-"""Postings: which rows of a segment have a term, that is, a certain value.
+"""Postings: the stored lists of the rows of a segment that have a given value (a term).
 
-For values that repeat, postings are exact. They are the rows of all terms in the order of (term,
-row), in pages that store each row as the difference from the one before. A separate block has the
-number of rows of each term, so that counting reads no page.
+For values that repeat, postings are exact. The row numbers of all terms are sorted by (term, row)
+and stored delta-encoded in pages. A separate block has the row count of each term, so counting
+reads no page.
 
-A term that many rows have is dense. It is also stored as a plain bit per row, so that it can be
-combined quickly with a condition that few rows meet. Sets over several segments are roaring
-bitmaps, which are built in memory (`leaf/query/shard_postings.py`).
+A term that occurs in many rows is called dense. Its rows are also stored as a bitmap with one bit
+per row, which is fast to intersect with the result of a selective condition. Postings that span
+several segments are not stored; they are built in memory as roaring bitmaps
+(`leaf/query/shard_postings.py`).
 
-For values that rarely repeat, (hash, row) pairs are stored to look up single values. They are
-sorted by hash, in pages that are numbered by the top bits of the hash, so a lookup reads one small
-page. It may also find a few other rows, because only a part of each hash is stored.
+For values that rarely repeat, (hash, row) pairs are stored instead. The pairs are sorted by hash,
+and the top bits of a hash select its page, so a lookup reads one small page. A lookup may return a
+few false positives, because only some bits of each hash are stored.
 
-Both forms are built by a single sort, without a Python loop over the terms.
+Exact postings and hash pairs are each built by a single sort, without a Python loop over the terms.
 """
 
 import struct
@@ -37,7 +38,7 @@ ROWS_MAX: Final = 1 << 26
 LOW_BITS: Final = 8
 """How many hash bits are stored in addition to the number of bits in a row number."""
 DENSE_SHARE: Final = 32
-"""A term is dense if at least 1/N of the rows have it.
+"""A term is dense (also stored as a bitmap) if at least 1/N of the rows have it.
 
 From that share on, one bit per row takes no more space than the row numbers.
 """
@@ -55,20 +56,23 @@ HashedRows = NDArray[np.uint64]
 
 @dataclass(frozen=True, slots=True)
 class TermPostings:
-    """The rows of term ``t`` are ``rows[offsets[t]:offsets[t + 1]]``, ascending."""
+    """The postings of a column: for each distinct value (term), the rows that have it.
+
+    The rows of term ``t`` are ``rows[offsets[t]:offsets[t + 1]]``, in ascending order.
+    """
 
     offsets: NDArray[np.uint32]
     rows: NDArray[np.uint32]
 
     def rows_of(self, term: int) -> RowNumbers:
-        """The rows that have the term with the given number."""
+        """The rows whose value is entry number ``term`` of the column's dictionary."""
         begin, end = int(self.offsets[term]), int(self.offsets[term + 1])
         return self.rows[begin:end].astype(np.int64)
 
     def encode(self) -> tuple[bytes, list[bytes]]:
-        """Serializes the postings: a block with the row count of each term, and pages of rows.
+        """Serializes the postings into a block of row counts per value, and pages of row numbers.
 
-        :func:`term_offsets` and :func:`term_rows` read them.
+        :func:`term_offsets` reads the block of counts, and :func:`term_rows` reads a page.
         """
         width, counts = planes_of(np.diff(self.offsets).astype(np.uint64))
         top = framed(_COUNTS_HEADER.pack(len(self.offsets) - 1, width) + counts)
@@ -84,19 +88,19 @@ class TermPostings:
 
 
 def is_dense(count: int, rows_count: int) -> bool:
-    """True if a term with ``count`` rows is dense, so that it is also stored as bits."""
+    """True if a value that occurs in ``count`` rows is frequent enough to also get a row bitmap."""
     return count >= _dense_min(rows_count)
 
 
 def are_dense(offsets: NDArray[np.uint32], rows_count: int) -> NDArray[np.bool_]:
-    """For each term, whether it has so many rows that it is also stored as a bitmap."""
+    """For each distinct value, whether it occurs in enough rows to also get a row bitmap."""
     counts = offsets[1:].astype(np.int64) - offsets[:-1]
     dense: NDArray[np.bool_] = counts >= _dense_min(rows_count)
     return dense
 
 
 def _dense_min(rows_count: int) -> float:
-    """The minimum number of rows that makes a term dense in a segment of ``rows_count`` rows."""
+    """How many of a segment's ``rows_count`` rows must have a value for it to get a row bitmap."""
     return max(DENSE_MIN, rows_count / DENSE_SHARE)
 
 
@@ -113,7 +117,7 @@ def encode_bits(bits: Bits) -> bytes:
 
 
 def decode_bits(data: bytes, rows_count: int, what: str) -> Bits:
-    """The inverse of :func:`encode_bits`. Raises AlderError(CORRUPT)."""
+    """Decodes the stored bitmap of a segment's rows. Raises AlderError(CORRUPT)."""
     bits = np.frombuffer(unframed(data, what), np.uint8)
     with decoding(what):
         if len(bits) != -(-rows_count // 8) or (rows_count % 8 and bits[-1] >> rows_count % 8):
@@ -122,9 +126,10 @@ def decode_bits(data: bytes, rows_count: int, what: str) -> Bits:
 
 
 def term_offsets(data: bytes, what: str) -> NDArray[np.uint32]:
-    """Decodes the start offset of each term's rows, followed by the total number of rows.
+    """Decodes the stored row count of each distinct value into offsets into the postings.
 
-    Raises AlderError(CORRUPT).
+    Entry ``t`` is the offset at which the rows of value number ``t`` start. The last entry is the
+    total number of rows. Raises AlderError(CORRUPT).
     """
     payload = memoryview(unframed(data, what))
     with decoding(what):
@@ -140,9 +145,9 @@ def term_offsets(data: bytes, what: str) -> NDArray[np.uint32]:
 
 
 def term_rows(data: bytes, offsets: NDArray[np.uint32], page: int, what: str) -> NDArray[np.uint32]:
-    """The rows in a page of postings; ``offsets`` come from :func:`term_offsets`.
+    """Decodes the row numbers in one page of postings.
 
-    Raises AlderError(CORRUPT).
+    ``offsets`` is the result of :func:`term_offsets`. Raises AlderError(CORRUPT).
     """
     payload = memoryview(unframed(data, what))
     begin = page * ROWS_PER_PAGE
@@ -170,7 +175,7 @@ def term_postings(codes: pa.Array, terms_count: int) -> TermPostings:
 
 
 def _stable_order(codes: NDArray[np.int32], terms_count: int) -> NDArray[np.int64]:
-    """A faster stable argsort: sorts by 16 bits at a time, for which numpy uses radix sort."""
+    """A stable argsort of codes that sorts 16 bits at a time, so numpy uses its fast radix sort."""
     order: NDArray[np.int64] = np.argsort(codes.astype(np.uint16), kind="stable")
     if terms_count > 1 << 16:
         high = (codes >> 16).astype(np.uint16)[order]
@@ -191,17 +196,20 @@ def distinct_hashes(pairs: HashedRows) -> int:
 
 
 def hash_bits(rows_count: int) -> int:
-    """How many top bits of a hash select its page."""
+    """The number of top hash bits that select a page, in an index of ``rows_count`` entries."""
     return max(0, (rows_count - 1) // HASHES_PER_PAGE).bit_length()
 
 
 def kept_bits(rows_count: int) -> int:
-    """How many top bits of a hash are stored, including the bits that select its page."""
+    """The number of top hash bits that a hash index keeps, including those that select the page."""
     return min(32, max(0, rows_count - 1).bit_length() + LOW_BITS)
 
 
 def hash_pages(pairs: HashedRows, bits: int) -> list[tuple[int, bytes]]:
-    """Serializes sorted (hash, row) pairs. Returns the number and data of each non-empty page."""
+    """Serializes sorted (hash, row) pairs into the pages of a hash index.
+
+    Returns (page number, data) for each page that is not empty.
+    """
     kept = max(kept_bits(len(pairs)), bits + LOW_BITS)
     hashes = (pairs >> np.uint64(64 - kept)).astype(np.int64)
     rows = (pairs & np.uint64(0xFFFFFFFF)).astype(np.uint32)
@@ -220,9 +228,9 @@ def hash_pages(pairs: HashedRows, bits: int) -> list[tuple[int, bytes]]:
 
 
 def rows_with_hash(data: bytes, wanted: int, bits: int, what: str) -> RowNumbers:
-    """Looks up a hash in a stored page. The rows ascend and may include false positives.
+    """Looks up a hash in a stored page of a hash index, and returns the matching rows, ascending.
 
-    Raises AlderError(CORRUPT).
+    The result may include false positives. Raises AlderError(CORRUPT).
     """
     hashes, rows, kept = hash_entries(data, what)
     sought = ((wanted << bits) & 0xFFFFFFFF) >> (32 - kept)
@@ -231,9 +239,11 @@ def rows_with_hash(data: bytes, wanted: int, bits: int, what: str) -> RowNumbers
 
 
 def hash_entries(data: bytes, what: str) -> tuple[NDArray[np.int64], NDArray[np.uint32], int]:
-    """Decodes a hash page into its hashes (ascending), their rows, and the bits per hash.
+    """Decodes a page of a hash index.
 
-    The hashes exclude the top bits, which select the page. Raises AlderError(CORRUPT).
+    Returns the hashes in ascending order, the row of each hash, and the number of bits per hash.
+    The hashes lack their top bits, because those bits are the page number. Raises
+    AlderError(CORRUPT).
     """
     payload = memoryview(unframed(data, what))
     try:
@@ -251,10 +261,11 @@ def hash_entries(data: bytes, what: str) -> tuple[NDArray[np.int64], NDArray[np.
 
 
 def _packed_hashes(hashes: NDArray[np.int64], kept: int) -> bytes:
-    """The stored form of ascending hashes with ``kept`` bits: the Elias-Fano encoding.
+    """Serializes ascending hashes of ``kept`` bits in the Elias-Fano encoding.
 
-    The low bits of each hash are a byte. Its high bits ``h`` are stored by setting one bit of a
-    bitmap: for entry ``i`` the one at ``h + i`` (Elias 1974, Fano 1971).
+    The low 8 bits of each hash are stored as one byte. The remaining high bits are stored in a
+    bitmap: if hash number ``i`` has the high bits ``h``, then bit ``h + i`` is set (Elias 1974,
+    Fano 1971).
     """
     bits = np.zeros(len(hashes) + (1 << (kept - LOW_BITS)), dtype=np.uint8)
     bits[(hashes >> LOW_BITS) + np.arange(len(hashes))] = 1
@@ -262,7 +273,10 @@ def _packed_hashes(hashes: NDArray[np.int64], kept: int) -> bytes:
 
 
 def _packed_rows(rows: NDArray[np.uint32], half_bytes: int) -> bytes:
-    """Packs row numbers into ``half_bytes`` nibbles each; two rows share the byte of an odd one."""
+    """Packs each row number into ``half_bytes`` nibbles (4 bits each).
+
+    If ``half_bytes`` is odd, the top nibbles of two consecutive row numbers share one byte.
+    """
     whole = half_bytes // 2
     parts = rows.astype("<u4").view(np.uint8).reshape(len(rows), 4)
     packed = np.ascontiguousarray(parts[:, :whole].T).tobytes()

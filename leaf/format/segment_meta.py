@@ -30,11 +30,11 @@ TERM_BITS: Final = 9
 _PARTS: Final = range(TERM_BITS + 1)
 
 TEMPLATES: Final = "_template"
-"""The name of the column with the template that turns a row's columns back into its document."""
+"""The name of the column that holds each row's template (see ``document_templates``)."""
 
 
 class Index(StrEnum):
-    """The kinds of index, each in a module of leaf/indexes."""
+    """The kinds of column index. Each kind is implemented by a module in `leaf/indexes/`."""
 
     TERMS = "terms"
     HASHES = "hashes"
@@ -45,7 +45,7 @@ class Index(StrEnum):
 
 @dataclass(frozen=True, slots=True)
 class Block:
-    """A value to store; its key is the segment's number followed by ``suffix``."""
+    """One RocksDB entry of a segment. Its key is the segment's number followed by ``suffix``."""
 
     family: str
     suffix: bytes
@@ -79,7 +79,7 @@ class ColumnMeta:
 
     @property
     def rows(self) -> int:
-        """Number of rows of the segment."""
+        """The number of rows in the column, which equals the number of rows in the segment."""
         return (len(self.zones) - 1) * self.zone_rows + self.zones[-1].rows
 
     @property
@@ -89,15 +89,15 @@ class ColumnMeta:
 
     @property
     def pages(self) -> int:
-        """The number of pages, including those that are not stored."""
+        """The number of pages in the column, including all-null pages that are not stored."""
         return -(-self.rows // self.page_rows)
 
     def zone_of_page(self, page: int) -> Zone:
-        """The zone that a page is a part of."""
+        """The zone map entry that covers the given page."""
         return self.zones[page * self.page_rows // self.zone_rows]
 
     def rows_of_page(self, page: int) -> int:
-        """Number of rows of a page."""
+        """The number of rows in the given page."""
         return min(self.page_rows, self.rows - page * self.page_rows)
 
     def has(self, kind: Index) -> bool:
@@ -109,8 +109,8 @@ class ColumnMeta:
 class SegmentMeta:
     """The metadata of a segment.
 
-    Its rows are sorted by the fields ``cluster_by``, then by row id. ``last_row_ids`` has the
-    largest row id of each stream.
+    The segment's rows are sorted by the fields ``cluster_by``, then by row id. ``last_row_ids`` has
+    the segment's largest row id from each source partition.
     """
 
     rows: int
@@ -120,14 +120,18 @@ class SegmentMeta:
 
 
 def suffix(column: int, part: int, page: int = 0) -> bytes:
-    """The key of a block of a column, without the segment's number."""
+    """Builds the store key of a column's block, except for the segment number that precedes it.
+
+    ``part`` is the kind of block, such as PAGE or TERMS.
+    """
     return _SUFFIX.pack(column, part, page)
 
 
 def parts_of(suffix: bytes) -> tuple[int, int, int]:
-    """The inverse of :func:`suffix`: column, part and page.
+    """Splits a block's key suffix into the column number, the kind of block and the page number.
 
-    Raises AlderError(UNSUPPORTED) for an unknown part, which another version must have written.
+    Raises AlderError(UNSUPPORTED) for an unknown kind of block, which another version of Alder must
+    have written.
     """
     if len(suffix) == _SUFFIX.size:
         column, part, page = _SUFFIX.unpack(suffix)
@@ -155,10 +159,10 @@ def encode_meta(meta: SegmentMeta) -> bytes:
 
 
 def decode_meta(data: bytes, what: str) -> SegmentMeta:
-    """The inverse of :func:`encode_meta`.
+    """Decodes a segment's stored metadata.
 
-    Raises AlderError: CORRUPT if the checksum is wrong; UNSUPPORTED if it is right but the content
-    is unknown to this version, such as another kind of index.
+    Raises AlderError(CORRUPT) if the checksum is wrong. Raises AlderError(UNSUPPORTED) if the block
+    is intact but has content that this version of Alder does not know, such as a new kind of index.
     """
     try:
         fields = orjson.loads(unframed(data, what))

@@ -1,7 +1,8 @@
-"""Stores strings in few bytes: first their lengths, then the bytes of all strings.
+"""Compact encoding of strings: first the lengths, then the concatenated bytes of all strings.
 
-If all strings have the same length, no lengths are stored, and bytes that are the same in every
-string (the prefix of an address, the dashes of a UUID, the year of a time) are stored once.
+If all strings have the same length, the individual lengths are not stored. In that case, bytes that
+are the same in every string (the prefix of an address, the dashes of a UUID, the year of a time)
+are stored only once.
 """
 
 import re
@@ -36,7 +37,7 @@ def encode_strings(values: pa.Array) -> bytes:
 
 
 def decode_parts(body: memoryview, count: int) -> tuple[NDArray[np.int64], Bytes]:
-    """The lengths and the bytes of stored strings. Raises ValueError."""
+    """Decodes stored strings into their lengths and their concatenated bytes. Raises ValueError."""
     if len(body) < _HEADER.size:
         raise ValueError("the string header is truncated")
     width, length = _HEADER.unpack_from(body)
@@ -53,9 +54,9 @@ class StringLookup:
     """Reads individual values from encoded strings without decoding the rest."""
 
     def __init__(self, body: bytes, begin: int, count: int) -> None:
-        """``body`` holds ``count`` encoded strings, starting at ``begin``.
+        """Parses the header of ``count`` encoded strings that start at byte ``begin`` of ``body``.
 
-        Raises ValueError, struct.error.
+        Raises ValueError or struct.error if the data is malformed.
         """
         width, length = _HEADER.unpack_from(body, begin)
         begin += _HEADER.size
@@ -76,11 +77,11 @@ class StringLookup:
             self._ends = ends.astype(np.int32)
 
     def at(self, numbers: Sequence[int]) -> list[bytes]:
-        """The strings at the given indexes, which must be less than ``count``."""
+        """Reads the strings at the given indexes, which must be in range."""
         return [self.one(number) for number in numbers]
 
     def one(self, number: int) -> bytes:
-        """The string at the given index, which must be less than ``count``."""
+        """Reads the string at the given index, which must be in range."""
         if self._pieces is None:
             begin, ends = self._begin, self._ends
             return self._body[begin + ends.item(number) : begin + ends.item(number + 1)]
@@ -91,10 +92,12 @@ class StringLookup:
         return b"".join([one if isinstance(one, bytes) else own[one] for one in self._pieces])
 
     def _parse_fixed(self, begin: int, count: int, length: int) -> list[bytes | slice]:
-        """Parses the layout of fixed-length strings into the pieces that make up each string.
+        """Parses the header of equal-length strings, and returns how to reassemble each string.
 
-        A piece is either bytes that all strings share, or a slice of the bytes stored per string.
-        The list is empty in the simple case where the strings share only a prefix, or nothing.
+        The result is a list of pieces to concatenate. A piece is either bytes that all strings
+        share, or a slice of the bytes that are stored for each string. The list is empty if the
+        strings share only a prefix or nothing at all, because such strings need no reassembly from
+        pieces.
         """
         constant = begin + (length + 7) // 8
         mask = int.from_bytes(self._body[begin:constant], "big")

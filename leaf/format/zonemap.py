@@ -1,8 +1,8 @@
-"""Zone maps: the smallest and largest value of a page, so that queries can skip pages.
+"""Zone maps: the smallest and largest value of each page, so that queries can skip pages.
 
-The bounds must never exclude a page that has a match. For long strings only a prefix is stored, and
-it is compared with the same prefix of the search value. A page that contains NaN, which is greater
-than all other values, has no bounds.
+The bounds must never exclude a page that has a match. A bound that is a long string is truncated to
+a prefix, and is then compared with the search value truncated to the same length. A page that
+contains NaN or an infinity is stored without bounds.
 """
 
 from collections.abc import Sequence
@@ -21,9 +21,10 @@ Bound = int | float | str
 
 @dataclass(frozen=True, slots=True)
 class Zone:
-    """The row count, null count and value bounds of a page.
+    """A zone map entry: the row count, null count, minimum and maximum of a range of rows.
 
-    The bounds are None if they are unknown. Times are integers in the unit of their type.
+    The minimum and maximum are None if they are unknown. Times are represented as integers, in the
+    unit of their Arrow type.
     """
 
     rows: int
@@ -33,7 +34,7 @@ class Zone:
 
     @property
     def empty(self) -> bool:
-        """True if all rows are null."""
+        """True if all rows that this zone map entry covers are null."""
         return self.nulls == self.rows
 
 
@@ -58,7 +59,10 @@ def zone_of(values: pa.Array) -> Zone:
 
 
 def zone_of_codes(codes: pa.Array, terms: pa.Array) -> Zone:
-    """Computes the zone map entry of a page of codes; ``terms`` is the sorted dictionary."""
+    """Computes the zone map entry (row count, null count, bounds) of dictionary-encoded strings.
+
+    ``codes`` are indexes into the sorted dictionary ``terms``.
+    """
     nulls = codes.null_count
     if nulls == len(codes):
         return Zone(len(codes), nulls)
@@ -78,7 +82,7 @@ def joined_zone(zones: Sequence[Zone]) -> Zone:
 
 
 def may_hold(zone: Zone, operator: str, value: Bound) -> bool:
-    """False only if no value in the page can meet the condition.
+    """Tests a condition against a zone map entry; False means that none of its rows can match.
 
     ``operator`` is one of: = < <= > >= prefix.
     """

@@ -1,8 +1,8 @@
-"""The interfaces of all kinds of index.
+"""The interfaces that every kind of column index implements.
 
-An :class:`IndexKind` has no state. It turns the values of a column into blocks to store, and opens
-stored blocks as a :class:`ColumnIndex`, which finds the rows for a condition. A
-:class:`ColumnIndex` reads its blocks through :class:`ColumnBlocks`.
+An :class:`IndexKind` is a stateless factory with two jobs. It builds the blocks of an index from a
+column's values, and it opens a stored index as a :class:`ColumnIndex`. A :class:`ColumnIndex` finds
+the rows for a condition, and reads its blocks through :class:`ColumnBlocks`.
 """
 
 from collections.abc import Callable, Mapping, Sequence
@@ -32,10 +32,10 @@ ALWAYS: Final = "always"
 
 @dataclass(frozen=True, slots=True)
 class Column:
-    """A column to be indexed, with at least one value.
+    """A column to be indexed. It has at least one non-null value.
 
-    ``kept`` is the column as it is stored: its values, or a dictionary and codes. ``hashes``: the
-    hashes of the values with their rows, if they have been computed already.
+    ``kept`` is the column in its stored form: either plain values, or a dictionary and codes.
+    ``hashes`` holds the column's (hash, row) pairs if the caller has already computed them.
     """
 
     number: int
@@ -45,7 +45,7 @@ class Column:
 
     @property
     def encoded(self) -> Encoded | None:
-        """The dictionary and the codes, if the column is stored in this way."""
+        """The column's dictionary and codes; None if the column is not dictionary-encoded."""
         return self.kept if isinstance(self.kept, Encoded) else None
 
     @property
@@ -56,7 +56,7 @@ class Column:
 
     @property
     def entries(self) -> Entries:
-        """The values, or the elements if values are lists, with their rows."""
+        """The (value, row) pairs to index. In a column of lists, each element counts as a value."""
         return entries_of(self.values)
 
 
@@ -70,12 +70,14 @@ class Built:
 
 @dataclass(frozen=True, slots=True)
 class Candidates:
-    """The rows that may meet a condition; all other rows certainly don't.
+    """The result of an index lookup: a superset of the rows that meet a condition.
 
-    ``count`` is an upper bound on the number of rows. If ``exact`` is set, there are exactly
-    ``count`` rows and all meet the condition, so they need no further check. ``unread`` estimates
-    the cost of calling ``rows``: how many row numbers must still be read or sorted. ``rows`` may
-    raise AlderError(CORRUPT).
+    - ``count`` is an upper bound on the number of candidate rows.
+    - ``exact`` means that there are exactly ``count`` candidates and all of them meet the
+      condition, so they need no further check.
+    - ``rows`` is a function that loads the candidates. It may raise AlderError(CORRUPT).
+    - ``unread`` estimates the cost of calling ``rows``: how many row numbers must still be read or
+      sorted.
     """
 
     path: str
@@ -108,15 +110,16 @@ class ColumnBlocks(Protocol):
         ...
 
     def stored(self, part: int, page: int = 0) -> bytes | None:
-        """A block of the index; None if it does not exist."""
+        """Reads a block of the column's index, undecoded; None if the block does not exist."""
         ...
 
     def decoded(
         self, part: int, page: int, load: Callable[[bytes, str], T], size_bytes: Callable[[T], int]
     ) -> T:
-        """The decoded content of a block that must exist, from the cache if possible.
+        """Returns a decoded index block, from the cache if possible. The block must exist.
 
-        Otherwise ``load`` decodes it; its arguments are the block and its name for error messages.
+        On a cache miss, ``load`` is called with the stored bytes and a name for error messages, and
+        must return the decoded block.
         """
         ...
 
@@ -130,7 +133,10 @@ class ColumnIndex(Protocol):
 
     @property
     def kind(self) -> str:
-        """The name that queries use to disable this index, from `index_settings.ACCESS_KINDS`."""
+        """The name by which a query can disable this kind of index.
+
+        It is one of `index_settings.ACCESS_KINDS`.
+        """
         ...
 
     @property
@@ -139,9 +145,10 @@ class ColumnIndex(Protocol):
         ...
 
     def find(self, operator: str, values: Sequence[Scalar]) -> Candidates | None:
-        """The rows that may meet a condition; None if this index does not support it.
+        """Looks up the rows that may meet a condition; None if the condition is not supported.
 
-        The values have the stored type of the column: booleans and times are integers.
+        ``values`` must be in the column's stored representation, in which booleans and times are
+        integers.
         """
         ...
 
@@ -151,41 +158,44 @@ class ColumnIndex(Protocol):
 
 
 class IndexKind(Protocol):
-    """A kind of index: builds such an index for a column and opens stored ones."""
+    """A factory for one kind of index, which builds new indexes and opens stored ones."""
 
     @property
     def index(self) -> Index:
-        """The name of this kind in segment metadata."""
+        """The name under which this kind of index is recorded in segment metadata."""
         ...
 
     def build(self, column: Column, options: Mapping[str, str]) -> Built | None:
-        """Builds the index of a column; None if this kind does not suit its values."""
+        """Builds the index of a column; None if this kind of index does not suit the column."""
         ...
 
     def needed(self, number: int, details: Mapping[str, int]) -> set[bytes]:
-        """The key suffixes of all blocks that the index of column ``number`` needs."""
+        """The key suffixes of the blocks that must exist for the index of column ``number``."""
         ...
 
     def open(self, blocks: ColumnBlocks, details: Mapping[str, int]) -> ColumnIndex:
-        """Opens a stored index. Blocks are read later, when they are needed."""
+        """Opens a stored index. The index reads its blocks lazily, when a lookup needs them."""
         ...
 
 
 class PartwiseKind(IndexKind, Protocol):
-    """A kind of index that can be built from several ranges of rows, one at a time.
+    """A kind of index that can be built incrementally, one range of rows at a time.
 
-    This is for columns that are too large to be decoded at once.
+    Segment merges use it for columns that are too large to be decoded at once.
     """
 
     @property
     def tags(self) -> frozenset[str]:
-        """The type tags of the columns that this kind can index."""
+        """The column types (such as ``string``) that this kind of index supports."""
         ...
 
     def part(self, values: pa.Array, first_row: int) -> Part:
-        """Builds the index data for one range of rows. The result can be sent between processes."""
+        """Builds intermediate index data for one range of rows, for :meth:`joined` to combine.
+
+        The result can be sent between processes.
+        """
         ...
 
     def joined(self, number: int, parts: Sequence[Part]) -> Built:
-        """Combines the data of all ranges of rows into the index of a column."""
+        """Builds a column's index from the intermediate data of each of its row ranges."""
         ...

@@ -1,9 +1,9 @@
-"""Indexes of lists: find the lists that contain an element.
+"""Indexes of list columns, which find the rows whose list contains a given element.
 
-The elements go into an ordinary index, in which a row can have several values
-(`leaf/indexes/entries.py`). It supports ``has`` and ``has any``; ``has all`` is split into several
-``has``. Lists of strings, integers and booleans are indexed; lists of floats, times and objects are
-not.
+The elements are stored in an ordinary index, in which one row can appear under several values
+(`leaf/indexes/entries.py`). The supported conditions are ``has`` and ``has any``; a ``has all``
+condition is split into several ``has`` conditions. Lists of strings, integers and booleans are
+indexed; lists of floats, times and objects are not.
 """
 
 from collections.abc import Sequence
@@ -17,7 +17,10 @@ from leaf.indexes.row_sets import union
 
 
 class ElementIndex:
-    """Uses an index of elements as the index of a column of lists. Implements ColumnIndex."""
+    """The index of a list column: a wrapper around an ordinary index of the lists' elements.
+
+    Implements ColumnIndex.
+    """
 
     kind: Final = "elements"
 
@@ -26,9 +29,10 @@ class ElementIndex:
         self._elements = elements
 
     def find(self, operator: str, values: Sequence[Scalar]) -> Candidates | None:
-        """The rows that may meet a condition; None if this index does not support it.
+        """Looks up the rows whose list may contain any of ``values``.
 
-        One list may contain several of the values, so the counts of the values can't be added.
+        Returns None if the condition is not supported. One list may contain several of the values,
+        so the sum of the values' row counts is only an upper bound on the number of rows.
         """
         if operator not in {"has", "has any"}:
             return None

@@ -1,8 +1,8 @@
 """The entries of an index: pairs of a value and its row.
 
-If the values of a column are lists, each element is an entry, so a row may have several entries, as
-in PostgreSQL's GIN indexes of arrays. An element that occurs several times in a list has only one
-entry. NULL has no entry, neither as a value nor as an element.
+In a column of lists, each element is an entry, so a row may have several entries, as in
+PostgreSQL's GIN indexes of arrays. An element that occurs several times in a list has only one
+entry. NULL values and NULL elements have no entry.
 """
 
 from dataclasses import dataclass
@@ -29,10 +29,10 @@ class Entries:
 
 @dataclass(frozen=True, slots=True)
 class Checked:
-    """The result of verifying an index: the number of entries compared, and the fault, if any.
+    """The result of verifying an index: how many entries were compared, and any fault found.
 
-    ``fault`` is empty if the index is correct. It may contain ``{row}`` as a placeholder for
-    ``row``.
+    ``fault`` describes the fault, and is empty if the index is correct. Its text may contain the
+    placeholder ``{row}``, which stands for the affected row, given in ``row``.
     """
 
     entries: int
@@ -44,7 +44,7 @@ CONTRADICTING: Final = Checked(0, "its entries contradict each other")
 
 
 def entries_of(values: pa.Array, first_row: int = 0) -> Entries:
-    """The index entries for a range of a column's rows that starts at row ``first_row``."""
+    """Lists the (value, row) pairs to index for a column slice that starts at ``first_row``."""
     if pa.types.is_list(values.type):
         rows = np.asarray(pc.list_parent_indices(values)).astype(np.uint64)
         elements = values.flatten()
@@ -63,7 +63,10 @@ def entries_of(values: pa.Array, first_row: int = 0) -> Entries:
 
 
 def compared(stored: Entries, expected: Entries) -> Checked:
-    """Compares the entries of an index, in any order, with those of the column."""
+    """Verifies an index by comparing its stored entries with the entries expected from the column.
+
+    The stored entries may be in any order.
+    """
     count = len(pc.unique(stored.values))
     if not np.isin(stored.rows, expected.rows).all():
         return Checked(count, "it refers to rows that do not exist or have no value")

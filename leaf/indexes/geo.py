@@ -1,15 +1,17 @@
-"""Geo index: finds the points in a box, for lists ``[longitude, latitude]``.
+"""Geo index: finds the points that lie in a bounding box.
 
-A grid divides the Earth into cells, and the index has the rows of each cell. It supports ``within``
-for boxes. The result is never exact, because cells at the edge of a box are only partly inside.
+A point is a list ``[longitude, latitude]``. A grid divides the Earth into cells, and the index maps
+each cell to the rows whose point is in that cell. The supported condition is ``within`` a box. The
+result may include false positives, because cells at the edge of a box are only partly inside.
 
-The number of a cell interleaves the bits of its grid column and grid line (the Z-order of Morton,
-"A Computer Oriented Geodetic Data Base", 1966). So every square of a quadtree is one range of cell
-numbers, and a box becomes a few such ranges: squares that are partly outside are divided again, the
-largest first.
+Cells are numbered in Z-order, by interleaving the bits of their x and y grid coordinates (Morton,
+"A Computer Oriented Geodetic Data Base", 1966). In this order, every square of a quadtree is one
+contiguous range of cell numbers. A lookup covers the box with a few such squares, by repeatedly
+dividing the largest square that is only partly inside the box.
 
-Stored as pairs of cell and row, sorted by cell, in the format of `leaf/indexes/sorted_values.py`.
-Other lists, and coordinates out of range, have no cell, because they are in no box.
+The index is stored as (cell, row) pairs, sorted by cell, in the format of
+`leaf/indexes/sorted_values.py`. Lists that are not points, and points with coordinates out of
+range, are not indexed, because no box contains them.
 """
 
 from collections.abc import Mapping, Sequence
@@ -50,7 +52,7 @@ _SPREADS: Final = (
 Degrees = NDArray[np.float64]
 Cells = NDArray[np.int64]
 Square = tuple[int, int, int]
-"""A quadtree square: its first grid column and line, and ``n`` for a side of ``2 ** n`` cells."""
+"""A quadtree square: its lowest x and y grid coordinates, and ``n`` for ``2 ** n`` cells a side."""
 
 
 class Geo:
@@ -60,29 +62,29 @@ class Geo:
     tags: Final = frozenset({"list<float>", "list<int>"})
 
     def build(self, column: Column, options: Mapping[str, str]) -> Built | None:
-        """Builds the index; None if the values are not lists of numbers."""
+        """Builds the geo index of a column; None if the column does not hold lists of numbers."""
         if column.tag not in self.tags:
             return None
         return self.joined(column.number, [self.part(column.values, 0)])
 
     def part(self, values: pa.Array, first_row: int) -> Part:
-        """The grid cell and the row number of each point in a range of rows."""
+        """Computes the grid cell and the row number of each point in a range of rows."""
         cells, rows = _points(values)
         return cells, rows + np.uint32(first_row)
 
     def joined(self, number: int, parts: Sequence[Part]) -> Built:
-        """Combines the data of all ranges of rows into the index of a column."""
+        """Builds a column's geo index from the (cell, row) pairs of each of its row ranges."""
         cells = np.concatenate([part[0] for part in parts]).astype(np.int64)
         rows = np.concatenate([part[1] for part in parts]).astype(np.uint32)
         order = np.argsort(cells, kind="stable")
         return built(number, self.index, cells[order], rows[order])
 
     def needed(self, number: int, details: Mapping[str, int]) -> set[bytes]:
-        """The key suffixes of all blocks that the index needs."""
+        """The key suffixes of the blocks that must exist for the geo index of column ``number``."""
         return blocks_needed(number, details)
 
     def open(self, blocks: ColumnBlocks, details: Mapping[str, int]) -> ColumnIndex:
-        """Opens a stored index. Blocks are read later, when they are needed."""
+        """Opens a stored geo index. The index reads its blocks lazily, when a lookup needs them."""
         return GeoIndex(blocks, details[PAGES])
 
 
@@ -96,9 +98,9 @@ class GeoIndex:
         self._pairs = SortedPairs(blocks, pages)
 
     def find(self, operator: str, values: Sequence[Scalar]) -> Candidates | None:
-        """The rows that may meet a condition; None if this index does not support it.
+        """Looks up the rows whose point may be in a bounding box; None for any other condition.
 
-        The values are the edges of a box: south, west, north and east.
+        ``values`` are the edges of the box: south, west, north and east.
         """
         if operator != OPERATOR or len(values) != len(Box.__slots__):
             return None
@@ -121,7 +123,7 @@ class GeoIndex:
 
 
 def _points(values: pa.Array) -> tuple[Cells, NDArray[np.uint32]]:
-    """The grid cell and the row number of each list that is a valid point."""
+    """Computes the grid cell and the row number of each valid ``[longitude, latitude]`` list."""
     offsets = list_offsets(values)
     lengths = np.diff(offsets) * np.asarray(values.is_valid())
     rows = np.flatnonzero(lengths >= LATITUDE_PLACE)
@@ -138,13 +140,13 @@ def _points(values: pa.Array) -> tuple[Cells, NDArray[np.uint32]]:
 
 
 def _placed(degrees: Degrees, most: float) -> Cells:
-    """Converts longitudes to grid columns, or latitudes to grid lines, preserving their order."""
+    """Converts longitudes to x grid coordinates, or latitudes to y, preserving their order."""
     share = (degrees + most) / (2 * most)
     return np.minimum((share * (1 << CELL_BITS)).astype(np.int64), (1 << CELL_BITS) - 1)
 
 
 def cells_of(columns: Cells, lines: Cells) -> Cells:
-    """Computes cell numbers by interleaving the bits of grid columns and grid lines."""
+    """Computes Z-order cell numbers by interleaving the bits of x and y grid coordinates."""
     spread = []
     for numbers in (columns, lines):
         for shift, mask in _SPREADS:
@@ -155,7 +157,7 @@ def cells_of(columns: Cells, lines: Cells) -> Cells:
 
 @lru_cache(maxsize=256)
 def cells_of_box(box: Box) -> tuple[tuple[int, int], ...]:
-    """A few ranges of cells that together contain every point of a box, ascending and disjoint."""
+    """Covers a bounding box with a few ranges of grid cell numbers, ascending and disjoint."""
     halves = [_bounds(half) for half in box.halves]
     whole: list[Square] = []
     partly: list[Square] = [(0, 0, CELL_BITS)]
@@ -176,7 +178,7 @@ def cells_of_box(box: Box) -> tuple[tuple[int, int], ...]:
 
 
 def _bounds(box: Box) -> tuple[int, int, int, int]:
-    """The first and last grid column and the first and last grid line that a box covers."""
+    """Converts the edges of a bounding box to grid coordinates: west, east, south and north."""
     west, east = _placed(np.asarray([box.west, box.east]), LONGITUDE_MAX).tolist()
     south, north = _placed(np.asarray([box.south, box.north]), LATITUDE_MAX).tolist()
     return west, east, south, north

@@ -1,12 +1,13 @@
 """Hash index: maps 32-bit hashes to rows, for equality lookups of values that rarely repeat.
 
-Used for strings and for elements of lists, and for row ids if a segment is not sorted by them.
+It is used for strings, for elements of lists, and for the row ids of a segment that is not sorted
+by row id. It supports ``=`` and ``in``. The result may include false positives, because different
+values may have the same hash.
 
-Supports ``=`` and ``in``. The result is never exact, because different values may have the same
-hash. Stored as (hash, row) pairs, sorted by hash, in pages that are numbered by the top bits of the
-hash (`leaf/format/postings.py`). So a lookup reads one small page. If the page has no such hash,
-the value is not in the segment, so the index also serves as a Bloom filter. This is a static hash
-index, like Litwin's linear hashing without the growth.
+The index is stored as (hash, row) pairs, sorted by hash (`leaf/format/postings.py`). The top bits
+of a hash select its page, so a lookup reads one small page. If that page lacks the hash, the value
+is not in the segment, so the index also serves as a Bloom filter. This is a static hash index, like
+Litwin's linear hashing without the growth.
 """
 
 from collections.abc import Mapping, Sequence
@@ -43,7 +44,7 @@ class Hashes:
     tags: Final = frozenset({"string", "int", "list<string>", "list<int>", ROW_ID})
 
     def build(self, column: Column, options: Mapping[str, str]) -> Built | None:
-        """Builds the index; None for other types of values."""
+        """Builds the hash index of a column; None if hash indexes do not support its type."""
         if column.tag not in self.tags:
             return None
         pairs = column.hashes
@@ -52,22 +53,28 @@ class Hashes:
         return _built(column.number, pairs)
 
     def part(self, values: pa.Array, first_row: int) -> tuple[postings.HashedRows]:
-        """The sorted (hash, row) pairs for a range of rows."""
+        """Computes the sorted (hash, row) pairs for one range of a column's rows."""
         entries = entries_of(values, first_row)
         return (postings.hashed_rows(hash_values(entries.values), entries.rows),)
 
     def joined(self, number: int, parts: Sequence[Part]) -> Built:
-        """Combines the data of all ranges of rows into the index of a column."""
+        """Builds a column's hash index from the (hash, row) pairs of each of its row ranges."""
         pairs = np.concatenate([part[0] for part in parts]).astype(np.uint64)
         pairs.sort()
         return _built(number, pairs)
 
     def needed(self, number: int, details: Mapping[str, int]) -> set[bytes]:
-        """No block is required, because pages without entries are not stored."""
+        """Returns the blocks that must exist for a hash index, which is always the empty set.
+
+        Any page of a hash index may be absent, because pages without entries are not stored.
+        """
         return set()
 
     def open(self, blocks: ColumnBlocks, details: Mapping[str, int]) -> ColumnIndex:
-        """Opens a stored index. Blocks are read later, when they are needed."""
+        """Opens a stored hash index.
+
+        The index reads its blocks lazily, when a lookup needs them.
+        """
         return _HashIndex(blocks, details[_BITS])
 
 
@@ -82,7 +89,7 @@ class _HashIndex:
         self._bits = bits
 
     def find(self, operator: str, values: Sequence[Scalar]) -> Candidates | None:
-        """The rows that may meet a condition; None if this index does not support it."""
+        """Looks up the rows that may match ``=`` or ``in``; None for any other operator."""
         if operator not in {"=", "in"}:
             return None
         found = union([self._rows(wanted) for wanted in {_hash(value) for value in values}])
@@ -128,5 +135,5 @@ def _built(number: int, pairs: postings.HashedRows) -> Built:
 
 @lru_cache(maxsize=4096, typed=True)
 def _hash(value: Scalar) -> int:
-    """The hash of a value. It is cached, because a query looks up its values in every segment."""
+    """Hashes a search value. The result is cached, because a query needs it for every segment."""
     return int(hash_values(pa.array([value]))[0])

@@ -1,8 +1,8 @@
-"""All kinds of index, and the choice of the kinds for a column.
+"""Lists all kinds of index, and chooses which kinds to build for a column.
 
-Each type of column has a list of kinds, and the first one that suits the values is built. The
-settings of a collection can choose another kind for a path. The kinds ``text`` and ``geo`` are
-built in addition to the default one.
+Each column type has a list of index kinds in order of preference. The first kind that suits the
+column's values is built. The settings of a collection can choose another kind for a path. A
+``text`` or ``geo`` index is built in addition to the column's default index.
 """
 
 from collections.abc import Mapping
@@ -46,7 +46,7 @@ Indexed = tuple[tuple[IndexMeta, ...], tuple[Block, ...]]
 
 
 def indexed(column: Column, wanted: str = AUTO) -> Indexed:
-    """Builds all indexes of a column; ``wanted`` is the kind from the collection's settings."""
+    """Builds all indexes of a column; ``wanted`` is the index kind set for it in the collection."""
     beside = _ADDITIONAL.get(wanted)
     if beside is not None:
         metas, blocks = indexed(column)
@@ -63,12 +63,15 @@ def indexed(column: Column, wanted: str = AUTO) -> Indexed:
 
 
 def has_index(tag: str) -> bool:
-    """True if columns of this type may have an index that needs the whole column to be built."""
+    """True if a column of this type may get an index that can only be built in one step."""
     return tag in _BY_TAG and tag != ROW_ID
 
 
 def partwise(tag: str, wanted: str = AUTO) -> PartwiseKind | None:
-    """The index kind that can be built in ranges of rows for this type; None if there is none."""
+    """Chooses an index kind that can be built one range of rows at a time, for a large column.
+
+    Returns None if no such kind fits both the column type ``tag`` and the setting ``wanted``.
+    """
     beside = _ADDITIONAL.get(wanted)
     if beside is not None and tag in beside.tags:
         return beside
@@ -83,7 +86,10 @@ def _candidates(tag: str, wanted: str) -> tuple[Index, ...]:
 
 
 def opened(index: IndexMeta, blocks: ColumnBlocks) -> ColumnIndex:
-    """Opens a stored index. Blocks are read later, when they are needed."""
+    """Opens a stored index of any kind.
+
+    The index reads its blocks lazily, when a lookup needs them.
+    """
     found = KINDS[index.kind].open(blocks, index.details)
     of_lists = blocks.name.startswith("list<") and index.kind is not Index.GEO
     return ElementIndex(found) if of_lists else found

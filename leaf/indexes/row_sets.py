@@ -1,12 +1,12 @@
-"""Sets of rows of one segment, in the smallest of three forms.
+"""Sets of rows of one segment, in three representations.
 
-- Row numbers, ascending and distinct: for values that few rows have.
-- One bit per row: for values that many rows have.
-- Ranges of rows, ascending and disjoint: from zone maps.
+- A sorted list of distinct row numbers, for values that few rows have.
+- A bitmap with one bit per row, for values that many rows have.
+- Ascending, disjoint ranges of rows, for the results of zone maps.
 
-So a small set needs little memory, even in a large segment. Two lists of numbers are intersected by
-binary search for each number of the shorter one in the longer one. (Galloping search would visit
-the same rows, but one by one in Python.)
+A small set is a short list, so it needs little memory even in a large segment. To intersect two
+lists, each number of the shorter list is looked up in the longer list by vectorized binary search.
+(Galloping search would need a Python loop.)
 """
 
 from collections.abc import Sequence
@@ -26,9 +26,11 @@ _BOUNDS: Final = np.empty(0, dtype=np.int64)
 
 @dataclass(frozen=True, slots=True)
 class RowSet:
-    """A set of rows, given by ``numbers`` or ``bits``, or by ranges if both are None.
+    """A set of rows of one segment, as a list of row numbers, a bitmap or ranges.
 
-    The lowest bit of the first byte stands for row 0. The ranges are ``[begins[i], ends[i])``.
+    If ``numbers`` is set, it lists the rows. If ``bits`` is set, it is a bitmap in which the lowest
+    bit of the first byte stands for row 0. Otherwise the set consists of the ranges ``[begins[i],
+    ends[i])``.
     """
 
     numbers: Numbers | None
@@ -44,7 +46,7 @@ class RowSet:
         return int((self.ends - self.begins).sum()) if self.numbers is None else len(self.numbers)
 
     def rows(self) -> NDArray[np.int64]:
-        """The numbers of all rows, ascending."""
+        """The row numbers in the set, ascending."""
         if self.numbers is not None:
             return self.numbers.astype(np.int64)
         if self.bits is not None:
@@ -56,7 +58,7 @@ class RowSet:
         return found
 
     def holds(self, rows: Numbers) -> NDArray[np.bool_]:
-        """For each of these rows, in any order, whether it is in the set."""
+        """Tests whether each given row number is in the set. The numbers need not be sorted."""
         if self.bits is not None:
             places = np.minimum(rows >> 3, max(len(self.bits) - 1, 0))
             held: NDArray[np.bool_] = (self.bits[places] >> (rows & 7).astype(np.uint8) & 1) == 1
@@ -108,7 +110,7 @@ def of_numbers(numbers: Numbers) -> RowSet:
 
 
 def of_bits(bits: Bits) -> RowSet:
-    """The set of the rows whose bit is set."""
+    """Builds a row set from a bitmap with one bit per row."""
     return RowSet(None, _BOUNDS, _BOUNDS, bits)
 
 
@@ -141,10 +143,10 @@ def union(sets: Sequence[RowSet]) -> RowSet:
 
 
 def _by_steps(one: RowSet, other: RowSet, join: np.ufunc) -> RowSet:
-    """Combines two sets of ranges with the logical operation ``join``.
+    """Computes the union or intersection of two sets of row ranges, as chosen by ``join``.
 
-    The bounds of both sets divide the rows into pieces. Each set contains a piece either completely
-    or not at all, so one row of each piece is enough to decide.
+    The start and end points of all ranges divide the rows into intervals. Each set contains an
+    interval either completely or not at all, so only the first row of each interval is tested.
     """
     points = np.unique(np.concatenate([one.begins, one.ends, other.begins, other.ends]))
     begins, ends = points[:-1], points[1:]

@@ -1,14 +1,17 @@
-"""Sorted index: all numbers or times of a column in order, with their rows.
+"""Sorted index: all numbers or times of a column in ascending order, each with its row.
 
-Supports ``=``, ``<>``, ``in`` and ranges, with exact results. It is not built for a column that is
-nearly in order, because zone maps already narrow a value down to a few pages there.
+It supports ``=``, ``<>``, ``in`` and ranges, with exact results. By default it is not built for a
+column that is already nearly sorted, because that column's zone map narrows a search to a few
+pages.
 
-Stored as (key, row) pairs, sorted by key, in pages of a few thousand pairs, and a list with the
-first key of each page: a B+-tree with two levels that never changes. So a lookup reads one page. To
-count the rows of a range, only the pages at its two ends are read.
+The index is an immutable B+-tree with two levels. The lower level has the (key, row) pairs, sorted
+by key, in pages of a few thousand pairs. The upper level lists the first key of each page. So a
+lookup reads one page, and counting the rows of a range reads only the pages at the range's two
+ends.
 
-Keys are integers in the order of the values. Floats are converted by their bits (as in Herf, Radix
-Tricks, 2001); NaN is greater than all other values, as in DuckDB.
+A key is an integer that sorts in the same order as the value that it stands for. The key of a float
+is derived from its bit pattern (as in Herf, Radix Tricks, 2001). NaN is greater than all other
+values, as in DuckDB.
 """
 
 import struct
@@ -52,7 +55,11 @@ class Sorted:
     index: Final = Index.SORTED
 
     def build(self, column: Column, options: Mapping[str, str]) -> Built | None:
-        """Builds the index; None for other types of values, or if zone maps are enough."""
+        """Builds the sorted index of a column of numbers or times; None for other column types.
+
+        Also returns None if the column is nearly sorted, so that its zone map is enough, unless the
+        user asked for the index.
+        """
         if column.tag not in _TAGS or (ALWAYS not in options and is_clustered(column.values)):
             return None
         entries = column.entries
@@ -61,11 +68,14 @@ class Sorted:
         return built(column.number, Index.SORTED, keys[order], entries.rows[order])
 
     def needed(self, number: int, details: Mapping[str, int]) -> set[bytes]:
-        """The key suffixes of all blocks that the index needs."""
+        """Lists the key suffixes of the blocks that must exist for a column's sorted index."""
         return blocks_needed(number, details)
 
     def open(self, blocks: ColumnBlocks, details: Mapping[str, int]) -> ColumnIndex:
-        """Opens a stored index. Blocks are read later, when they are needed."""
+        """Opens a stored sorted index.
+
+        The index reads its blocks lazily, when lookups need them.
+        """
         return _SortedIndex(blocks, details[PAGES])
 
 
@@ -77,14 +87,14 @@ class SortedPairs:
         self._pages = pages
 
     def between(self, low: int, high: int) -> tuple[int, int]:
-        """The range of positions of the pairs whose key is in ``[low, high]``."""
+        """Returns the start and end position of the pairs whose key is in ``[low, high]``."""
         if low > high:
             return 0, 0
         firsts = self._firsts()
         return self._place(firsts, low, "left"), self._place(firsts, high, "right")
 
     def rows(self, begin: int, end: int) -> NDArray[np.uint32]:
-        """The rows of the pairs at positions ``[begin, end)``, in key order."""
+        """Reads the row numbers of the sorted (key, row) pairs at positions ``[begin, end)``."""
         parts = []
         for page in range(begin // PAIRS_PER_PAGE, -(-end // PAIRS_PER_PAGE)):
             first = page * PAIRS_PER_PAGE
@@ -102,7 +112,7 @@ class SortedPairs:
         return keys, rows
 
     def _place(self, firsts: Keys, key: int, side: Literal["left", "right"]) -> int:
-        """How many pairs have a smaller key ("left"), or a smaller or equal one ("right")."""
+        """Counts the pairs with a key below ``key`` (side "left") or at most ``key`` ("right")."""
         page = int(np.searchsorted(firsts, key, side)) - 1
         if page < 0:
             return 0
@@ -138,7 +148,7 @@ class _SortedIndex:
         self._floats = blocks.name.startswith("float:")
 
     def find(self, operator: str, values: Sequence[Scalar]) -> Candidates | None:
-        """The rows that may meet a condition; None if this index does not support it."""
+        """Looks up the rows that meet a comparison; None if the condition is not supported."""
         if not values:
             return None
         wanted = "=" if operator in {"in", "<>"} else operator
@@ -171,9 +181,9 @@ class _SortedIndex:
         return union([of_numbers(np.sort(self._pairs.rows(*places))) for places in ranges])
 
     def _bounds(self, operator: str, value: Scalar) -> tuple[int, int] | None:
-        """The smallest and the largest key for which a comparison is true.
+        """Converts a comparison with ``value`` to the inclusive range of index keys that match.
 
-        None if the operator is not a comparison.
+        Returns None if the operator is not a comparison or the value is a string.
         """
         if isinstance(value, str):
             return None
@@ -196,7 +206,7 @@ class _SortedIndex:
 
 
 def keys_of(values: pa.Array) -> Keys:
-    """Maps non-null numbers or times to integer keys that have the same order and equality."""
+    """Converts non-null numbers or times to int64 sort keys, which compare as the values do."""
     if is_integral(values.type):
         return integers_of(values)
     floats = np.asarray(values).astype(np.float64) + 0.0
@@ -205,7 +215,7 @@ def keys_of(values: pa.Array) -> Keys:
 
 
 def is_clustered(values: pa.Array) -> bool:
-    """True if the values are nearly in order, so that each lies within the bounds of few pages."""
+    """True if a column is so nearly sorted that its zone map narrows a search to a few pages."""
     valid = np.asarray(values.is_valid())
     keys = np.zeros(len(values), dtype=np.int64)
     keys[valid] = keys_of(values.drop_null())
@@ -221,7 +231,7 @@ def is_clustered(values: pa.Array) -> bool:
 
 
 def built(number: int, index: Index, keys: Keys, rows: NDArray[np.uint32]) -> Built:
-    """Makes an index of the given kind from sorted pairs."""
+    """Builds the blocks and metadata of a sorted or geo index from sorted (key, row) pairs."""
     begins = range(0, len(keys), PAIRS_PER_PAGE)
     blocks = [
         Block(
@@ -245,7 +255,7 @@ def blocks_needed(number: int, details: Mapping[str, int]) -> set[bytes]:
 
 
 def encode_pairs(keys: Keys, rows: NDArray[np.uint32]) -> bytes:
-    """The stored form of a page: keys as differences from the first one, then the rows."""
+    """Serializes a page of (key, row) pairs: each key minus the first key, then the row numbers."""
     base = int(keys[0])
     distances = keys.view(np.uint64) - np.uint64(base % (1 << 64))
     width = next(width for width in _WIDTHS if int(distances[-1]) < 1 << 8 * width)
@@ -254,7 +264,7 @@ def encode_pairs(keys: Keys, rows: NDArray[np.uint32]) -> bytes:
 
 
 def decode_pairs(data: bytes, what: str) -> Pairs:
-    """The inverse of :func:`encode_pairs`. Raises AlderError(CORRUPT)."""
+    """Decodes a stored page of (key, row) pairs. Raises AlderError(CORRUPT)."""
     payload = unframed(data, what)
     if len(payload) >= _HEADER.size:
         count, base, width = _HEADER.unpack_from(payload)

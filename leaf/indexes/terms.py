@@ -1,12 +1,12 @@
-"""Term index: the rows of each distinct value, for values or elements of lists that repeat.
+"""Term index: an inverted index that maps each distinct value (a term) to its rows.
 
-This is the inverted index of search engines; a term is a distinct value. It supports ``=``, ``<>``,
-``in``, ranges and ``prefix``, with exact results.
+It is used for values, or elements of lists, that repeat. It supports ``=``, ``<>``, ``in``, ranges
+and ``prefix``, with exact results.
 
-Stored as a sorted dictionary of the terms and as postings (`leaf/format/postings.py`): the number
-of rows of each term, and pages with all rows in the order of (term, row). If the column itself is
-stored as a dictionary with codes, both share the dictionary. Because the dictionary is sorted, a
-range of values is a range of terms, and its rows are next to each other.
+The index is stored as a sorted dictionary of the terms, plus postings (`leaf/format/postings.py`):
+the row count of each term, and pages of row numbers sorted by (term, row). If the column is
+dictionary-encoded, the index shares the column's dictionary. The dictionary is sorted, so the rows
+for a range of values are contiguous in the postings.
 """
 
 from bisect import bisect_left, bisect_right
@@ -45,12 +45,16 @@ _TAGS: Final = frozenset({"string", "int", "bool", "list<string>", "list<int>", 
 
 
 class Terms:
-    """Builds and opens term indexes."""
+    """Builds and opens term indexes, which are inverted indexes from a value to its rows."""
 
     index: Final = Index.TERMS
 
     def build(self, column: Column, options: Mapping[str, str]) -> Built | None:
-        """Builds the index; None if values rarely repeat or are too many for a dictionary."""
+        """Builds the inverted index of a column; None if such an index does not suit the column.
+
+        That is the case if the column's type is not supported, if its values rarely repeat, or if
+        it has too many distinct values for a dictionary.
+        """
         if column.tag not in _TAGS:
             return None
         encoded = column.encoded
@@ -71,18 +75,21 @@ class Terms:
         return _built(column.number, found, len(column.values), (block,))
 
     def needed(self, number: int, details: Mapping[str, int]) -> set[bytes]:
-        """The key suffixes of all blocks that the index needs."""
+        """Lists the key suffixes of the blocks that must exist for a column's inverted index."""
         pages = {suffix(number, TERM_PAGE, page) for page in range(details[_PAGES])}
         bits = {suffix(number, TERM_BITS, place) for place in range(details[_DENSE])}
         return {suffix(number, TERMS), suffix(number, TERM_POSTINGS), *pages, *bits}
 
     def open(self, blocks: ColumnBlocks, details: Mapping[str, int]) -> ColumnIndex:
-        """Opens a stored index. Blocks are read later, when they are needed."""
+        """Opens a stored term index.
+
+        The index reads its blocks lazily, when a lookup needs them.
+        """
         return _TermIndex(blocks, details[_PAGES])
 
 
 class _TermIndex:
-    """An opened term index of one column."""
+    """An opened inverted index of one column, which maps each distinct value to its rows."""
 
     kind: Final = Index.TERMS.value
     path: Final = PATH
@@ -92,7 +99,7 @@ class _TermIndex:
         self._pages = pages
 
     def find(self, operator: str, values: Sequence[Scalar]) -> Candidates | None:
-        """The rows that may meet a condition; None if this index does not support it."""
+        """Looks up the rows that meet a condition; None if the condition is not supported."""
         if not values:
             return None
         terms = self._blocks.terms()
@@ -137,7 +144,10 @@ class _TermIndex:
         return checked
 
     def _dense(self, offsets: NDArray[np.uint32]) -> NDArray[np.intp]:
-        """The terms that are also stored as bits, in the order of their blocks."""
+        """The dictionary positions of the frequent values that also have a stored row bitmap.
+
+        The positions ascend, which is also the order in which the bitmaps are stored.
+        """
         return np.flatnonzero(postings.are_dense(offsets, self._blocks.rows))
 
     def _bits(self, place: int) -> postings.Bits:
@@ -149,7 +159,7 @@ class _TermIndex:
         )
 
     def _slices(self, places: Sequence[tuple[int, int]]) -> list[NDArray[np.uint32]]:
-        """The rows in each range of positions of the postings, which are ordered by (term, row)."""
+        """Reads the row numbers in each of the given ``[begin, end)`` ranges of the postings."""
         slices = []
         for begin, end in places:
             parts = [np.empty(0, dtype=np.uint32)]
@@ -174,9 +184,9 @@ class _TermIndex:
 
 
 def term_offsets(blocks: ColumnBlocks) -> NDArray[np.uint32]:
-    """The start offset of each term's rows in the postings, followed by the total row count.
+    """Reads the offset in the postings at which the rows of each distinct value start.
 
-    Raises AlderError(CORRUPT).
+    The last entry is the total number of rows. Raises AlderError(CORRUPT).
     """
     return blocks.decoded(TERM_POSTINGS, 0, postings.term_offsets, lambda offsets: offsets.nbytes)
 
@@ -184,7 +194,10 @@ def term_offsets(blocks: ColumnBlocks) -> NDArray[np.uint32]:
 def _built(
     number: int, found: postings.TermPostings, rows_count: int, blocks: tuple[Block, ...]
 ) -> Built:
-    """Serializes the postings of a column with ``rows_count`` rows, adding ``blocks`` to them."""
+    """Serializes the postings of a column with ``rows_count`` rows into an inverted index.
+
+    ``blocks`` are additional blocks to store with the index, such as its dictionary.
+    """
     top, pages = found.encode()
     dense = np.flatnonzero(postings.are_dense(found.offsets, rows_count)).tolist()
     bits = [
@@ -205,20 +218,26 @@ def _built(
 
 
 def _rows(slices: Sequence[NDArray[np.uint32]], one: bool) -> RowSet:
-    """Builds a set from slices of postings; ``one`` means a single term, whose rows are sorted."""
+    """Builds a row set from slices of postings.
+
+    Set ``one`` if the rows all belong to a single value. They are then already sorted.
+    """
     if one:
         return of_numbers(slices[0])
     return of_numbers(np.sort(np.concatenate(slices)))
 
 
 def _number(terms: pa.Array, value: Scalar) -> int:
-    """The number of a value in the dictionary; -1 if it is not there."""
+    """The position of a value in the sorted dictionary ``terms``; -1 if the value is absent."""
     place = _below(terms, value)
     return place if place < len(terms) and terms[place].as_py() == value else -1
 
 
 def _bounds(terms: pa.Array, operator: str, value: Scalar) -> tuple[int, int] | None:
-    """The range of terms for which a comparison is true; None if it is not a comparison."""
+    """Finds the range of dictionary positions whose values meet a condition.
+
+    Returns None unless the operator is ``<``, ``<=``, ``>``, ``>=`` or ``prefix``.
+    """
     match operator:
         case "<":
             return 0, _below(terms, value)
@@ -238,10 +257,13 @@ def _bounds(terms: pa.Array, operator: str, value: Scalar) -> tuple[int, int] | 
 
 
 def _below(terms: pa.Array, value: Scalar) -> int:
-    """Counts the terms less than ``value``. Strings sort by bytes, which matches Python's order."""
+    """Counts the values in the sorted dictionary ``terms`` that are less than ``value``.
+
+    The dictionary sorts strings by their UTF-8 bytes, which is also how Python orders strings.
+    """
     return bisect_left(range(len(terms)), value, key=lambda n: terms[n].as_py())
 
 
 def _up_to(terms: pa.Array, value: Scalar) -> int:
-    """Counts the terms less than or equal to ``value``."""
+    """Counts the values in the sorted dictionary ``terms`` that are at most ``value``."""
     return bisect_right(range(len(terms)), value, key=lambda n: terms[n].as_py())

@@ -1,12 +1,14 @@
-"""Text index: the rows of each word, for full-text search.
+"""Text index: maps each word to the rows that contain it, for full-text search.
 
-Supports ``match``. For a single word the result is exact. For a prefix, all words with that prefix
-are looked up. For a phrase, the index finds the rows that contain all its words, in any order; the
-query then checks these texts. The tokenization rules are in `alder/sql/text_search.py`.
+It supports ``match``. For a single word, the result is exact. For a prefix, all words with that
+prefix are looked up. For a phrase, the index finds the rows that contain all words of the phrase in
+any order, and the query then checks the text of those rows. The tokenization rules are in
+`alder/sql/text_search.py`.
 
-Stored as the sorted words, each with the end offset of its rows, and pages of delta-encoded rows. A
-page has only complete words, so a search reads few pages. This is an inverted file as in Zobel and
-Moffat, "Inverted Files for Text Search Engines" (2006), but without the positions of words.
+The index is stored as a sorted dictionary of words, plus pages of delta-encoded row numbers. The
+dictionary has the offset at which each word's rows end. The rows of one word are never split across
+pages, so a search reads few pages. This is an inverted file as in Zobel and Moffat, "Inverted Files
+for Text Search Engines" (2006), but without the positions of words.
 """
 
 from bisect import bisect_left, bisect_right
@@ -60,16 +62,17 @@ class Text:
     tags: Final = frozenset({"string"})
 
     def build(self, column: Column, options: Mapping[str, str]) -> Built | None:
-        """Builds the index; None if the values are not strings."""
+        """Builds the full-text index of a column; None if the column does not hold strings."""
         if column.tag not in self.tags:
             return None
         return self.joined(column.number, [self.part(column.values, 0)])
 
     def part(self, values: pa.Array, first_row: int) -> Part:
-        """Builds the index data for one range of rows.
+        """Tokenizes one range of a column's rows, for :meth:`joined` to build the index from.
 
-        Returns the bytes of the distinct words, the end offset of each word, and two parallel
-        arrays of word numbers and the rows that contain them.
+        Returns four arrays. The first two list the words: their concatenated bytes, and the end
+        offset of each word. The other two are parallel arrays of word numbers and row numbers,
+        which say which row contains which word.
         """
         found, codes, rows = [], [], []
         total = 0
@@ -82,7 +85,7 @@ class Text:
         return (*_as_arrays(pa.concat_arrays(found)), np.concatenate(codes), np.concatenate(rows))
 
     def joined(self, number: int, parts: Sequence[Part]) -> Built:
-        """Combines the data of all ranges of rows into the index of a column."""
+        """Builds a column's text index from the tokenized words of each of its row ranges."""
         own = [_as_strings(part[0], part[1]) for part in parts]
         distinct = pc.unique(pa.concat_arrays(own))
         distinct = distinct.take(pc.array_sort_indices(distinct))
@@ -101,11 +104,14 @@ class Text:
         return Built(IndexMeta(self.index, {_VERSION: text_search.VERSION}), tuple(blocks))
 
     def needed(self, number: int, details: Mapping[str, int]) -> set[bytes]:
-        """The key suffixes of all blocks that the index needs."""
+        """Lists the key suffixes of the blocks that must exist for a column's text index."""
         return {suffix(number, TEXT_TOP)}
 
     def open(self, blocks: ColumnBlocks, details: Mapping[str, int]) -> ColumnIndex:
-        """Opens a stored index. Blocks are read later, when they are needed."""
+        """Opens a stored text index.
+
+        The index reads its blocks lazily, when a lookup needs them.
+        """
         return _TextIndex(blocks, details[_VERSION])
 
 
@@ -124,7 +130,10 @@ class _Words:
 
 @dataclass(frozen=True, slots=True)
 class _Top:
-    """The dictionary of a text index: sorted words. The rows of word ``n`` end at ``ends[n]``."""
+    """The dictionary of a text index: its words in sorted order.
+
+    ``ends[n]`` is the offset in the postings at which the rows of word ``n`` end.
+    """
 
     words: pa.Array
     ends: Rows
@@ -138,12 +147,12 @@ class _Top:
         return int(self.ends[word - 1]) if word else 0
 
     def pages(self, begin: int, end: int) -> list[int]:
-        """The pages with the rows of the words ``[begin, end)``."""
+        """Lists the pages of postings that hold the rows of words ``begin`` to ``end - 1``."""
         found = np.concatenate([[0], self.ends[:-1]])[begin:end] // PAGE_ROWS
         return list(dict.fromkeys(found.tolist()))
 
     def page_bounds(self, page: int) -> tuple[int, int]:
-        """The start and end offsets in the postings of the rows that a page holds."""
+        """The offsets in the postings at which the given page starts and ends."""
         first, after = np.searchsorted(self.ends[:-1], [page * PAGE_ROWS, (page + 1) * PAGE_ROWS])
         return self.begin(int(first) + 1 if page else 0), self.begin(int(after) + 1)
 
@@ -159,9 +168,9 @@ class _TextIndex:
         self._version = version
 
     def find(self, operator: str, values: Sequence[Scalar]) -> Candidates | None:
-        """The rows that may meet a condition; None if this index does not support it.
+        """Looks up the rows that may match a full-text search; None for any other condition.
 
-        An index that was built with other tokenization rules supports no condition.
+        Also returns None if the index was built with another version of the tokenization rules.
         """
         if operator != text_search.OPERATOR or self._version != text_search.VERSION:
             return None
@@ -203,9 +212,10 @@ class _TextIndex:
     def _ranges(
         self, top: _Top, row: tuple[str, ...], prefix: bool
     ) -> tuple[list[tuple[int, int]], bool]:
-        """For each word of a phrase, the range of matching words in the index.
+        """Finds, for each word of a search phrase, the range of dictionary words that match it.
 
-        The second value is True if the result is exact: for a single word that is not truncated.
+        Also returns whether the lookup is exact. It is exact if the phrase is a single word that is
+        too short to have been truncated in the index.
         """
         last = len(row) - 1
         ranges = [
@@ -215,7 +225,10 @@ class _TextIndex:
         return ranges, not last and len(row[0]) < WORD_CHARACTERS_MAX
 
     def _holding_all(self, top: _Top, ranges: Sequence[tuple[int, int]]) -> RowSet:
-        """The rows that contain a word of every range. The rarest range is looked up first."""
+        """Finds the rows that contain at least one word from each range of dictionary words.
+
+        The range that occurs in the fewest rows is looked up first.
+        """
         found: RowSet | None = None
         for begin, end in sorted(ranges, key=lambda one: top.begin(one[1]) - top.begin(one[0])):
             if found is not None and not found.count:
@@ -225,7 +238,7 @@ class _TextIndex:
         return found if found is not None else no_rows()
 
     def _holding(self, top: _Top, begin: int, end: int) -> RowSet:
-        """The rows that contain at least one of the words ``[begin, end)``."""
+        """Finds the rows that contain any of the words at dictionary positions ``[begin, end)``."""
         parts = []
         first, last = top.begin(begin), top.begin(end)
         for page in top.pages(begin, end):
@@ -266,7 +279,7 @@ def _decoded_top(data: bytes, what: str) -> _Top:
 
 
 def _packed(rows: Rows) -> bytes:
-    """Delta-encodes rows modulo 2**32 and splits them into byte planes, which compress better."""
+    """Serializes row numbers as 32-bit deltas, grouped by byte position for better compression."""
     differences = np.diff(rows, prepend=np.uint32(0)).astype("<u4")
     return differences.view(np.uint8).reshape(-1, _ROW_BYTES).T.tobytes()
 
@@ -321,7 +334,10 @@ def _as_strings(data: NDArray[np.generic], ends: NDArray[np.generic]) -> pa.Arra
 
 
 def _range(found: pa.Array, word: str, prefix: bool) -> tuple[int, int]:
-    """The range of the sorted words that equal ``word``, or start with it if ``prefix`` is set."""
+    """Finds the range of positions in the sorted dictionary ``found`` that match ``word``.
+
+    A dictionary word matches if it equals ``word`` or, with ``prefix`` set, starts with ``word``.
+    """
     numbers = range(len(found))
     begin = bisect_left(numbers, word, key=lambda n: found[n].as_py())
     if not prefix:

@@ -1,12 +1,12 @@
-"""Zone maps: the smallest and the largest value of each page, for every column.
+"""Uses a column's zone map (the minimum and maximum of each page) as an index.
 
-For ``=``, ``in``, ranges and ``prefix``, returns the pages that may contain a matching value. For
-``null`` and ``not null``, returns the pages that have such rows; the result is exact if these pages
-have no other rows.
+Every column has a zone map. For ``=``, ``in``, ranges and ``prefix``, a lookup returns the pages
+that may contain a matching value. For ``null`` and ``not null``, a lookup returns the pages that
+have matching rows; the result is exact if all rows of these pages match.
 
-Zone maps are a part of the column's metadata (`leaf/format/zonemap.py`), so they need no read. They
-help if rows that are stored together have similar values, as is usual for times. Source: Moerkotte,
-"Small Materialized Aggregates" (VLDB 1998).
+Zone maps are part of the column's metadata (`leaf/format/zonemap.py`), so a lookup reads nothing
+from disk. They help if rows that are stored together have similar values, as is usual for times.
+Source: Moerkotte, "Small Materialized Aggregates" (VLDB 1998).
 """
 
 from collections.abc import Sequence
@@ -42,7 +42,7 @@ class ZoneMap:
         self._rows = rows
 
     def find(self, operator: str, values: Sequence[Scalar]) -> Candidates | None:
-        """The rows that may meet a condition; None if this index does not support it."""
+        """Looks up the rows that may meet a condition; None if the condition is not supported."""
         if operator == _NULL:
             return self._chosen(self._nulls > 0, self._nulls == self._sizes)
         if operator == _NOT_NULL:
@@ -54,7 +54,7 @@ class ZoneMap:
         return self._chosen(pages, np.zeros_like(pages))
 
     def check(self, column: pa.Array) -> Checked:
-        """Verifies every zone against the column's values. Raises AlderError(CORRUPT)."""
+        """Verifies every zone map entry against the column's values. Raises AlderError(CORRUPT)."""
         for page, zone in enumerate(self._meta.zones):
             real = zone_of(column.slice(page * self._meta.zone_rows, self._meta.zone_rows))
             known = [bound for bound in (real.low, real.high) if bound is not None]
@@ -76,13 +76,19 @@ class ZoneMap:
 
     @cached_property
     def _integers(self) -> NDArray[np.int64] | None:
-        """The minimum and maximum of each page; None unless all non-empty pages have int bounds."""
+        """The minimum and maximum of each page, as an int64 array.
+
+        It is None if any page with non-null values lacks integer bounds.
+        """
         bounds = self._bounds(int)
         return None if bounds is None else bounds.astype(np.int64)
 
     @cached_property
     def _floats(self) -> NDArray[np.float64] | None:
-        """The minimum and maximum of each page; None unless all pages with values have floats."""
+        """The minimum and maximum of each page, as a float64 array.
+
+        It is None if any page with non-null values lacks float bounds.
+        """
         bounds = self._bounds(float)
         return None if bounds is None else bounds.astype(np.float64)
 
@@ -110,7 +116,11 @@ class ZoneMap:
         return there
 
     def _chosen(self, pages: Pages, sure: Pages) -> Candidates:
-        """The rows of the chosen pages; exact if all these pages are also in ``sure``."""
+        """Builds the lookup result that consists of all rows of the pages in the mask ``pages``.
+
+        ``sure`` marks the pages in which every row is known to match. The result is exact if all
+        chosen pages are marked in ``sure``.
+        """
         begins = np.flatnonzero(pages) * self._meta.zone_rows
         found = of_ranges(begins, np.minimum(begins + self._meta.zone_rows, self._rows))
         return Candidates(PATH, found.count, bool(sure[pages].all()), 0, lambda: found)

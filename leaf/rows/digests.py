@@ -1,10 +1,12 @@
 """Digests: an order-independent fingerprint of everything that a shard has ingested.
 
-The digest is the sum modulo 2**128 of a 128-bit hash per row and per deletion. So two replicas at
-the same position vector can be compared in one step, however their rows were split into batches and
-segments. It detects damage and bugs, but not forgery: the hash is XXH3, which is fast and portable
-but not cryptographic. The hashes of many rows are a uint64 array with two columns, the high and the
-low half, which can be summed by group without a loop over rows.
+The digest is the sum, modulo 2**128, of a 128-bit hash of each row and each deletion. A sum does
+not depend on how rows were split into batches and segments, so two replicas at the same positions
+can be compared by their digests alone. A digest detects damage and bugs, but not forgery: the hash
+is XXH3, which is fast and portable but not cryptographic.
+
+In memory, row hashes are a uint64 array with two columns, for the high and the low 64 bits. This
+form can be summed by group without a Python loop over rows.
 """
 
 import hashlib
@@ -32,7 +34,10 @@ Hashes = NDArray[np.uint64]
 def digest_rows(
     source: str, partition: int, places: NDArray[np.int64], documents: pa.ChunkedArray
 ) -> int:
-    """The sum of the hashes of these rows; ``documents`` (string) are null for deletions."""
+    """Computes the digest of rows from one source partition: the sum of their 128-bit hashes.
+
+    ``documents`` has the JSON text of each row, or null for a deletion.
+    """
     seeds = seeds_of(places, origins([(source, partition)])[0])
     values = _hashed(documents)
     total = 0
@@ -45,14 +50,17 @@ def digest_rows(
 
 
 def origins(streams: Sequence[PartitionKey]) -> Hashes:
-    """A 64-bit hash of each (source, partition), which is the same on every replica."""
+    """Computes a 64-bit hash of each (source, partition) pair. All replicas get the same hashes."""
     names = (f"{source}\x00{partition}\x00".encode() for source, partition in streams)
     data = b"".join(hashlib.blake2b(name, digest_size=8).digest() for name in names)
     return np.frombuffer(data, dtype="<u8").astype(np.uint64)
 
 
 def seeds_of(places: NDArray[np.int64], origin: Hashes | np.uint64) -> Hashes:
-    """The hash seed of each row, from its position in its stream and its partition's ``origin``."""
+    """Computes the seed for hashing each row, from the row's position in its source partition.
+
+    ``origin`` is the hash of that partition (see :func:`origins`).
+    """
     seeds: Hashes = places.astype(np.uint64) * _SPREAD ^ origin
     return seeds
 
@@ -60,9 +68,10 @@ def seeds_of(places: NDArray[np.int64], origin: Hashes | np.uint64) -> Hashes:
 def row_hashes(
     seeds: Hashes, values: pa.ChunkedArray, between: Callable[[], None] = lambda: None
 ) -> Hashes:
-    """The hashes that :func:`digest_rows` adds up, shape (rows, 2).
+    """Computes the 128-bit hash of each row, as a uint64 array of shape (rows, 2).
 
-    ``values`` are documents or other binary values. ``between`` is called before each block.
+    These are the hashes that :func:`digest_rows` adds up. ``values`` are documents or other binary
+    values. The callback ``between`` is called before each batch of rows is hashed.
     """
     values = _hashed(values)
     parts = [b""]
@@ -75,9 +84,10 @@ def row_hashes(
 
 
 def pair_hashes(seeds: Hashes, others: Hashes) -> Hashes:
-    """A hash for each pair of row ids, by their seeds, shape (pairs, 2).
+    """Computes a 128-bit hash of each pair of rows, as a uint64 array of shape (pairs, 2).
 
-    The mixing is the finaliser of SplitMix64 (G. Steele, D. Lea, C. Flood, "Fast Splittable
+    Pair ``i`` is given by the hash seeds of its two rows, ``seeds[i]`` and ``others[i]``. The
+    mixing function is the finalizer of SplitMix64 (G. Steele, D. Lea, C. Flood, "Fast Splittable
     Pseudorandom Number Generators", 2014).
     """
     once = _mixed(seeds + _SPREAD) ^ others
@@ -85,7 +95,10 @@ def pair_hashes(seeds: Hashes, others: Hashes) -> Hashes:
 
 
 def group_sums(hashes: Hashes, groups: NDArray[np.int64], count: int) -> list[int]:
-    """The sum modulo 2**128 of the hashes of each of ``count`` groups."""
+    """Sums 128-bit hashes by group, modulo 2**128, and returns the sums of all ``count`` groups.
+
+    ``groups[i]`` is the group number of hash ``i``.
+    """
     sums = [0] * count
     if not len(groups):
         return sums

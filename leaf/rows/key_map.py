@@ -1,8 +1,8 @@
-"""The key map of a keyed collection: the last version of each key in every stream.
+"""The key map of a keyed collection: for each key, its latest version in each source partition.
 
-An entry is a sequence of fixed-size records, one per stream that has the key. Nearly all keys occur
-in only one stream, so the entries for a whole push are parsed as one array; the few other entries
-stay as bytes.
+A key's entry has one fixed-size value for each partition in which the key occurs. Nearly all keys
+occur in only one partition, so their entries have equal size and are parsed as one array for a
+whole push. The few other entries stay as bytes until they are needed.
 """
 
 import struct
@@ -30,8 +30,9 @@ Mask = NDArray[np.bool_]
 class Version(NamedTuple):
     """One version of a key: a row or a deletion.
 
-    ``number`` is the value of the collection's version field, 0 if there is no such field;
-    ``time_us`` is the running maximum of the log time.
+    ``number`` is the value of the collection's version field, or 0 if the collection has no such
+    field. ``time_us`` is the highest log time in the version's source partition up to and including
+    this version.
     """
 
     row_id: int
@@ -40,17 +41,18 @@ class Version(NamedTuple):
 
     @property
     def stream(self) -> int:
-        """The number of the stream that this version arrived in."""
+        """The source partition that this version came from, as an index into the shard's list."""
         return self.row_id >> PLACE_BITS
 
 
 @dataclass(frozen=True, slots=True)
 class KnownKeys:
-    """The key map entries for the keys in a push to one stream.
+    """What a shard already stores about each key in a push from one source partition.
 
-    ``known`` marks the keys that only this stream has, and ``lasts`` (int64, shape (keys, 3)) holds
-    their last versions. ``spread`` marks the keys that other streams have; ``entries`` holds the
-    raw entries.
+    - ``known`` marks the keys that have occurred only in the pushed partition.
+    - ``lasts`` (int64, shape (keys, 3)) holds the latest version of each of those keys.
+    - ``spread`` marks the keys that have occurred in other partitions.
+    - ``entries`` holds the undecoded key map entry of every key.
     """
 
     lasts: Versions
@@ -60,7 +62,10 @@ class KnownKeys:
 
 
 def parsed(entries: Sequence[bytes | None], stream: int) -> KnownKeys:
-    """Parses the key map entries for a push to ``stream``. Raises AlderError(CORRUPT)."""
+    """Parses the stored key map entries of the keys in a push from source partition ``stream``.
+
+    Raises AlderError(CORRUPT) if an entry is truncated.
+    """
     array = pa.array(entries, pa.binary())
     lengths = pc.fill_null(pc.binary_length(array), 0).to_numpy()
     if (lengths % _VERSION.size).any():
@@ -75,7 +80,11 @@ def parsed(entries: Sequence[bytes | None], stream: int) -> KnownKeys:
 
 
 def all_versions(entries: Sequence[bytes]) -> tuple[Versions, NDArray[np.int64]]:
-    """All versions in the entries, and the index of each version's entry. Raises CORRUPT."""
+    """Decodes key map entries into one array of all the key versions that they hold.
+
+    Also returns, for each version, the index of its entry. Raises AlderError(CORRUPT) if an entry
+    is truncated.
+    """
     counts, rests = np.divmod(np.fromiter(map(len, entries), np.int64), _VERSION.size)
     if rests.any():
         raise AlderError(Reason.CORRUPT, "an entry of the shard's key-to-row map is truncated")
@@ -84,17 +93,20 @@ def all_versions(entries: Sequence[bytes]) -> tuple[Versions, NDArray[np.int64]]
 
 
 def encoded(lasts: Versions) -> list[bytes]:
-    """Encodes the key map entries of keys that occur in only one stream."""
+    """Serializes the key map entries of keys that each occur in only one source partition."""
     data, size = lasts.astype(">i8").tobytes(), _VERSION.size
     return [data[begin : begin + size] for begin in range(0, len(data), size)]
 
 
 def encode(versions: Mapping[int, Version]) -> bytes:
-    """Encodes the key map entry of a key from its last version in each stream."""
+    """Serializes a key's entry in the key map: its latest version in each source partition."""
     return b"".join(_VERSION.pack(*version) for version in versions.values())
 
 
 def decode(entry: bytes | None) -> dict[int, Version]:
-    """The inverse of :func:`encode`, for an entry that :func:`parsed` has validated."""
+    """Decodes a key map entry into the key's latest version in each source partition.
+
+    The entry must already have been validated by :func:`parsed`.
+    """
     found = (Version(*fields) for fields in _VERSION.iter_unpack(entry or b""))
     return {version.stream: version for version in found}

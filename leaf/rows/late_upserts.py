@@ -1,12 +1,13 @@
 """Late upserts: keyed rows that are applied after later rows of the same partition.
 
 This happens when quarantined records are redriven. Afterwards, the shard must have the same
-tombstones as if the row had arrived in order (invariant I1).
+tombstones as if the late row had arrived in order (invariant I1).
 
-So the whole history of the key is resolved again. All its versions can be found: the key map has
-the last one of each stream, and every other one was deleted by a later version in its stream. The
-late version is inserted among them, and the streams are resolved one after the other by the rules
-for any push (:mod:`leaf.rows.upserts`). The work grows with the number of versions of the key.
+To achieve that, all tombstones of the row's key are recomputed from the key's versions. The key map
+has the latest version in each source partition. Every other version was deleted by a version from
+the same partition, so it can be found by following tombstones. The late version is inserted among
+these versions, and the partitions are then replayed one after the other, by the rules for a normal
+push (:mod:`leaf.rows.upserts`). The work grows with the number of versions of the key.
 """
 
 from bisect import bisect
@@ -26,10 +27,11 @@ from leaf.rows.upserts import Resolution, deleted_by, resolve
 
 @dataclass(frozen=True, slots=True)
 class Insertion(Resolution):
-    """The changes that late rows make to a keyed shard.
+    """The changes that redriven rows, which arrive out of order, make to a keyed shard.
 
-    ``replaced`` are existing (deleted, deleted by) tombstones that no longer apply. ``refused`` are
-    the ids of rows that can't be inserted into the version order, and change nothing.
+    ``replaced`` lists the existing tombstones that no longer apply, as (deleted row id, deleting
+    row id) pairs. ``refused`` lists the ids of the rows that can't be inserted among their key's
+    versions; those rows change nothing.
     """
 
     replaced: frozenset[tuple[int, int]]
@@ -44,12 +46,17 @@ def insert(
     lookup: Callable[[Sequence[bytes]], list[bytes | None]],
     are_rows: Callable[[RowIds], Mask],
 ) -> Insertion:
-    """Resolves late rows of one stream, whose keys must be distinct.
+    """Computes the tombstone and key map changes for redriven rows, which arrive out of order.
 
-    ``versions`` (int64) has the columns of :mod:`leaf.rows.key_map`; ``are_rows`` is true for the
-    row ids of documents, as opposed to deletions. A row is refused if its time is later than that
-    of its key's next version in the stream, or if a later unnumbered deletion would have taken its
-    version number. Raises AlderError(CORRUPT) for a damaged key map.
+    The rows must come from one source partition and have distinct keys. ``versions`` has the row
+    id, version number and log time of each row. ``are_rows`` returns True for row ids that belong
+    to documents, and False for those of deletions.
+
+    A row is refused if inserting it would alter a later version of its key in the partition. That
+    happens if the row's log time is later than that of the key's next version, or if a later
+    deletion without a version number would have inherited the row's version number.
+
+    Raises AlderError(CORRUPT) if the key map is damaged.
     """
     entries = lookup(keys)
     parsed(entries, 0)
@@ -77,14 +84,14 @@ def _pairs(block: TombstoneBlock) -> set[tuple[int, int]]:
 
 
 class _History:
-    """The versions of a key by stream, ascending by row id."""
+    """All versions of one key, grouped by source partition and sorted by row id."""
 
     def __init__(self, streams: dict[int, list[Version]]) -> None:
         self._streams = streams
 
     @classmethod
     def of(cls, lasts: dict[int, Version], tombstones: Tombstones) -> "_History":
-        """Reconstructs a key's history by following tombstones back from its last versions."""
+        """Finds all versions of a key by following tombstones back from its latest versions."""
         streams = {}
         for stream, last in lasts.items():
             found = {last.row_id: last}
@@ -98,7 +105,11 @@ class _History:
         return cls(streams)
 
     def takes(self, late: Version, are_rows: Callable[[RowIds], Mask]) -> bool:
-        """Inserts a version at its log position; False if that would affect later versions."""
+        """Inserts a redriven version into the key's history at its log position.
+
+        Returns False, and inserts nothing, if the insertion could change the time or the version
+        number of a later version.
+        """
         mine = self._streams.setdefault(late.stream, [])
         place = bisect([version.row_id for version in mine], late.row_id)
         before, after = mine[:place], mine[place:]
@@ -118,13 +129,16 @@ class _History:
         return True
 
     def tombstones(self, tombstones: Tombstones) -> TombstoneBlock:
-        """The stored tombstones of these versions."""
+        """Selects the existing tombstones that delete any version of this key."""
         row_ids = np.sort([one.row_id for mine in self._streams.values() for one in mine])
         blocks = [block.chosen(is_member(block.deleted, row_ids)) for block in tombstones.blocks]
         return TombstoneBlock.merged([TombstoneBlock.of_rows([]), *blocks])
 
     def decided(self, key: bytes, streams: Sequence[PartitionKey]) -> tuple[bytes, TombstoneBlock]:
-        """Recomputes the key's entry and tombstones by replaying one stream after the other."""
+        """Recomputes the key's entry in the key map and its tombstones from all its versions.
+
+        The versions are replayed as pushes, one source partition after the other.
+        """
         entry: bytes | None = None
         tombstones = Tombstones()
         blocks = [TombstoneBlock.of_rows([])]

@@ -1,15 +1,18 @@
-"""Partial updates: in a merging collection each document is a JSON merge patch (RFC 7396).
+"""Partial updates: applies documents as JSON merge patches (RFC 7396), if a collection uses them.
 
-A patch applies to the document that its own partition has built for the key, so the result depends
-only on that partition's log (invariant I1). A new or deleted key starts as an empty object. A patch
-whose version is lower than the key's version in its partition changes nothing: it is stored as a
-patch of an empty object, and no query sees it.
+A patch is applied to the key's current document in the patch's own source partition, so the result
+depends only on that partition's log (invariant I1). A new or deleted key starts as an empty object.
+A patch is outdated if its version is lower than the key's version in that partition. An outdated
+patch leaves the current document unchanged: it is applied to an empty object and stored as a row
+that no query sees.
 
-The current document of each key and partition is stored next to the key map, with its version, in
-the same batch as the push. It stays even when its row is gone, so purging never affects the result.
-The patches of a key are applied one by one in Python, because each needs the previous result;
-DuckDB's function would need one statement per repetition of a key. Numbers are copied as text, so
-that no digit is lost.
+The current document of each key and partition is stored separately from the rows, with its version,
+in the same write batch as the push. That copy stays even after its row is purged, so purging never
+affects the result of a later patch.
+
+The patches of a key are applied one by one in Python, because each patch needs the result of the
+previous patch. DuckDB's merge patch function would need one more statement for each repetition of a
+key. Numbers are copied as text, so that no digit is lost.
 """
 
 import json
@@ -41,10 +44,10 @@ _DECODER: Final = json.JSONDecoder(parse_int=orjson.Fragment, parse_float=orjson
 
 @dataclass(frozen=True, slots=True)
 class Patched:
-    """The result of applying the patches in a push.
+    """The result of applying the merge patches in a push.
 
-    ``rows`` has the patched documents, or is None if no row is left. ``living`` has the new current
-    documents, which are stored next to the key map.
+    ``rows`` has the patched documents, or is None if all patches were quarantined. ``living`` has
+    the new current document of each key, which the shard stores as the base for later patches.
     """
 
     rows: PushedRows | None
@@ -61,7 +64,7 @@ class Patches:
         documents: DocumentColumns,
         read: Callable[[Sequence[bytes]], list[bytes | None]],
     ) -> None:
-        """``read`` fetches the stored current documents of keys."""
+        """Prepares to apply patches; ``read`` fetches the stored current document of each key."""
         self._documents = documents
         self._read = read
 
@@ -96,12 +99,16 @@ class Patches:
 
 
 def name_prefix(stream: int) -> bytes:
-    """The store key prefix of a stream's current documents."""
+    """The store key prefix of the documents that one source partition's patches are applied to."""
     return _STREAM.pack(stream)
 
 
 def stored_names(stream: int, keys: pa.Array) -> list[bytes]:
-    """The store keys of the current documents that a stream has for the given keys."""
+    """Builds the store keys under which the current document of each given key is kept.
+
+    Current documents are kept separately for each source partition; ``stream`` is the partition's
+    index in the shard.
+    """
     prefix = name_prefix(stream)
     return [prefix + name for name in keys.cast(pa.binary()).to_pylist()]
 
@@ -109,10 +116,11 @@ def stored_names(stream: int, keys: pa.Array) -> list[bytes]:
 def with_documents(
     rows: PushedRows, documents: pa.Array, made: DocumentColumns
 ) -> tuple[PushedRows, bool]:
-    """Replaces the rows' documents, and adds the columns that ``made`` decodes from them.
+    """Replaces the documents of pushed rows, and adds the field columns of the new documents.
 
-    ``rows`` must have only system and record columns. The second result is True if some fields got
-    no column.
+    ``made`` decodes the documents into columns. ``rows`` must have no field columns yet: only
+    system columns, and columns for the key and headers of a Kafka record. Returns the new rows, and
+    a flag that is True if some fields got no column.
     """
     table = rows.table
     is_document = documents.is_valid()
@@ -131,7 +139,7 @@ def with_documents(
 
 
 class _RefusedError(Exception):
-    """The patch must be quarantined; the message is the reason."""
+    """Raised if a patch must be quarantined. The message becomes the quarantine reason."""
 
 
 class KeyDocument:
@@ -144,7 +152,10 @@ class KeyDocument:
 
     @classmethod
     def stored(cls, value: bytes | None) -> "KeyDocument":
-        """The inverse of :meth:`value`. Raises AlderError(CORRUPT)."""
+        """Decodes a key's stored document and version number; None means that the key is new.
+
+        Raises AlderError(CORRUPT) if the value is truncated.
+        """
         if value is None:
             return cls()
         if len(value) < _NUMBER.size:
@@ -158,7 +169,8 @@ class KeyDocument:
     def applied(self, patch: str | None, number: int, limits: DocumentColumns) -> bytes | None:
         """Applies a patch, or a deletion if ``patch`` is None, and returns the new document.
 
-        Raises _RefusedError, in which case the state is unchanged.
+        Raises _RefusedError if the new document exceeds a limit or can't be serialized. The key's
+        current document then stays unchanged.
         """
         if number == UNNUMBERED:
             number = self.number
@@ -177,7 +189,10 @@ class KeyDocument:
 
 
 def merged(target: Json, patch: Json) -> Json:
-    """MergePatch from RFC 7396, section 2. It may modify the target and reuse parts of it."""
+    """Applies a JSON merge patch to ``target`` (RFC 7396, section 2), and returns the result.
+
+    ``target`` may be modified in place, and the result may share objects with it.
+    """
     if not isinstance(patch, dict):
         return patch
     result = target if isinstance(target, dict) else {}
@@ -215,7 +230,7 @@ def _text(document: Json, limits: DocumentColumns) -> bytes:
 
 
 def _fields(document: Json) -> int:
-    """Counts the object keys at every depth."""
+    """Counts the object keys in a JSON document, including those of nested objects."""
     if isinstance(document, dict):
         return len(document) + sum(map(_fields, document.values()))
     return sum(map(_fields, document)) if isinstance(document, list) else 0

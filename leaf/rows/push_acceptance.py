@@ -1,14 +1,15 @@
 """Decides whether a shard accepts a push (invariant I2). This module does no I/O.
 
 A push is accepted only if it uses the current shard map, is for this collection, comes from the
-source that the shard has been reading, has a current partition assignment, and starts exactly at
-the shard's position. Any other push changes nothing, and the response has the shard's position. So
-lost, repeated and reordered pushes can neither skip an offset nor apply one twice.
+source that the shard has been reading, has a current assignment, and starts exactly at the shard's
+position. Any other push changes nothing, and the response reports the shard's position. So lost,
+repeated and reordered pushes can neither skip an offset nor apply an offset twice.
 
-The position check alone keeps the rows correct. The assignment check stops a tailer that has not
-noticed the loss of its lease from doing anything at all. The newest assignment is learned from the
-catalog and from pushes, and is not stored: a new process first reads the catalog, which never goes
-back.
+The assignment is a counter that increases whenever partitions are reassigned among tailers.
+Checking it fences off a tailer that has not noticed the loss of its lease; the position check alone
+already keeps the rows correct. A shard learns the newest assignment from the catalog and from
+pushes. It need not store the value, because a new process first reads the catalog, where the
+counter never decreases.
 """
 
 from collections.abc import Mapping
@@ -21,9 +22,11 @@ from alder.v1 import leaf_pb2
 
 @dataclass(frozen=True, slots=True)
 class PushHeader:
-    """The metadata of a push to one shard, which covers the offsets ``[from_offset, to_offset)``.
+    """The metadata of a push to one shard.
 
-    ``first_seen`` has the fields that the tailer saw for the first time, in the rows of any shard.
+    The push covers the offsets ``[from_offset, to_offset)`` of one partition. ``first_seen`` lists
+    the fields that the tailer saw for the first time, including fields in rows that it sent to
+    other shards.
     """
 
     collection_id: int
@@ -47,9 +50,12 @@ class PushHeader:
 class AcceptanceState:
     """The shard state that decides whether a push is accepted.
 
-    ``identities`` has each source's identity from its first push on. For logs with leaders,
-    ``leader_epochs`` has the leader epoch of the record before each position (-1 if unknown); only
-    tailers interpret it. ``assignment`` is the newest assignment seen in the catalog or in a push.
+    - ``identities`` has the source identity that came with each partition's first push. Later
+      pushes must have the same identity.
+    - ``leader_epochs`` has Kafka's leader epoch of the record before each position, or -1 if it is
+      unknown. Only tailers interpret it.
+    - ``assignment`` is the newest version of the assignment of partitions to tailers that the shard
+      has seen, in the catalog or in a push.
     """
 
     collection_id: int
@@ -60,7 +66,11 @@ class AcceptanceState:
     assignment: int = 0
 
     def informed(self, epoch: int, assignment: int, push: PushHeader) -> "AcceptanceState":
-        """The state updated with the catalog's epoch and assignment and the push's assignment."""
+        """Returns a copy with the catalog's current epoch and the newest known assignment.
+
+        The assignment is a counter that increases when partitions are reassigned among tailers. The
+        copy gets the highest of this state's value, the catalog's value and the push's value.
+        """
         newest = max(self.assignment, assignment, push.assignment)
         return replace(self, epoch=epoch, assignment=newest)
 
@@ -74,7 +84,7 @@ class Decision:
 
     @property
     def accepted(self) -> bool:
-        """True if the rows are to be applied."""
+        """True if the shard accepts the push and must apply its rows."""
         return self.status == leaf_pb2.APPLY_STATUS_APPLIED
 
 
@@ -95,7 +105,7 @@ def decide(state: AcceptanceState, push: PushHeader) -> Decision:
 
 
 def applied(state: AcceptanceState, push: PushHeader) -> AcceptanceState:
-    """The state after an accepted push."""
+    """Returns the shard's state after an accepted push, with the partition's position advanced."""
     leader_epochs = state.leader_epochs
     if push.to_offset > push.from_offset:
         # An unknown leader epoch must also replace the old one, which belongs to an earlier

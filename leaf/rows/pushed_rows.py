@@ -1,7 +1,7 @@
 """Parses and validates the rows of a push.
 
-A shard stores its input permanently, so column names, types and row order are verified here once,
-and later modules rely on them.
+A shard stores pushed rows permanently, so their column names, types and order are verified here,
+once. The code that stores and reads the rows does not check them again.
 """
 
 from collections.abc import Iterable
@@ -56,9 +56,9 @@ _NONE_QUARANTINED: Final = QUARANTINE_SCHEMA.empty_table()
 class PushedRows:
     """The validated rows of a push. ``table`` has all columns that will be stored.
 
-    ``places`` are the ascending positions of the rows in their stream (:mod:`leaf.rows.row_ids`);
-    their lowest ``ordinal_bits`` bits are the document's ordinal. ``numbers`` are the version
-    numbers (:class:`leaf.rows.key_map.Version`), ``UNNUMBERED`` for a row without one.
+    ``places`` has each row's position in its source partition, ascending: the record's offset in
+    the high bits, and the document's number within the record in the lowest ``ordinal_bits`` bits.
+    ``numbers`` has each row's version number, or ``UNNUMBERED`` for a row without a version.
     """
 
     places: NDArray[np.int64]
@@ -73,22 +73,25 @@ class PushedRows:
 
     @property
     def first_places(self) -> NDArray[np.int64]:
-        """For each row, the stream position of the first document of its record."""
+        """For each row, the position in the source partition of its record's first document.
+
+        A position is the record's offset, with the document's number in the lowest bits.
+        """
         return self.offsets << self.ordinal_bits
 
     def taken(self, rows: NDArray[np.int64]) -> "PushedRows":
-        """The subset with the given ascending row numbers."""
+        """Returns only the rows with the given row numbers, which must be ascending."""
         table = self.table.take(pa.array(rows))
         return replace(self, places=self.places[rows], table=table, numbers=self.numbers[rows])
 
     def new_columns(self, schema: Schema) -> list[str]:
-        """The names of the physical columns that hold a value, and that the schema lacks."""
+        """Lists the pushed field columns that have a non-null value but are not in the schema."""
         names = [name for name in self.table.column_names if name not in SYSTEM_COLUMNS]
         new = [name for name in names if not schema.has_column(name)]
         return [name for name in new if self.table.column(name).null_count < self.table.num_rows]
 
     def first_seen(self, push: PushHeader, columns: Iterable[str]) -> dict[str, FirstSeen]:
-        """For the path of each given column, the first record in this push that has a value."""
+        """Finds, for the path of each given column, the first pushed record with a value there."""
         found: dict[str, FirstSeen] = {}
         for place, name in enumerate(columns):
             _, path = split_column_name(name)
@@ -111,8 +114,10 @@ def column_type(name: str) -> pa.DataType:
 def with_fields_of(schema: Schema, push: PushHeader, rows: PushedRows, overflow: bool) -> Schema:
     """Adds the fields of pushed rows to a schema.
 
-    Normally the tailer reports where it first saw a field. It does not for a redriven record, or if
-    it first saw the field in a record that is quarantined. Then the pushed rows are used instead.
+    The schema notes the record in which each field first appeared. Normally the tailer reports that
+    record. The report is missing if the record was redriven, or if the tailer first saw the field
+    in a record that is quarantined. In those cases, the first pushed row that has the field is
+    noted instead.
     """
     columns = rows.new_columns(schema)
     untold = [name for name in columns if split_column_name(name)[1] not in schema.fields]
@@ -123,12 +128,13 @@ def with_fields_of(schema: Schema, push: PushHeader, rows: PushedRows, overflow:
 def parse_rows(
     data: bytes | memoryview, push: PushHeader, keyed: bool, rows_max: int, ordinal_bits: int = 0
 ) -> PushedRows | None:
-    """Parses and validates the rows of a push; None if it has no rows.
+    """Parses and validates the rows of a push; None if the push has no rows.
 
-    If ``ordinal_bits`` is not 0, the rows must have the column :data:`ORDINALS`.
+    If ``ordinal_bits`` is not 0, a record can become several documents, and the rows must have the
+    column :data:`ORDINALS` with each document's number within its record.
 
     Raises AlderError: INVALID_ARGUMENT for rows that violate the protocol, LIMIT for too many rows,
-    CORRUPT if the data is not an Arrow stream.
+    CORRUPT if the data is not an Arrow IPC stream.
     """
     if not data:
         return None
@@ -160,9 +166,9 @@ def parse_rows(
 
 
 def parse_quarantine(data: bytes | memoryview, push: PushHeader) -> pa.Table:
-    """Parses the quarantined records of a push into :data:`QUARANTINE_SCHEMA`; may be empty.
+    """Parses the quarantined records of a push into a table with :data:`QUARANTINE_SCHEMA`.
 
-    Raises the same errors as :func:`parse_rows`.
+    The table may be empty. Raises the same errors as :func:`parse_rows`.
     """
     if not data:
         return _NONE_QUARANTINED
@@ -247,7 +253,7 @@ def _refused(why: str) -> AlderError:
 
 
 def is_deletion(table: pa.Table) -> NDArray[np.bool_]:
-    """True for the rows that only delete their key."""
+    """Returns a mask of the rows without a document. Such a row deletes its key."""
     mask: NDArray[np.bool_] = pc.is_null(table.column("_doc")).to_numpy()
     return mask
 

@@ -1,14 +1,15 @@
-"""Retention: a shard's log time and the cuts that it can serve, both derived from the log.
+"""Retention: decides which rows of a shard have expired, and which cuts are too old to query.
 
-A replica does not use a clock (invariant I1). The time at a cut is the newest log time of the rows
-in it, rounded down to whole steps. For each stream, the shard records the row at which each step
-began. This is determined row by row, so it does not depend on how rows were batched, and it is
-written together with the position.
+Replicas must agree on both decisions (invariant I1), so time comes from the log and not from a
+clock. The time at a cut is the newest log time of the rows in the cut, rounded down to a fixed
+interval, called a step. For each source partition, the shard records the row at which each step
+began. Those rows do not depend on how rows were batched, and they are stored in the same write as
+the partition's position.
 
-Two collection settings use this time. A query at a cut does not see rows whose event time is older
-than ``retain``. A cut that is further back than ``history``, meaning that it lacks a row which had
-been logged by then, is rejected. So a row that is invisible at all permitted cuts can be removed at
-any time without affecting any result.
+Two collection settings use this time. With ``retain``, a query does not see rows whose event time
+is more than that period before the time at the query's cut. With ``history``, a cut is rejected if
+it lacks a row that was logged more than that period ago. A row that is invisible at every permitted
+cut can't affect any result, so it can be removed at any time.
 """
 
 from collections.abc import Sequence
@@ -32,7 +33,11 @@ Mask = NDArray[np.bool_]
 
 @dataclass(frozen=True, slots=True)
 class StepStart:
-    """The start of a log time step: the position in its stream of the step's first row."""
+    """Marks the row at which a source partition's log time entered a new interval (a step).
+
+    ``place`` is the row's position in the partition. ``step`` is the log time divided by the length
+    of an interval.
+    """
 
     place: int
     step: int
@@ -40,10 +45,13 @@ class StepStart:
 
 @dataclass(frozen=True, slots=True)
 class LogTime:
-    """The log time of a shard. ``streams`` has the ascending step starts of each stream.
+    """A shard's clock for retention, which is driven by the log times of its rows.
 
-    If ``step_us`` is 0, time is not tracked, because nothing is ever removed. If ``retain_us`` is
-    0, rows never expire.
+    The clock advances in intervals of ``step_us``, called steps. ``streams`` lists, for each source
+    partition, the rows at which a new step began, in ascending order.
+
+    ``step_us`` is 0 if nothing is ever removed from the collection; time is then not tracked.
+    ``retain_us`` is 0 if rows never expire.
     """
 
     retain_us: int = 0
@@ -53,19 +61,27 @@ class LogTime:
 
     @classmethod
     def of(cls, settings: CollectionSettings, streams: Sequence[Sequence[StepStart]]) -> "LogTime":
-        """Builds the log time from a collection's settings and the stored step starts."""
+        """Builds a shard's retention clock from the collection's settings and its stored state."""
         history_us = settings.history_us or settings.retain_us // HISTORY_SHARE
         step_us = max(STEP_US_MIN, history_us // STEPS) if history_us else 0
         return cls(settings.retain_us, history_us, step_us, tuple(map(tuple, streams)))
 
     def steps(self, stream: int, log_times_us: Integers) -> Integers:
-        """The time step at each of a stream's next rows. ``step_us`` must not be 0."""
+        """Computes the retention clock's value at each new row of a source partition.
+
+        The value, called a step, is the partition's highest log time so far, divided by
+        ``step_us``. ``step_us`` must not be 0.
+        """
         steps: Integers = np.maximum.accumulate(log_times_us // self.step_us)
         starts = self._starts(stream)
         return np.maximum(steps, starts[-1].step) if starts else steps
 
     def passed(self, stream: int, places: Integers, steps: Integers) -> "LogTime":
-        """The log time after a stream's next rows, given their ascending positions and steps."""
+        """Returns a copy of the retention clock, advanced over new rows of one source partition.
+
+        ``places`` are the rows' ascending positions in the partition, and ``steps`` is the result
+        of :meth:`steps` for these rows.
+        """
         starts = self._starts(stream)
         before = starts[-1].step if starts else None
         begins = np.flatnonzero(np.diff(steps, prepend=steps[0] - 1 if before is None else before))
@@ -75,7 +91,10 @@ class LogTime:
         return self._with_starts(stream, (*starts, *more))
 
     def inserted(self, stream: int, place: int, step: int) -> tuple["LogTime", int]:
-        """The log time after inserting a redriven row, and the time step at that row."""
+        """Updates the retention clock for a redriven row, which arrives after later rows.
+
+        Returns the updated clock, and the clock's value at that row in units of ``step_us``.
+        """
         starts = self._starts(stream)
         earlier = [start for start in starts if start.place <= place]
         if earlier and earlier[-1].step >= step:
@@ -84,21 +103,28 @@ class LogTime:
         return self._with_starts(stream, (*earlier, StepStart(place, step), *later)), step
 
     def late(self, times_us: Integers, steps: Integers) -> Mask:
-        """True for each event time that had already expired at the step in which it arrived."""
+        """Returns a mask of the rows that were already past the retention period on arrival.
+
+        ``times_us`` are the rows' event times, and ``steps`` is the result of :meth:`steps` for
+        these rows.
+        """
         mask: Mask = times_us < steps * self.step_us - self.retain_us
         return mask & (self.retain_us > 0)
 
     def floor(self) -> RowIds:
-        """For each stream, the first row id that a permitted cut may exclude."""
+        """Returns the oldest cut that queries may still read, given the ``history`` setting.
+
+        The cut is given as one row id per source partition: the first row id after the cut.
+        """
         places = [
             starts[self._first_in_history(starts)].place if starts else 0 for starts in self.streams
         ]
         return _ends(places)
 
     def oldest_us(self, ends: RowIds) -> int | None:
-        """The oldest event time that is visible at a cut; None if there is no limit.
+        """Returns the oldest event time that has not expired at a cut; None if there is no limit.
 
-        ``ends`` has, for each stream, the first row id after the cut.
+        ``ends`` describes the cut: for each source partition, the first row id after the cut.
         """
         if not self.retain_us:
             return None
@@ -113,13 +139,20 @@ class LogTime:
         return max(steps) * self.step_us - self.retain_us if steps else None
 
     def missing(self, ends: RowIds) -> int | None:
-        """The first stream in which a cut is older than the history; None if it is permitted."""
+        """Checks whether a cut is too old to query, given the collection's ``history`` setting.
+
+        Returns the index of the first source partition in which the cut is too old, or None if the
+        cut is permitted.
+        """
         floor = self.floor()
         lacking = np.flatnonzero(ends[: len(floor)] < floor)
         return int(lacking[0]) if len(lacking) else None
 
     def _with_starts(self, stream: int, starts: tuple[StepStart, ...]) -> "LogTime":
-        """Replaces a stream's step starts, dropping those that only rejected cuts would need."""
+        """Returns a copy with new ``starts``: the rows at which a partition's clock advanced.
+
+        Entries from before the ``history`` period are dropped if no permitted cut needs them.
+        """
         streams = [self._starts(number) for number in range(max(len(self.streams), stream + 1))]
         streams[stream] = starts
         later = replace(self, streams=tuple(streams))
@@ -127,7 +160,10 @@ class LogTime:
         return replace(self, streams=tuple(streams))
 
     def _first_in_history(self, starts: Sequence[StepStart]) -> int:
-        """The index of the first step start within the history, or of the last if none is."""
+        """Finds the index of the first entry of ``starts`` that lies within the ``history`` period.
+
+        If all entries are older than that period, returns the index of the last entry.
+        """
         newest = max(starts[-1].step for starts in self.streams if starts)
         since = newest - -(-self.history_us // self.step_us)
         return next(

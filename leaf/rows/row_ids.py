@@ -1,14 +1,15 @@
 """Row ids: the identity of a row within a shard, packed into one int64.
 
-A row is permanently identified by the log position of its record: source, partition and offset. A
-shard numbers the partitions that it has seen and calls them streams. A row id has the stream number
-in its high bits and the row's position in the stream, called its place, in its low bits. So sets of
-row ids are plain integer arrays, and within a stream they ascend in log order.
+A row is permanently identified by the source, partition and offset of its record. A shard keeps a
+list of the source partitions that it has seen; the code calls them streams. The high bits of a row
+id are the partition's index in that list. The low bits are the row's position in the partition,
+which the code calls its place. So a set of row ids is a plain integer array, and the row ids of one
+partition ascend in log order.
 
-The place is normally the offset. If a record can become several documents, the document's number
-within its record, the ordinal, is appended in the lowest bits. So a row id still identifies one
-row, and code that only compares row ids can ignore ordinals. A cut always lies between two records,
-never inside one.
+The place is normally the record's offset. If a record can become several documents, the document's
+number within its record, called the ordinal, is appended in the lowest bits. So a row id still
+identifies exactly one row, and code that only compares row ids can ignore ordinals. A cut always
+lies between two records, never inside a record.
 
 Users see row ids as text: `_id` is ``source/partition/offset`` for rows without a key. The column
 of row ids is stored under the name ``_birth``.
@@ -34,10 +35,10 @@ _NUMBER: Final = re.compile(r"0|[1-9][0-9]{0,13}")
 
 
 class Streams(tuple[PartitionKey, ...]):
-    """The partitions of a shard, ordered by stream number, and the layout of their row ids.
+    """The list of a shard's source partitions. A row id refers to a partition by its index here.
 
-    ``ordinal_bits`` is the number of low bits that hold the document's ordinal; it is 0 if a record
-    has at most one document.
+    ``ordinal_bits`` is the number of low bits of a row id that hold the document's number within
+    its record. It is 0 if a record becomes at most one document.
     """
 
     ordinal_bits: int
@@ -48,25 +49,35 @@ class Streams(tuple[PartitionKey, ...]):
         return made
 
     def with_key(self, key: PartitionKey) -> "Streams":
-        """A copy with one more partition appended."""
+        """Returns a copy of the list with one more source partition appended."""
         return Streams((*self, key), self.ordinal_bits)
 
     def offsets_of(self, row_ids: RowIds) -> NDArray[np.int64]:
-        """The offset of each row's record."""
+        """Extracts the offset of each row's record from its row id."""
         return places_of(row_ids) >> self.ordinal_bits
 
     def ordinals_of(self, row_ids: RowIds) -> pa.Array:
-        """The ordinal (int64) of each row; all null if records are not split into documents."""
+        """Extracts each document's number within its record from its row id, as int64.
+
+        The result is all null if the collection does not split records into several documents.
+        """
         if not self.ordinal_bits:
             return pa.nulls(len(row_ids), pa.int64())
         return pa.array(row_ids & ((1 << self.ordinal_bits) - 1))
 
     def first_places(self, offsets: NDArray[np.int64]) -> NDArray[np.int64]:
-        """The stream position of each offset's first document, capped at the largest one."""
+        """Converts record offsets to row positions, as stored in the low bits of a row id.
+
+        Each result is the position of the record's first document. An offset that is too large for
+        a row id is replaced by the largest offset that fits.
+        """
         return np.minimum(offsets, PLACE_MAX >> self.ordinal_bits) << self.ordinal_bits
 
     def format_ids(self, row_ids: RowIds) -> list[str]:
-        """Formats row ids as the `_id` of rows without a key; see :func:`parse_ids`."""
+        """Formats row ids as the text that users see in `_id` if a collection has no key.
+
+        :func:`parse_ids` describes the format.
+        """
         numbers, offsets = streams_of(row_ids).tolist(), self.offsets_of(row_ids).tolist()
         ids = [f"{self[n][0]}/{self[n][1]}/{at}" for n, at in zip(numbers, offsets, strict=True)]
         if not self.ordinal_bits:
@@ -76,7 +87,7 @@ class Streams(tuple[PartitionKey, ...]):
 
 
 def check_row_ids_fit(stream: int, to_offset: int, ordinal_bits: int) -> None:
-    """Raises AlderError(LIMIT) if a stream number or offset does not fit into a row id."""
+    """Raises AlderError(LIMIT) if a partition's index or an offset is too large for a row id."""
     offset_max = PLACE_MAX >> ordinal_bits
     if not (0 <= stream <= STREAM_MAX and 0 <= to_offset <= offset_max):
         raise AlderError(
@@ -87,38 +98,43 @@ def check_row_ids_fit(stream: int, to_offset: int, ordinal_bits: int) -> None:
 
 
 def pack_row_ids(stream: int, places: NDArray[np.int64]) -> RowIds:
-    """Builds row ids from a stream number and positions in that stream."""
+    """Builds row ids from a source partition's index and the rows' positions in that partition."""
     return np.int64(stream << PLACE_BITS) | places
 
 
 def streams_of(row_ids: RowIds) -> NDArray[np.int64]:
-    """The number of each row's stream."""
+    """Extracts from each row id the index of its source partition in the shard's partition list."""
     return row_ids >> PLACE_BITS
 
 
 def places_of(row_ids: RowIds) -> NDArray[np.int64]:
-    """The position of each row in its stream: its offset, followed by any ordinal bits."""
+    """Extracts from each row id the row's position in its source partition.
+
+    The position is the record's offset. If a record can become several documents, the document's
+    number within the record follows in the lowest bits.
+    """
     return row_ids & PLACE_MAX
 
 
 def last_row_ids(row_ids: RowIds) -> RowIds:
-    """The largest of the given row ids in each stream, ascending."""
+    """Returns the largest of the given row ids for each source partition, in ascending order."""
     ascending = np.sort(row_ids)
     last: RowIds = ascending[np.diff(streams_of(ascending), append=-1) != 0]
     return last
 
 
 def is_id(text: str) -> bool:
-    """True if this could be the `_id` of a row without a key."""
+    """True if the text looks like the `_id` of a row without a key: ``source/partition/offset``."""
     return _ID.fullmatch(text) is not None
 
 
 def parse_ids(ids: Iterable[str], streams: Streams) -> RowIds:
     """Parses the `_id` values of rows without a key into sorted, distinct row ids.
 
-    An `_id` is ``source/partition/offset``, followed by ``/ordinal`` if a record can become several
-    documents; the source may contain slashes. Every value must pass :func:`is_id`. Values with an
-    unknown partition, or an offset or ordinal out of range, are skipped.
+    An `_id` is ``source/partition/offset``; the source may contain slashes. If a record can become
+    several documents, ``/ordinal`` follows, which is the document's number within its record. Every
+    value must pass :func:`is_id`. A value is skipped if its partition is unknown, or if its offset
+    or ordinal is out of range.
     """
     bits = streams.ordinal_bits
     firsts = {f"{key[0]}/{key[1]}": n << PLACE_BITS for n, key in enumerate(streams)}
@@ -135,7 +151,7 @@ def parse_ids(ids: Iterable[str], streams: Streams) -> RowIds:
 
 
 def cut_ends(streams: Streams, cut: PositionVector) -> RowIds:
-    """For each stream, the first row id after the cut."""
+    """Converts a cut to row ids: for each source partition, the first row id after the cut."""
     offsets = np.asarray([cut[key] for key in streams], dtype=np.int64)
     numbers = np.arange(len(streams), dtype=np.int64) << PLACE_BITS
     return numbers | np.maximum(streams.first_places(offsets), 0)

@@ -1,9 +1,9 @@
-"""Tombstones, and which rows are alive at a cut of the log (invariant I4). No I/O.
+"""Tombstones, and the rules for which rows are alive at a cut (invariant I4).
 
-A tombstone records that one row was deleted by another: a later document with the same key, or a
-deletion. A row is alive at a cut if it is in the cut and nothing that deleted it is. Both are
-compared with the same position vector, so a result depends only on that vector and does not change
-while new rows arrive.
+A tombstone records that a row was deleted, and by which other row: a later document with the same
+key, or a deletion. A row is alive at a cut if the cut includes the row, but includes no row that
+deleted it. Both tests use the same cut, so a query result depends only on the cut and does not
+change while new rows arrive. This module does no I/O.
 """
 
 from collections.abc import Sequence
@@ -49,33 +49,36 @@ class TombstoneBlock:
 
     @property
     def columns(self) -> tuple[NDArray[np.int64], ...]:
-        """The four columns, in the order of the constructor's arguments."""
+        """The block's four arrays: deleted row ids, deleting row ids, times and version numbers."""
         return self.deleted, self.deleted_by, self.times, self.numbers
 
     @cached_property
     def order_by_deleter(self) -> NDArray[np.int64]:
-        """The permutation that sorts ``deleted_by``."""
+        """The permutation that sorts the tombstones by the id of the deleting row."""
         return np.argsort(self.deleted_by, kind="stable")
 
     @cached_property
     def deleters_ascending(self) -> RowIds:
-        """``deleted_by``, sorted."""
+        """The ids of the deleting rows (``deleted_by``), in ascending order."""
         return self.deleted_by[self.order_by_deleter]
 
     def chosen(self, places: NDArray[np.int64] | Mask) -> "TombstoneBlock":
-        """The tombstones that an array of indexes or a mask selects."""
+        """Returns a block with only the tombstones that an index array or a mask selects."""
         return TombstoneBlock(*(column[places] for column in self.columns))
 
     @staticmethod
     def merged(blocks: Sequence["TombstoneBlock"]) -> "TombstoneBlock":
-        """Concatenates one or more blocks."""
+        """Combines one or more blocks of tombstones into a single block."""
         columns = zip(*(block.columns for block in blocks), strict=True)
         return TombstoneBlock(*map(np.concatenate, columns))
 
 
 @dataclass(frozen=True, slots=True)
 class Tombstones:
-    """All tombstones of a shard, in blocks of decreasing size, so that adding more is cheap."""
+    """All tombstones of a shard, as an immutable list of blocks of decreasing size.
+
+    Adding tombstones is cheap, because usually only the small blocks at the end are merged.
+    """
 
     blocks: tuple[TombstoneBlock, ...] = ()
 
@@ -83,7 +86,7 @@ class Tombstones:
         return sum(len(block) for block in self.blocks)
 
     def added(self, block: TombstoneBlock) -> "Tombstones":
-        """A copy with one more block, which is merged with the last blocks if they are small."""
+        """Returns a copy with ``block`` appended, and merged with preceding small blocks."""
         if not len(block):
             return self
         blocks = [*self.blocks, block]
@@ -94,11 +97,11 @@ class Tombstones:
 
 @dataclass(frozen=True, slots=True)
 class Horizon:
-    """What decides a row's visibility in one shard at a cut.
+    """The data that decides which rows of a shard are visible at a cut.
 
-    ``ends`` has the first row id after the cut for each stream. ``dead`` has the sorted ids of the
-    rows that are deleted at the cut. Rows with an event time before ``oldest_us`` have expired; it
-    is None if rows never expire.
+    - ``ends`` has, for each source partition, the first row id after the cut.
+    - ``dead`` has the sorted ids of the rows that are deleted at the cut.
+    - ``oldest_us`` is the oldest event time that has not expired, or None if rows never expire.
     """
 
     ends: RowIds
@@ -107,20 +110,29 @@ class Horizon:
 
 
 def horizon(ends: RowIds, tombstones: Tombstones, oldest_us: int | None = None) -> Horizon:
-    """Computes the horizon of a cut; ``ends`` come from :func:`leaf.rows.row_ids.cut_ends`."""
+    """Collects the data that decides which rows are visible at a cut, including the deleted rows.
+
+    ``ends`` describes the cut, as returned by :func:`leaf.rows.row_ids.cut_ends`.
+    """
     dead_rows = [block.deleted[before(block.deleted_by, ends)] for block in tombstones.blocks]
     dead = np.concatenate(dead_rows) if dead_rows else np.empty(0, dtype=np.int64)
     return Horizon(ends, np.sort(dead, kind="stable"), oldest_us)
 
 
 def before(row_ids: RowIds, ends: RowIds) -> Mask:
-    """True for the row ids inside the cut."""
+    """Returns a mask of the row ids that a cut includes.
+
+    ``ends`` has, for each source partition, the first row id after the cut.
+    """
     mask: Mask = row_ids < ends[streams_of(row_ids)]
     return mask
 
 
 def alive(row_ids: RowIds, at: Horizon) -> Mask:
-    """True for the rows that are in the cut and not deleted. Expiry is not checked."""
+    """Returns a mask of the rows that are in a cut and not deleted at that cut.
+
+    Whether a row has expired is not checked.
+    """
     mask = before(row_ids, at.ends)
     if len(at.dead):
         mask &= ~is_member(row_ids, at.dead)
@@ -128,7 +140,7 @@ def alive(row_ids: RowIds, at: Horizon) -> Mask:
 
 
 def is_member(values: RowIds, members: RowIds) -> Mask:
-    """True for each value that is in ``members``, which must be sorted and not empty."""
+    """Returns a mask of the values that occur in ``members``, a sorted and non-empty array."""
     places = np.searchsorted(members, values)
     places[places == len(members)] = 0
     mask: Mask = members[places] == values

@@ -1,12 +1,13 @@
 """Fills in values that a database change event omits because they are large and unchanged.
 
-Debezium writes a placeholder if the database does not send such a value (https://debezium.io/
-documentation/reference/stable/connectors/postgresql.html, "Toasted values"). The document gets the
-value that its key had before; if that is unknown, the field is omitted.
+Debezium writes a placeholder if the database does not send such a value (see "Toasted values" in
+https://debezium.io/documentation/reference/stable/connectors/postgresql.html). The placeholder is
+replaced by the field's value in the previous document with the same key. If that value is unknown,
+the field is omitted.
 
-The current document of each key is stored as for merge patches (:mod:`leaf.rows.merge_patches`) and
-by the same rules: it depends only on the partition's log (invariant I1), and a lower version
-changes nothing.
+For this purpose, the current document of each key is stored in the same way as for merge patches
+(:mod:`leaf.rows.merge_patches`). The stored document depends only on its partition's log (invariant
+I1), and an event with a lower version does not change it.
 """
 
 import base64
@@ -54,9 +55,10 @@ _PARTS: Final = "|".join((_TEXT, _BASE64.rstrip("="), _HEX, _UUID, "95, ?95, ?10
 
 @dataclass(eq=False, repr=False)
 class UnsentValues:
-    """Fills in the omitted values in one shard's change events. Not thread-safe.
+    """Fills in the large, unchanged values that Debezium change events omit, for one shard.
 
-    ``read`` fetches keys' stored documents. ``versioned``: rows have version numbers.
+    ``read`` fetches the stored current documents of given keys. ``versioned`` is True if rows have
+    version numbers. Not thread-safe.
     """
 
     documents: DocumentColumns
@@ -64,7 +66,10 @@ class UnsentValues:
     versioned: bool
 
     def apply(self, stream: int, rows: PushedRows) -> Patched:
-        """Completes the documents in a push. Raises CORRUPT if a stored one is damaged."""
+        """Fills in the omitted values in pushed documents, from each key's previous document.
+
+        Raises AlderError(CORRUPT) if a stored previous document is damaged.
+        """
         documents = rows.table.column("_doc").combine_chunks()
         lacks = pc.fill_null(pc.match_substring_regex(documents, _PARTS), False)
         distinct = rows.table.column("_key").combine_chunks().dictionary_encode()
@@ -100,7 +105,10 @@ class UnsentValues:
     def _made(
         self, rows: PushedRows, places: NDArray[np.int64], documents: Sequence[bytes]
     ) -> tuple[PushedRows, bool]:
-        """Replaces the documents at the given ascending row numbers, and their columns."""
+        """Replaces the documents of the rows ``places`` (ascending), and rebuilds their columns.
+
+        Returns the new rows, and a flag that is True if some fields got no column.
+        """
         own = [name for name in rows.table.column_names if _is_of_record(name)]
         changed = rows.taken(places)
         changed = replace(changed, table=changed.table.select(own))
@@ -119,7 +127,7 @@ def _is_of_record(name: str) -> bool:
 
 
 def _completed(document: bytes, earlier: bytes | None) -> bytes:
-    """Replaces the placeholders in a document with the values from the earlier document."""
+    """Replaces Debezium's placeholders in a document with values from the ``earlier`` document."""
     members, known = parsed_json(document.decode()), parsed_json((earlier or b"{}").decode())
     if not isinstance(members, dict) or not isinstance(known, dict):
         return document

@@ -1,19 +1,24 @@
-"""Upserts: decides which rows a key's later versions delete, in any order of arrival.
+"""Upserts: decides which versions of a key replace which others, whatever their arrival order.
 
 The versions of a key are totally ordered by (version number, running maximum of the log time within
-the partition, source, partition, offset). Without a version field the number is constant, and the
-order agrees with the offsets within a partition. A deletion without a number takes the key's
-highest number so far in its partition, so it deletes all versions from that partition.
+the partition, source, partition, offset). If the collection has no version field, all version
+numbers are equal, so the versions within a partition are ordered by offset. A deletion without a
+version number inherits the key's highest number so far in its partition, so it deletes all earlier
+versions from that partition.
 
-A version is dead at a cut if a later version is in the cut. The tombstones depend only on the log,
-not on the order in which partitions arrive, which keeps replicas equal (I1) and cuts exact (I4). A
-version that is the highest of its partition when it arrives is deleted once per partition, by its
-first successor there. Any other version is deleted once, by the version that is highest at that
-time, and is never visible.
+A version is invisible at a cut if the cut includes a higher version of the key. Tombstones record
+this. They depend only on the log, not on the order in which partitions arrive, which keeps replicas
+equal (invariant I1) and cuts exact (invariant I4). There are two cases:
 
-The key map holds the last version per partition. Keys that occur in only one partition are resolved
-from the key map alone, vectorized. If a key occurs in several partitions and another one is ahead
-of the pushed one, its older versions are found by following that partition's tombstones backwards.
+- A version that is the highest in its partition on arrival gets one tombstone per partition, from
+  the first higher version in that partition.
+- Any other version is outdated on arrival and is never visible. It gets one tombstone, from the
+  version that is the highest in its partition at that time.
+
+The key map holds each key's latest version per partition. Keys that occur in only one partition are
+resolved from the key map alone, with vectorized code. For a key in several partitions, another
+partition may be ahead of the pushed partition. The key's older versions in that other partition are
+then found by following tombstones backwards.
 """
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
@@ -43,14 +48,18 @@ from leaf.rows.tombstones import TombstoneBlock, Tombstones
 
 @dataclass(frozen=True, slots=True)
 class Resolution:
-    """The changes that a push makes to a keyed shard: new tombstones and key map entries."""
+    """The changes that a push makes to a keyed shard.
+
+    ``tombstones`` are the new tombstones. ``keys`` has the updated entries of the key map, which
+    records the latest versions of each key.
+    """
 
     tombstones: TombstoneBlock
     keys: Mapping[bytes, bytes]
 
 
 def running_maximum(times_us: NDArray[np.int64], before_us: int) -> NDArray[np.int64]:
-    """The running maximum of log times; ``before_us`` is the maximum of the earlier rows."""
+    """Computes the running maximum of log times, starting from the maximum ``before_us``."""
     result: NDArray[np.int64] = np.maximum.accumulate(np.maximum(times_us, before_us))
     return result
 
@@ -62,10 +71,12 @@ def resolve(
     tombstones: Tombstones,
     lookup: Callable[[Sequence[bytes]], list[bytes | None]],
 ) -> Resolution:
-    """Resolves the upserts in a non-empty push to one stream, with ascending row ids.
+    """Computes the tombstones and key map changes for the upserts in a push.
 
-    ``keys`` are strings, ``versions`` (int64) has the columns of :mod:`leaf.rows.key_map`.
-    ``streams`` must include the pushed one. Raises AlderError(CORRUPT) for a damaged key map.
+    The rows must come from one source partition and have ascending row ids, and there must be at
+    least one row. ``keys`` has each row's key as a string. ``versions`` has each row's row id,
+    version number and log time. ``streams`` lists the shard's source partitions, including the
+    pushed partition. Raises AlderError(CORRUPT) if the key map is damaged.
     """
     distinct = keys.dictionary_encode()
     names: list[bytes] = distinct.dictionary.cast(pa.binary()).to_pylist()
@@ -87,7 +98,10 @@ def resolve(
 def _of_one_stream(
     versions: Versions, owners: NDArray[np.int64], known: KnownKeys
 ) -> tuple[TombstoneBlock, Versions, NDArray[np.int64]]:
-    """Resolves keys that no other stream has. Returns tombstones, last versions and their keys."""
+    """Resolves the upserts of keys that occur only in the pushed source partition.
+
+    Returns the new tombstones, the latest version of each key, and the index of each of these keys.
+    """
     mine = np.unique(owners)
     mine = mine[known.known[mine]]
     rows, owners = np.concatenate([known.lasts[mine], versions]), np.concatenate([mine, owners])
@@ -109,13 +123,14 @@ def _of_one_stream(
 
 
 def _is_highest(rows: Versions, owners: NDArray[np.int64]) -> NDArray[np.bool_]:
-    """True for each row whose version number is at least that of all earlier rows of its key.
+    """Returns a mask of the rows whose version number is the highest so far for their key.
 
-    Also fills in the number of unnumbered rows. ``owners`` is sorted, and the rows of a key are in
-    arrival order.
+    A tie counts as highest. A row without a version number is assigned its key's highest number so
+    far, in place. ``owners`` has each row's key index and must be sorted; the rows of a key must be
+    in arrival order.
     """
     numbers, levels = np.unique(rows[:, NUMBER], return_inverse=True)
-    # Offset each key's levels above those of all earlier keys, so that one pass handles all keys.
+    # Shift the ranks of each key above those of all earlier keys, so one pass handles all keys.
     base = owners * len(numbers)
     tops = np.maximum.accumulate(base + levels)
     unnumbered = rows[:, NUMBER] == UNNUMBERED
@@ -125,7 +140,7 @@ def _is_highest(rows: Versions, owners: NDArray[np.int64]) -> NDArray[np.bool_]:
 
 
 class _Resolver:
-    """Resolves, one version at a time, the keys that occur in several streams."""
+    """Computes tombstones, one version at a time, for keys that occur in several partitions."""
 
     def __init__(self, streams: Sequence[PartitionKey], tombstones: Tombstones) -> None:
         self._streams = streams
@@ -133,7 +148,10 @@ class _Resolver:
         self._found: list[tuple[int, int, int, int]] = []
 
     def add(self, lasts: dict[int, Version], version: Version) -> None:
-        """Adds a version of a key; ``lasts`` has the key's last version in each stream."""
+        """Adds a new version of a key, and records the tombstones that result.
+
+        ``lasts`` has the key's latest version in each source partition, and is updated in place.
+        """
         previous = lasts.get(version.stream)
         if previous is not None and version.number == UNNUMBERED:
             version = version._replace(number=previous.number)
@@ -144,13 +162,16 @@ class _Resolver:
         lasts[version.stream] = version
 
     def tombstones(self) -> TombstoneBlock:
-        """The tombstones that the versions added so far have produced."""
+        """Returns the tombstones that all calls of :meth:`add` have recorded so far."""
         return TombstoneBlock.of_rows(self._found)
 
     def _place(
         self, lasts: Mapping[int, Version], previous: Version | None, version: Version
     ) -> None:
-        """Records the tombstones for a version that follows ``previous`` in its stream."""
+        """Records the tombstones for a new version that is the highest in its source partition.
+
+        ``previous`` is the version that was the highest in that partition until now, if any.
+        """
         if previous is not None:
             self._delete(previous, version)
         for stream, last in lasts.items():
@@ -160,7 +181,13 @@ class _Resolver:
                 self._meet(last, previous, version)
 
     def _meet(self, last: Version, previous: Version | None, version: Version) -> None:
-        """Resolves ``version`` against another stream's versions that follow ``previous``."""
+        """Records the tombstones between a new ``version`` and the versions in another partition.
+
+        The other partition's versions of the key are visited backwards from ``last``, as long as
+        they are higher than ``previous``, the version that the new one replaces. ``version``
+        deletes the visited versions that are lower than itself, and is deleted by the lowest
+        visited version that is higher.
+        """
         successor: Version | None = None
         other: Version | None = last
         while other is not None and (
@@ -181,7 +208,10 @@ class _Resolver:
         return version.number, version.time_us, self._streams[version.stream], version.row_id
 
     def _predecessor(self, version: Version) -> Version | None:
-        """The version of the same key and stream that this one replaced, in an earlier push."""
+        """Finds the version that ``version`` replaced in its own source partition; None if none.
+
+        Only tombstones from earlier pushes are searched.
+        """
         for replaced in deleted_by(version, self._tombstones):
             # Skip versions that were already outdated on arrival: they come later in the log than
             # the version that deleted them.
@@ -191,7 +221,7 @@ class _Resolver:
 
 
 def deleted_by(version: Version, tombstones: Tombstones) -> Iterator[Version]:
-    """Yields the versions in the same stream that ``version`` deleted."""
+    """Yields the versions that ``version`` deleted in its own source partition."""
     for block in tombstones.blocks:
         deleters = block.deleters_ascending
         place = int(np.searchsorted(deleters, version.row_id))

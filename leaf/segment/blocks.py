@@ -22,10 +22,10 @@ _SCOPE: Final = struct.Struct(">Q")
 
 
 class SegmentBlocks:
-    """The blocks of a segment. Thread-safe; calls may block on the store."""
+    """Reads and caches the stored blocks of one segment. Thread-safe; calls may block on I/O."""
 
     def __init__(self, store: Store, name: str, number: int, cache: PageCache) -> None:
-        """``name`` is the shard's name, for error messages."""
+        """Prepares to read segment ``number``; ``name`` is the shard's name, for error messages."""
         self.number: Final = number
         self.scope: Final = cache.scope()
         """A number that is unique to this opened segment, used as the prefix of its cache keys."""
@@ -36,7 +36,7 @@ class SegmentBlocks:
         self._names = _SCOPE.pack(self.scope)
 
     def reopened(self, cache: PageCache) -> "SegmentBlocks":
-        """A reader for the same blocks that uses another cache."""
+        """Creates a second reader of this segment's blocks, which uses the given cache."""
         return SegmentBlocks(self._store, self._name, self.number, cache)
 
     def move_to(self, store: Store) -> None:
@@ -59,7 +59,7 @@ class SegmentBlocks:
         return data
 
     def columns(self, keys: Sequence[bytes]) -> list[bytes]:
-        """Reads several column blocks, which must exist, in one call. Raises CORRUPT."""
+        """Reads several column blocks in one store call. Raises CORRUPT if any block is missing."""
         prefix = keyspace.number_key(self.number)
         note_read(self.scope, len(keys))
         try:
@@ -99,7 +99,7 @@ class SegmentBlocks:
         return made
 
     def terms(self, name: str, meta: ColumnMeta) -> pa.Array:
-        """The sorted dictionary of a column, which must have one. Raises AlderError(CORRUPT)."""
+        """Reads a column's sorted dictionary, which must exist. Raises AlderError(CORRUPT)."""
         key = suffix(meta.number, TERMS)
         what = self.what(f"the dictionary of column {name!r}")
         return self.cached(
@@ -109,19 +109,19 @@ class SegmentBlocks:
         )
 
     def what(self, part: str) -> str:
-        """Describes a part of this segment for error messages."""
+        """Appends the segment's number and the shard's name to ``part``, for error messages."""
         return f"{part} in segment {self.number} of shard {self._name}"
 
     def _unread(self, error: AlderError) -> AlderError:
-        """Adds the segment's name to a store error.
+        """Rewrites an error from the store so that its message names the segment and the shard.
 
-        Keeps its reason, since it may not be damage.
+        The error keeps its reason code, because a failed read does not always mean damaged data.
         """
         return AlderError(error.reason, f"{self.what('a block')} can't be read: {error.message}")
 
 
 class IndexBlocks:
-    """The stored blocks of one column's indexes, as :mod:`leaf.indexes` reads them."""
+    """Gives the indexes of one column access to their stored blocks. Implements ColumnBlocks."""
 
     def __init__(self, blocks: SegmentBlocks, name: str, meta: ColumnMeta, rows: int) -> None:
         self.name: Final = name
@@ -130,7 +130,7 @@ class IndexBlocks:
         self._blocks = blocks
 
     def terms(self) -> pa.Array:
-        """The terms of the column's dictionary, ascending."""
+        """The distinct values in the column's dictionary, ascending."""
         return self._blocks.terms(self.name, self.meta)
 
     def stored(self, part: int, page: int = 0) -> bytes | None:
@@ -140,7 +140,7 @@ class IndexBlocks:
     def decoded(
         self, part: int, page: int, load: Callable[[bytes, str], T], size_bytes: Callable[[T], int]
     ) -> T:
-        """A decoded block that must exist: from the cache, or read and decoded by ``load``."""
+        """Returns a decoded index block; on a cache miss, reads it and decodes it with ``load``."""
         key = suffix(self.meta.number, part, page)
         return self._blocks.cached(
             key, lambda: load(self._blocks.block(keyspace.POSTINGS, key), self.what()), size_bytes

@@ -1,8 +1,8 @@
 """Sealing: turns rows into the blocks of a segment.
 
-This is a pure function without a store, so it can run in another process and its output can be
-compared with its input. Rows are ordered by the collection's clustering paths, then by row id.
-Columns without any value are omitted.
+Sealing does no I/O and needs no store, so it can run in another process, and its output can be
+compared with its input. Rows are sorted by the collection's clustering paths (``cluster_by``), then
+by row id. Columns in which every row is null are omitted.
 """
 
 from collections.abc import Callable, Iterable, Sequence
@@ -64,7 +64,7 @@ def seal(
     cluster_by: Sequence[str] = (),
     indexes: Sequence[IndexSetting] = (),
 ) -> SealedSegment:
-    """Builds a segment from rows, whose row ids must be distinct."""
+    """Builds a segment from tables of rows. The rows must have distinct row ids."""
     table = pa.concat_tables(tables, promote_options="default").combine_chunks()
     row_ids = np.asarray(table.column("_birth"))
     if cluster_by or not (np.diff(row_ids) > 0).all():
@@ -98,7 +98,7 @@ def seal(
 
 
 def meta_block(meta: SegmentMeta) -> Block:
-    """The block with a segment's metadata. A segment does not exist without this block."""
+    """Builds the block with a segment's metadata, without which the segment can't be opened."""
     return Block(keyspace.COLUMNS, META_SUFFIX, encode_meta(meta))
 
 
@@ -118,10 +118,11 @@ def seal_column(
 
 
 def _hashes_if_distinct(values: pa.Array) -> postings.HashedRows | None:
-    """Hashes strings that are too diverse for a dictionary; None if a dictionary may pay off.
+    """Returns (hash, row) pairs if a string column has too many distinct values for a dictionary.
 
-    There are at least as many distinct strings as distinct hashes. The hashes are computed only if
-    a sample rarely repeats, because otherwise building the dictionary is the cheaper test.
+    Returns None if a dictionary may save space. Counting distinct hashes is a safe test, because
+    there are at least as many distinct strings as distinct hashes. Hashes are computed only if most
+    strings in a sample are distinct; otherwise it is cheaper to just try building the dictionary.
     """
     present = values.drop_null()
     if not dictionary.repeats_little(present):
@@ -147,7 +148,10 @@ def coded_column(
 def template_column(
     number: int, encoded: dictionary.Encoded
 ) -> tuple[ColumnMeta, tuple[Block, ...]]:
-    """Builds the column of document templates. It has no index, since queries never search it."""
+    """Builds the column that stores each row's document template.
+
+    The column has no index, because queries never search it.
+    """
     zones, pages = _pages(number, encoded.codes, PAGE_ROWS, 0, _zone_without_bounds)
     meta = ColumnMeta(number, PAGE_ROWS, PAGE_ROWS, True, (), zones)
     terms = dictionary.encode_terms(encoded.terms, typed=are_typed(encoded.terms))
@@ -161,7 +165,10 @@ def plain_column(
     wanted: str,
     hashes: postings.HashedRows | None = None,
 ) -> tuple[ColumnMeta, tuple[Block, ...]]:
-    """Builds a column without dictionary encoding; ``hashes`` are string hashes, if known."""
+    """Builds the metadata and blocks of a column that is not dictionary-encoded.
+
+    ``hashes`` are the column's (hash, row) pairs, if the caller has already computed them.
+    """
     page_rows = page_rows_of(values)
     zones, pages = plain_pages(number, tag, values, page_rows)
     indexes, blocks = indexed(Column(number, tag, values, hashes), wanted)
@@ -171,7 +178,10 @@ def plain_column(
 def plain_pages(
     number: int, tag: str, values: pa.Array, page_rows: int, first_row: int = 0
 ) -> Pages:
-    """Encodes values as pages without a dictionary. ``first_row`` must be the start of a zone."""
+    """Encodes values as pages without a dictionary, and computes their zone map entries.
+
+    ``first_row`` is the segment row of the first value. It must be a multiple of PAGE_ROWS.
+    """
     zone_of_rows = _zone_without_bounds if tag == "json" else zone_of
     return _pages(number, values, page_rows, first_row, zone_of_rows)
 
@@ -188,10 +198,11 @@ def index_of(name: str, indexes: Iterable[IndexSetting]) -> str:
 
 
 def tag_of(name: str, clustered: bool = False) -> str:
-    """The type tag of a column, which determines how it is indexed.
+    """Returns the type name (tag) of a stored column, which determines how the column is indexed.
 
-    Keys are indexed like strings; documents and log times are not indexed. Row ids have their own
-    tag in a clustered segment, where rows are not ordered by row id.
+    ``_key`` is indexed like a string; ``_doc`` and ``_log_time`` are not indexed. The row id column
+    gets a special tag if ``clustered`` is set: the segment is then not sorted by row id, so row ids
+    need an index.
     """
     if name == "_birth" and clustered:
         return ROW_ID
@@ -221,7 +232,10 @@ def _pages(
 
 
 def page_rows_of(values: pa.Array) -> int:
-    """Chooses the rows per page: fewer for long values, so that reading one row stays cheap."""
+    """Chooses the number of rows per page for a column.
+
+    A column of long values gets fewer rows per page, so that reading one row stays cheap.
+    """
     rows = PAGE_ROWS
     if pa.types.is_primitive(values.type):
         return rows

@@ -1,8 +1,8 @@
-"""Reads a segment's columns: whole zones for scans, single rows for point lookups.
+"""Reads a segment's columns, both for scans and for point lookups.
 
-A scan caches decoded values by zone, so that DuckDB gets arrays of a few thousand rows. A lookup
-fetches all pages with its rows in one store read, caches the pages undecoded, and extracts only the
-values of those rows.
+A scan decodes and caches whole zones. A zone is the few thousand rows that one zone map entry
+covers, which is a good array size for DuckDB. A point lookup fetches all pages that it needs in one
+store read, caches the pages undecoded, and extracts only the values of the requested rows.
 """
 
 from bisect import bisect_right
@@ -55,7 +55,7 @@ class ColumnPages:
         self._gaps: dict[str, bool] = {}
 
     def zone(self, name: str, zone: int) -> pa.Array:
-        """The decoded values of one zone of a column."""
+        """Reads and caches a column's values in one zone (the rows of one zone map entry)."""
         meta = self._columns[name]
 
         def load() -> pa.Array:
@@ -65,7 +65,10 @@ class ColumnPages:
         return self._blocks.cached(_zone_key(meta, zone), load, lambda array: int(array.nbytes))
 
     def zones(self, name: str, wanted: Sequence[int] | None = None) -> list[pa.Array]:
-        """The decoded values of the given zones of a column, or of all zones."""
+        """Reads and caches a column's values, as one array per zone (the rows of a zone map entry).
+
+        ``wanted`` lists the zones to read; None means all zones.
+        """
         meta = self._columns[name]
         numbers = range(len(meta.zones)) if wanted is None else wanted
         terms = self._blocks.terms(name, meta) if meta.coded else None
@@ -78,7 +81,11 @@ class ColumnPages:
         return cast(list[pa.Array], arrays)
 
     def many(self, name: str, rows: Rows) -> list[pa.Array] | None:
-        """Reads ascending rows by decoding whole zones; None if too few rows make that pay."""
+        """Reads a column's values in many rows, by decoding all pages around these rows.
+
+        ``rows`` must be ascending. Returns None if the rows are so sparse that reading them
+        individually is cheaper.
+        """
         meta = self._columns[name]
         if len(rows) * _MANY_SHARE < meta.zone_rows:
             return None
@@ -101,9 +108,9 @@ class ColumnPages:
         return found
 
     def codes(self, name: str) -> NDArray[np.integer]:
-        """The dictionary code of each row, starting at 1, with 0 for NULL.
+        """Reads the dictionary code of every row of a column, bypassing the cache.
 
-        The array has the narrowest type that fits. It is not cached.
+        Codes start at 1, and 0 stands for NULL. The array has the narrowest integer type that fits.
         """
         meta = self._columns[name]
         terms_count = len(self._blocks.terms(name, meta))
@@ -114,14 +121,17 @@ class ColumnPages:
         return codes
 
     def uncached(self, name: str) -> pa.ChunkedArray:
-        """All values of a column that is not dictionary-encoded, bypassing the cache."""
+        """Reads all values of a column, bypassing the cache.
+
+        The column must not be dictionary-encoded.
+        """
         zones = range(len(self._columns[name].zones))
         return pa.chunked_array(list(self._zones_as_stored(name, zones)))
 
     def integers(self, name: str) -> tuple[NDArray[np.int64], NDArray[np.bool_]]:
-        """All values of an integer column and its non-null mask, bypassing the cache.
+        """Reads all values of an integer column and its non-null mask, bypassing the cache.
 
-        The column's type must be one that :func:`fill_page_integers` can read.
+        The column must have a type that :func:`fill_page_integers` can read.
         """
         meta = self._columns[name]
         values = np.zeros(meta.rows, dtype=np.int64)
@@ -132,7 +142,7 @@ class ColumnPages:
         return values, valid
 
     def rows(self, names: Sequence[str], rows: Rows) -> list[pa.Array]:
-        """The values of each named column in the given ascending rows."""
+        """Reads the values of each named column in the given rows, which must be ascending."""
         found = []
         for name, pages in zip(
             names, self._pages_of([(name, rows) for name in names]), strict=True
@@ -169,10 +179,11 @@ class ColumnPages:
             return _values(pages)
 
     def _pages_of(self, wanted: Sequence[tuple[str, Rows]]) -> list[_Pages]:
-        """For each (column, rows) pair, the pages that hold the rows, fetched in one read.
+        """For each (column, rows) pair, returns the pages that hold the rows.
 
-        Each column may appear only once. If columns share the same array of rows, it is split into
-        pages only once.
+        All pages are fetched in one store read. A column may appear only once in ``wanted``. If
+        several columns are passed with the same array of rows, that array is grouped by page only
+        once.
         """
         taken: dict[tuple[int, int], _Runs] = {}
         keys: list[bytes | None] = []
@@ -198,7 +209,7 @@ class ColumnPages:
     def _lookups(
         self, named: Sequence[_Wanted], keys: Sequence[bytes | None]
     ) -> list[PageLookup] | list[PageLookup | None]:
-        """The page for each key, from the cache or the store; None where the key is None."""
+        """Fetches the page for each key from the cache or the store. A key of None yields None."""
         stored = [key for key in keys if key is not None]
         cached = self._blocks.get_all_cached(stored)
         lookups = [one for one in cached if isinstance(one, PageLookup)]
@@ -210,7 +221,7 @@ class ColumnPages:
         return [None if key is None else next(found) for key in keys]
 
     def _has_gaps(self, name: str) -> bool:
-        """True if some pages of a column are not stored."""
+        """True if a column has all-null pages that were left out of the store."""
         found = self._gaps.get(name)
         if found is None:
             found = self._gaps[name] = any(zone.empty for zone in self._columns[name].zones)
@@ -219,7 +230,7 @@ class ColumnPages:
     def _read_lookups(
         self, named: Sequence[_Wanted], keys: Sequence[bytes], cached: Sequence[object | None]
     ) -> list[PageLookup]:
-        """Completes ``cached`` by reading the missing pages from the store and caching them."""
+        """Returns the page for each key, reading and caching those that ``cached`` lacks."""
         blocks = iter(
             self._blocks.columns(
                 [key for key, one in zip(keys, cached, strict=True) if one is None]
@@ -257,7 +268,10 @@ class ColumnPages:
             yield parts[0] if len(parts) == 1 else pa.concat_arrays(parts)
 
     def _read(self, name: str, pages: Iterable[int]) -> Iterator[tuple[int, bytes]]:
-        """Yields those of the given pages that are stored, in order, reading them in batches."""
+        """Reads the given pages of a column in batches, and yields each page's number and bytes.
+
+        All-null pages that were left out of the store are skipped.
+        """
         meta = self._columns[name]
         stored = (page for page in pages if not meta.zone_of_page(page).empty)
         while run := list(islice(stored, _READ_PAGES_MAX)):
@@ -303,7 +317,7 @@ def _runs(rows: Rows, page_rows: int) -> _Runs:
 
 
 def _code_type(terms_count: int) -> type[np.integer]:
-    """The narrowest type for codes from 0 to the number of terms."""
+    """The narrowest integer type that can hold dictionary codes from 0 to ``terms_count``."""
     if terms_count < 1 << 16:
         return np.uint8 if terms_count < 1 << 8 else np.uint16
     return np.int32

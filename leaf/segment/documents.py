@@ -1,7 +1,8 @@
 """Reads the documents of a segment, byte for byte as they were ingested.
 
-Most rows store only the number of a template (:mod:`leaf.segment.template_search`), and their
-documents are rebuilt from the template and the column values. The other rows store their text.
+Most rows store only the number of a template, which is JSON text with placeholders for column
+values (:mod:`leaf.segment.template_search`). Their documents are rebuilt by filling in the
+template. The other rows store the full text of their document.
 """
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
@@ -24,7 +25,7 @@ from leaf.segment.columns import ColumnPages
 
 DOCUMENTS: Final = "_doc"
 FEW_ROWS_MAX: Final = 1024
-"""Up to this many documents are built one by one. More are built as arrays if they are close."""
+"""Up to this many documents are built one by one. More are built with Arrow if rows are close."""
 CLOSE_ROWS: Final = 16
 """Rows count as close if their average distance is below this, so decoding whole pages pays."""
 BLOCK_ROWS: Final = 32
@@ -44,7 +45,10 @@ class DocumentReader:
         self._columns = meta.columns
 
     def zone(self, zone: int) -> pa.Array:
-        """The documents of a zone; null for rows that represent a deletion."""
+        """Reads the documents in one zone (the rows of one zone map entry).
+
+        The document is null for a row that represents a deletion.
+        """
         meta = self._columns.get(TEMPLATES)
         if meta is None:
             return self._pages.zone(DOCUMENTS, zone)
@@ -61,7 +65,7 @@ class DocumentReader:
         return self._made(whole, values)
 
     def rows(self, rows: Rows) -> pa.Array:
-        """The documents of the given ascending rows."""
+        """Reads the documents of the given rows, which must be ascending."""
         if TEMPLATES not in self._columns:
             return self._pages.rows([DOCUMENTS], rows)[0]
         if len(rows) > FEW_ROWS_MAX and rows[-1] - rows[0] < CLOSE_ROWS * len(rows):
@@ -71,7 +75,10 @@ class DocumentReader:
         return self._few(rows)
 
     def _of_neighbours(self, rows: Rows) -> pa.Array:
-        """The documents of nearby rows, such as the newest ones, built and cached in blocks."""
+        """Reads the documents of rows that are close together, such as the newest rows.
+
+        The documents are built and cached in groups of BLOCK_ROWS consecutive rows.
+        """
         first = int(rows[0]) // BLOCK_ROWS * BLOCK_ROWS
         begins = range(first, int(rows[-1]) + 1, BLOCK_ROWS)
         keys = [b"documents:%d" % begin for begin in begins]
@@ -90,7 +97,8 @@ class DocumentReader:
     def _few(self, rows: Rows) -> pa.Array:
         """Builds a few documents in plain Python, fetching all their values in one read.
 
-        For a few values, setting up Arrow arrays costs more than joining the strings.
+        For so few documents, concatenating strings in Python is cheaper than setting up Arrow
+        arrays.
         """
         places: dict[Value, list[int]] = {}
         for place, code in enumerate(self._pages.codes_at(TEMPLATES, rows)):
@@ -111,9 +119,10 @@ class DocumentReader:
             return pa.array(documents, pa.string())
 
     def _values(self, places: Mapping[Value, list[int]], rows: Rows) -> dict[str, list[Value]]:
-        """Reads every column that the templates need, for the rows that use those templates.
+        """Reads the column values that are needed to fill in the document templates of ``rows``.
 
-        ``places`` maps each template's code to its indexes in ``rows``. Each column is read once.
+        ``places`` maps each template's number to the indexes in ``rows`` that use the template.
+        Each column is read once, and only for the rows whose template refers to that column.
         """
         users: dict[str, list[Value]] = {}
         for code in places:
@@ -134,7 +143,10 @@ class DocumentReader:
         return found
 
     def _needs(self, code: Value) -> Sequence[str]:
-        """The columns needed to build a document with template ``code`` (None: no template)."""
+        """The columns needed to rebuild a document from template number ``code``.
+
+        ``code`` is None for a document that is stored as text.
+        """
         if isinstance(code, int):
             return self._template(code).columns
         return [DOCUMENTS] if DOCUMENTS in self._columns else []
@@ -209,5 +221,5 @@ class DocumentReader:
 
 
 def _places_of(codes: Sequence[Value], places: Mapping[Value, list[int]]) -> list[int]:
-    """The ascending indexes of the rows that use one of the given templates."""
+    """Lists the indexes of the rows that use any of the document templates ``codes``, ascending."""
     return sorted(chain.from_iterable(places[code] for code in codes))

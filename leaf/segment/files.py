@@ -1,13 +1,14 @@
 """Manages the segments in a store: allocates their numbers, writes them and deletes them.
 
-A number is allocated once. Its blocks are deleted when no manifest lists it and no reader holds the
-segment. Python's garbage collector detects the latter, so views need no reference counting of their
-own. Blocks that a crash leaves behind are removed when the shard is next opened.
+Each segment number is allocated once. A segment's blocks are deleted when the shard's manifest no
+longer lists the segment and no reader still uses it. Python's garbage collector detects when the
+last reader is gone, so snapshots need no reference counting of their own. Blocks that a crash
+leaves behind are removed when the shard is next opened.
 
-A segment's blocks are written in small batches (a large one would hold the GIL and block the
-writer's queue) under a number that no manifest lists yet. They bypass the write-ahead log: their
-files are on disk before the commit that adds the segment. Each segment has its own files, which are
-removed as soon as the segment is deleted.
+A new segment is written under a number that the manifest does not list yet. Its blocks are written
+in small batches, because a large batch would hold the GIL and block the writer's queue. The blocks
+bypass the write-ahead log; instead, they are flushed to disk before the commit that adds the
+segment. Each segment has its own files, which are removed as soon as the segment is deleted.
 """
 
 import threading
@@ -27,10 +28,11 @@ BATCH_BYTES_MAX: Final = 1 << 20
 
 
 class BlockWriter:
-    """Writes the blocks of a segment that is not in the manifest yet.
+    """Writes the blocks of a new segment, which the shard's manifest does not list yet.
 
-    ``lock`` is shared by all writers of the store, so that a concurrent seal and merge do not share
-    files: a writer that holds it for a whole segment flushes before and after.
+    All writers of a store share ``lock``. A writer can give its segment separate RocksDB files by
+    holding the lock for the whole segment and flushing before and after. This keeps the blocks of a
+    seal and of a concurrent segment merge in separate files.
     """
 
     def __init__(self, store: Store, segment: int, lock: threading.RLock) -> None:
@@ -62,7 +64,7 @@ class BlockWriter:
 
 
 class SegmentFiles:
-    """The segments of one shard. Thread-safe; calls may block on the store."""
+    """Creates, opens and deletes the segments of a shard. Thread-safe; calls may block on I/O."""
 
     def __init__(self, store: Store, name: str, cache: PageCache, number_next: int) -> None:
         self._store = store
@@ -82,7 +84,11 @@ class SegmentFiles:
         return number
 
     def open(self, number: int) -> Segment:
-        """Opens a stored segment, whose blocks are deleted after its last use. Raises CORRUPT."""
+        """Opens a stored segment. Raises AlderError(CORRUPT) if its metadata is damaged.
+
+        The segment's blocks are scheduled for deletion when the returned object is
+        garbage-collected.
+        """
         segment = Segment(SegmentBlocks(self._store, self._name, number, self._cache))
         self.watch(segment, number)
         return segment
@@ -92,7 +98,7 @@ class SegmentFiles:
         weakref.finalize(segment, self._unused.append, number).atexit = False
 
     def writer(self, number: int) -> BlockWriter:
-        """A writer that stores a segment incrementally, while others may be written too."""
+        """Creates a writer that stores a segment in steps, between writes of other segments."""
         return BlockWriter(self._store, number, self._writing)
 
     def write(self, number: int, blocks: Iterable[Block]) -> None:
@@ -104,16 +110,19 @@ class SegmentFiles:
             writer.finish()
 
     def discard(self, number: int) -> None:
-        """Schedules the blocks of a segment that was never published for deletion."""
+        """Schedules the deletion of a segment that was written but never added to the manifest."""
         self._unused.append(number)
 
     @property
     def has_unused(self) -> bool:
-        """True if :meth:`collect` would delete something."""
+        """True if some segments are no longer used and wait for :meth:`collect` to delete them."""
         return bool(self._unused)
 
     def collect(self) -> None:
-        """Deletes the unused segments. Raises UNAVAILABLE, in which case the next call retries."""
+        """Deletes the segments that are no longer used.
+
+        Raises AlderError(UNAVAILABLE) if the deletion fails; the next call then tries again.
+        """
         with self._numbering:
             numbers, self._unused[:] = set(self._unused), []
         try:

@@ -1,8 +1,9 @@
 """Merges one column of several segments into a column of the new segment.
 
-Columns are merged one at a time, large ones a range of pages at a time, from stored blocks only. So
-a worker process needs no store and holds only a part of a segment. Row ids do not change, so the
-key map and the tombstones, which refer to row ids, are not touched.
+Columns are merged one at a time, and a large column is merged one range of pages at a time. The
+caller passes in the stored blocks, so a worker process needs no access to the store and never holds
+a whole segment. A segment merge does not change row ids, so the key-to-row map and the tombstones,
+which refer to row ids, need no update.
 """
 
 from collections.abc import Mapping, Sequence
@@ -33,7 +34,11 @@ from leaf.segment.row_order import row_order
 
 @dataclass(frozen=True, slots=True)
 class ColumnPart:
-    """One input segment's data for a column: metadata (None if absent), dictionary and pages."""
+    """The stored data of one column in one input segment of a merge.
+
+    It consists of the column's metadata, dictionary and pages. ``meta`` is None if the segment
+    lacks the column.
+    """
 
     meta: ColumnMeta | None = None
     terms: bytes | None = None
@@ -42,7 +47,10 @@ class ColumnPart:
 
 @dataclass(frozen=True, slots=True)
 class Order:
-    """The source of each merged row: row ``i`` is row ``rows[i]`` of input ``segments[i]``."""
+    """The row order of a merged segment, given as the origin of each row.
+
+    Merged row ``i`` is row ``rows[i]`` of the input segment ``segments[i]``.
+    """
 
     segments: NDArray[np.uint16]
     rows: NDArray[np.uint32]
@@ -51,13 +59,13 @@ class Order:
         return len(self.rows)
 
     def part(self, begin: int, end: int) -> "Order":
-        """The sources of the merged rows ``[begin, end)``."""
+        """The slice of the row order that covers the merged rows ``[begin, end)``."""
         return Order(self.segments[begin:end], self.rows[begin:end])
 
 
 @dataclass(frozen=True, slots=True)
 class MergedRowIds:
-    """The row order of the merged segment, and the largest row id of each stream in it."""
+    """The row order of a merged segment, and its largest row id from each source partition."""
 
     order: Order
     last_row_ids: tuple[int, ...]
@@ -77,10 +85,10 @@ def merge_row_ids(
     dropped: Sequence[NDArray[np.int64]],
     what: str,
 ) -> MergedRowIds:
-    """Computes the merged row order: by the ``keys`` columns in turn, and then by row id.
+    """Computes the row order of a merged segment: sorted by the ``keys`` columns, then by row id.
 
-    ``dropped`` lists, for each input segment, the rows to leave out. Like every function here that
-    reads pages, it raises AlderError(CORRUPT).
+    ``dropped`` lists, for each input segment, the rows to leave out. Raises AlderError(CORRUPT) for
+    a damaged page, as do all functions in this module that read pages.
     """
     found = [np.asarray(_pages("_birth", part, what)) for part in parts]
     segments = np.repeat(np.arange(len(found), dtype=np.uint16), [len(part) for part in found])
@@ -100,7 +108,7 @@ def merge_row_ids(
 
 
 def _sortable(name: str, parts: Sequence[ColumnPart], order: Order, what: str) -> pa.Array:
-    """An array that sorts like the column: its dictionary codes if possible, else its values."""
+    """Reads a column for use as a sort key: its dictionary codes if possible, else its values."""
     if tag_of(name) == "string" and _all_coded(parts):
         return _encoded(name, parts, order, what).codes
     return _values(name, parts, order, what)
@@ -109,7 +117,10 @@ def _sortable(name: str, parts: Sequence[ColumnPart], order: Order, what: str) -
 def merge_column(
     number: int, name: str, parts: Sequence[ColumnPart], order: Order, wanted: str, what: str
 ) -> tuple[ColumnMeta, tuple[Block, ...]] | None:
-    """Merges and indexes a whole column at once; None if no row has a value."""
+    """Merges a whole column of the input segments at once, and builds its indexes.
+
+    Returns the column's metadata and blocks, or None if every merged row is null.
+    """
     if name == TEMPLATES:
         templates = _used(_encoded(name, parts, order, what))
         return template_column(number, templates) if len(templates.terms) else None
@@ -136,10 +147,11 @@ def merge_pages(
     kind: PartwiseKind | None,
     what: str,
 ) -> MergedPages:
-    """Merges a range of a column's rows into pages without dictionary encoding.
+    """Merges one range of a column's rows into pages, without dictionary encoding.
 
-    The range starts at ``first_row`` of the merged segment, which must be the start of a zone.
-    ``parts`` needs to hold only the input pages that these rows come from.
+    The range starts at row ``first_row`` of the merged segment, which must be the first row of a
+    zone map entry. ``parts`` holds the column's data from each input segment, and may omit the
+    pages that have no row in the range.
     """
     values = _values(name, parts, order, what)
     pages = plain_pages(number, tag_of(name), values, page_rows, first_row)
@@ -148,7 +160,7 @@ def merge_pages(
 
 
 def _values(name: str, parts: Sequence[ColumnPart], order: Order, what: str) -> pa.Array:
-    """The column's values in the merged row order."""
+    """Decodes a column of the input segments, and returns its values in the merged row order."""
     kind = column_type(name)
     arrays = []
     for part in parts:
@@ -172,7 +184,7 @@ def _encoded(name: str, parts: Sequence[ColumnPart], order: Order, what: str) ->
 
 
 def _used(encoded: dictionary.Encoded) -> dictionary.Encoded:
-    """Removes the dictionary terms that no row uses."""
+    """Removes the dictionary entries that no row uses, and renumbers the codes."""
     occurs = np.bincount(encoded.codes.drop_null(), minlength=len(encoded.terms)) > 0
     if occurs.all():
         return encoded
@@ -183,7 +195,10 @@ def _used(encoded: dictionary.Encoded) -> dictionary.Encoded:
 def _ordered(
     kind: pa.DataType, arrays: Sequence[pa.Array], parts: Sequence[ColumnPart], order: Order
 ) -> pa.Array:
-    """Arranges decoded input values in the merged row order; copies only if not contiguous."""
+    """Arranges the decoded values of the input segments in the row order of the merged segment.
+
+    If the needed values are already contiguous and in order, they are sliced instead of gathered.
+    """
     places = np.empty(len(order), dtype=np.int64)
     begin = 0
     columns = []
@@ -209,7 +224,10 @@ def _all_coded(parts: Sequence[ColumnPart]) -> bool:
 
 
 def _pages(name: str, part: ColumnPart, what: str) -> pa.Array:
-    """Decodes and concatenates a part's pages. A dictionary-encoded column yields its codes."""
+    """Decodes the loaded pages of a column in one input segment into a single array.
+
+    For a dictionary-encoded column, the array holds the codes.
+    """
     if part.meta is None:
         return pa.array([], pa.int32())
     kind = pa.int32() if part.meta.coded else column_type(name)

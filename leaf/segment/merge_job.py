@@ -1,8 +1,8 @@
 """Runs a segment merge: reads stored blocks, has a worker merge them, and writes the result.
 
-Columns are merged one at a time, large ones a range of pages at a time, so memory use does not
-depend on the segment's size. Nothing is visible until the manifest lists the new segment, so a
-merge that fails or crashes leaves only unused blocks behind.
+Columns are merged one at a time, and a large column is merged one range of pages at a time, so
+memory use does not depend on the segment's size. Queries see the new segment only once the shard's
+manifest lists it, so a merge that fails or crashes leaves only unused blocks behind.
 """
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
@@ -49,7 +49,11 @@ class Compute(Protocol):
     """Runs a function, possibly in another process, and waits for its result."""
 
     def __call__(self, function: Callable[P, T], *args: P.args, **kwargs: P.kwargs) -> T:
-        """Raises the function's exceptions, or AlderError(UNAVAILABLE) if it can't be run."""
+        """Calls ``function`` with the given arguments, and returns its result.
+
+        Exceptions from the function propagate. Raises AlderError(UNAVAILABLE) if the function can't
+        be run.
+        """
         ...
 
 
@@ -57,8 +61,9 @@ class Compute(Protocol):
 class MergePlan:
     """A plan to merge the segments ``inputs`` into the new segment ``segment``.
 
-    Rows are sorted by the paths ``cluster_by``. ``indexes`` come from the collection's settings.
-    ``dropped`` lists, for each input, the rows to leave out; it is empty if there are none.
+    Rows are sorted by the paths ``cluster_by``. ``indexes`` are the collection's index settings.
+    ``dropped`` lists, for each input segment, the rows to leave out; it is empty if all rows are
+    kept.
     """
 
     segment: int
@@ -71,10 +76,11 @@ class MergePlan:
 def merge_stored(
     store: Store, name: str, plan: MergePlan, writer: BlockWriter, compute: Compute
 ) -> SegmentEntry | None:
-    """Merges segments of the shard ``name`` into a new one that is not in the manifest yet.
+    """Merges segments of the shard ``name``, and writes the new segment to the store.
 
-    Returns None if no row is left. Raises AlderError: CORRUPT for a damaged block, UNAVAILABLE if
-    the store can't be written, and any error of ``compute``.
+    Returns the new segment's entry for the caller to add to the manifest, or None if all rows were
+    dropped. Raises AlderError: CORRUPT for a damaged block, UNAVAILABLE if the store can't be
+    written, and any error of ``compute``.
     """
     return _Merge(store, name, plan, writer, compute).run()
 
@@ -111,7 +117,10 @@ class _Merge:
         return SegmentEntry(self._writer.segment, meta.rows, self._writer.finish())
 
     def _keys(self, names: Iterable[str]) -> dict[str, list[ColumnPart]]:
-        """Reads the sort columns, stopping at the first that is too large to decode at once."""
+        """Reads the columns that the merged segment is sorted by, the most significant first.
+
+        If a column is too large to decode at once, that column and all later ones are left out.
+        """
         keys: dict[str, list[ColumnPart]] = {}
         for name in key_columns(self._cluster_by, names):
             parts = self._whole_parts(name)
@@ -134,9 +143,10 @@ class _Merge:
         return self._column_in_runs(number, name, order)
 
     def _whole_parts(self, name: str) -> list[ColumnPart] | None:
-        """Reads a whole column from all inputs; None if it is too large to decode at once.
+        """Reads a whole column from all input segments; None if it is too large to decode at once.
 
-        The template column is never too large, because each seal limits its size.
+        The column of document templates is exempt from the size check, because sealing already
+        limits the size of each segment's templates.
         """
         parts, decoded_bytes = [], 0
         for i in range(len(self._inputs)):
@@ -185,7 +195,12 @@ class _Merge:
     def _run(
         self, name: str, order: Order, first: int, zone_rows: int
     ) -> tuple[list[ColumnPart], int]:
-        """Reads the input pages for merged zones from ``first`` on; also returns the end zone."""
+        """Reads the input pages for the next step of merging a large column.
+
+        A step covers whole zones of the merged segment, where a zone is ``zone_rows`` rows. It
+        starts at zone ``first`` and ends once about RUN_BYTES_MAX bytes have been read. Returns the
+        pages of each input segment, and the zone at which the next step starts.
+        """
         pages: list[dict[int, bytes]] = [{} for _ in self._inputs]
         stored_bytes, end = 0, first
         while end * zone_rows < len(order) and (end == first or stored_bytes < RUN_BYTES_MAX):
@@ -198,7 +213,7 @@ class _Merge:
         return [self._part(i, name, found) for i, found in enumerate(pages)], end
 
     def _pages_of(self, name: str, rows: Order) -> list[tuple[int, int]]:
-        """The (input index, page number) pairs of the pages that hold the given rows."""
+        """Lists the input pages that hold the given rows, as (input segment index, page number)."""
         found: list[tuple[int, int]] = []
         for i in np.unique(rows.segments).tolist():
             meta = self._metas[i].columns.get(name)
@@ -208,7 +223,10 @@ class _Merge:
         return found
 
     def _part(self, i: int, name: str, pages: Mapping[int, bytes] | None) -> ColumnPart:
-        """The data of input ``i`` for a column, with the given pages, or all pages if None."""
+        """Collects a column's metadata, dictionary and pages from input segment ``i``.
+
+        ``pages`` are the pages to include, already read. If it is None, all pages are read.
+        """
         meta = self._metas[i].columns.get(name)
         if meta is None:
             return ColumnPart()
@@ -220,7 +238,7 @@ class _Merge:
         return ColumnPart(meta, terms, pages)
 
     def _page(self, i: int, name: str, page: int) -> bytes:
-        """Reads a stored page; empty for an all-null page, which is not stored."""
+        """Reads a page from input segment ``i``; an all-null page that is not stored yields b""."""
         meta = self._metas[i].columns[name]
         if meta.zone_of_page(page).empty:
             return b""
@@ -236,9 +254,10 @@ class _Merge:
 def merged_entries(
     entries: Sequence[SegmentEntry], inputs: Sequence[int], merged: SegmentEntry | None
 ) -> tuple[SegmentEntry, ...]:
-    """Replaces the inputs in a manifest's segment list with the merged segment, if there is one.
+    """Returns a shard's segment list with the input segments of a merge replaced by its result.
 
-    The merged segment takes the position of the first input.
+    The merged segment takes the position of the first input segment. If ``merged`` is None, the
+    input segments are just removed.
     """
     replaced = set(inputs)
     found: list[SegmentEntry] = []

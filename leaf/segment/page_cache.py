@@ -1,7 +1,8 @@
-"""The cache of decoded blocks.
+"""The cache of decoded segment blocks.
 
-Blocks are immutable, and a key identifies the opened segment, the column and the page. So entries
-are never invalidated: the blocks of a removed shard are no longer used and are evicted over time.
+A cache key identifies the opened segment, the column and the page. Blocks never change, so entries
+never need to be invalidated. The blocks of a removed shard are simply no longer read, and are
+evicted over time.
 """
 
 import itertools
@@ -14,7 +15,10 @@ T = TypeVar("T")
 
 
 class PageCache(LruCache[Hashable, object]):
-    """An LRU cache with a limit in bytes. All values stored under one key have the same type."""
+    """An LRU cache of decoded blocks, with a size limit in bytes.
+
+    Callers must always use a given key for values of the same type.
+    """
 
     def __init__(self, bytes_max: int) -> None:
         super().__init__(bytes_max)
@@ -25,7 +29,7 @@ class PageCache(LruCache[Hashable, object]):
         return next(self._scopes)
 
     def get_or_load(self, key: Hashable, load: Callable[[], T], size: Callable[[T], int]) -> T:
-        """The cached block; on a miss, calls ``load`` and caches its result."""
+        """Returns the block cached under ``key``; on a miss, caches the result of ``load``."""
         found = self.get(key)
         if found is not None:
             return cast(T, found)

@@ -9,7 +9,10 @@ from dataclasses import dataclass, field
 
 @dataclass(slots=True)
 class ReadCounts:
-    """Blocks read from the store and blocks found in the cache, by the segment's scope number."""
+    """For each segment, how many blocks were read from the store and how many were cache hits.
+
+    The counters are keyed by ``Segment.scope``, a number that identifies an opened segment.
+    """
 
     read: Counter[int] = field(default_factory=Counter)
     cached: Counter[int] = field(default_factory=Counter)

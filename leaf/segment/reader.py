@@ -1,6 +1,7 @@
 """The read interface of a sealed segment: its columns, documents and indexes.
 
-Blocks are read from the store when they are needed, checked, and kept decoded in the leaf's cache.
+Blocks are read from the store on demand, verified against their checksums, and kept decoded in the
+leaf's cache.
 """
 
 from collections.abc import Iterator, Sequence
@@ -39,20 +40,23 @@ Rows = NDArray[np.int64]
 
 @dataclass(frozen=True, slots=True)
 class WholeColumn:
-    """All values of a column, with their size in bytes, which is expensive to compute."""
+    """All values of a column, and their size in bytes.
+
+    The size is kept because computing it is slow.
+    """
 
     values: pa.ChunkedArray
     size_bytes: int
 
 
 class Segment:
-    """An opened sealed segment. Thread-safe; calls may block on the store.
+    """An opened sealed segment. Thread-safe; calls may block on I/O.
 
-    A column that is passed to a method must exist in the segment (see :meth:`has`).
+    Methods that take a column name require that the segment has that column (see :meth:`has`).
     """
 
     def __init__(self, blocks: SegmentBlocks) -> None:
-        """Raises AlderError(CORRUPT) if the segment's metadata is damaged or missing."""
+        """Reads the segment's metadata. Raises AlderError(CORRUPT) if it is damaged or missing."""
         self.blocks: Final = blocks
         """The reader of the segment's blocks, which also gives access to its cache entries."""
         self.number: Final = blocks.number
@@ -70,11 +74,14 @@ class Segment:
 
     @cached_property
     def last_row_ids(self) -> Rows:
-        """The largest row id of each stream in the segment."""
+        """The segment's largest row id from each source partition."""
         return np.asarray(self._meta.last_row_ids, dtype=np.int64)
 
     def row_ids(self) -> Rows:
-        """The row id of every row; ascending unless the segment is clustered. Raises CORRUPT."""
+        """Reads the row id of every row. Raises AlderError(CORRUPT).
+
+        The row ids ascend, unless the segment is sorted by ``cluster_by`` paths.
+        """
         return self.blocks.cached(
             _ROW_IDS_KEY,
             lambda: np.asarray(self.column("_birth", None)),
@@ -91,16 +98,20 @@ class Segment:
 
     @cached_property
     def time_low_us(self) -> int:
-        """The oldest event time."""
+        """The oldest event time in the segment, in microseconds."""
         return min(int(zone.low) for zone in self.zones("_time") if zone.low is not None)
 
     @cached_property
     def time_high_us(self) -> int:
-        """The newest event time."""
+        """The newest event time in the segment, in microseconds."""
         return max(int(zone.high) for zone in self.zones("_time") if zone.high is not None)
 
     def rows_with_ids(self, row_ids: Rows) -> RowSet:
-        """Finds the rows with ascending ``row_ids``, skipping zones if it can. Raises CORRUPT."""
+        """Finds the rows that have the given row ids.
+
+        ``row_ids`` must be ascending. Where possible, only the pages that may hold these ids are
+        read. Raises AlderError(CORRUPT).
+        """
         meta = self._meta.columns["_birth"]
         if not len(row_ids) or row_ids[-1] < self._row_id_low or row_ids[0] > self._row_id_high:
             return no_rows()
@@ -130,19 +141,19 @@ class Segment:
         return np.asarray([zone.low for zone in zones], dtype=np.int64)
 
     def _rows_with_ids_unordered(self, row_ids: Rows) -> RowSet:
-        """Finds rows by row id through the hash index that a clustered segment has."""
+        """Finds rows by row id through a hash index, in a segment that is not sorted by row id."""
         answers = (index.find("in", row_ids.tolist()) for index in self.indexes("_birth"))
         rows = next(answer for answer in answers if answer is not None).rows().rows()
         mine = np.isin(np.asarray(self.column("_birth", rows)), row_ids)
         return of_numbers(rows[mine].astype(np.uint32))
 
     def has(self, column: str) -> bool:
-        """True if a row has a value in this column."""
+        """True if at least one row of the segment has a value in the given column."""
         made = column == DOCUMENTS and TEMPLATES in self._meta.columns
         return made or column in self._meta.columns
 
     def indexes(self, column: str) -> Sequence[ColumnIndex]:
-        """The indexes of a column: the best one for equality first, the zone map last."""
+        """Opens a column's indexes: the best for equality lookups first, the zone map last."""
         found = self._indexes.get(column)
         if found is None:
             meta = self._meta.columns[column]
@@ -152,11 +163,11 @@ class Segment:
         return found
 
     def zones(self, column: str) -> Sequence[Zone]:
-        """The zones of a column, which correspond to the chunks that :meth:`column` returns."""
+        """The zone map entries of a column: one for each chunk that a full column read returns."""
         return self._meta.columns[column].zones
 
     def bounds(self, column: str) -> Zone:
-        """The row count, null count and value bounds of a whole column."""
+        """The row count, null count, minimum and maximum of a whole column."""
         if column not in self._bounds:
             self._bounds[column] = joined_zone(self.zones(column))
         return self._bounds[column]
@@ -178,18 +189,21 @@ class Segment:
         return self.has_index(column, Index.TERMS)
 
     def dictionary_codes(self, name: str) -> tuple[pa.Array, NDArray[np.integer]] | None:
-        """A column's dictionary and each row's code (from 1, 0 for NULL). Raises CORRUPT.
+        """Reads a column's dictionary, and the dictionary code of each row.
 
-        Returns None if the column is not dictionary-encoded. The codes are not cached here, because
-        the caller caches what it derives from them.
+        Returns None if the column is not dictionary-encoded. Codes start at 1, and 0 stands for
+        NULL. This method does not cache the codes, because the caller caches its own data that it
+        derives from them. Raises AlderError(CORRUPT).
         """
         meta = self._meta.columns[name]
         return (self.blocks.terms(name, meta), self._pages.codes(name)) if meta.coded else None
 
     def term_counts(self, name: str) -> tuple[pa.Array, Rows] | None:
-        """A string column's distinct values and their row counts, read from the postings only.
+        """Returns a string column's distinct values, and the number of rows that have each value.
 
-        Returns None unless the column is dictionary-encoded and has a term index. Raises CORRUPT.
+        The counts come from the column's inverted index, so the column itself is not scanned.
+        Returns None unless the column is dictionary-encoded and has an inverted index. Raises
+        AlderError(CORRUPT).
         """
         meta = self._meta.columns[name]
         if not meta.coded or not meta.has(Index.TERMS):
@@ -204,9 +218,10 @@ class Segment:
         return terms, np.diff(offsets)
 
     def postings(self, name: str) -> tuple[pa.Array, TermPostings]:
-        """The distinct values of a column and the rows of each value. Raises CORRUPT.
+        """Computes the distinct values of a column, and the rows that have each value.
 
-        They are computed from the column's pages, so they are exact whatever index it has.
+        The result is computed from the column's data, not from an index, so it is exact for any
+        column. Raises AlderError(CORRUPT).
         """
         coded = self.dictionary_codes(name)
         if coded is None:
@@ -217,9 +232,10 @@ class Segment:
         return terms, term_postings(codes, len(terms))
 
     def integers(self, name: str) -> pa.Array:
-        """A whole integer or timestamp column as one array. Raises CORRUPT.
+        """Reads a whole integer or timestamp column as one array. Raises AlderError(CORRUPT).
 
-        The array is not cached here, because the caller caches what it derives from it.
+        This method does not cache the array, because the caller caches its own data that it derives
+        from the array.
         """
         values, valid = self._pages.integers(name)
         bitmap = None if valid.all() else pa.py_buffer(np.packbits(valid, bitorder="little"))
@@ -227,11 +243,17 @@ class Segment:
         return pa.Array.from_buffers(column_type(name), len(values), buffers)
 
     def documents(self, zone: int) -> pa.Array:
-        """All documents of a zone, which is cheaper than reading them by row. Raises CORRUPT."""
+        """Reads all documents in one zone (the rows of one zone map entry).
+
+        This is cheaper than reading the same documents by row number. Raises AlderError(CORRUPT).
+        """
         return self._documents.zone(zone)
 
     def tables(self) -> Iterator[pa.Table]:
-        """All rows with all their columns, a zone at a time. Raises AlderError(CORRUPT)."""
+        """Yields all rows with all their columns, in tables of a few thousand rows each.
+
+        Raises AlderError(CORRUPT).
+        """
         for zone in range(len(self.zones("_birth"))):
             columns = {
                 name: self._pages.zone(name, zone)
@@ -241,7 +263,7 @@ class Segment:
             yield pa.table({**columns, DOCUMENTS: self.documents(zone)})
 
     def whole(self, name: str) -> WholeColumn:
-        """All values of a column, cached. Raises CORRUPT."""
+        """Reads all values of a column and caches them. Raises AlderError(CORRUPT)."""
 
         def load() -> WholeColumn:
             values = self.column(name, None)
@@ -250,7 +272,10 @@ class Segment:
         return self.blocks.cached(_WHOLE_KEY + name.encode(), load, lambda made: made.size_bytes)
 
     def column(self, name: str, rows: Rows | None) -> pa.ChunkedArray:
-        """A column's values in the given ascending rows, or in all rows. Raises CORRUPT."""
+        """Reads a column's values in the given ascending rows, or in all rows if ``rows`` is None.
+
+        Raises AlderError(CORRUPT).
+        """
         if rows is None:
             if name == DOCUMENTS:
                 zones = range(len(self.zones("_birth")))
@@ -265,7 +290,10 @@ class Segment:
 
 
 def _places_in(values: Rows, wanted: Rows) -> Rows:
-    """The indexes in ``values`` of the ``wanted`` values that it contains. Both are sorted."""
+    """Finds the index in ``values`` of each ``wanted`` value, skipping values that are absent.
+
+    Both arrays must be sorted.
+    """
     places = np.searchsorted(values, wanted)
     there = places < len(values)
     there[there] = values[places[there]] == wanted[there]

@@ -1,10 +1,12 @@
 """Clustering: the order in which the rows of a segment are stored.
 
-Rows are sorted by the clustering paths in turn, and then by row id. The values of a path are sorted
-by type first, because a path may hold several types that have no common order (this includes
-numbers of different types), and then by value; NaN follows all other numbers. Rows without a value,
-or with an unordered value (lists, JSON), come last. Clustering stores equal values together, so
-that zone maps skip more pages; no query result depends on it.
+Clustering stores equal values together, so that zone maps skip more pages. It never changes a
+query's result.
+
+Rows are sorted by each of the collection's ``cluster_by`` paths in turn, and then by row id. A path
+may hold values of several types that have no common order, so its values are sorted by type first
+and then by value. Different numeric types count as different types, and NaN follows all other
+floats. Rows that have no value, or a value that can't be sorted (a list or JSON), come last.
 """
 
 from collections.abc import Iterable, Sequence
@@ -34,7 +36,7 @@ _KINDS: Final = (
 
 
 def key_columns(paths: Sequence[str], stored: Iterable[str]) -> list[str]:
-    """The stored columns that rows are ordered by, the most significant first."""
+    """Lists the stored columns to sort rows by for the given paths, the most significant first."""
     found: dict[str, list[tuple[int, str]]] = {path: [] for path in paths}
     for name in stored:
         if name in SYSTEM_COLUMNS:
@@ -49,7 +51,10 @@ def key_columns(paths: Sequence[str], stored: Iterable[str]) -> list[str]:
 
 
 def row_order(keys: Sequence[pa.Array | pa.ChunkedArray], row_ids: NDArray[np.int64]) -> pa.Array:
-    """The permutation that sorts rows by the ``keys`` columns and then by distinct row ids."""
+    """Computes the permutation that sorts rows by the ``keys`` columns, and then by row id.
+
+    The row ids must be distinct.
+    """
     if not keys:
         return pa.array(np.argsort(row_ids, kind="stable"))
     columns = [*keys, pa.array(row_ids)]

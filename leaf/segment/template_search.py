@@ -1,9 +1,11 @@
 """Finds templates that rebuild documents from their columns, so their text need not be stored.
 
-The rows of a segment are grouped by the columns in which they have a value. The template of a
-group's first document is applied to all rows of the group, and the result is compared with their
-documents byte for byte. Rows that match store only the template's number; the others try the next
-template, or store their text. So every document is returned exactly as it was ingested.
+A template is JSON text with placeholders for column values. The rows of a segment are grouped by
+the columns in which they have a value. A template is made from a group's first document and filled
+in for every row of the group. Each result is compared with the row's original document, byte for
+byte. A row that matches stores only the template's number. The other rows are tried with the next
+template, and store their full text if no template matches. So every document is returned exactly as
+it was ingested.
 """
 
 from collections.abc import Mapping, Sequence
@@ -26,7 +28,8 @@ TEMPLATES_BYTES_MAX: Final = 1 << 20
 GROUP_ROWS_MIN: Final = 4
 """The minimum number of rows for which a template is tried.
 
-A template takes about as much space as one document, and as much time as many.
+A template for fewer rows does not pay off: it takes about as much space as one document, and
+building it takes as long as processing many documents.
 """
 TRIES_MAX: Final = 6
 SAMPLE_ROWS: Final = 32
@@ -40,10 +43,11 @@ Rows = NDArray[np.int64]
 
 @dataclass(frozen=True, slots=True)
 class Documents:
-    """The storage form of a segment's documents.
+    """A segment's documents in the form in which they are stored: as templates or as text.
 
-    ``templates`` has each row's template, or null for a row without one. ``texts`` has the
-    documents of the rows without a template. Each is None if no row uses it.
+    ``templates`` has each row's template (JSON text with placeholders for column values), or null
+    for a row without a template. ``texts`` has the documents of the rows without a template. Either
+    attribute is None if no row needs it.
     """
 
     templates: Encoded | None
@@ -67,7 +71,7 @@ def templated(documents: pa.Array, fields: Mapping[str, pa.Array]) -> Documents:
 
 
 class _Search:
-    """Finds templates for one segment."""
+    """Finds the document templates (JSON text with placeholders) for the rows of one segment."""
 
     def __init__(self, documents: pa.Array, fields: Mapping[str, pa.Array]) -> None:
         self._documents = documents
@@ -77,7 +81,7 @@ class _Search:
         self._bytes = 0
 
     def run(self) -> tuple[Rows, Sequence[Template]]:
-        """Returns each row's template number (-1 for none) and the templates."""
+        """Runs the search. Returns each row's template number (-1 for none), and the templates."""
         lengths = pc.binary_length(self._documents).fill_null(DOCUMENT_BYTES_MAX + 1)
         candidates = np.flatnonzero(np.asarray(lengths) <= DOCUMENT_BYTES_MAX)
         for rows in _groups(self._fields, candidates, len(self._documents)):
@@ -106,11 +110,11 @@ class _Search:
             rows = rows[~equal]
 
     def _within_limits(self) -> bool:
-        """True while the limits on the number and size of templates allow another one."""
+        """True if the limits on the number and total size of templates allow another template."""
         return len(self._templates) < TEMPLATES_MAX and self._bytes < TEMPLATES_BYTES_MAX
 
     def _equal(self, template: Template, rows: Rows) -> NDArray[np.bool_]:
-        """For each row, whether the template reproduces its document exactly."""
+        """For each row, whether filling in the template reproduces the row's document exactly."""
         if len(rows) == len(self._documents):
             chosen, documents = dict(self._fields), self._documents
         else:
@@ -125,9 +129,10 @@ class _Search:
 
 
 def _groups(fields: Mapping[str, pa.Array], candidates: Rows, rows_count: int) -> list[Rows]:
-    """Groups the candidate rows by the columns in which they have values, largest group first.
+    """Groups the candidate rows by the set of columns in which they have values, largest first.
 
-    Groups whose hashes collide are combined, which only wastes some attempts.
+    The sets are compared by hash. A hash collision combines two groups, which is harmless: some
+    templates are then tried on rows that they can't match.
     """
     keys = np.zeros(rows_count, dtype=np.uint64)
     factor = 1

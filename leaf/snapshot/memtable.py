@@ -1,12 +1,12 @@
 """The memtable, which Alder calls the live tail: pushed rows that no segment holds yet.
 
-On disk it is a sequence of blocks, one for each push: a header and an Arrow stream under one
-checksum. Blocks are numbered without gaps, because a gap is the only sign that RocksDB lost the
-middle of an unsynced log.
+On disk, the live tail is a sequence of blocks, one for each push. A block is a header and an Arrow
+IPC stream, covered by one checksum. Blocks are numbered consecutively, because a missing number is
+the only way to detect that RocksDB lost writes from the middle of an unsynced write-ahead log.
 
-In memory it is a few Arrow tables, called chunks. Each table adds overhead to a query, so small
-ones are merged into larger ones. Each merge at least doubles the smaller side, so a row is copied a
-logarithmic number of times.
+In memory, the live tail is a few Arrow tables, called chunks. Each chunk adds overhead to a query,
+so small chunks are merged into larger ones. A chunk is merged with the chunk before it only if it
+has at least half as many rows, so each row is copied a logarithmic number of times.
 """
 
 import itertools
@@ -54,7 +54,7 @@ class TailBlock:
 
     @classmethod
     def decode(cls, data: bytes) -> "TailBlock":
-        """The inverse of :meth:`encode`. Raises AlderError(CORRUPT, UNSUPPORTED)."""
+        """Decodes a stored block of the live tail. Raises AlderError: CORRUPT or UNSUPPORTED."""
         if len(data) < _HEADER.size:
             raise AlderError(Reason.CORRUPT, "a stored block of the live tail is truncated")
         version, stream, from_offset, to_offset, checksum = _HEADER.unpack_from(data)
@@ -72,13 +72,14 @@ class TailBlock:
 
 
 class MemtableChunk:
-    """An immutable table with the rows of one or more tail blocks, from ``first_block`` on.
+    """An immutable piece of the live tail in memory: the rows of one or more pushes.
 
-    ``number`` is unique among the chunks of this process.
+    ``first_block`` is the number of the stored block of the first of these pushes. ``number``
+    identifies the chunk uniquely within this process.
     """
 
     def __init__(self, first_block: int, table: pa.Table) -> None:
-        """``table`` must include the row id column ``_birth``."""
+        """Wraps an Arrow table, which must include the row id column ``_birth``."""
         self.number: Final = next(_NUMBERS)
         self.first_block: Final = first_block
         self.table: Final = table
@@ -92,18 +93,21 @@ class MemtableChunk:
         return int(self.table.get_total_buffer_size())
 
     def has(self, column: str) -> bool:
-        """True if the chunk has this column."""
+        """True if the chunk's table has a column with the given name."""
         return bool(self.table.schema.get_field_index(column) >= 0)
 
     def bounds(self, column: str) -> Zone:
-        """The row count, null count and value bounds of a column, which must exist in the chunk."""
+        """The row count, null count, minimum and maximum of a column, which the chunk must have."""
         if column not in self._bounds:
             zones = [zone_of(values) for values in self.table.column(column).chunks]
             self._bounds[column] = joined_zone(zones)
         return self._bounds[column]
 
     def rows_with_ids(self, row_ids: NDArray[np.int64]) -> NDArray[np.int64]:
-        """The ascending numbers of the rows that have one of the ascending ``row_ids``."""
+        """Finds the rows that have the given row ids, and returns their row numbers, ascending.
+
+        ``row_ids`` must be ascending.
+        """
         begin, end = row_ids.searchsorted(self._row_id_range)
         if begin == end:
             return np.empty(0, dtype=np.int64)
@@ -116,12 +120,12 @@ class MemtableChunk:
         return np.asarray([self._row_ids.min(), self._row_ids.max() + 1])
 
     def row_ids(self) -> NDArray[np.int64]:
-        """The row id of every row. They are not necessarily sorted."""
+        """The row id of every row in the chunk. The row ids are not necessarily sorted."""
         return self._row_ids
 
     @cached_property
     def last_row_ids(self) -> NDArray[np.int64]:
-        """The largest row id of each stream in the chunk."""
+        """The chunk's largest row id from each source partition."""
         return last_row_ids(self._row_ids)
 
     def times(self) -> NDArray[np.int64]:
@@ -130,22 +134,23 @@ class MemtableChunk:
 
     @cached_property
     def time_low_us(self) -> int:
-        """The oldest event time."""
+        """The oldest event time in the chunk, in microseconds."""
         return int(self.times().min())
 
     @cached_property
     def time_high_us(self) -> int:
-        """The newest event time."""
+        """The newest event time in the chunk, in microseconds."""
         return int(self.times().max())
 
 
 def appended(
     tail: tuple[MemtableChunk, ...], chunk: MemtableChunk, merge_from_block: int
 ) -> tuple[MemtableChunk, ...]:
-    """Appends a chunk to the live tail and merges small chunks.
+    """Appends a chunk (an Arrow table of rows) to the live tail, and merges small chunks.
 
-    Chunks that begin before ``merge_from_block`` are not merged: they are being sealed, and must
-    still exist individually when their segment replaces them.
+    Chunks whose first block number is below ``merge_from_block`` are being sealed, and are not
+    merged. They must stay separate from newer rows, so that the new segment can replace exactly
+    those chunks.
     """
     chunks = [*tail, chunk]
     while len(chunks) > 1:

@@ -1,8 +1,9 @@
-"""An in-memory cache of sealed segments' partials, for queries that repeat.
+"""An in-memory cache of the partials computed from sealed segments, for queries that repeat.
 
 A segment never changes, so a fragment always gives the same partial for the same rows. The cache
-key consists of the fragment (its SQL, bindings and conditions), the opened segment, and the set of
-live rows. So entries are never invalidated; the least recently used ones are evicted.
+key covers everything that the partial depends on: the fragment (its SQL, input columns and
+conditions), the opened segment, and the set of visible rows. So entries never need to be
+invalidated; the least recently used entries are evicted.
 """
 
 import hashlib
@@ -24,9 +25,10 @@ _SMALL_ROWS: Final = 64
 
 
 class PartialCache(PageCache):
-    """A thread-safe LRU of partials with a byte budget.
+    """A thread-safe LRU cache of partials, with a size limit in bytes.
 
-    If a fragment's partial is not much smaller than its input, the fragment is no longer cached.
+    If a fragment produces a partial that is not much smaller than its input, the cache stops
+    accepting partials of that fragment.
     """
 
     def __init__(self, bytes_max: int) -> None:
@@ -38,7 +40,10 @@ class PartialCache(PageCache):
         return self._refused.get(name) is not None
 
     def keep(self, name: bytes, key: Hashable, partial: pa.Table, rows: int) -> bool:
-        """Caches a partial that was computed from ``rows`` rows; False if it is not worth it."""
+        """Caches a partial that was computed from ``rows`` input rows.
+
+        Returns False, and caches nothing, if the partial is not much smaller than its input.
+        """
         if partial.num_rows > _SMALL_ROWS and partial.num_rows * 2 > rows:
             self._refused.put(name, True)
             return False

@@ -1,15 +1,16 @@
 """Stores the partials of accelerated views on disk, next to their segments.
 
-To accelerate a view, the leaf stores some query fragments and, for each fragment and segment, the
-resulting partial. Partials can always be recomputed, so they are written after their segment is
-published, and losing some costs only time.
+To accelerate a view, the leaf stores the view's query fragments and, for each fragment and segment,
+the resulting partial. A partial can always be recomputed, so it is written after its segment is
+committed, and losing it costs only time.
 
-A partial is stored with a digest of its segment's metadata and of the set of live rows, and is used
-only if both are unchanged. So an earlier cut, a later deletion, or a segment number that was reused
-after a crash can make a partial useless, but never wrong.
+Each partial is stored with a digest of its segment's metadata and of the set of visible rows. A
+query uses the partial only if it computes the same digest. The digest differs if the query reads an
+earlier cut, if rows were deleted since, or if the segment's number was reused after a crash. So an
+outdated partial is ignored and never causes a wrong result.
 
-One column family has three kinds of key: the stored fragments (``f``), the digest and size of each
-partial (``i``), and the partial itself (``p``), an Arrow IPC stream.
+All of this is in one column family, under three key prefixes: ``f`` for the fragments, ``i`` for
+the digest and size of each partial, and ``p`` for the partial itself, as an Arrow IPC stream.
 """
 
 import hashlib
@@ -40,17 +41,20 @@ _SIZE: Final = struct.Struct(">Q")
 
 @dataclass(frozen=True, slots=True)
 class _Entry:
-    """Digest of the rows that a stored partial covers, and its size on disk."""
+    """Describes a stored partial: a digest of the rows that it covers, and its size on disk."""
 
     digest: bytes
     size_bytes: int
 
 
 class PartialStore:
-    """The stored fragments of one shard and their partials. Thread-safe; calls may block."""
+    """Stores the fragments of accelerated views, and their partials, for one shard.
+
+    Thread-safe; calls may block on I/O.
+    """
 
     def __init__(self, store: Store, keyed: bool) -> None:
-        """Raises AlderError(CORRUPT) if the stored fragments can't be read."""
+        """Loads the stored fragments. Raises AlderError(CORRUPT) if they can't be read."""
         self._store = store
         self._keyed = keyed
         self._lock = threading.Lock()
@@ -68,12 +72,12 @@ class PartialStore:
 
     @property
     def size_bytes(self) -> int:
-        """Bytes of all partials on disk."""
+        """The total size of the shard's stored partials on disk, in bytes."""
         with self._lock:
             return sum(entry.size_bytes for entry in self._entries.values())
 
     def keep(self, view: str, kept: Iterable[leaf_pb2.KeptFragment]) -> None:
-        """Replaces the stored fragments of a view with the given ones.
+        """Replaces the fragments that are stored for an accelerated view with ``kept``.
 
         Raises AlderError(UNAVAILABLE) if the store can't be written.
         """
@@ -87,7 +91,10 @@ class PartialStore:
         self.forget(lambda name, one: one.view == view and name not in wanted)
 
     def forget(self, which: Callable[[bytes, leaf_pb2.KeptFragment], bool]) -> None:
-        """Removes the fragments that ``which`` selects, and their partials. Raises UNAVAILABLE."""
+        """Removes the fragments for which ``which`` returns True, and their partials.
+
+        Raises AlderError(UNAVAILABLE) if the store can't be written.
+        """
         with self._lock:
             gone = [name for name, one in self.kept.items() if which(name, one)]
             if not gone:
@@ -120,7 +127,7 @@ class PartialStore:
                     del self._entries[key]
 
     def has(self, name: bytes, selected: SelectedRows) -> bool:
-        """True if the partial of a fragment over exactly these rows of a segment is stored."""
+        """True if a partial is stored for the fragment ``name`` and exactly the selected rows."""
         segment = selected.part
         if not isinstance(segment, Segment) or name not in self.kept:
             return False
@@ -128,9 +135,9 @@ class PartialStore:
         return entry is not None and entry.digest == _digest(segment, selected)
 
     def table(self, name: bytes, selected: SelectedRows) -> pa.Table | None:
-        """The partial of a fragment over exactly these rows of a segment; None if there is none.
+        """Reads the partial that is stored for the fragment ``name`` and exactly the selected rows.
 
-        Raises AlderError(CORRUPT).
+        Returns None if no such partial is stored. Raises AlderError(CORRUPT).
         """
         segment = selected.part
         if not isinstance(segment, Segment) or not self.has(name, selected):
@@ -139,9 +146,11 @@ class PartialStore:
         return None if data is None else from_bytes(data)
 
     def put(self, name: bytes, selected: SelectedRows, table: pa.Table, room_bytes: int) -> bool:
-        """Stores a partial; False if it exceeds ``room_bytes`` or its fragment was removed.
+        """Stores the partial of the fragment ``name`` for the selected rows of a segment.
 
-        Raises AlderError(UNAVAILABLE).
+        Returns False, and stores nothing, if the partial needs more than ``room_bytes`` of
+        additional space or if the fragment has been removed. Raises AlderError(UNAVAILABLE) if the
+        store can't be written.
         """
         segment = selected.part
         if not isinstance(segment, Segment):
@@ -168,13 +177,16 @@ class PartialStore:
             self._cold.add(name)
 
     def take_cold(self) -> list[leaf_pb2.KeptFragment]:
-        """Returns and resets the fragments that :meth:`note_cold_read` has recorded."""
+        """Returns the fragments whose partials were read from disk since the previous call."""
         with self._lock:
             names, self._cold = self._cold, set()
             return [self.kept[name] for name in names if name in self.kept]
 
     def progress(self, view: str, segments: Iterable[Segment]) -> tuple[int, int]:
-        """How many (fragment, segment) partials of a view are stored, and how many are needed."""
+        """Returns how many partials of a view are stored, and how many the view needs in total.
+
+        The view needs one partial for each combination of its fragments and ``segments``.
+        """
         names = [name for name, one in self.kept.items() if one.view == view]
         pairs = [(name, segment.number) for name in names for segment in segments]
         return sum(pair in self._entries for pair in pairs), len(pairs)
@@ -202,7 +214,7 @@ def _key(kind: bytes, name: bytes, number: int) -> bytes:
 
 
 def _digest(segment: Segment, selected: SelectedRows) -> bytes:
-    """A hash of the rows that a partial covers: the segment's metadata and its live rows."""
+    """Hashes a segment's metadata and its selected rows, to identify the input of a partial."""
     described = struct.pack(">qqq", segment.rows, segment.time_low_us, segment.time_high_us)
     alive = rows_key(segment, selected)[1]
     data = described + segment.last_row_ids.astype(">i8").tobytes() + b"\0" + alive

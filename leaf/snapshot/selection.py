@@ -1,8 +1,8 @@
 """Selects the rows of a shard that a fragment reads, and loads the columns that it needs.
 
-The rows of a shard are stored in parts: chunks of the live tail, and segments. Every part yields a
-table with the same columns (all null if the part lacks a column), so the tables of all shards can
-be concatenated without copying.
+The rows of a shard are stored in segments and in chunks of the live tail; this module calls each of
+them a part. Every part yields a table with the same columns, using nulls for a column that the part
+lacks. So the tables of all shards can be concatenated without copying.
 """
 
 from collections.abc import Callable, Sequence
@@ -30,9 +30,10 @@ COUNTING_COLUMN: Final = "counting"
 
 @dataclass(frozen=True, slots=True)
 class ColumnNeeds:
-    """The columns that a fragment needs from each part of a shard.
+    """The columns that a fragment needs from a shard.
 
-    ``stored`` are read from storage; the others are computed from the row id.
+    ``stored`` names the columns that are read from storage. Each flag requests a column that is
+    computed from the row id.
     """
 
     stored: tuple[str, ...]
@@ -48,7 +49,7 @@ class ColumnNeeds:
         return self.source or self.partition or self.offset or self.ordinal or self.causes
 
     def schema(self) -> pa.Schema:
-        """The schema of the table that each part yields. It has at least one column."""
+        """The Arrow schema of the needed columns, or of one dummy column if none is needed."""
         fields = [(name, column_type(name)) for name in self.stored]
         if self.source:
             fields.append(("_source", pa.string()))
@@ -65,7 +66,10 @@ class ColumnNeeds:
 
 @dataclass(frozen=True, slots=True)
 class SelectedRows:
-    """A selection of a part's rows: ascending row numbers, or None for all rows."""
+    """A selection of rows from one segment or one chunk of the live tail.
+
+    ``rows`` has the ascending row numbers, or is None if all rows are selected.
+    """
 
     part: MemtableChunk | Segment
     rows: Rows | None
@@ -86,7 +90,7 @@ class SelectedRows:
         return SelectedRows(self.part, self.rows[begin:end])
 
     def taken(self, places: Rows) -> "SelectedRows":
-        """The selected rows at the given ascending indexes into the selection."""
+        """Narrows the selection to the entries at the given ascending positions within it."""
         return SelectedRows(self.part, places if self.rows is None else self.rows[places])
 
     def narrowed(self, rows: Rows | None) -> "SelectedRows":
@@ -100,7 +104,11 @@ class SelectedRows:
 
 
 def select_alive(part: MemtableChunk | Segment, at: Horizon) -> SelectedRows:
-    """Selects the rows of a part that are visible at a horizon. Raises AlderError(CORRUPT)."""
+    """Selects the rows of a segment or live tail chunk that are visible at a cut.
+
+    ``at`` describes the cut. A row is visible if it is in the cut, not deleted and not expired.
+    Raises AlderError(CORRUPT).
+    """
     if _all_alive([part], at):
         return SelectedRows(part, None)
     if at.oldest_us is not None and part.time_high_us < at.oldest_us:
@@ -112,14 +120,20 @@ def select_alive(part: MemtableChunk | Segment, at: Horizon) -> SelectedRows:
 
 
 def select_alive_of(parts: Sequence[MemtableChunk | Segment], at: Horizon) -> list[SelectedRows]:
-    """Like :func:`select_alive` for several parts, with one check if all rows are visible."""
+    """Selects the rows that are visible at a cut in each of several segments or live tail chunks.
+
+    If the metadata shows that all rows are visible, one check covers all segments and chunks.
+    """
     if parts and _all_alive(parts, at):
         return [SelectedRows(part, None) for part in parts]
     return [select_alive(part, at) for part in parts]
 
 
 def whole_table(segment: Segment, needs: ColumnNeeds) -> tuple[pa.Table, int]:
-    """The needed stored columns of a whole segment, and their size in bytes. Raises CORRUPT."""
+    """Reads the needed stored columns of a whole segment. Returns the table and its size in bytes.
+
+    Raises AlderError(CORRUPT).
+    """
     columns, size_bytes = [], 0
     for name in needs.stored:
         if segment.has(name):
@@ -139,9 +153,10 @@ def selected_table(
     needs: ColumnNeeds,
     causes: Callable[[Rows], pa.Array] | None = None,
 ) -> pa.Table:
-    """The selected rows in the columns of ``needs.schema()``. Raises AlderError(CORRUPT).
+    """Reads the selected rows into a table with the columns of ``needs.schema()``.
 
-    ``causes`` computes the causes column from row ids; it is given when changes are read.
+    A DIFF query passes ``causes``, a function that lists, for each row id, the log records that
+    changed the row. Raises AlderError(CORRUPT).
     """
     schema = needs.schema()
     columns = [stored_column(selected, name) for name in needs.stored]
@@ -156,7 +171,10 @@ def selected_table(
 
 
 def stored_column(selected: SelectedRows, name: str) -> pa.ChunkedArray:
-    """A column's values in the selected rows; all null if the part lacks it. Raises CORRUPT."""
+    """Reads a column's values in the selected rows. Raises AlderError(CORRUPT).
+
+    The values are all null if the segment or live tail chunk lacks the column.
+    """
     part = selected.part
     if not part.has(name):
         return pa.chunked_array([pa.nulls(selected.rows_count, column_type(name))])
@@ -176,7 +194,7 @@ def row_ids_of(selected: SelectedRows) -> Rows:
 
 
 def parts_of(view: ShardView) -> tuple[MemtableChunk | Segment, ...]:
-    """All parts of a shard: its segments, then the chunks of its live tail."""
+    """Lists a shard's segments, followed by the in-memory chunks of its live tail."""
     return (*view.segments, *view.tail)
 
 
@@ -192,7 +210,7 @@ def are_stored(view: ShardView, row_ids: RowIds) -> Mask:
 
 
 def _all_alive(parts: Sequence[MemtableChunk | Segment], at: Horizon) -> bool:
-    """True if the parts' metadata alone proves that all their rows are visible."""
+    """True if metadata alone shows that every row in these segments or tail chunks is visible."""
     if at.oldest_us is not None and min(part.time_low_us for part in parts) < at.oldest_us:
         return False
     last = np.concatenate([part.last_row_ids for part in parts])

@@ -1,6 +1,7 @@
 """The snapshot of a shard that readers use: an immutable value, replaced after each commit.
 
-A reader takes the view once, and then never waits for the writer or sees half of a push.
+A reader takes the snapshot once. After that, the reader never waits for the writer and never sees a
+partly applied push.
 """
 
 import itertools
@@ -22,9 +23,11 @@ _REPLICAS: Final = itertools.count()
 
 @dataclass(frozen=True, slots=True)
 class ShardView:
-    """An immutable snapshot of a shard. ``streams`` lists its partitions by stream number.
+    """An immutable snapshot of a shard.
 
-    ``replica`` identifies the opened replica: all its views have the same, unique number.
+    ``streams`` lists the shard's source partitions; a row id refers to a partition by its index in
+    this list. ``replica`` is a unique number of the opened replica, which all snapshots of that
+    replica share.
     """
 
     streams: Streams
